@@ -178,7 +178,9 @@ class TestRoundTrips:
 
 class TestBackups:
     @pytest.mark.slow
-    def test_ten_megabytes(self, carried: Connection, tmp_path: Path) -> None:
+    def test_large_backup_and_load_report_progress(
+        self, carried: Connection, tmp_path: Path
+    ) -> None:
         told: list[tuple[int, int | None]] = []
         carried.admin.load(large(tmp_path / "given"), progress=lambda *seen: told.append(seen))
         size = (tmp_path / "given").stat().st_size
@@ -198,7 +200,7 @@ class TestBackups:
         carried.admin.load(tmp_path / "copy")
         assert summary(carried) == before
 
-    def test_some_tables(self, server: RunningServer, connect: Connect) -> None:
+    def test_backup_of_selected_tables(self, server: RunningServer, connect: Connect) -> None:
         connection = connect(server.url)
         connection.execute('CREATE TABLE "a b" (x)')
         connection.execute("CREATE TABLE other (x)")
@@ -236,7 +238,7 @@ class TestBackups:
     @pytest.mark.parametrize(
         ("io_mode", "compress"), [(SYNC, False), (SYNC, True), (ASYNCIO, False)]
     )
-    def test_node_that_dies_in_the_middle(
+    def test_node_dies_during_a_backup(
         self,
         rqlited_factory: NodeFactory,
         connect: Connect,
@@ -477,7 +479,7 @@ class TestClusters:
         assert connection.execute("SELECT count(*) FROM t", level="strong").fetchone() == (2,)
 
     @pytest.mark.slow
-    def test_leaders_that_die_in_the_middle_of_backups(
+    def test_leader_dies_during_a_backup(
         self, cluster_factory: ClusterFactory, connect: Connect, tmp_path: Path
     ) -> None:
         cluster = cluster_factory(3)
@@ -521,7 +523,7 @@ def forwarded(follower: RqlitedNode, leader: RqlitedNode) -> bytes:
     return data
 
 
-def test_cancelled_backups_leave_nothing(tmp_path: Path) -> None:
+def test_cancelled_backups_leave_no_partial_file(tmp_path: Path) -> None:
     """Wherever a task is cancelled: the name stands for what it stood for, or for a whole copy."""
     file = tmp_path / "copy"
 

@@ -51,7 +51,7 @@ def assert_is_new() -> None:
 @pytest.mark.parametrize(
     ("command", "mode"), [("backup", "wal"), ("backup", "delete"), ("export", "wal")]
 )
-def test_commands(url: str, command: str, mode: str) -> None:
+def test_commands_replace_files_only_after_confirmation(url: str, command: str, mode: str) -> None:
     leave_files_of_killed_program(mode)
     old = Path("backup.db").read_bytes()
     with pytest.raises(SystemExit, match="2"):
@@ -62,7 +62,7 @@ def test_commands(url: str, command: str, mode: str) -> None:
 
 
 @pytest.mark.parametrize("old", [None, b"no database" * 100], ids=["deleted", "damaged"])
-def test_journals_without_their_database(url: str, old: bytes | None) -> None:
+def test_orphaned_journals_are_removed(url: str, old: bytes | None) -> None:
     async def back_up() -> None:
         connection = await pyrqlite.aio.connect(url)
         await connection.admin.backup("backup.db")
@@ -77,7 +77,7 @@ def test_journals_without_their_database(url: str, old: bytes | None) -> None:
 
 
 @pytest.mark.parametrize("mode", ["wal", "delete"])
-def test_a_file_in_use_stays(url: str, mode: str) -> None:
+def test_a_file_in_use_is_not_replaced(url: str, mode: str) -> None:
     with old_program(mode), closing(pyrqlite.connect(url)) as connection:
         files = set(Path().iterdir())
         with pytest.raises(pyrqlite.ProgrammingError, match="may be using"):

@@ -126,7 +126,7 @@ def test_reals_are_exact(server: RunningServer, connect: Connect, tmp_path: Path
         assert [*map(repr, copy.execute("SELECT a FROM t").get)] == [*map(repr, values)]
 
 
-def test_some_tables(connect: Connect) -> None:
+def test_dump_of_selected_tables(connect: Connect) -> None:
     connection, copy = connect(":memory:"), apsw.Connection(":memory:")
     given(connection, SCHEMA)
     connection.admin.track("posts")
@@ -138,7 +138,7 @@ def test_some_tables(connect: Connect) -> None:
         dumped(connection, "posts", "nope")
 
 
-def test_rows_that_would_not_restore(
+def test_dump_that_cannot_be_restored_is_refused(
     rqlited_factory: NodeFactory, connect: Connect, tmp_path: Path
 ) -> None:
     connection = connect(rqlited_factory().url)
@@ -201,7 +201,7 @@ def test_foreign_keys_stay_as_they_were(connect: Connect, io_mode: IOMode, fk: b
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fk", [False, True])
-def test_on_all_nodes_and_after_a_restart(
+def test_nodes_agree_after_a_load_and_a_restart(
     cluster_factory: ClusterFactory, connect: Connect, fk: bool
 ) -> None:
     cluster = cluster_factory(3, NodeOptions(foreign_keys=fk))

@@ -118,7 +118,7 @@ def test_ctrl_c_before_the_last_chunk(url: str, monkeypatch: pytest.MonkeyPatch)
         "INSERT INTO sale VALUES ('a', NULL) ON CONFLICT DO UPDATE SET id = 'b';",
     ],
 )
-def test_other_scripts_keep_their_actions(url: str, change: str) -> None:
+def test_ordinary_scripts_run_foreign_key_actions(url: str, change: str) -> None:
     script = [
         "CREATE TABLE line (sale REFERENCES sale ON DELETE SET NULL ON UPDATE SET NULL);",
         "CREATE TABLE sale (id TEXT PRIMARY KEY, next REFERENCES sale);",
@@ -132,7 +132,7 @@ def test_other_scripts_keep_their_actions(url: str, change: str) -> None:
 @pytest.mark.parametrize(
     "fk_server", [pytest.param("rqlited", marks=pytest.mark.rqlited)], indirect=True
 )
-def test_a_dump_of_the_shell_with_a_full_text_index(url: str) -> None:
+def test_sqlite_shell_dump_with_a_full_text_index(url: str) -> None:
     """The shell writes a virtual table into `sqlite_schema`. Only rqlited allows that."""
     create = "CREATE VIRTUAL TABLE words USING fts5(note)"
     with closing(sqlite3.connect(":memory:")) as database:

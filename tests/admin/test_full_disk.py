@@ -90,7 +90,7 @@ def commit_deposit(connection: Connection) -> None:
 
 
 @pytest.mark.parametrize("exactly_once", [True, False])
-def test_the_outcome_is_unknown(cluster: RqlitedCluster, exactly_once: bool) -> None:
+def test_writes_raise_outcome_unknown_error(cluster: RqlitedCluster, exactly_once: bool) -> None:
     leader = cluster.leader()
     with ExitStack() as stack:
         one, two = (
@@ -148,7 +148,9 @@ def test_the_recovery_guide(cluster: RqlitedCluster, role: str, tmp_path: Path) 
     assert totals(cluster) == [200] * 3
 
 
-def test_a_non_voter_is_named_only_after_a_loss(rqlited_binary: Path, tmp_path: Path) -> None:
+def test_check_reports_a_non_voter_only_after_a_lost_write(
+    rqlited_binary: Path, tmp_path: Path
+) -> None:
     with (
         running_cluster(rqlited_binary, tmp_path, 2, per_node={1: ("-raft-non-voter",)}) as cluster,
         connect(cluster) as connection,

@@ -133,7 +133,7 @@ def test_missing_function_is_accepted(server: RunningServer) -> None:
     )
 
 
-def test_wal(server: RunningServer, connect: Connect, capsys: Output) -> None:
+def test_file_in_use_in_wal_mode(server: RunningServer, connect: Connect, capsys: Output) -> None:
     with closing(apsw.Connection("app.db")) as program:
         program.pragma("journal_mode", "wal")
         program.execute("CREATE TABLE t (a); INSERT INTO t VALUES (1); BEGIN; DELETE FROM t")
@@ -156,7 +156,9 @@ def test_wal(server: RunningServer, connect: Connect, capsys: Output) -> None:
         ("DROP TABLE stock", ["sqlite_schema", "stock"]),
     ],
 )
-def test_differences(server: RunningServer, capsys: Output, change: str, tables: list[str]) -> None:
+def test_compare_lists_the_tables_that_differ(
+    server: RunningServer, capsys: Output, change: str, tables: list[str]
+) -> None:
     assert main(["load", server.url, write(SHOP)]) == 0
     assert main(["compare", server.url, write(change)]) == 1
     lines = capsys.readouterr().out.splitlines()
@@ -261,7 +263,7 @@ def test_load_survives_one_truncated_backup(
     assert main(["load", server.url, write(SHOP)]) == 0
 
 
-def test_bar_on_a_terminal(
+def test_progress_bar_on_a_terminal(
     server: RunningServer, capsys: Output, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)

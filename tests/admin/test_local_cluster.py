@@ -19,7 +19,7 @@ from pyrqlite.local_cluster import LocalCluster, _free_ports, find_rqlited, how_
 
 
 @pytest.mark.cluster
-def test_loses_its_leader_and_no_data(rqlite_cluster: LocalCluster) -> None:
+def test_data_survives_a_killed_leader(rqlite_cluster: LocalCluster) -> None:
     leader = rqlite_cluster.leader
     assert leader is not None
     with closing(pyrqlite.connect(rqlite_cluster.url, autocommit=True)) as connection:
@@ -32,7 +32,7 @@ def test_loses_its_leader_and_no_data(rqlite_cluster: LocalCluster) -> None:
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("flags", [[], ["-fk", "-extensions-path=vec0.so"]])
-def test_refuses_flags_that_change_what_its_log_does(flags: list[str], tmp_path: Path) -> None:
+def test_refuses_flags_that_would_change_log_replay(flags: list[str], tmp_path: Path) -> None:
     port = _free_ports(2)
     with LocalCluster(1, tmp_path, port, ["-fk"]):
         pass

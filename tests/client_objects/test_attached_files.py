@@ -75,7 +75,9 @@ def test_a_file_is_committed_with_the_cluster(connection: sqlite3.Connection, fi
     assert connection.execute("SELECT count(*) FROM log").fetchone() == (7,)
 
 
-def test_a_reader_of_the_file_stops_both_commits(connection: sqlite3.Connection, file: str) -> None:
+def test_a_locked_file_fails_the_cluster_commit_too(
+    connection: sqlite3.Connection, file: str
+) -> None:
     connection.executescript(f"PRAGMA busy_timeout = 0; ATTACH '{file}' AS part")
     with closing(apsw.Connection(file)) as reader:
         reader.execute("BEGIN; SELECT * FROM line").fetchall()
@@ -115,6 +117,6 @@ def test_a_cluster_cannot_be_attached(server: RunningServer, tmp_path: Path, fil
         assert (listed["main"], listed["part"]) == (path, file)
 
 
-def test_the_driver_itself_attaches_nothing(server: RunningServer, file: str) -> None:
+def test_native_connections_refuse_attach(server: RunningServer, file: str) -> None:
     with closing(pyrqlite.connect(server.url)) as own, pytest.raises(pyrqlite.NotSupportedError):
         own.execute("ATTACH ? AS part", (file,))

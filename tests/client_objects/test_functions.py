@@ -143,7 +143,7 @@ def test_a_server_in_another_time_zone_drops_no_rows(
         time.tzset()
 
 
-def test_a_query_sees_own_writes_and_definitions(compare: Compare) -> None:
+def test_a_query_sees_uncommitted_writes_and_ddl(compare: Compare) -> None:
     def run(each: Any) -> Any:
         each.execute("INSERT INTO customer (id, name) VALUES ('aa', 'new')")
         each.execute("DELETE FROM customer WHERE id = '9d'")
@@ -154,7 +154,7 @@ def test_a_query_sees_own_writes_and_definitions(compare: Compare) -> None:
     assert compare(run)[0][-1] == ("NEW",)
 
 
-def test_a_query_sees_the_definitions_of_other_programs(
+def test_a_query_sees_ddl_from_other_clients(
     connection: sqlite3.Connection, server: RunningServer
 ) -> None:
     assert len(connection.execute("SELECT *, shout(what) FROM log").fetchone()) == 2
@@ -197,7 +197,7 @@ def test_only_the_needed_rows_are_fetched(
         connection.execute("SELECT name FROM customer ORDER BY shout(name)")
 
 
-def test_other_queries_cost_no_more(connection: sqlite3.Connection) -> None:
+def test_queries_without_python_functions_take_one_request(connection: sqlite3.Connection) -> None:
     connection.execute("SELECT * FROM log")
     sent = counting(connection)
     connection.execute("SELECT lower(name) FROM customer")

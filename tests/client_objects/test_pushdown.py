@@ -176,7 +176,7 @@ def test_a_column_keeps_its_affinity_and_collation(
     ],
 )
 @pytest.mark.every_case
-def test_a_join_keeps_an_index_that_the_server_would_not_make(
+def test_pushdown_is_skipped_if_it_would_lose_an_index(
     compare: Compare, monkeypatch: pytest.MonkeyPatch, key: str, condition: str, is_pushed: bool
 ) -> None:
     run(compare, f"CREATE TEMP TABLE tier (low INTEGER {key})")

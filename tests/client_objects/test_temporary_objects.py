@@ -165,7 +165,7 @@ def test_executemany_is_all_or_nothing(connection: sqlite3.Connection) -> None:
     assert connection.execute("SELECT count(*) FROM picked").fetchone() == (4,)
 
 
-def test_private_statements_send_nothing(connection: sqlite3.Connection) -> None:
+def test_temp_only_statements_send_no_requests(connection: sqlite3.Connection) -> None:
     sent = counting(connection)
     connection.executescript(PICKED)
     with connection:
@@ -175,7 +175,7 @@ def test_private_statements_send_nothing(connection: sqlite3.Connection) -> None
 
 
 @pytest.mark.parametrize("others", [0, 2000])
-def test_only_the_rows_of_its_keys_are_fetched(
+def test_join_fetches_only_matching_server_rows(
     connection: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch, others: int
 ) -> None:
     monkeypatch.setattr(

@@ -23,7 +23,7 @@ def _tables(one: Connection, other: Connection) -> None:
     one.commit()
 
 
-def test_no_other_connection_sees_it(one: Connection, other: Connection) -> None:
+def test_temp_table_is_private_to_its_connection(one: Connection, other: Connection) -> None:
     with pytest.raises(pyrqlite.ProgrammingError, match="no such table: seen"):
         other.execute("SELECT * FROM seen")
     other.execute(SEEN)
@@ -31,7 +31,7 @@ def test_no_other_connection_sees_it(one: Connection, other: Connection) -> None
     assert query(one, "SELECT * FROM seen") == []
 
 
-def test_its_writes_wait_for_the_commit(one: Connection) -> None:
+def test_temp_writes_are_transactional(one: Connection) -> None:
     for end, rows in ((one.rollback, []), (one.commit, [(1, 10)])):
         one.execute("INSERT INTO seen SELECT id, a FROM t WHERE id = 1")
         assert one.in_transaction
@@ -63,7 +63,7 @@ def test_a_conflict_undoes_both_sides(one: Connection, other: Connection) -> Non
     assert query(one, "SELECT * FROM seen UNION ALL SELECT * FROM plain") == []
 
 
-def test_a_deferred_foreign_key_stops_both_commits(connect: Connect, other: Connection) -> None:
+def test_a_deferred_foreign_key_fails_both_commits(connect: Connect, other: Connection) -> None:
     one = connect()
     one._session.state.foreign_keys = True
     one.execute(
@@ -81,7 +81,7 @@ def test_a_stream_reads_the_temp_table_that_shadows_a_server_table(one: Connecti
     assert [*one.cursor().stream("SELECT id FROM t ORDER BY id", size=1)] == [(6,), (7,)]
 
 
-def test_it_cannot_be_queued(other: Connection) -> None:
+def test_temp_writes_cannot_be_queued(other: Connection) -> None:
     other.execute("CREATE TEMP TABLE t (id)")
     with pytest.raises(pyrqlite.NotSupportedError, match="queue"):
         other.execute("DELETE FROM t", queue=True)
@@ -135,5 +135,5 @@ assert connection.execute("SELECT * FROM seen").fetchall() == [(1,)]
 
 @pytest.mark.slow
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="there are no forks here")
-def test_a_forked_process_has_its_own(server: RunningServer) -> None:
+def test_a_forked_process_has_its_own_temp_tables(server: RunningServer) -> None:
     subprocess.run([sys.executable, "-c", FORK, server.url], timeout=60, check=True)

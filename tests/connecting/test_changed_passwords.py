@@ -100,7 +100,7 @@ def test_wrong_password_does_not_hide_the_schema(vault: Vault, connect: Connect)
     assert one._session.database.schema_cache.schema is not None
 
 
-def test_function_that_fails(vault: Vault, connect: Connect) -> None:
+def test_password_function_raises(vault: Vault, connect: Connect) -> None:
     passwords = ["old"]
     one = connect(vault.node.url, user="app", password=lambda: passwords.pop())
     with pytest.raises(AccessDeniedError, match="IndexError"):

@@ -93,7 +93,7 @@ def test_the_shell_has_only_double_quotes(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 @pytest.mark.slow
-def test_there_is_no_fork(server: RunningServer) -> None:
+def test_run_command_works_without_fork(server: RunningServer) -> None:
     main = "import os, runpy; vars(os).pop('fork', None); runpy.run_module('pyrqlite', run_name='__main__')"
     run = ("-c", main, "run", "--database", f"app.db={server.url}", "--")
     program = "import sqlite3; sqlite3.connect('app.db').execute('CREATE TABLE t (a)'); exit(7)"
@@ -105,13 +105,13 @@ def test_there_is_no_fork(server: RunningServer) -> None:
 
 
 @pytest.mark.slow
-def test_a_command_in_a_pipe() -> None:
+def test_piped_command_output_is_utf8() -> None:
     with EmbeddedServer("星.db") as server:
         done = python("-m", "pyrqlite", "status", server.url)
     assert "星" in done.stdout.decode(), done.stderr
 
 
 @pytest.mark.slow
-def test_the_demo_in_a_pipe() -> None:
+def test_demo_runs_with_piped_output() -> None:
     done = python(str(Path(__file__).parents[2] / "examples" / "demo.py"))
     assert b"Nothing was lost" in done.stdout, done.stderr

@@ -103,7 +103,7 @@ def test_an_open_connection_follows_the_name_and_sees_the_new_schema(
     assert (row and tuple(row), sales(blue), sales(green)) == ((1, 9, "green"), [0, 1, 2], [9])
 
 
-def test_an_event_loop_follows(dns: Dns, blue: str, green: str) -> None:
+def test_an_asyncio_connection_follows_the_name(dns: Dns, blue: str, green: str) -> None:
     async def main() -> None:
         connection = await aio.connect(URL, autocommit=True)
         await connection.execute(INSERT, [1])
@@ -116,7 +116,7 @@ def test_an_event_loop_follows(dns: Dns, blue: str, green: str) -> None:
 
 
 @pytest.mark.parametrize("then", ["COMMIT", "SELECT * FROM sale"])
-def test_a_transaction_has_to_run_again(dns: Dns, blue: str, green: str, then: str) -> None:
+def test_an_open_transaction_gets_a_conflict(dns: Dns, blue: str, green: str, then: str) -> None:
     with closing(pyrqlite.connect(URL)) as connection:
         connection.execute(INSERT, [1])
         dns.point_to(green)
@@ -138,7 +138,7 @@ def test_a_reader_continues_without_a_rollback(dns: Dns, blue: str, green: str) 
         assert connection.execute("SELECT n FROM sale").fetchall() == [(7,)]
 
 
-def test_a_lost_write_is_not_sent_to_a_copy(
+def test_a_lost_write_is_not_resent_to_the_new_cluster(
     dns: Dns, blue: str, green: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real, writes = BlockingTransport.send, []
@@ -162,7 +162,7 @@ def test_a_lost_write_is_not_sent_to_a_copy(
 
 
 @pytest.mark.parametrize("hangs", [False, True])
-def test_a_working_process_needs_no_resolver(dns: Dns, blue: str, hangs: bool) -> None:
+def test_a_connected_process_survives_a_dns_outage(dns: Dns, blue: str, hangs: bool) -> None:
     run(URL, "INSERT INTO sale(n) VALUES (1)")
     if hangs:
         dns.is_answering.clear()

@@ -23,7 +23,7 @@ from tests.support.servers import ClusterFactory, NodeFactory, fresh
 from tests.support.write_queue import write_by_queue
 
 
-class TestSilence:
+class TestSuspendedNode:
     """A node that is stopped: its ports are open, and nothing answers."""
 
     def test_reads(
@@ -178,7 +178,7 @@ class TestCluster:
         assert rows.fetchall() == [(1,)]
         assert connection.execute("SELECT a FROM t", level="auto").fetchall() == [(1,)]
 
-    def test_a_follower_shows_the_last_write(
+    def test_at_least_reads_the_last_write_on_any_node(
         self, rqlited_cluster: RqlitedCluster, connect: Connect
     ) -> None:
         fresh(rqlited_cluster.leader().url)
@@ -320,7 +320,9 @@ class TestForeignKeys:
         assert connection.execute("SELECT id FROM child").fetchall() == [(1,)]
         assert connection.execute("SELECT id FROM later").fetchall() == [(9,)]
 
-    def test_pragma_names_the_flag(self, rqlited_node: RqlitedNode, connect: Connect) -> None:
+    def test_pragma_error_mentions_the_fk_flag(
+        self, rqlited_node: RqlitedNode, connect: Connect
+    ) -> None:
         fresh(rqlited_node.url)
         connection = connect(rqlited_node.url)
         with pytest.raises(NotSupportedError, match="-fk"):

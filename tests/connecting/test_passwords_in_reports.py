@@ -134,7 +134,7 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("use", USES)
-def test_locals(use: str, address: str) -> None:
+def test_password_is_not_in_traceback_locals(use: str, address: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         for url in (
             f"http://app:{SECRET}@127.0.0.1:1/?discovery=0",
@@ -155,7 +155,9 @@ def test_locals(use: str, address: str) -> None:
 
 
 @pytest.mark.parametrize("is_in_url", [False, True])
-def test_environment_of_a_child(address: str, tmp_path: Path, is_in_url: bool) -> None:
+def test_child_gets_the_password_only_in_password_variables(
+    address: str, tmp_path: Path, is_in_url: bool
+) -> None:
     program = (
         "import os, sqlite3; print(sqlite3.connect('a.db').execute('SELECT 7').fetchone());"
         f"print([k for k, v in os.environ.items() if '{SECRET}' in v and 'PASSWORD' not in k])"

@@ -148,7 +148,7 @@ def test_malformed_urls_of_sqlalchemy(rest: str) -> None:
 
 
 @pytest.mark.parametrize("url", ["http://h:4001", "HTTPS://app:pw@a,b/?level=none", "rqlite://h"])
-def test_url_that_became_a_path(url: str) -> None:
+def test_url_mangled_into_a_path_is_refused(url: str) -> None:
     path = Path(url)
     path.parent.mkdir(parents=True)
     connects: list[Callable[[], object]] = [
@@ -238,7 +238,7 @@ class TestCommandLine:
         main([command, f"http://bob:pw@{host}"])
         assert b"Basic Ym9iOnB3\r" in received[-1]
 
-    def test_input_is_not_taken_for_the_password(self) -> None:
+    def test_piped_input_is_not_read_as_the_password(self) -> None:
         done = subprocess.run(
             [sys.executable, "-m", "pyrqlite", "load", "--yes", "http://bob@127.0.0.1:1", "-"],
             input=b"SELECT 1;\n",

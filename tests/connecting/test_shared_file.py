@@ -236,6 +236,6 @@ os.kill(os.getpid(), signal.SIGKILL)
         assert connection.execute("SELECT number FROM t").fetchall() == [(1,), (2,)]
 
 
-def test_only_the_user_reads_the_password(tmp_path: Path) -> None:
+def test_only_the_owner_can_read_the_lock_file(tmp_path: Path) -> None:
     with pyrqlite.connect(f"file:{tmp_path / 'kept'}"):
         assert os.stat(tmp_path / "kept-lock").st_mode & 0o077 == 0

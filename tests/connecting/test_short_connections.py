@@ -92,11 +92,11 @@ def test_null_pool(url: str, sockets: list[socket.socket]) -> None:
     assert cost(work, sockets) == (10, 0, 0)
 
 
-def test_connecting_takes_few_calls(url: str) -> None:
+def test_connecting_takes_few_function_calls(url: str) -> None:
     assert measure(lambda: pyrqlite.connect(url, autocommit=True).close()).calls < 50
 
 
-def test_a_loop_for_each_request(
+def test_new_event_loop_per_request(
     tls_url: str, files: Files, sockets: list[socket.socket], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each needs a socket and compares the schema, but needs no TLS context and no entry."""
@@ -120,7 +120,7 @@ def test_a_renewed_certificate(tls_url: str, files: Files, io_mode: IOMode, tmp_
         assert connection.execute("SELECT 1").fetchall() == [(1,)]
 
 
-def test_other_credentials(io_mode: IOMode, tmp_path: Path) -> None:
+def test_wrong_password_does_not_reuse_a_cached_login(io_mode: IOMode, tmp_path: Path) -> None:
     users = write_users([User("ann", "right", ("all",))], tmp_path)
     with EmbeddedServer(None, Options(auth=str(users))) as server:
         page(server.url, TABLE, io_mode, user="ann", password="right")

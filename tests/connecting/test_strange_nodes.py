@@ -261,7 +261,7 @@ def test_ipv6(connect: Connect, transport: dict[str, Any]) -> None:
         )
 
 
-def test_threads_share_one_search() -> None:
+def test_threads_share_one_leader_search() -> None:
     shared = Cluster(DriverOptions(host="a,b,c"))
     waiting: set[int] = set()
     asked: list[str] = []

@@ -47,7 +47,7 @@ def test_opentelemetry(server: RunningServer, io_mode: IOMode) -> None:
 
 
 @pytest.mark.parametrize("sql", [False, True])
-def test_span_of_an_error_has_sql_only_if_asked(sql: bool) -> None:
+def test_error_span_includes_sql_only_if_enabled(sql: bool) -> None:
     pytest.importorskip("opentelemetry.sdk", reason="opentelemetry-sdk is not installed")
     from opentelemetry.sdk.trace import TracerProvider
     from opentelemetry.sdk.trace.export import SimpleSpanProcessor

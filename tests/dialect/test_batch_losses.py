@@ -113,7 +113,9 @@ def test_clauses_survive(fk_server: str, level: str) -> None:
         ("TEXT", "CREATE TRIGGER audit AFTER DELETE ON bill BEGIN SELECT 1; END", "trigger audit"),
     ],
 )
-def test_other_losses_are_named(engine: sa.Engine, column: str, ddl: str, loss: str) -> None:
+def test_dropped_clauses_cause_a_warning(
+    engine: sa.Engine, column: str, ddl: str, loss: str
+) -> None:
     with engine.begin() as connection:
         connection.exec_driver_sql(f"CREATE TABLE bill (old INT, code {column})")
         connection.exec_driver_sql(ddl)

@@ -76,7 +76,7 @@ class TestReadLevels:
             connection.execute(text("SELECT 1"), execution_options={"rqlite_level": "sloppy"})
 
 
-class TestNodesThatGoAway:
+class TestNodeFailures:
     @pytest.mark.parametrize("pre_ping", [False, True])
     def test_restart_under_a_pool(self, rqlited_factory: NodeFactory, pre_ping: bool) -> None:
         node = rqlited_factory()
@@ -109,7 +109,7 @@ class TestNodesThatGoAway:
             assert connection.scalars(text("SELECT a FROM t ORDER BY a")).all() == [1, 2]
         engine.dispose()
 
-    def test_program_starts_without_a_leader(self, cluster_factory: ClusterFactory) -> None:
+    def test_engine_connects_without_a_leader(self, cluster_factory: ClusterFactory) -> None:
         cluster = cluster_factory()
         with closing(pyrqlite.connect(cluster.urls[0], autocommit=True)) as driver:
             driver.execute("CREATE TABLE t (a)")

@@ -200,7 +200,7 @@ def outcomes(connection: Connection) -> dict[object, str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("broken", [False, True])
-def test_oddities_as_in_sqlite(engine: Engine, broken: bool) -> None:
+def test_unusual_schemas_match_sqlite(engine: Engine, broken: bool) -> None:
     answers = []
     for each in (create_engine("sqlite://"), engine):
         with each.connect() as connection:
@@ -211,7 +211,7 @@ def test_oddities_as_in_sqlite(engine: Engine, broken: bool) -> None:
     assert answers[0] == answers[1]
 
 
-def test_an_inspector_may_be_kept(filled: Engine) -> None:
+def test_inspector_can_be_reused_after_ddl(filled: Engine) -> None:
     inspector = inspect(filled)
     inspector.reflect_table(Table("parent", MetaData()), None)
     with filled.begin() as connection:
@@ -222,7 +222,7 @@ def test_an_inspector_may_be_kept(filled: Engine) -> None:
     assert [column["name"] for column in inspector.get_columns("parent")][-1] == "extra"
 
 
-def test_a_server_that_is_gone() -> None:
+def test_unreachable_server_invalidates_the_connection() -> None:
     with EmbeddedServer(None) as server:
         engine = create_engine(dialect_url(server.url), connect_args={"retry": NO_RETRY})
         connection = engine.connect()

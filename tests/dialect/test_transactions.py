@@ -219,7 +219,7 @@ class TestRunTransaction:
         assert attempts == [0, 10]
         assert self.price(counted) == 11
 
-    def test_gives_up(self, counted: Engine) -> None:
+    def test_raises_after_the_last_attempt(self, counted: Engine) -> None:
         def interfere() -> None:
             with counted.begin() as other:
                 self.increment(other)

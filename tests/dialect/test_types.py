@@ -96,7 +96,7 @@ def test_dates_written_in_iso_format_are_parsed(engine: Engine) -> None:
 
 
 @pytest.mark.parametrize("query", ["?detect_types=3", "?detect_types=1"])
-def test_dates_of_the_driver(make_engine: MakeEngine, query: str) -> None:
+def test_dates_round_trip_with_driver_converters(make_engine: MakeEngine, query: str) -> None:
     engine = make_engine(query)
     table = Table(
         "t", MetaData(), Column("d", sa.Date), Column("t", sa.TIMESTAMP), Column("dt", sa.DateTime)
@@ -202,7 +202,7 @@ class TestKeys:
             stored = connection.execute(select(key).where(tag.c.name == "new")).one()
         assert told.inserted_primary_key == stored
 
-    def test_autoincrement_never_gives_a_key_twice(self, engine: Engine) -> None:
+    def test_autoincrement_never_reuses_a_key(self, engine: Engine) -> None:
         table = Table(
             "t", MetaData(), Column("id", sa.Integer, primary_key=True), sqlite_autoincrement=True
         )
@@ -256,7 +256,7 @@ class TestFunctions:
         with engine.connect() as connection:
             assert connection.execute(select(*quotients)).one() == (-2.0, 5e29, -5e29, "3.0", "3")
 
-    def test_floor_division_does_not_look_at_its_operands_text(self) -> None:
+    def test_floor_division_keeps_an_explicit_floor_call(self) -> None:
         quotient = func.FLOOR(sa.column("x"), type_=sa.Integer) // sa.column("y", sa.Integer)
         assert str(quotient.compile(dialect=sa.URL.create("rqlite").get_dialect()())) == (
             "FLOOR(x) / y"

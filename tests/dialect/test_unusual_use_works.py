@@ -53,7 +53,7 @@ class TestKeysOfManyRows:
                     session.flush()
                 session.rollback()
 
-    def test_gaps_and_given_keys(self, filled: Engine) -> None:
+    def test_gaps_and_explicit_keys(self, filled: Engine) -> None:
         with Session(filled) as session:
             session.add_all([Author(id=50, name="x"), *(Author(name=f"n{n}") for n in range(9))])
             session.flush()
@@ -108,7 +108,7 @@ class TestNames:
         "[b]",
     )
 
-    def test_odd_columns_and_tables(self, engine: Engine) -> None:
+    def test_unusual_column_and_table_names(self, engine: Engine) -> None:
         for name in self.NAMES:
             table = Table(
                 name,
@@ -173,7 +173,7 @@ class TestSavepoints:
             names = set(session.scalars(select(Author.name)))
         assert names == {f"kept{depth}" for depth in range(4)}
 
-    def test_after_a_conflict_the_session_goes_on(self, filled: Engine) -> None:
+    def test_session_is_usable_after_a_conflict(self, filled: Engine) -> None:
         with filled.begin() as connection:
             connection.execute(insert(Author), [{"name": "ann"}])
         with Session(filled) as session:
@@ -221,7 +221,7 @@ class TestConcurrency:
             assert sorted(author.name for author in authors) == ["a0", "a1", "a2"]
             assert sum(len(author.books) for author in authors) == 30
 
-    def test_versions(self, engine: Engine) -> None:
+    def test_version_id_column(self, engine: Engine) -> None:
         metadata = MetaData()
         table = Table(
             "v",
@@ -382,7 +382,7 @@ class TestStatements:
             session.execute(delete(Author).where(hard[2]))
             assert session.scalars(select(Author.name)).all() == ["c!!"]
 
-    def test_commit_as_a_value(self, filled: Engine) -> None:
+    def test_transaction_keywords_as_values(self, filled: Engine) -> None:
         with filled.begin() as connection:
             connection.execute(
                 insert(Author), [{"name": word} for word in ("COMMIT", "; ROLLBACK --", "END")]

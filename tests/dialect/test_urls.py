@@ -75,7 +75,7 @@ def test_server_urls(url: str, options: dict[str, Any]) -> None:
     assert arguments(url) == (None, options)
 
 
-def test_several_hosts_survive_as_text() -> None:
+def test_multiple_hosts_round_trip_through_a_url_string() -> None:
     url = URL.create("rqlite", host="a:4001,b:4003", query={"level": "none"})
     assert make_url(str(url)) == url
     assert arguments(str(url))[1] == {"host": "a:4001,b:4003", "level": "none"}

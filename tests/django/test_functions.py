@@ -69,7 +69,7 @@ def test_inlining_preserves_strings_identifiers_and_parameter_order() -> None:
 
 
 @pytest.mark.parametrize("value", ["random()", "(SELECT 1)", "'" + "long" * 500 + "'"])
-def test_a_query_evaluates_some_values_once(value: str) -> None:
+def test_some_values_are_not_inlined_in_queries(value: str) -> None:
     sql = bind("a", value, "a-a")
     assert inline(sql, (), Place.QUERY) == (sql, ())
 

@@ -101,7 +101,7 @@ def start(tmp_path: Path) -> Iterator[Any]:
         ("alembic", "dies", 3),
     ],
 )
-def test_others_wait(
+def test_concurrent_runs_wait_for_the_lock(
     rqlited_cluster: Any, start: Any, program: str, fate: str, machines: int
 ) -> None:
     urls = rqlited_cluster.urls

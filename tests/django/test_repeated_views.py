@@ -143,7 +143,7 @@ def test_session_and_messages(is_changed_before: bool, client: Client) -> None:
     assert client.session["cart"] == ["gift"] * is_changed_before + ["piano"]
 
 
-def test_session_that_a_cache_has_saved(client: Client) -> None:
+def test_view_is_not_retried_after_saving_a_cached_session(client: Client) -> None:
     engine = "django.contrib.sessions.backends.cached_db"
     with override_settings(SESSION_ENGINE=engine), pytest.raises(SerializationError):
         Client().post("/", view=twice(lambda request: request.session.save(), []))

@@ -104,7 +104,7 @@ class TestRebuild:
             Customer.objects.create(name="ann")
 
     @pytest.mark.parametrize("autocommit", [True, False])
-    def test_copies_once_beside_a_writer(
+    def test_table_is_copied_once_with_a_concurrent_writer(
         self, tables: Any, monkeypatch: pytest.MonkeyPatch, autocommit: bool
     ) -> None:
         recorder = MigrationRecorder(connection)
@@ -303,7 +303,7 @@ def test_check_warns_of_foreign_keys(tables: Any) -> None:
     assert all("-fk" in warning.hint for warning in found)
 
 
-def test_an_added_foreign_key_has_its_references(tables: Any) -> None:
+def test_an_added_foreign_key_gets_a_references_clause(tables: Any) -> None:
     was_enforced = tables.features.supports_foreign_keys
     key = changed(models.ForeignKey(Order, models.DO_NOTHING, null=True, related_name="+"), "last")
     key.remote_field.field_name = "id"

@@ -334,7 +334,7 @@ def test_a_value_beyond_the_limits_is_refused(values: dict[str, Any]) -> None:
     assert not sample.objects.exists()
 
 
-def test_functions_of_windows_and_counts() -> None:
+def test_functions_applied_to_windows_and_aggregates() -> None:
     sample = model()
     create(sample)
     fill(sample)

@@ -215,7 +215,7 @@ class TestTestDatabases:
 
 @pytest.mark.usefixtures("shop")
 class TestConnections:
-    def test_health(self, url: str) -> None:
+    def test_is_usable(self, url: str) -> None:
         assert connection.is_usable()
         dead = DatabaseWrapper({**connection.settings_dict, "NAME": "http://127.0.0.1:1"}, "dead")
         with pytest.raises(OperationalError):
@@ -280,7 +280,7 @@ class TestConnections:
         assert not Order.objects.exists()
         assert Customer.objects.create(name="ann").pk == 1
 
-    def test_keys_go_in_one_query(self) -> None:
+    def test_bulk_batch_size(self) -> None:
         key, name = (Customer._meta.get_field(field) for field in ("id", "name"))
         assert connection.ops.bulk_batch_size([key], range(40_000)) == 32_766
         assert connection.ops.bulk_batch_size([key, name], range(40_000)) < 2000
@@ -314,7 +314,7 @@ class TestFunctions:
             "-r"
         ).first().r == pytest.approx(40**0.5)
 
-    def test_statistics_have_no_window(self) -> None:
+    def test_statistical_aggregates_refuse_windows(self) -> None:
         spread = models.Window(StdDev("balance"))
         with pytest.raises(NotSupportedError, match=r"STDDEV_POP.*cannot be used as a window"):
             list(Customer.objects.annotate(spread=spread))
@@ -348,6 +348,6 @@ def test_memory_is_shared_by_threads_and_outlives_connections() -> None:
 
 
 @override_settings(USE_TZ=False)
-def test_without_zones(shop: Any) -> None:
+def test_extract_without_time_zone_support(shop: Any) -> None:
     Customer.objects.create(name="ann", since=datetime.datetime(2024, 1, 1, 5))
     assert Customer.objects.annotate(h=ExtractHour("since")).get().h == 5

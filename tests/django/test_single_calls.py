@@ -282,7 +282,7 @@ def test_call_that_needs_no_lock_takes_none(call: Callable[[int], object], entri
     assert not connection.connection.in_transaction
 
 
-def test_lock_costs_one_entry() -> None:
+def test_lock_costs_one_raft_entry() -> None:
     user = User.objects.get()
     groups = Group.objects.bulk_create([Group(name=n) for n in range(4)])
     user.groups.set(groups)

@@ -201,7 +201,7 @@ class TestConflicts:
             in_a_thread(lambda: self.take(20))
         assert Customer.objects.get().balance == 70
 
-    def test_row_that_another_inserted_first_is_an_integrity_error(self) -> None:
+    def test_concurrent_duplicate_is_an_integrity_error(self) -> None:
         with pytest.raises(UniqueConflictError) as raised, transaction.atomic():
             Customer.objects.create(name="bob")
             in_a_thread(lambda: Customer.objects.create(name="bob"))
@@ -213,7 +213,7 @@ class TestConflicts:
             in_a_thread(lambda: Customer.objects.create(name="bob"))
             Customer.objects.create(name="cy")
 
-    def test_get_or_create_finds_what_another_created(
+    def test_get_or_create_finds_a_concurrently_created_row(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         ours = Customer.objects.all()
@@ -294,7 +294,7 @@ class TestRetrying:
         assert attempts == [1]
         assert names() == []
 
-    def test_takes_a_view_out_of_atomic_requests(self) -> None:
+    def test_exempts_a_view_from_atomic_requests(self) -> None:
         view = retry_on_conflict(lambda request: HttpResponse())
         assert view._non_atomic_requests == {"default"}  # type: ignore[attr-defined]
 
@@ -336,7 +336,7 @@ class TestSelectForUpdate:
             assert in_a_thread(transaction.atomic(pay)) is None
         assert not unpaid.exists()
 
-    def test_others_wait(self) -> None:
+    def test_concurrent_transactions_wait_for_the_lock(self) -> None:
         Customer.objects.create(name="ann", balance=100)
 
         def take() -> None:

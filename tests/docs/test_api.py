@@ -29,7 +29,7 @@ MODULES = [
 
 
 @pytest.mark.parametrize("module", ["pyrqlite", *MODULES])
-def test_the_page_has_what_a_module_exports(module: str) -> None:
+def test_page_lists_all_module_exports(module: str) -> None:
     package, _, last = module.rpartition(".")
     if last in OPTIONAL:
         pytest.importorskip(last)
@@ -53,7 +53,7 @@ def test_methods_have_docstrings(name: str) -> None:
 
 
 @pytest.mark.parametrize("framework", ["django", "sqlalchemy"])
-def test_the_page_has_the_names_for_a_framework(framework: str) -> None:
+def test_page_lists_all_framework_exports(framework: str) -> None:
     pytest.importorskip(framework)
     package = f"{framework}_rqlite"
     module = import_module(package)

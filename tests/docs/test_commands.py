@@ -69,9 +69,9 @@ OTHER_BLOCKS = [
     ("architecture.md", "mermaid", "test_architecture.py"),
     ("architecture.md", "py", "not run: one line from inside a generator"),
     ("backup-and-restore.md", "console", "not run: needs cron"),
-    ("cluster.md", "py", "test_examples_that_need_more"),
+    ("cluster.md", "py", "test_examples_with_extra_requirements"),
     ("docker-compose.md", "yaml", "test_cluster_pages.py"),
-    ("first-steps.md", "py", "test_examples_that_need_more"),
+    ("first-steps.md", "py", "test_examples_with_extra_requirements"),
     ("kubernetes.md", "yaml", "test_cluster_pages.py"),
     ("limits.md", "sql", "not run: a statement before and after the driver splits it"),
     ("load-balancers.md", "cfg", "tests/connecting/test_load_balancer.py"),
@@ -100,7 +100,7 @@ def unlisted_commands(page: Path) -> list[str]:
     return [line for line in commands(page) if not line.startswith((*NOT_RUN, *RUN_ELSEWHERE))]
 
 
-def test_no_block_is_left_out() -> None:
+def test_every_code_block_is_covered() -> None:
     assert {*ALL_PAGES} == {*PAGES, *TASKS, PROGRAMS}
     others = []
     for page in ALL_PAGES:

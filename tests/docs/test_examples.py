@@ -41,7 +41,7 @@ def test_examples_run(page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         pytest.param("cluster.md", marks=[pytest.mark.slow, pytest.mark.cluster]),
     ],
 )
-def test_examples_that_need_more(
+def test_examples_with_extra_requirements(
     page: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Blocks of the language `py` do not run everywhere."""
@@ -59,7 +59,7 @@ def test_examples_that_need_more(
     [page for page in TASKS if page not in CLUSTER_TASKS or find_rqlited() is None],
     ids=lambda page: f"{page.parent.name}-{page.stem}",
 )
-def test_steps_before_the_servers(
+def test_steps_that_need_no_rqlited(
     page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

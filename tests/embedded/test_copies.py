@@ -41,7 +41,7 @@ def read(path: Path, data: bytes, sql: str) -> list[Any]:
     ("query", "mode"),
     [("", b"\2\2"), ("fmt=odd", b"\2\2"), ("vacuum", b"\1\1"), ("fmt=delete", b"\1\1")],
 )
-def test_binary(filled: Ask, tmp_path: Path, query: str, mode: bytes) -> None:
+def test_binary_backup(filled: Ask, tmp_path: Path, query: str, mode: bytes) -> None:
     reply = filled("GET", "/db/backup?" + query)
     assert reply.headers["content-type"] == "application/octet-stream"
     assert reply.body[18:20] == mode
@@ -51,7 +51,7 @@ def test_binary(filled: Ask, tmp_path: Path, query: str, mode: bytes) -> None:
         assert rows == [("it's\né", b"\0\xff")]
 
 
-def test_text(filled: Ask) -> None:
+def test_sql_backup(filled: Ask) -> None:
     reply = filled("GET", "/db/backup?fmt=sql")
     assert reply.headers["content-type"] == "application/sql"
     text = reply.body.decode()
@@ -74,7 +74,7 @@ def test_formats_that_cannot_be_vacuumed(local: Ask) -> None:
         assert reply.refusal == (500, "invalid backup format\n")
 
 
-def test_loading_text(ask: Ask) -> None:
+def test_loading_sql(ask: Ask) -> None:
     reply = ask("POST", "/db/load", b"CREATE TABLE t (a); INSERT INTO t VALUES (1),(2);")
     assert reply.results == [{"last_insert_id": 2, "rows_affected": 2}]
     assert reply.headers["content-type"] == "text/plain; charset=utf-8"
@@ -92,7 +92,7 @@ def test_loading_text(ask: Ask) -> None:
     assert pragma == {"results": [], "error": "disallowed pragma"}
 
 
-def test_loading_a_long_text(local: Ask) -> None:
+def test_loading_a_long_script(local: Ask) -> None:
     inserts = [f"INSERT INTO t VALUES ({number}, 'a;b')" for number in range(20_000)]
     script = ";\n".join(["BEGIN", "CREATE TABLE t (a PRIMARY KEY, b)", *inserts, "COMMIT"])
     assert local("POST", "/db/load", script.encode()).results == [

@@ -41,7 +41,7 @@ def forms(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     [LIBRARY, "folder", "all.zip", "all.tar.gz", "empty,folder"],
     ids=lambda paths: Path(paths).name,
 )
-def test_forms(paths: str | Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_accepted_path_formats(paths: str | Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with connect(paths) as connection:
         monkeypatch.chdir("empty")
         connection.execute(f"CREATE TABLE t AS {LENGTH}")
@@ -56,7 +56,7 @@ def test_unloadable_extension(paths: str, capsys: pytest.CaptureFixture[str]) ->
     assert paths in capsys.readouterr().err
 
 
-def test_the_flag() -> None:
+def test_command_line_flag_is_parsed() -> None:
     assert parse(["-extensions-path=a,b", "data"])[1].extensions_path == "a,b"
 
 

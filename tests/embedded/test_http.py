@@ -76,7 +76,7 @@ def test_a_request_byte_by_byte(wire: Wire) -> None:
     assert wire.read_until(ANSWER).startswith(b"HTTP/1.1 200 OK\r\n")
 
 
-def test_chunks(wire: Wire) -> None:
+def test_chunked_request_body(wire: Wire) -> None:
     chunked = b"Transfer-Encoding: chunked"
     for chunks in (
         b'5\r\n["sel\r\n7;x=y\r\nect 1"]\r\n0\r\nX: y\r\n\r\n',
@@ -97,7 +97,7 @@ def test_continue(wire: Wire) -> None:
     wire.read_until(ANSWER)
 
 
-def test_old_clients(wire: Wire) -> None:
+def test_http_1_0_clients(wire: Wire) -> None:
     wire.send(b"GET /readyz?noleader HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
     reply = wire.read_until(b"[+]node ok")
     assert reply.startswith(b"HTTP/1.0 200 OK\r\n")
@@ -155,7 +155,7 @@ def test_partial_request_times_out(
     assert wire.read_all() == b""
 
 
-def test_silent_clients_lock_nobody_out(
+def test_idle_clients_are_evicted_at_the_connection_limit(
     monkeypatch: pytest.MonkeyPatch, served: EmbeddedServer
 ) -> None:
     monkeypatch.setattr(http, "_MAX_CONNECTIONS", 5)
@@ -227,14 +227,14 @@ def test_truncated_headers_get_no_response(wire: Wire) -> None:
     assert wire.read_all() == b""
 
 
-def test_the_last_request_of_a_client_is_answered(wire: Wire) -> None:
+def test_half_closed_client_gets_all_responses(wire: Wire) -> None:
     wire.send(post(b'["CREATE TABLE t (a)"]', path=b"/db/execute") + PING)
     wire.end()
     reply = wire.read_all()
     assert reply.count(b"HTTP/1.1 200 OK") == 2
 
 
-def test_large_heads_and_bodies(remote: Ask) -> None:
+def test_large_headers_and_bodies(remote: Ask) -> None:
     sql = "SELECT length('" + "x" * 60_000 + "')"
     assert remote("GET", "/db/query?q=" + sql.replace(" ", "%20")).values == [[60_000]]
     text = "é" * 3_000_000
@@ -245,7 +245,7 @@ def test_large_heads_and_bodies(remote: Ask) -> None:
     ]
 
 
-def test_slow_and_silent_clients_harm_nobody(served: EmbeddedServer, remote: Ask) -> None:
+def test_stalled_clients_do_not_block_others(served: EmbeddedServer, remote: Ask) -> None:
     wires = [Wire(served.port) for _ in range(50)]
     try:
         for number, wire in enumerate(wires):
@@ -262,7 +262,7 @@ def test_slow_and_silent_clients_harm_nobody(served: EmbeddedServer, remote: Ask
     assert remote.query("SELECT 1").values == [[1]]
 
 
-def test_a_server_stops_in_spite_of_silent_clients(served: EmbeddedServer) -> None:
+def test_stalled_clients_do_not_block_shutdown(served: EmbeddedServer) -> None:
     idle = [Wire(served.port) for _ in range(3)]
     idle[0].send(PING[:10])
     idle[1].send(post(SELECT)[:-3])
@@ -283,7 +283,7 @@ def test_trailers_have_a_limit(wire: Wire, chunk: bytes) -> None:
     assert wire.read_all().startswith(b"HTTP/1.1 431 ")
 
 
-def test_clients_that_do_not_read_their_refusals_lock_nobody_out(
+def test_unread_error_response_does_not_block_others(
     monkeypatch: pytest.MonkeyPatch, served: EmbeddedServer, wire: Wire
 ) -> None:
     send, blocked = http.ClientConnection._send, threading.Event()

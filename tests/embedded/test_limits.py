@@ -86,7 +86,7 @@ def test_long_queries_do_not_block_other_clients(served: EmbeddedServer, endpoin
 
 
 @pytest.mark.parametrize("endpoint", ["query", "execute"])
-def test_a_statement_ends_with_its_client(served: EmbeddedServer, endpoint: str) -> None:
+def test_client_disconnect_cancels_the_statement(served: EmbeddedServer, endpoint: str) -> None:
     sql = ENDLESS if endpoint == "query" else f"CREATE TABLE u AS {ENDLESS}"
     body = json.dumps([sql]).encode()
     with socket.create_connection(("127.0.0.1", served.port), timeout=10) as client:
@@ -136,7 +136,7 @@ def test_a_result_does_not_fill_the_memory(monkeypatch: pytest.MonkeyPatch) -> N
 
 @pytest.mark.slow
 @pytest.mark.parametrize("form", ["", "associative", "blob_array", "associative&blob_array"])
-def test_large_results_are_the_same_from_a_file(local: Ask, remote: Ask, form: str) -> None:
+def test_spooled_results_match_in_memory_results(local: Ask, remote: Ask, form: str) -> None:
     long = "replace(hex(zeroblob(400000)), '0', '<é')"
     columns = (
         "NULL",
@@ -179,7 +179,7 @@ def test_fts3_tokenizer_is_not_authorized(ask: Ask) -> None:
 
 
 @pytest.mark.parametrize("harm", ["BEGIN", "PRAGMA synchronous=0", f"INSERT INTO t {ENDLESS}"])
-def test_a_queued_request_does_not_harm_the_next(harm: str) -> None:
+def test_a_bad_queued_request_does_not_affect_the_next(harm: str) -> None:
     # A short limit can end the next request too, on a busy machine.
     limit = 0.5 if ENDLESS in harm else 60
     options = Options(time_limit=limit, queue=Settings(batch_size=2, timeout=60))
@@ -258,14 +258,14 @@ def test_a_snapshot_after_an_interrupt(served: EmbeddedServer, remote: Ask) -> N
     assert remote("POST", "/snapshot").status == 200
 
 
-def test_a_long_list_is_refused_at_its_first_bad_item(local: Ask) -> None:
+def test_large_body_is_refused_at_its_first_bad_statement(local: Ask) -> None:
     assert local("POST", "/db/query", b"[" + b"[]," * 100_000).refusal == (400, "invalid request\n")
 
 
 @pytest.mark.parametrize(
     "rest", ["", "]", ",]", '"a"', '"a",]', '"a" "a"]', '"a"\n,\t["SELECT ?", "\\ud800"] ]x']
 )
-def test_a_long_list_is_read_as_a_short_one(local: Ask, rest: str) -> None:
+def test_large_and_small_bodies_are_parsed_alike(local: Ask, rest: str) -> None:
     short, long = (local("POST", "/db/query", f"[{' ' * n}{rest}".encode()) for n in (0, 100_000))
     assert long == short
 
@@ -292,7 +292,7 @@ def test_regexp_size_limit(pattern: str) -> None:
     assert reply.results[1]["values"] == [[1]]
 
 
-def test_a_search_ends_after_an_interrupt() -> None:
+def test_regexp_can_be_interrupted() -> None:
     with pytest.raises(apsw.InterruptError):
         extensions._regexp(Mock(is_interrupted=True), "^(a|a)*$", "a" * 50 + "!")
 
@@ -314,7 +314,7 @@ def test_parameter_count_limit(monkeypatch: pytest.MonkeyPatch) -> None:
         *("", "1 2", "1:2", "[1,]", "[,1]", "[1}", "{1:2}", '{"a"}', '{"a",1}', "[", "NaN"),
     ],
 )
-def test_a_long_statement_is_read_as_a_short_one(rest: str) -> None:
+def test_parameter_limit_does_not_change_parsing(rest: str) -> None:
     def parse(limit: float) -> object:
         try:
             return parse_body(f'[["a",{" " * 200_000}{rest}], "b"]'.encode(), limit)
@@ -377,7 +377,7 @@ def test_a_dump_sends_long_values_in_chunks(local: Ask) -> None:
         assert local.query(query).values == in_process(handler).query(query).values
 
 
-def test_a_stop_interrupts_the_writes_that_wait_too(tmp_path: Path) -> None:
+def test_shutdown_interrupts_waiting_writes(tmp_path: Path) -> None:
     with EmbeddedServer(tmp_path) as server, ExitStack() as stack:
         assert server._running is not None
         writer = server._running[1].database.writer

@@ -100,7 +100,7 @@ def test_readiness(ask: Ask) -> None:
     assert ask("GET", "/readyz?noleader").refusal == (200, "[+]node ok")
 
 
-def test_variables(ask: Ask) -> None:
+def test_debug_vars(ask: Ask) -> None:
     ask.query("SELECT 1")
     assert ask("GET", "/debug/vars").json["http"]["queries"] == 1
     assert ask("GET", "/debug/vars?key=http").json.keys() == {"http"}

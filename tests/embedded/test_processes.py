@@ -145,7 +145,7 @@ def test_a_signal_ends_a_server_that_cannot_be_interrupted(
         assert reply.json["results"][0]["values"] == [[1]]
 
 
-def test_a_directory_and_a_file(tmp_path: Path) -> None:
+def test_data_directory_can_be_reopened_as_a_file(tmp_path: Path) -> None:
     directory = tmp_path / "deep" / "data"
     for _ in range(2):
         with EmbeddedServer(directory) as server:

@@ -53,7 +53,7 @@ def test_errors_are_not_returned_and_do_not_stop_the_queue(ask: Ask) -> None:
     assert failed == 1
 
 
-def test_bodies(ask: Ask) -> None:
+def test_empty_and_invalid_bodies(ask: Ask) -> None:
     assert ask("POST", "/db/execute?queue", b"[]").refusal == (400, "no statements\n")
     for target, body in (("queue&wait", b"[]"), ("queue", b"{broken"), ("queue&wait", b"")):
         assert ask("POST", f"/db/execute?{target}", body).results == []
@@ -77,7 +77,7 @@ def test_a_full_batch_is_written_at_once(strict: Ask) -> None:
     assert count(strict) == 2
 
 
-def test_waiting_too_long(strict: Ask) -> None:
+def test_wait_timeout(strict: Ask) -> None:
     strict.execute(TABLE)
     reply = strict.execute(INSERT, q="queue&wait&timeout=1ms")
     assert reply.refusal == (408, "queue wait timeout\n")

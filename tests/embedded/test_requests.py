@@ -123,7 +123,7 @@ def test_arguments_that_are_refused(local: Ask, statement: list[Any], message: s
         assert ask(statement).results == [{"error": message}]
 
 
-def test_without_arguments_a_write_has_nulls(local: Ask) -> None:
+def test_missing_parameters_are_bound_as_null(local: Ask) -> None:
     local.execute("CREATE TABLE t (a)", "INSERT INTO t VALUES (?)")
     assert local.column("SELECT a FROM t") == [None]
 

@@ -30,7 +30,7 @@ def test_a_write_and_a_read(ask: Ask) -> None:
     assert "x-rqlite-served-by" in reply.headers
 
 
-def test_without_a_transaction_an_error_stops_nothing(table: Ask) -> None:
+def test_batch_without_a_transaction_continues_after_errors(table: Ask) -> None:
     statements = (
         "INSERT INTO t VALUES (1,1)",
         "INSERT INTO nope VALUES (1)",
@@ -90,7 +90,7 @@ def test_request_transaction_rolls_back_on_a_runtime_error(table: Ask, failing: 
     assert table.column("SELECT a FROM t") == []
 
 
-def test_a_list_of_reads_goes_on_after_errors(table: Ask) -> None:
+def test_read_batch_continues_after_errors(table: Ask) -> None:
     failed = {"error": "malformed JSON"}
     for q in ("", "transaction"):
         for ask in (table.query, table.request):
@@ -142,7 +142,7 @@ def test_a_deferred_foreign_key_drops_all_results(local: Ask) -> None:
         ),
     ],
 )
-def test_control_inside_a_transaction(
+def test_transaction_control_inside_a_transaction(
     table: Ask, statements: list[str], answer: object, left: list[int]
 ) -> None:
     assert table.execute(*statements, q="transaction").json == answer
@@ -192,7 +192,7 @@ def test_writes_are_refused_as_queries(table: Ask) -> None:
     ]
 
 
-def test_several_statements_in_one_text(table: Ask) -> None:
+def test_several_statements_in_one_string(table: Ask) -> None:
     assert table.execute("INSERT INTO t VALUES (1,1); INSERT INTO t VALUES (2,2)").results == [
         {"last_insert_id": 2, "rows_affected": 1}
     ]
@@ -349,7 +349,7 @@ def test_qualified_columns(table: Ask) -> None:
         assert reply.results[0]["columns"] == ["t.n", "t.a", "a+1"]
 
 
-def test_forms_of_the_response(table: Ask) -> None:
+def test_response_formats(table: Ask) -> None:
     table.execute(["INSERT INTO t VALUES (1,?)", [0, 255]])
     assert table.query("SELECT a, 1 AS a, id FROM t", q="associative").body == (
         b'{"results":[{"types":{"a":"integer","id":"integer"},"rows":[{"a":1,"id":1}]}]}'
@@ -368,7 +368,7 @@ def test_forms_of_the_response(table: Ask) -> None:
     assert timed["results"][0]["time"] > 0
 
 
-def test_the_log_index_counts_what_goes_through_the_log(table: Ask) -> None:
+def test_raft_index_counts_writes_and_strong_reads(table: Ask) -> None:
     def index(reply: Any) -> int | None:
         number: int | None = reply.json.get("raft_index")
         return number
@@ -392,7 +392,7 @@ def test_plain_text_is_one_statement(table: Ask) -> None:
     assert refused.refusal == (400, "invalid JSON body\n")
 
 
-def test_analysis_shows_statements_as_they_are(local: Ask) -> None:
+def test_sql_endpoint_returns_statements_unchanged(local: Ask) -> None:
     sql = "INSERT INTO t SELECT random(), datetime('now')"
     assert local("POST", "/db/sql", [sql, "SELEC"]).results == [
         {"original": sql, "rewritten": sql},

@@ -93,7 +93,7 @@ def test_dates(local: Ask, stored: Any, shown: Any) -> None:
     assert row == [shown, shown, shown, stored, stored]
 
 
-def test_a_date_that_cannot_be_shown_fails_its_statement(local: Ask) -> None:
+def test_out_of_range_date_fails_its_statement(local: Ask) -> None:
     local.execute("CREATE TABLE t (d DATE)", "INSERT INTO t VALUES (253402300800)")
     assert local.query("SELECT d FROM t", "SELECT 1").results[0] == {
         "error": "Time.MarshalText: year outside of range [0,9999]"

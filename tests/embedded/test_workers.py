@@ -12,7 +12,7 @@ from rqlite_embedded.workers import Task, Workers
 
 
 @pytest.mark.parametrize("has_input", [True, False])
-def test_tasks_that_block_hold_up_no_others(has_input: bool) -> None:
+def test_blocked_tasks_do_not_delay_others(has_input: bool) -> None:
     barrier = threading.Barrier(6, timeout=10)
 
     def block() -> Task:

@@ -90,7 +90,7 @@ def errors(replies: list[Reply]) -> list[str | None]:
     return [reply.results[0].get("error") for reply in replies]
 
 
-def test_one_commit_for_all(crowd: Crowd) -> None:
+def test_concurrent_writes_share_one_commit(crowd: Crowd) -> None:
     replies = crowd.send(*[insert(n, "transaction" if n % 2 else "") for n in range(10)])
     assert crowd.commits == 1
     assert [reply.results[0]["last_insert_id"] for reply in replies] == list(range(1, 11))
@@ -178,7 +178,7 @@ def test_commit_failure_is_reported_to_every_request(crowd: Crowd) -> None:
     assert issubclass(apsw.ConstraintError, apsw.Error)
 
 
-def test_an_interrupt_leaves_the_writer_sound(crowd: Crowd) -> None:
+def test_writer_is_usable_after_an_interrupt(crowd: Crowd) -> None:
     def interrupt(
         session: SqliteSession, call: StatementBatch, bracket: TransactionSql
     ) -> list[Result]:
@@ -199,7 +199,7 @@ def test_an_interrupt_leaves_the_writer_sound(crowd: Crowd) -> None:
         ]
 
 
-def test_a_write_that_cannot_begin_gives_up(crowd: Crowd) -> None:
+def test_a_waiting_write_times_out(crowd: Crowd) -> None:
     late = Job(
         StatementBatch([RequestStatement("INSERT INTO t(a) VALUES (1)")], time_limit=0.01),
         run_executes,

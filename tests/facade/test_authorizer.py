@@ -65,7 +65,7 @@ def test_denied_statements_have_no_effect(
     compare(lambda each: each.execute("SELECT count(*), max(price) FROM log, sale"))
 
 
-def test_a_script_is_checked_by_its_own_definitions(compare: Compare) -> None:
+def test_a_script_is_authorized_against_its_own_ddl(compare: Compare) -> None:
     compare(
         lambda each: each.set_authorizer(
             answering(standard.SQLITE_DENY, standard.SQLITE_DELETE, "log")
@@ -76,7 +76,7 @@ def test_a_script_is_checked_by_its_own_definitions(compare: Compare) -> None:
     assert compare(lambda each: each.executescript(script)) == ("DatabaseError", "not authorized")
 
 
-def test_it_sees_a_trigger_of_another_client(
+def test_authorizer_sees_another_clients_trigger(
     connection: sqlite3.Connection, server: RunningServer
 ) -> None:
     connection.set_authorizer(answering(standard.SQLITE_DENY, standard.SQLITE_DELETE))
@@ -108,7 +108,7 @@ def test_a_commit_can_be_denied(compare: Compare) -> None:
     assert compare(lambda each: each.commit()) == ("DatabaseError", "not authorized")
 
 
-def test_a_pragma_as_a_table_is_a_pragma(connection: sqlite3.Connection) -> None:
+def test_table_valued_pragma_is_authorized_as_a_pragma(connection: sqlite3.Connection) -> None:
     connection.set_authorizer(answering(standard.SQLITE_DENY, standard.SQLITE_PRAGMA))
     connection.execute("CREATE VIEW v AS SELECT count(*) FROM pragma_table_info('log')")
     for query in ("SELECT * FROM pragma_table_info('log')", "SELECT * FROM v"):
@@ -121,14 +121,16 @@ def test_a_pragma_as_a_table_is_a_pragma(connection: sqlite3.Connection) -> None
 @pytest.mark.parametrize(
     "sql", ["VACUUM", "VACUUM INTO ':memory:'", "VACUUM INTO ':' || 'memory:'"]
 )
-def test_vacuum_attaches_a_file(connection: sqlite3.Connection, sql: str) -> None:
+def test_denying_attach_also_denies_vacuum(connection: sqlite3.Connection, sql: str) -> None:
     connection.set_authorizer(answering(standard.SQLITE_DENY, standard.SQLITE_ATTACH))
     with pytest.raises(sqlite3.DatabaseError, match="not authorized"):
         connection.execute(sql)
 
 
 @pytest.mark.parametrize("verdict", [standard.SQLITE_DENY, standard.SQLITE_IGNORE])
-def test_no_dump_shows_a_secret(connection: sqlite3.Connection, verdict: int) -> None:
+def test_iterdump_does_not_reveal_denied_columns(
+    connection: sqlite3.Connection, verdict: int
+) -> None:
     connection.set_authorizer(answering(verdict, standard.SQLITE_READ, "customer", "secret"))
     with pytest.raises(sqlite3.DatabaseError, match=r"prohibited|SQLITE_IGNORE"):
         next(connection.iterdump())

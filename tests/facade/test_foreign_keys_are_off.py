@@ -122,7 +122,7 @@ def test_writes_without_fk(server: RunningServer) -> None:
     compare(server.url, ["PRAGMA foreign_keys", "BEGIN", "PRAGMA foreign_keys = 1", "END", *WRITES])
 
 
-def test_the_pragma(fk_server: str) -> None:
+def test_foreign_keys_pragma_matches_sqlite(fk_server: str) -> None:
     ask = ["PRAGMA foreign_keys", "SELECT * FROM pragma_foreign_keys"]
     on, off = "PRAGMA foreign_keys = ON", "PRAGMA foreign_keys = OFF"
     delete = "DELETE FROM feed WHERE url = '{}'".format
@@ -160,7 +160,7 @@ def test_autocommit_false_is_always_in_a_transaction(url: str) -> None:
 
 
 @pytest.mark.parametrize("way", ["autocommit", "returning", "script", "transaction"])
-def test_a_key_that_another_program_has_just_added(url: str, way: str) -> None:
+def test_foreign_key_just_added_by_another_client(url: str, way: str) -> None:
     with closing(sqlite3.connect(url, isolation_level=None, exactly_once=False)) as connection:
         connection.execute("CREATE TABLE late (id INTEGER PRIMARY KEY)")
         connection.execute("INSERT INTO late VALUES (1)")
@@ -186,7 +186,9 @@ def test_a_key_that_another_program_has_just_added(url: str, way: str) -> None:
 
 @pytest.mark.parametrize("isolation_level", [None, ""])
 @pytest.mark.usefixtures("fake_clock")
-def test_a_write_that_no_key_touches_costs_no_more(url: str, isolation_level: str | None) -> None:
+def test_writes_unaffected_by_foreign_keys_cost_no_extra(
+    url: str, isolation_level: str | None
+) -> None:
     def cost(pragma: str, number: int) -> tuple[int, int]:
         calls: list[events.Call] = []
         with closing(sqlite3.connect(url, isolation_level=isolation_level)) as connection:

@@ -27,7 +27,7 @@ def test_objects_are_instances_of_the_standard_classes(compare: Compare) -> None
     assert compare(run)[0] == [True] * 3
 
 
-def test_a_row_factory_may_make_a_row(compare: Compare) -> None:
+def test_a_row_factory_can_construct_sqlite3_row(compare: Compare) -> None:
     def run(each: Any) -> Any:
         each.row_factory = lambda cursor, values: dict(standard.Row(cursor, values))
         cursor = each.cursor()
@@ -36,7 +36,7 @@ def test_a_row_factory_may_make_a_row(compare: Compare) -> None:
     compare(run)
 
 
-def test_the_c_code_runs_no_statement(connection: sqlite3.Connection) -> None:
+def test_base_class_methods_cannot_run_statements(connection: sqlite3.Connection) -> None:
     with pytest.raises(standard.ProgrammingError):
         standard.Connection.commit(connection)
     for sql in ("CREATE TABLE lost (a)", "SELECT name FROM sqlite_master", "BEGIN"):

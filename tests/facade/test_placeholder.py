@@ -77,7 +77,7 @@ def test_placeholder_is_a_read_only_database_that_cannot_be_loaded(filled: Runni
         (lambda: os.replace("other.db", FILE), "pyrqlite load http"),
     ],
 )
-def test_a_change_is_refused(
+def test_a_modified_placeholder_is_refused(
     filled: RunningServer,
     change: Callable[[], object],
     advice: str,
@@ -106,7 +106,7 @@ def test_deletion_is_reported_once_on_the_next_run(filled: RunningServer) -> Non
     assert os.listdir() == ["app.db"]
 
 
-def test_a_file_with_data_is_watched_too(filled: RunningServer) -> None:
+def test_deleting_a_file_with_data_is_detected(filled: RunningServer) -> None:
     FILE.unlink()
     make_file(str(FILE))
     with redirect(FILE, filled.url):
@@ -146,7 +146,7 @@ def test_file_may_be_deleted_if_the_database_has_no_tables(filled: RunningServer
 
 
 @pytest.mark.parametrize("is_empty", [False, True], ids=["no file", "an empty file"])
-def test_a_new_machine_joins(
+def test_a_new_machine_uses_the_existing_tables(
     filled: RunningServer, is_empty: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
     FILE.write_bytes(b"") if is_empty else FILE.unlink()
@@ -183,7 +183,7 @@ def test_a_folder_that_cannot_be_written(
     assert "cannot create" in capsys.readouterr().err
 
 
-def test_a_new_machine_lacks_the_folders(filled: RunningServer) -> None:
+def test_missing_directories_are_created(filled: RunningServer) -> None:
     path = Path("home/data/app.db")
     with redirect(path, filled.url):
         assert path.exists()
@@ -191,7 +191,7 @@ def test_a_new_machine_lacks_the_folders(filled: RunningServer) -> None:
 
 
 @pytest.mark.slow
-def test_a_new_process_deletes_the_file(server: RunningServer) -> None:
+def test_deletion_by_a_new_process_is_detected(server: RunningServer) -> None:
     anew = f"import pathlib; pathlib.Path('app.db').unlink(missing_ok=True); {WRITE}"
     twice = run(server.url, "sh", "-c", '"$0" -c "$1" && "$0" -c "$1"', sys.executable, anew)
     for done in (twice, run(server.url, sys.executable, "-c", anew)):

@@ -169,7 +169,9 @@ def test_the_first_connection_to_the_cluster_imports_the_driver(server: RunningS
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="needs a POSIX shell")
-def test_a_python_without_the_driver_does_not_get_the_file(embedded_server: RunningServer) -> None:
+def test_python_without_the_driver_fails_instead_of_using_the_file(
+    embedded_server: RunningServer,
+) -> None:
     venv.create("bare")
     only_first = 'PYTHONPATH="${PYTHONPATH%%:*}" exec bare/bin/python -c "$0"'
     done = run(embedded_server.url, "sh", "-c", only_first, WRITE)
@@ -198,7 +200,7 @@ def test_a_program_that_redirects_itself(server: RunningServer) -> None:
     assert b"placeholder" in Path("app.db").read_bytes()
 
 
-def test_a_first_statement_while_python_ends(embedded_server: RunningServer) -> None:
+def test_first_statement_during_interpreter_shutdown(embedded_server: RunningServer) -> None:
     program = """if True:
         import sqlite3
 
@@ -221,7 +223,9 @@ def test_a_program_that_becomes_another_user(
             assert connection.execute("SELECT 1").fetchall() == [(1,)]
 
 
-def test_every_name_of_the_file(server: RunningServer, capsys: pytest.CaptureFixture[str]) -> None:
+def test_all_paths_to_the_file_are_redirected(
+    server: RunningServer, capsys: pytest.CaptureFixture[str]
+) -> None:
     path, before = Path("a b.db").resolve(), (sqlite3.connect, sqlite3.Connection, {**os.environ})
     alias = b"A B.DB"
     if sys.platform != "win32":  # there a link needs a privilege

@@ -24,7 +24,7 @@ def connection(server: RunningServer) -> Iterator[sqlite3.Connection]:
 
 
 @pytest.mark.filterwarnings("ignore:The default date converter:DeprecationWarning")
-def test_a_program(server: RunningServer) -> None:
+def test_typical_sqlite3_usage(server: RunningServer) -> None:
     """It uses what `sqlite3` has, and catches the errors of the standard library."""
     connection = sqlite3.connect(
         server.url, 10.0, sqlite3.PARSE_DECLTYPES, check_same_thread=False, cached_statements=9
@@ -55,7 +55,7 @@ def test_names_of_the_module() -> None:
         sqlite3.nonsense  # noqa: B018
 
 
-def test_none_commits_as_in_sqlite3(connection: sqlite3.Connection) -> None:
+def test_setting_isolation_level_to_none_commits(connection: sqlite3.Connection) -> None:
     connection.execute("INSERT INTO t VALUES (1, 'x')")
     connection.isolation_level = None
     connection.rollback()
@@ -92,7 +92,7 @@ def test_a_script_is_part_of_the_transaction(server: RunningServer) -> None:
     connection.close()
 
 
-def test_values_that_sqlite_does_not_have(connection: sqlite3.Connection) -> None:
+def test_nan_and_lone_surrogates(connection: sqlite3.Connection) -> None:
     nan = float("nan")
     connection.execute("INSERT INTO t VALUES (?, ?)", (1, nan))
     connection.execute("INSERT INTO t VALUES (:id, :a)", {"id": 2, "a": nan})
@@ -130,12 +130,12 @@ def test_copies_of_a_schema_that_an_old_sqlite_cannot_read(connection: sqlite3.C
         assert other.execute("SELECT * FROM v").fetchall() == [(0, None)]
 
 
-def test_the_server_has_the_sqlite_that_the_module_names(connection: sqlite3.Connection) -> None:
+def test_server_sqlite_is_at_least_the_reported_version(connection: sqlite3.Connection) -> None:
     [version] = connection.execute("SELECT sqlite_version()").fetchone()
     assert (3, 46) <= sqlite3.sqlite_version_info <= tuple(map(int, version.split(".")))
 
 
-def test_copies(connection: sqlite3.Connection) -> None:
+def test_serialize_iterdump_and_backup(connection: sqlite3.Connection) -> None:
     connection.execute("INSERT INTO t VALUES (1, 'x')")
     with pytest.raises(sqlite3.ProgrammingError, match="commit"):
         connection.serialize()
@@ -165,7 +165,7 @@ def test_a_blob_cannot_be_opened(connection: sqlite3.Connection) -> None:
         connection.blobopen("t", "a", 1)
 
 
-def test_names_of_databases(tmp_path: Path) -> None:
+def test_database_paths_and_uris(tmp_path: Path) -> None:
     file = tmp_path / "a b.db"
     address = f"file:{tmp_path}/a%20b.db"
     with pytest.raises(sqlite3.OperationalError, match="unable to open"):
@@ -190,7 +190,7 @@ def test_names_of_databases(tmp_path: Path) -> None:
     reader.close()
 
 
-def test_counts(connection: sqlite3.Connection) -> None:
+def test_total_changes_and_lastrowid(connection: sqlite3.Connection) -> None:
     cursor = connection.executemany("INSERT INTO t (a) VALUES (?)", [("x",), ("y",)])
     assert connection.total_changes == 2
     key = cursor.execute("INSERT INTO t (a) VALUES ('z')").lastrowid

@@ -41,7 +41,7 @@ def collect(folder: Path, *arguments: str, rqlited: str = "") -> tuple[set[str],
     return {line.split("::")[1] for line in printed.splitlines() if "::" in line}, printed
 
 
-def test_each_case_is_in_one_part(tmp_path: Path) -> None:
+def test_cases_option_partitions_the_tests(tmp_path: Path) -> None:
     one, printed = collect(tmp_path, "--cases=one")
     others, _ = collect(tmp_path, "--cases=others", "-prandom_order", "--random-order")
     assert (len(one), len(others), len(one | others)) == (4, 4, 8)
@@ -52,6 +52,6 @@ def test_each_case_is_in_one_part(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("marks", "server"), [("not slow", "rqlited"), ("not rqlited", "embedded")]
 )
-def test_one_server_is_the_judge(tmp_path: Path, marks: str, server: str) -> None:
+def test_only_one_server_variant_is_selected(tmp_path: Path, marks: str, server: str) -> None:
     chosen, _ = collect(tmp_path, "-m", marks, "-k", "test_on", rqlited=sys.executable)
     assert chosen == {f"test_on[{server}]"}

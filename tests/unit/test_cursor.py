@@ -261,9 +261,9 @@ class TestOptions:
         assert transport.requests == []
 
 
-class TestWaysIn:
+class TestEntryPoints:
     @pytest.mark.parametrize("io_mode", [SYNC])
-    def test_factory_of_cursors(self, connection: Connection) -> None:
+    def test_cursor_factory(self, connection: Connection) -> None:
         class Own(Cursor):
             """A cursor of one's own."""
 

@@ -303,7 +303,7 @@ def test_packages_import_only_those_below_them() -> None:
 @pytest.mark.parametrize(
     "package", ["sqlalchemy_rqlite", "django_rqlite", "rqlite_embedded", "examples"]
 )
-def test_public_names_serve_the_other_packages(package: str) -> None:
+def test_other_packages_import_only_public_modules(package: str) -> None:
     found = {module for file in files(package) for module, _ in imports(file)}
     assert not [module for module in found if module.startswith("pyrqlite._")]
 

@@ -19,7 +19,7 @@ def test_each_option_is_checked(name: str, value: Any) -> None:
 
 
 @pytest.mark.parametrize("name", ["insecure", "autocommit", "log_values"])
-def test_the_text_false_does_not_count_as_true(name: str) -> None:
+def test_the_string_false_does_not_count_as_true(name: str) -> None:
     options: dict[str, Any] = {name: "false"}
     with pytest.raises(pyrqlite.InterfaceError, match="True or False, not str"):
         pyrqlite.connect(**options)

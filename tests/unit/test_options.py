@@ -131,7 +131,7 @@ class TestAddresses:
     @pytest.mark.parametrize(
         "url", ["http://h:4001/database", "http://h/db/query", "http://h/#part"]
     )
-    def test_a_path_would_be_lost(self, url: str) -> None:
+    def test_url_with_a_path_is_refused(self, url: str) -> None:
         with pytest.raises(InterfaceError):
             nodes(url)
 
@@ -188,7 +188,7 @@ class TestCredentials:
         with pytest.raises(InterfaceError):
             header_of(user="a:b", password="c")
 
-    def test_password_without_user_is_an_oversight(self) -> None:
+    def test_password_without_user_is_refused(self) -> None:
         with pytest.raises(InterfaceError):
             header_of(password="c")
 
@@ -289,7 +289,7 @@ class TestUrlOptions:
             "max_request_bytes=-5",
         ],
     )
-    def test_bad_ones(self, query: str) -> None:
+    def test_invalid_url_options(self, query: str) -> None:
         with pytest.raises(InterfaceError):
             pyrqlite.connect(f"http://h/?{query}")
 
@@ -376,7 +376,7 @@ class TestChecks:
         }
 
     @pytest.mark.parametrize("name", ["retry", "exactly_once_retry"])
-    def test_policies_that_cannot_be_followed(self, name: str) -> None:
+    def test_invalid_retry_policies(self, name: str) -> None:
         awaited: dict[str, Any] = {name: tenacity.AsyncRetrying()}
         with pytest.raises(InterfaceError, match=f"{name} .* also works with asyncio"):
             options(**awaited)

@@ -49,10 +49,10 @@ def ask_all(seconds: float, wanted: int) -> Flow[list[SendResult]]:
     return arrivals
 
 
-class TestTogether:
+class TestConcurrentRequests:
     """Requests that are sent at once."""
 
-    def test_run_side_by_side(self) -> None:
+    def test_requests_run_concurrently(self) -> None:
         barrier = threading.Barrier(3)
 
         def send(node: Node, request: Request) -> Response:

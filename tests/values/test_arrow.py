@@ -43,7 +43,7 @@ def test_polars(server: RunningServer, io_mode: IOMode, package: str) -> None:
     }
 
 
-def test_rest_of_a_result(package: str) -> None:
+def test_only_remaining_rows_are_exported(package: str) -> None:
     polars = pytest.importorskip("polars")
     with pyrqlite.connect(":memory:", row_factory=pyrqlite.dict_row) as connection:
         cursor = connection.execute("VALUES (1), (2), (3)")

@@ -154,7 +154,7 @@ def test_every_parameter_of_a_query(connection: Connection, items: str) -> None:
             assert found == wanted, each
 
 
-def test_every_value_is_found_again(connection: Connection) -> None:
+def test_every_value_matches_itself_in_a_where_clause(connection: Connection) -> None:
     connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, v)")
     put(connection, "packed", EVERY)
     for key, each in enumerate(EVERY, 1):

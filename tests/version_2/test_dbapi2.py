@@ -64,7 +64,7 @@ def test_foreign_keys_that_stay_off_are_reported() -> None:
     connection.close()
 
 
-def test_database_in_memory_does_not_come_back_empty() -> None:
+def test_closed_memory_database_is_not_reopened() -> None:
     connection = dbapi2.connect(":memory:")
     connection.close()
     with pytest.raises(dbapi2.ProgrammingError, match="closed"):

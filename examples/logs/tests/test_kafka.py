@@ -16,7 +16,7 @@ from logs.store import Store
 confluent_kafka = pytest.importorskip("confluent_kafka")
 
 
-def test_lines_arrive_in_order_also_after_a_restart(
+def test_lines_arrive_in_order_across_a_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from logs.kafka import Kafka

@@ -81,7 +81,7 @@ def wait_for(url: str, query: str, count: int) -> list[dict[str, Any]]:
 
 
 @pytest.mark.slow
-def test_from_a_sender_to_the_page(tmp_path: Path) -> None:
+def test_sent_lines_appear_in_search_and_histogram(tmp_path: Path) -> None:
     attack = "<script>document.title = 'broken'</script>"
     with running(tmp_path) as (_, port, page):
         with socket.create_connection(("127.0.0.1", port)) as sender:
@@ -147,7 +147,7 @@ async def messages(store: Store) -> list[str]:
 
 
 @pytest.mark.parametrize("failure", ["before", "after", "nonsense"])
-def test_failures_neither_lose_nor_double(tmp_path: Path, failure: str) -> None:
+def test_store_failures_cause_no_lost_or_duplicate_lines(tmp_path: Path, failure: str) -> None:
     async def main() -> None:
         async with WeakStore(f":memory:{tmp_path}") as store:
             store.failures = [failure, failure]
@@ -164,7 +164,9 @@ def test_failures_neither_lose_nor_double(tmp_path: Path, failure: str) -> None:
 
 
 @pytest.mark.slow
-def test_the_leader_dies(tmp_path: Path, rqlite_cluster: LocalCluster) -> None:
+def test_no_lines_are_lost_when_the_leader_dies(
+    tmp_path: Path, rqlite_cluster: LocalCluster
+) -> None:
     async def main() -> None:
         async with Store(rqlite_cluster.url) as store:
             spool = Spool(tmp_path, store)
@@ -199,7 +201,7 @@ def test_the_leader_dies(tmp_path: Path, rqlite_cluster: LocalCluster) -> None:
             assert found == [f"line {number}" for number in range(30_000)]
 
 
-def test_what_the_store_did_not_take_is_sent_after_the_next_start(
+def test_unstored_lines_are_sent_after_a_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def main() -> None:
@@ -256,7 +258,7 @@ def test_old_days_are_dropped_while_lines_arrive(tmp_path: Path) -> None:
     run_with_store(main())
 
 
-def test_midnight_and_old_days(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_daily_rollover_and_retention(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
         async with Store(f":memory:{tmp_path}") as store:
             spool = Spool(tmp_path, store)
@@ -412,7 +414,7 @@ def test_new_senders_wait_for_a_full_spool(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "line"])
-def test_long_lines_are_found_a_few_at_a_time(tmp_path: Path, text: str) -> None:
+def test_search_paginates_long_lines(tmp_path: Path, text: str) -> None:
     async def main() -> None:
         async with Store(f":memory:{tmp_path}") as store:
             spool = Spool(tmp_path, store)
@@ -472,7 +474,7 @@ def test_every_datagram_is_received_or_counted(
     assert 0 < spool.counters["received"] == 200 - spool.counters["dropped"] < 200
 
 
-def test_a_damaged_file_is_put_aside(tmp_path: Path) -> None:
+def test_a_corrupt_spool_file_is_set_aside(tmp_path: Path) -> None:
     async def main() -> None:
         (tmp_path / "1.new").write_text("[[1, ")
         async with Store(f":memory:{tmp_path}") as store:
@@ -486,7 +488,7 @@ def test_a_damaged_file_is_put_aside(tmp_path: Path) -> None:
     run_with_store(main())
 
 
-def test_words_with_a_minus_are_no_options(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_negated_terms_are_not_parsed_as_options(monkeypatch: pytest.MonkeyPatch) -> None:
     search = AsyncMock()
     monkeypatch.setattr(command_line, "search", search)
     monkeypatch.setattr(
@@ -512,7 +514,7 @@ def test_a_port_that_is_in_use(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
             command_line.main()
 
 
-def test_a_histogram_says_if_it_has_not_counted_all(
+def test_histogram_reports_incomplete_counts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("logs.store.MAX_COUNTED", 2)
@@ -530,7 +532,7 @@ def test_a_histogram_says_if_it_has_not_counted_all(
     run_with_store(main())
 
 
-def test_a_tls_sender_has_nothing_to_read(tmp_path: Path) -> None:
+def test_tls_session_tickets_are_disabled(tmp_path: Path) -> None:
     path = str(tmp_path / "certificate.pem")
     trustme.CA().issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(path)
     assert command_line.tls_context(path).num_tickets == 0

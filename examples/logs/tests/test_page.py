@@ -61,7 +61,7 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.mark.slow
-def test_the_main_way(tmp_path: Path, browser: Browser) -> None:
+def test_search_and_browse_with_the_keyboard(tmp_path: Path, browser: Browser) -> None:
     with (
         running(tmp_path) as (_, port, page),
         socket.create_connection(("127.0.0.1", port)) as sender,

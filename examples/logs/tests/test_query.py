@@ -43,7 +43,7 @@ def test_severities() -> None:
         ("host<=web", "host<=web", "host:web"),
     ],
 )
-def test_errors_say_where(text: str, place: str, message: str) -> None:
+def test_errors_include_their_position(text: str, place: str, message: str) -> None:
     with pytest.raises(QueryError, match=message) as error:
         parse(text, NOW)
     assert text[error.value.start : error.value.end] == place

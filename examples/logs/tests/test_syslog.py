@@ -90,7 +90,7 @@ def test_rfc_3164(text: str, sent: str, parts: tuple[object, ...]) -> None:
         (b"caf\xe9 \0.", 5, "caf\\xe9 \\0."),
     ],
 )
-def test_other_text_is_kept(octets: bytes, severity: int, text: str) -> None:
+def test_unknown_format_is_kept_unparsed(octets: bytes, severity: int, text: str) -> None:
     message = parse(octets, "10.0.0.1", ARRIVAL)
     assert (message.is_parsed, message.severity, message.host) == (False, severity, "10.0.0.1")
     assert message.message == text
@@ -103,7 +103,7 @@ def test_structured_data() -> None:
 
 @FEW
 @given(st.binary())
-def test_every_text_is_a_message(octets: bytes) -> None:
+def test_parser_accepts_any_input(octets: bytes) -> None:
     parse(octets, "10.0.0.1", ARRIVAL)
     parse(b"<13>1 " + octets, "10.0.0.1", ARRIVAL)
 
@@ -141,12 +141,12 @@ def test_long_messages_arrive_in_chunks(head: bytes) -> None:
 
 
 @pytest.mark.parametrize("time", [b"9999-12-31T23:59:59-10:00", b"0001-01-01T00:00:00+10:00"])
-def test_a_time_that_cannot_be_shown_is_left_out(time: bytes) -> None:
+def test_out_of_range_timestamp_is_dropped(time: bytes) -> None:
     message = parse(b"<13>1 %b web shop - - - hello" % time, "10.0.0.1", ARRIVAL)
     assert (message.sent, message.message) == (None, "hello")
 
 
-def test_brackets_are_read_once() -> None:
+def test_many_brackets_are_parsed_in_linear_time() -> None:
     """A regular expression that rescans from every bracket would take an hour on this input."""
     text = "a" + "[" * 1_000_000
     assert parse(f"<13>Oct 11 22:14:15 {text}".encode(), "10.0.0.1", ARRIVAL).message == text

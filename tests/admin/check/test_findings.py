@@ -43,7 +43,7 @@ def test_only_errors_set_the_exit_code(stage: Stage, capsys: pytest.CaptureFixtu
     assert len(shown.splitlines()) < 24
 
 
-def test_without_probes_nothing_enters_the_log(stage: Stage) -> None:
+def test_check_without_probes_adds_no_raft_entries(stage: Stage) -> None:
     url = stage.add().server.url
 
     def write() -> Any:
@@ -134,7 +134,7 @@ def test_all_nodes_advertise_the_same_address(three: Stage) -> None:
         ("--auto-optimize-int 0h0m", False),
     ],
 )
-def test_automatic_maintenance_is_advice(stage: Stage, flags: str, is_on: bool) -> None:
+def test_automatic_maintenance_is_only_a_warning(stage: Stage, flags: str, is_on: bool) -> None:
     node = stage.add()
     node.arguments = ["rqlited", *flags.split(), "data"]
     node.edit_store = lambda store: store.update(auto_vacuum={})
@@ -142,7 +142,7 @@ def test_automatic_maintenance_is_advice(stage: Stage, flags: str, is_on: bool) 
     assert kinds(stage.check(probes=False)) == {"voters": False, "vacuum": False, **optimize}
 
 
-def test_clock_of_the_client(stage: Stage) -> None:
+def test_client_clock_skew_is_an_error(stage: Stage) -> None:
     [error] = check(stage.add().server.url, clock=lambda: time.time() - 3600).errors
     assert error.kind == "clock"
     assert "s ahead" in error.problem

@@ -164,7 +164,7 @@ def test_timestamp_defaults_diverge_after_a_restart(
     assert verify(leader.url).equal
 
 
-def test_the_file_of_a_stopped_node(empty_cluster: RqlitedCluster) -> None:
+def test_file_changed_while_the_node_is_stopped(empty_cluster: RqlitedCluster) -> None:
     leader, follower = empty_cluster.leader(), empty_cluster.followers()[0]
     execute(
         leader,
@@ -227,7 +227,7 @@ def writers(cluster: RqlitedCluster, count: int) -> Iterator[list[int]]:
             thread.join()
 
 
-def test_a_cluster_in_use(
+def test_verify_and_repair_during_writes(
     empty_cluster: RqlitedCluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The node joins anew while others write, and misses nothing."""
@@ -253,7 +253,7 @@ def test_a_cluster_in_use(
     assert rows(follower, "SELECT sum(n), sum(at = 'now') FROM t") == [[sum(done), 0]]
 
 
-def test_a_node_that_does_not_answer(
+def test_an_unresponsive_node(
     empty_cluster: RqlitedCluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
     leader, follower = empty_cluster.leader(), empty_cluster.followers()[0]

@@ -121,7 +121,7 @@ class TestDbapi2OnRqlited(Version2, OnRqlited):
     __test__ = True
 
 
-def test_suite_is_whole() -> None:
+def test_only_three_suite_tests_are_overridden() -> None:
     names = [name for name in dir(dbapi20.DatabaseAPI20Test) if name.startswith("test_")]
     overridden = {name for name in vars(Compliance) if name.startswith("test_")}
     assert len(names) == 36

@@ -44,7 +44,7 @@ KINDS: dict[str, tuple[Callable[[], SqliteCheck], Callable[[], bytes]]] = {
 
 
 @pytest.mark.parametrize("kind", KINDS)
-class TestEachKind:
+class TestEachFormat:
     @pytest.mark.parametrize("step", [1, 7, 4096, 1 << 20])
     def test_complete_backup(self, kind: str, step: int) -> None:
         make, data = KINDS[kind]

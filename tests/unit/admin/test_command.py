@@ -95,7 +95,7 @@ def test_standard_streams(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(("said", "loaded"), [("y\n", True), ("n\n", False), ("", False)])
-def test_load_asks(
+def test_load_prompts_for_confirmation(
     url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, said: str, loaded: bool
 ) -> None:
     file = tmp_path / "other.db"
@@ -107,7 +107,7 @@ def test_load_asks(
     assert rows(url) == [(7 if loaded else 1,)]
 
 
-def test_load_without_anybody_to_ask(
+def test_load_without_a_terminal_requires_yes(
     url: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(sys, "stdin", Bytes(b"DELETE FROM t;"))

@@ -183,7 +183,7 @@ class TestSources:
             (lambda data: data[100:], "neither a SQLite file nor SQL"),
         ],
     )
-    def test_damage(self, database: Path, damage: object, said: str) -> None:
+    def test_corrupt_database_is_refused(self, database: Path, damage: object, said: str) -> None:
         database.write_bytes(damage(database.read_bytes()))  # type: ignore[operator]
         with pytest.raises(ProgrammingError, match=said), open_source(database):
             pass
@@ -193,7 +193,7 @@ class TestSources:
         ):
             pass
 
-    def test_changes_in_a_journal(self, database: Path) -> None:
+    def test_uncheckpointed_wal_is_refused(self, database: Path) -> None:
         writer = sqlite3.connect(database)
         writer.execute("PRAGMA journal_mode=WAL")
         writer.execute("INSERT INTO t VALUES (1)")
@@ -205,7 +205,7 @@ class TestSources:
             assert source.is_database
         writer.close()
 
-    def test_a_file_that_changes_meanwhile_is_never_sent_whole(self, database: Path) -> None:
+    def test_upload_aborts_if_the_file_changes(self, database: Path) -> None:
         with open_source(database) as source:
             upload = FileUpload(source, None)
             upload.begin()

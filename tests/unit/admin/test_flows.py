@@ -366,7 +366,7 @@ class TestLoad:
             nodes.play(backup_and_load.load(made, FileUpload(source, None), None))
         assert "sqlite_schema" in nodes.sent[-1].statements[0][0]
 
-    def test_refused_before_anything_large_left(self, tmp_path: Path) -> None:
+    def test_permission_is_checked_before_the_upload(self, tmp_path: Path) -> None:
         error = loading(tmp_path, PAGE, Reply(401))
         assert isinstance(error, AccessDeniedError)
         assert error.permission == "load"

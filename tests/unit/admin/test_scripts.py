@@ -89,7 +89,7 @@ def test_binary_input(tmp_path: Path, text: bytes) -> None:
         check(tmp_path, text)
 
 
-def test_every_cut_of_a_dump_is_noticed(tmp_path: Path) -> None:
+def test_every_truncation_of_a_dump_is_detected(tmp_path: Path) -> None:
     database = sqlite3.connect(":memory:")
     database.executescript(
         f"CREATE TABLE t (a); INSERT INTO t VALUES ('x;''y'), ('COMMIT;'); {TRIGGER}"
@@ -119,5 +119,5 @@ def test_memory_is_bounded_for_large_statements(tmp_path: Path) -> None:
     assert maximum < 3 * size
 
 
-def test_comments_that_never_end_take_no_time(tmp_path: Path) -> None:
+def test_unterminated_comments_take_linear_time(tmp_path: Path) -> None:
     assert check(tmp_path, "SELECT 1 " + "/* " * 200_000) is False

@@ -51,7 +51,7 @@ class Slow:
         return Response(200, {}, b"", node)
 
 
-def test_run_side_by_side() -> None:
+def test_requests_run_concurrently() -> None:
     async def play() -> list[SendResult]:
         entered, everybody = [], asyncio.Event()
 

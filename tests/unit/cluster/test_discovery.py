@@ -116,7 +116,7 @@ class TestLeader:
         assert (probe.followers, probe.statuses, probe.failed) == ([], {}, {})
 
 
-class TestLookingAround:
+class TestNodeDiscovery:
     def look(self, fake_cluster: FakeCluster, known: Cluster) -> list[str]:
         play(fake_cluster, update_nodes(known))
         return [node.host for node in known.nodes.known]
@@ -137,7 +137,7 @@ class TestLookingAround:
         )
         assert self.look(fake_cluster, made("a")) == ["a", "c"]
 
-    def test_address_of_another_machine_is_left_out(self) -> None:
+    def test_address_with_the_wrong_node_id_is_ignored(self) -> None:
         """Behind NAT an advertised address may be anybody's."""
         nodes = {"a": Told(leads=True, nodes=listed("a", "b")), "b": Told(id="someone else")}
         assert self.look(FakeCluster(nodes), made("a")) == ["a"]
@@ -181,7 +181,7 @@ class TestLookingAround:
         known = made("a", translate_address=addresses.get)
         assert self.look(FakeCluster(nodes), known) == ["a", "outside"]
 
-    def test_thousands(self) -> None:
+    def test_huge_node_list_is_capped(self) -> None:
         hosts = [f"n{number}" for number in range(5000)]
         fake_cluster = FakeCluster({host: Told() for host in hosts})
         fake_cluster.told["a"] = Told(leads=True, nodes=listed("a", *hosts))
@@ -212,7 +212,7 @@ class TestLookingAround:
             {"nodes": [{"id": "x", "api_addr": "http://evil\r\nHost: x:1"}]},
         ],
     )
-    def test_garbage(self, nodes: object) -> None:
+    def test_invalid_node_list_is_ignored(self, nodes: object) -> None:
         fake_cluster = FakeCluster({"a": Told(leads=True, nodes=nodes), "evil": Told()})
         assert self.look(fake_cluster, made("a")) == ["a"]
         assert not [asked for asked in fake_cluster.asked if "evil" in asked]
@@ -234,7 +234,7 @@ class TestLookingAround:
         assert known.nodes.is_in_backoff(known.nodes.seeds[2])
 
 
-class TestWhen:
+class TestUpdateSchedule:
     """Looking around costs short-lived connections nothing."""
 
     def test_update_is_not_due_initially(self) -> None:
@@ -250,7 +250,7 @@ class TestWhen:
         known.update_soon()
         assert known.next_update == float("inf")
 
-    def test_only_for_reads_without_discovery(self) -> None:
+    def test_without_discovery_only_reads_trigger_updates(self) -> None:
         known = made(discovery=False)
         known.next_update = 0.0
         assert not known.is_update_due(RequestKind.WRITE)

@@ -52,7 +52,7 @@ def failure_of(nodes: Nodes, request: Request = WRITE, **options: object) -> Dat
     return caught.value
 
 
-def test_first_response_is_the_response() -> None:
+def test_successful_request_is_sent_once() -> None:
     nodes = Nodes(OK)
     assert exchanged(nodes).body == OK.body
     assert [(sent.host, sent.request) for sent in nodes.sent] == [("a", WRITE)]
@@ -95,7 +95,7 @@ class TestRedirects:
     @pytest.mark.parametrize(
         "location", ["", "nonsense", "http://", "http://host:99999/", "http://host:x/", "ftp://b/"]
     )
-    def test_bad_locations_are_the_nodes_fault(self, location: str) -> None:
+    def test_invalid_location_error_names_the_node(self, location: str) -> None:
         error = failure_of(Nodes(redirect(location)))
         assert "a:4001" in str(error)
 
@@ -108,7 +108,7 @@ class TestRedirects:
             nodes.play(send_request(made, request_))
         assert nodes.hosts == ["a", "b"]
 
-    def test_missing_location_is_the_nodes_fault(self) -> None:
+    def test_missing_location_is_a_node_error(self) -> None:
         assert "a:4001" in str(failure_of(Nodes(Reply(301))))
 
     def test_leader_that_has_just_died_is_waited_for(self) -> None:
@@ -127,7 +127,7 @@ class TestNoLeader:
         exchanged(nodes, request_, retry=attempts(5))
         assert nodes.hosts == ["a"] * 3
 
-    def test_policy_says_how_long_to_wait(self) -> None:
+    def test_policy_controls_the_backoff(self) -> None:
         policy = tenacity.Retrying(
             stop=tenacity.stop_after_attempt(4), wait=tenacity.wait_incrementing(0.5, 0.25)
         )
@@ -135,7 +135,7 @@ class TestNoLeader:
         exchanged(nodes, retry=policy)
         assert nodes.slept == [0.5, 0.75, 1.0]
 
-    def test_policy_says_when_to_give_up(self) -> None:
+    def test_policy_controls_when_to_stop(self) -> None:
         error = failure_of(Nodes(*[no_leader()] * 4), retry=attempts(4))
         assert type(error) is NoLeaderError
         assert (error.http_status, error.body, error.node) == (
@@ -144,13 +144,13 @@ class TestNoLeader:
             "http://a:4001",
         )
 
-    def test_policy_is_not_used_up(self) -> None:
+    def test_policy_is_reusable(self) -> None:
         made = cluster(retry=attempts(2))
         for _ in range(3):
             nodes = Nodes(no_leader(), OK)
             nodes.play(send_request(made, WRITE))
 
-    def test_policy_may_ask_for_the_public_error(self) -> None:
+    def test_policy_can_match_the_public_exception(self) -> None:
         policy = attempts(3).copy(retry=tenacity.retry_if_exception_type(OperationalError))
         exchanged(Nodes(no_leader(), no_leader(), OK), retry=policy)
 
@@ -178,7 +178,7 @@ class TestNoLeader:
         assert len(nodes.slept) == 6
         assert all(0 <= seconds <= 1 for seconds in nodes.slept)
 
-    def test_other_nodes_are_asked(self) -> None:
+    def test_next_node_is_tried_without_backoff(self) -> None:
         nodes = Nodes(no_leader(), OK)
         exchanged(nodes, host="a,b,c")
         assert nodes.hosts == ["a", "b"]
@@ -234,10 +234,10 @@ class TestLostResponses:
         assert all(word in str(error) for word in ("a:4001", "gone", "b:4001", "slow"))
 
 
-class TestReadsThatTakeTooLong:
+class TestReadTimeouts:
     SLOW = ResponseLost("no response within 3.0 s", timed_out=True)
 
-    def test_error_says_what_to_do(self) -> None:
+    def test_error_suggests_a_longer_timeout(self) -> None:
         error = failure_of(Nodes(self.SLOW), READ)
         assert type(error) is OperationalError, "the node was reached"
         assert "http://a:4001: no response within 3.0 s" in str(error)
@@ -251,7 +251,7 @@ class TestReadsThatTakeTooLong:
         assert nodes.hosts == ["a", "b"]
 
 
-class TestNodesThatCannotBeReached:
+class TestUnreachableNodes:
     def test_unreachable_nodes_are_skipped(self) -> None:
         nodes = Nodes(NotSent("refused"), NotSent("refused"), OK)
         assert exchanged(nodes, host="a,b,c").node.host == "c"

@@ -72,7 +72,7 @@ class TestWrites:
         assert node.host == "b"
         assert nodes.looks == []
 
-    def test_new_leader_is_asked(self) -> None:
+    def test_request_goes_to_the_new_leader(self) -> None:
         known = made()
         fake_cluster = FakeCluster(
             {"a": Told(silent=True), "b": Told(contact="5s"), "c": Told(contact="5s")}
@@ -97,7 +97,7 @@ class TestWrites:
         _, nodes = play(fake_cluster, send_request(known, WRITE), *responses)
         assert nodes.hosts == ["b", "c"]
 
-    def test_leader_that_cannot_be_reached_is_reached_by_a_follower(self) -> None:
+    def test_follower_forwards_to_an_unreachable_leader(self) -> None:
         known = made(host="b")
         fake_cluster = FakeCluster({"b": Told(contact="-")})
         b = known.nodes.seeds[0]
@@ -117,7 +117,7 @@ class TestWrites:
         nodes.play(send_request(known, WRITE))
         assert nodes.hosts[3:] == ["b"]
 
-    def test_address_of_several_nodes(self) -> None:
+    def test_nodes_that_share_an_address(self) -> None:
         """A load balancer's, which all of them advertise: there is nowhere else to go."""
         known = made(host="a")
         here = redirect("http://a:4001/")
@@ -127,7 +127,7 @@ class TestWrites:
         _, nodes = play(FakeCluster(), send_request(known, WRITE), OK)
         assert not nodes.sent[0].request.wants_redirect
 
-    def test_proxy_ends_when_somebody_sees_the_leader(self) -> None:
+    def test_proxy_ends_when_discovery_finds_the_leader(self) -> None:
         known = made(host="b")
         known.nodes.set_proxy(known.nodes.seeds[0], Node("http", "x", 4001))
         play(FakeCluster({"b": Told(), "x": Told(leads=True)}), update_nodes(known))
@@ -158,7 +158,7 @@ class TestWrites:
         assert nodes.sent[-1].request.wants_redirect
         assert known.nodes.proxy is None
 
-    def test_proxy_lasts_longer_each_time(self) -> None:
+    def test_proxy_period_doubles(self) -> None:
         known = made(host="b")
         [b] = known.nodes.seeds
         known.nodes.set_proxy(b, Node("http", "x", 4001))
@@ -298,14 +298,14 @@ class TestNoResponse:
         )
         assert self.ask(fake_cluster, READ, silent(), OK) == ["a", "c"]
 
-    def test_write_is_given_up(self) -> None:
+    def test_write_is_abandoned_after_an_election(self) -> None:
         fake_cluster = FakeCluster(
             {"a": Told(silent=True), "b": Told(term=3), "c": Told(leads=True, term=3)}
         )
         with pytest.raises(OutcomeUnknownError, match="frozen or unreachable"):
             self.ask(fake_cluster, WRITE, silent())
 
-    def test_there_is_no_other_leader_yet(self) -> None:
+    def test_keeps_waiting_until_there_is_a_new_leader(self) -> None:
         fake_cluster = FakeCluster({"a": Told(silent=True), "b": Told(), "c": Told()})
         for request in (READ, WRITE):
             assert self.ask(fake_cluster, request, silent()) == ["a"]
@@ -376,7 +376,7 @@ class TestNoResponse:
 class TestReads:
     SILENCE = ResponseLost("silence", timed_out=True)
 
-    def test_new_leader_is_asked(self) -> None:
+    def test_request_goes_to_the_new_leader(self) -> None:
         known = made()
         known.nodes.set_leader(known.nodes.seeds[0])
         fake_cluster = FakeCluster({"b": Told(leads=True, term=3), "c": Told(term=3)})

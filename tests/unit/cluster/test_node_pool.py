@@ -45,8 +45,8 @@ def pool(clock: Clock) -> NodePool:
     return NodePool([A, B, C], clock=clock)
 
 
-class TestRests:
-    def test_a_node_that_failed_is_asked_last(self, pool: NodePool) -> None:
+class TestBackoff:
+    def test_failed_node_is_tried_last(self, pool: NodePool) -> None:
         pool.mark_failed(A)
         assert pool.others(()) == [B, C, A]
         assert pool.choose(RequestKind.WRITE) == pool.choose(RequestKind.ANY_NODE) == B
@@ -110,7 +110,7 @@ class TestRests:
         assert learning.looks < 0
         assert own.choose(RequestKind.ANY_NODE) == B
 
-    def test_a_read_goes_back_when_a_backoff_is_over(self, clock: Clock) -> None:
+    def test_reads_return_to_a_node_after_its_backoff(self, clock: Clock) -> None:
         pool = NodePool([A, B], Leader(), clock)
         pool.mark_failed(A)
         assert pool.choose(RequestKind.ANY_NODE) == B
@@ -166,7 +166,7 @@ class TestMembers:
         pool.set_members({}, ())
         assert pool.others(()) == [A, B, C]
 
-    def test_read_replicas_answer_auto(self, pool: NodePool) -> None:
+    def test_level_auto_prefers_read_replicas(self, pool: NodePool) -> None:
         assert pool.choose(RequestKind.AUTO) == A
         pool.set_leader(B)
         pool.set_members({B: ClusterMember("2", True), C: ClusterMember("3", False)}, ())
@@ -207,7 +207,9 @@ class TestNearest:
         assert nearest.select(Candidates((B, C), None, {B: 0.011})) == B
 
     @given(st.lists(st.dictionaries(st.sampled_from([A, B, C]), st.floats(1e-6, 10)), max_size=20))
-    def test_never_much_worse_than_the_best(self, measurements: list[dict[Node, float]]) -> None:
+    def test_chosen_latency_stays_close_to_the_lowest(
+        self, measurements: list[dict[Node, float]]
+    ) -> None:
         nearest = Nearest()
         for latency in measurements:
             chosen = nearest.select(Candidates((A, B, C), None, latency))

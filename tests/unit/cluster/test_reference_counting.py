@@ -26,7 +26,7 @@ def test_last_release_closes_the_resource() -> None:
     assert shared.acquire("key", object) is not thing
 
 
-def test_the_next_is_made_when_the_last_is_closed() -> None:
+def test_reopening_waits_for_close_to_finish() -> None:
     """Not while it is: both might want the same file."""
     closing, close = threading.Event(), threading.Event()
     order: list[str] = []

@@ -217,7 +217,7 @@ def test_action_matches_the_retry_table(kind: Sent, failure: Failure, response: 
 
 
 @pytest.mark.parametrize(("kind", "failure", "response"), CELLS)
-def test_error_has_its_attempts(kind: Sent, failure: Failure, response: Answering) -> None:
+def test_error_lists_all_attempts(kind: Sent, failure: Failure, response: Answering) -> None:
     error = told(kind, *[response] * 50, host="a").error
     assert error is not None
     assert error.attempts

@@ -112,7 +112,7 @@ def expect_end(network: Network, cluster: Cluster, request: Request, *then: Answ
 @any_user
 @any_request
 class TestFaults:
-    def test_client_is_cut_from_the_leader(
+    def test_client_is_partitioned_from_the_leader(
         self, network: Network, mute: bool, request_: Request
     ) -> None:
         cluster, moved = network.begin("a,b,c", mute), redirect("http://a:4001/")
@@ -166,7 +166,7 @@ def test_all_nodes_unresponsive(network: Network, hosts: str) -> None:
     assert network.now - START < 10
 
 
-def test_proxy_that_swallows_each_attempt(network: Network) -> None:
+def test_every_attempt_through_a_proxy_hangs(network: Network) -> None:
     cluster = network.begin("lb")
     network.elect(is_frozen=True)
     with pytest.raises(UnreachableError, match="frozen or unreachable"):
@@ -236,7 +236,7 @@ def test_late_election_behind_a_proxy(network: Network, mute: bool, jitter: floa
 
 
 @pytest.mark.parametrize("hosts", ["a,b,c", "lb"])
-def test_the_time_to_notice_a_fault_is_part_of_the_wait(network: Network, hosts: str) -> None:
+def test_fault_detection_counts_toward_the_retry_time(network: Network, hosts: str) -> None:
     cluster = network.begin(hosts)
     network.told = {host: Told(silent=host == "a", contact="1m", seconds=0) for host in "abc"}
     network.told["a"].leads = True
@@ -257,7 +257,7 @@ def test_a_slow_read_still_waits_for_an_election(network: Network) -> None:
     assert network.now >= START + 57
 
 
-def test_slow_read_begins_again_only_once(network: Network) -> None:
+def test_slow_read_is_restarted_only_once(network: Network) -> None:
     cluster, network.rotation = network.begin("lb"), "bc"
     network.elect(is_frozen=True)
     _, nodes = play(network, send_request(cluster, READ), network.slow, network.slow)

@@ -78,7 +78,7 @@ class TestOneStatement:
         assert not sent.request.kind.repeatable
         assert sent.request.timeout == 7.5
 
-    def test_values_in_the_order_of_their_numbers(self) -> None:
+    def test_named_parameters_are_sent_in_placeholder_order(self) -> None:
         _, nodes = wrote("INSERT INTO t(a, b) VALUES (:b, :a)", {"a": 1, "b": 2})
         assert nodes.sent[0].own_statements[0][1:] == [2, 1]
 
@@ -129,11 +129,11 @@ class TestOneStatement:
         assert caught.value.sqlite_errorcode == 1555
 
     @pytest.mark.parametrize("count", [0, 2])
-    def test_other_numbers_of_results(self, count: int) -> None:
+    def test_wrong_result_count_is_an_internal_error(self, count: int) -> None:
         with pytest.raises(InternalError):
             wrote("INSERT INTO t(a) VALUES (1)", None, applied(*[{}] * count))
 
-    def test_schema_that_others_change_again_and_again(self) -> None:
+    def test_constantly_changing_schema(self) -> None:
         newer = results({}, {}, {}, {"error": "bad JSON path: 'pyrqlite:schema'"})
         wrote("INSERT INTO t(a) VALUES (1)", None, newer, LOCAL, newer, LOCAL, DONE)
 
@@ -170,7 +170,7 @@ class TestValues:
         assert sql == "INSERT INTO t(a) VALUES (?)"
         assert (found, type(found)) == (sent, type(sent))
 
-    def test_whole_reals_keep_their_point(self) -> None:
+    def test_whole_reals_keep_their_decimal_point(self) -> None:
         """An integer in the JSON would be stored as one."""
         for value in (1.0, -2.0, 1e15, 1e22, 0.0, -0.0, 2.0**63):
             _, nodes = wrote("INSERT INTO t(a) VALUES (?)", (value,))
@@ -265,7 +265,7 @@ class TestManyRows:
             [5, "e"],
         ]
 
-    def test_names(self) -> None:
+    def test_named_parameters(self) -> None:
         rows = [{"b": 1, "a": 2, "more": 3}, {"a": 4, "b": 5}]
         _, nodes = wrote_many(
             "INSERT INTO t(a, b) VALUES (:a, :b)", rows, applied({"rows_affected": 2})
@@ -313,7 +313,7 @@ class TestManyRows:
         assert "unhex(" in sql
         assert json.loads(text) == [["00ff", "x"], ["", ["79"]]]
 
-    def test_infinities_are_a_list(self) -> None:
+    def test_rows_with_infinities_are_sent_unpacked(self) -> None:
         _, nodes = wrote_many(self.SQL, iter([(math.inf, 1), (2, 3)]), applied({}, {}))
         assert len(nodes.sent[0].own_statements) == 2
 

@@ -93,7 +93,7 @@ def test_columns_of_tables_need_one_statement() -> None:
         assert asker.statements == [1]
 
 
-def test_tables_that_others_have_made_need_one_statement_too() -> None:
+def test_tables_created_by_other_clients_need_one_statement() -> None:
     asker = Asker(LocalNode())
     asker.local.database.execute("CREATE TABLE t (a INTEGER); INSERT INTO t VALUES (1)")
     assert asker.rows("SELECT a FROM t") == [(1,)]
@@ -169,7 +169,7 @@ def test_level_none_needs_no_schema() -> None:
     assert ["level=none" in target for target in asker.targets] == [True]
 
 
-def test_width_of_a_star_is_learnt_and_forgotten() -> None:
+def test_select_star_column_count_is_cached_and_refreshed() -> None:
     asker = Asker(LocalNode("CREATE TABLE t (a, b)", "INSERT INTO t VALUES (1, 2)"))
     sql = "SELECT * FROM t, t AS u"
     assert asker.rows(sql) == [(1, 2, 1, 2)]
@@ -203,14 +203,14 @@ def test_width_of_a_star_is_learnt_and_forgotten() -> None:
         ("SELECT 1 UNION ALL SELECT 2 ORDER BY 1 LIMIT 1", (1,)),
     ],
 )
-def test_lists_of_all_kinds(sql: str, expected: tuple[Any, ...]) -> None:
+def test_unusual_select_lists(sql: str, expected: tuple[Any, ...]) -> None:
     asker = Asker(LocalNode("CREATE TABLE w (window, a)", "INSERT INTO w VALUES (1, 2)"))
     values = (1, 0) if "?" in sql else ()
     for _ in range(3):
         assert asker.rows(sql, values) == [expected]
 
 
-class TestTexts:
+class TestStrings:
     def test_genuine_replacement_characters_are_preserved(self) -> None:
         asker = Asker(
             LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES ('\ufffd'), (x'efbfbd')")
@@ -288,12 +288,12 @@ class TestErrors:
             with pytest.raises(OperationalError, match="JSON cannot hold BLOB values"):
                 asker.rows("SELECT json_group_array(a) FROM t")
 
-    def test_width_in_the_users_own_query(self) -> None:
+    def test_application_column_count_error_is_raised(self) -> None:
         asker = Asker(LocalNode())
         with pytest.raises(ProgrammingError, match="2 values for 1 columns"):
             asker.rows("WITH x(a) AS (SELECT 1, 2) SELECT a FROM x")
 
-    def test_results_too_large_for_one_text(self) -> None:
+    def test_result_too_large_for_one_string(self) -> None:
         def refuse(sql: str, result: dict[str, Any]) -> dict[str, Any]:
             return {"error": "string or blob too big"} if "json_" in sql else result
 

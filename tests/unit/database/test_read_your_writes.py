@@ -37,7 +37,7 @@ def read(reader: EngineSession, *replies: Reply) -> list[tuple[object, int]]:
     return [(sent.request.parameters["level"], len(sent.statements)) for sent in nodes.sent]
 
 
-def test_the_usual_read_sends_nothing_more() -> None:
+def test_read_from_the_same_server_needs_no_check() -> None:
     assert read(session(), by("one")) == [PLAIN]
     assert read(write(session()), by("one")) == [PLAIN]
 
@@ -60,7 +60,7 @@ def test_same_server_after_an_election() -> None:
     assert read(write(session()), no_leader(), by("one"), by("one", 100))[-1] == LINEARIZABLE
 
 
-def test_clock_that_is_behind(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_version_clock_behind_the_last_write(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(read_your_writes, "_RESTART_SECONDS", 0)
     own = write(session())
     assert read(own, by("one", 100)) == [CHECKED]

@@ -126,7 +126,7 @@ def test_other_errors_are_no_conflicts() -> None:
     assert not is_conflict("no such table: t")
 
 
-def test_the_key_that_sqlite_has_made_is_named(database: Database) -> None:
+def test_generated_rowid_gets_a_version_bump(database: Database) -> None:
     for key in (1030, -3):
         database.ask(f"INSERT INTO t VALUES ({key})")
         database.ask(check_and_record({ConflictRange("t*")}, {}, 0, "t"))

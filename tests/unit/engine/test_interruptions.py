@@ -63,7 +63,7 @@ def test_interruption_before_sending() -> None:
     assert noted == [False]
 
 
-def test_flow_that_goes_on_is_a_bug() -> None:
+def test_flow_must_not_continue_after_an_interrupt() -> None:
     def stubborn() -> Flow[None]:
         try:
             yield SEND

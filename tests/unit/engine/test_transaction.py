@@ -106,7 +106,7 @@ def commit_failure(made: EngineSession, *replies: Answering) -> Error:
 
 
 class TestDryRun:
-    def test_holds_the_writes_so_far_and_ends_with_an_abort(self, made: EngineSession) -> None:
+    def test_replays_earlier_writes_and_ends_with_an_abort(self, made: EngineSession) -> None:
         do(made, UPDATE, TRIED)
         nodes = do(made, SECOND, applied(WROTE, WROTE, ABORT))
         (sent,) = nodes.sent
@@ -188,7 +188,7 @@ class TestCommit:
         assert error.statement == UPDATE
         assert made.retry_hints.has_conflicted
 
-    def test_names_that_are_newer_each_time(self, made: EngineSession) -> None:
+    def test_endless_version_conflicts_raise(self, made: EngineSession) -> None:
         freely: list[Answering] = [NEWER, ROW, TRIED]
         while_others_wait: list[Answering] = [ROW, TRIED, newer_when_granted, applied()]
         replies = [*(freely * 10)[:-2], nobody_first, *while_others_wait * 20, applied()]
@@ -206,7 +206,7 @@ class TestCommit:
         assert '"=":' not in str(last.statements)
         assert not made.database.locks.tickets()
 
-    def test_waits_for_others(self, made: EngineSession) -> None:
+    def test_waits_for_the_database_lock(self, made: EngineSession) -> None:
         nodes = Nodes(LOCKED, nobody_first, ROW, TRIED, applied(WROTE))
         nodes.play(commit_open(made))
         assert '["+"]' in nodes.sent[1].statements[0]
@@ -254,7 +254,7 @@ class TestCommit:
         assert isinstance(commit_failure(made, results(WROTE)), DatabaseError)
 
 
-class TestOthersWhoWait:
+class TestLockFairness:
     """A client that never conflicts would commit again and again before those who have to wait for a lock."""
 
     @pytest.fixture
@@ -302,7 +302,7 @@ class TestOthersWhoWait:
         Nodes(*rounds, results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
         assert bool(made.retry_hints.contended_names) is waits
 
-    def test_queue_that_somebody_has_dropped(self, made: EngineSession) -> None:
+    def test_dropped_ticket_table_is_recreated(self, made: EngineSession) -> None:
         gone = {"error": "no such table: _pyrqlite_tickets"}
         created = applied()
         nodes = Nodes(results(KEY, WROTE, gone), created, results(KEY, WROTE, NOBODY_WAITS, WROTE))

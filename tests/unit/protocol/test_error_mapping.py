@@ -187,7 +187,7 @@ def test_errors_can_be_sent_to_other_processes(again: object) -> None:
 
 
 @pytest.mark.parametrize("kind", ["OperationalError", "ProgrammingError"])
-def test_a_wrong_statement_is_caught_as_by_sqlite3_and_pep_249(kind: str) -> None:
+def test_sql_error_matches_sqlite3_and_pep_249_classes(kind: str) -> None:
     error = statement_error("duplicate column name: a")
     assert isinstance(error, getattr(sqlite3, kind))
     assert isinstance(error, getattr(pyrqlite, kind))

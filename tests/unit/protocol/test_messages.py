@@ -74,14 +74,14 @@ def test_round_trip_between_codecs(values: list[Any]) -> None:
 
 
 @each_way
-class TestEachWay:
+class TestEachCodec:
     def test_compact(self, module: ModuleType) -> None:
         assert (
             module.dumps(["a", ["b", 1, None, True, "ä\u2028"]])
             == '["a",["b",1,null,true,"ä\u2028"]]'.encode()
         )
 
-    def test_whole_reals_keep_their_point(self, module: ModuleType) -> None:
+    def test_whole_reals_keep_their_decimal_point(self, module: ModuleType) -> None:
         for number in (1.0, -0.0, 1e15, 1e16, 1e22, 1e300, 2.0**63):
             text = module.dumps([number]).decode()
             assert not text.strip("[]-").isdigit(), text

@@ -110,7 +110,7 @@ def test_files_of_a_killed_writer_stay_as_they_are(
     assert {found.name: found.stat().st_size for found in killed.iterdir()} == before
 
 
-def test_a_missing_file_is_not_made(file: ReplicaReader, tmp_path: Path) -> None:
+def test_a_missing_file_is_not_created(file: ReplicaReader, tmp_path: Path) -> None:
     (tmp_path / "db.sqlite-wal").unlink()
     assert rows(file, BY_KEY, 1) is None
     assert not (tmp_path / "db.sqlite-wal").exists()
@@ -255,7 +255,7 @@ def test_stale_plan_is_rejected_after_reopening(
     assert file.read(planned, [1], *KNOWN) is None
 
 
-def test_a_long_read_ends(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_read_is_interrupted(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replica_reader, "_STEPS", 1)
     assert rows(file, BY_KEY, 1)
     monkeypatch.setattr(replica_reader, "_MAX_SECONDS", 0)
@@ -293,7 +293,9 @@ def test_backoff_after_an_error(
     assert rows(file, BY_KEY, 1)
 
 
-def test_an_event_loop_waits_less(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_time_limit_is_shorter_in_an_event_loop(
+    file: ReplicaReader, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def read() -> Any:
         return rows(file, BY_KEY, 1)
 
@@ -383,7 +385,7 @@ def test_access_is_checked_on_open(file: ReplicaReader, monkeypatch: pytest.Monk
     assert rows(file, BY_KEY, 1) is None
 
 
-def test_rows_and_state_are_of_one_snapshot(
+def test_rows_and_state_come_from_one_snapshot(
     file: ReplicaReader, writer: sqlite3.Connection
 ) -> None:
     assert rows(file, BY_KEY, 1)
@@ -408,7 +410,7 @@ def test_one_thread_reads_at_a_time(file: ReplicaReader) -> None:
         assert file._run(lambda _: other.submit(can_lock).result(), opens=True) is False
 
 
-def test_a_file_may_be_older_when_it_is_opened_again(
+def test_freshness_is_rechecked_after_reopening(
     file: ReplicaReader, writer: sqlite3.Connection
 ) -> None:
     assert rows(file, BY_KEY, 1)

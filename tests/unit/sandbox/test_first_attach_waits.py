@@ -13,7 +13,7 @@ from pyrqlite._client_objects.python_functions import Functions
 @pytest.mark.parametrize(
     ("seconds", "milliseconds"), [(5.0, 5000), (0.0, 0), (None, 2**31 - 1), (1e9, 2**31 - 1)]
 )
-def test_a_sandbox_without_files_waits(seconds: float | None, milliseconds: int) -> None:
+def test_busy_timeout_is_set_before_any_attach(seconds: float | None, milliseconds: int) -> None:
     sandbox = ConnectionSandbox("UTF-8")
     with closing(sandbox.sqlite):
         sandbox.configure(Functions(), set(), seconds)

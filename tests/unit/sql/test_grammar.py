@@ -275,7 +275,7 @@ def statements_in(path: Path) -> Iterator[str]:
                     continue
 
 
-def test_the_sql_of_all_tests(oracle: Syntaqlite) -> None:
+def test_all_sql_in_the_test_suite(oracle: Syntaqlite) -> None:
     own = (path for path in files_under(Path(__file__).parents[2]) if path.suffix == ".py")
     found = {sql for path in own for sql in statements_in(path)}
     # Some PRAGMAs change the whole process as soon as SQLite reads them.

@@ -110,7 +110,7 @@ class TestSequences:
         with pytest.raises(ProgrammingError):
             arranged(sql, parameters)
 
-    def test_message_says_how_many(self) -> None:
+    def test_message_includes_the_parameter_count(self) -> None:
         with pytest.raises(ProgrammingError, match=r"uses 2, and there are 3"):
             arranged("SELECT ?, ?", (1, 2, 3))
 

@@ -93,7 +93,7 @@ def test_a_schema_can_grow_large_and_shrink_again() -> None:
             assert summary(schema) == summary(schema_of(database))
 
 
-def test_the_end_of_a_long_text_and_new_rowids_are_changes() -> None:
+def test_changes_to_long_ddl_and_to_rowids_are_detected() -> None:
     database = apsw.Connection(":memory:")
     database.execute(f"{TABLES}; {LONG.format('a')}")
     schema, _ = load(database, None)

@@ -62,7 +62,7 @@ SPACES = st.lists(
 
 @given(st.lists(st.tuples(SPACES, st.sampled_from(STATEMENTS), SPACES, SPACES), max_size=5))
 @examples(70)
-def test_scripts_are_cut_where_sqlite_cuts_them(fragments: list[tuple[str, str, str, str]]) -> None:
+def test_scripts_are_split_as_in_sqlite(fragments: list[tuple[str, str, str, str]]) -> None:
     script = "".join(
         f"{before}{statement}\n{between};{behind}"
         for before, statement, between, behind in fragments

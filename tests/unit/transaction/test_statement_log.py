@@ -74,7 +74,7 @@ def test_probe_does_not_advance_later_reads() -> None:
     assert log.asserted()[ConflictRange("u*")] <= 6
 
 
-def test_with_very_many_conflict_ranges_anything_is_a_change(
+def test_too_many_conflict_ranges_collapse_to_reads_all(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(read_set_module, "_MAX_ASSERTED", 2)

@@ -82,7 +82,7 @@ def test_cancellation_does_not_leak_a_slot(given: bool) -> None:
     run(main())
 
 
-def test_nobody_waits_longer_than_the_deadline() -> None:
+def test_waiting_stops_at_the_deadline() -> None:
     async def main() -> None:
         limit = ConnectionLimit(1)
         await limit.acquire(None)

@@ -210,7 +210,9 @@ class TestKeptConnections:
         assert server.bodies == [b"0", b"1", b"2"]
 
     @pytest.mark.parametrize("end", [nothing, reset])
-    def test_lost_with_the_second_request(self, make: MakeTransport, end: Act) -> None:
+    def test_lost_response_on_a_reused_connection_is_not_retried(
+        self, make: MakeTransport, end: Act
+    ) -> None:
         """The node may have taken it: it must not be sent again, by whatever layer."""
         with SocketServer([answer(), end], [answer()], [answer()]) as server:
             transport = make()
@@ -288,7 +290,7 @@ class TestLostResponses:
             assert post(make(), server).body == b""
         assert len(server.received) == 1
 
-    def test_silence_ends_with_the_timeout(self, make: MakeTransport) -> None:
+    def test_unresponsive_node_times_out(self, make: MakeTransport) -> None:
         with SocketServer([no_response]) as server:
             with pytest.raises(ResponseLost, match=r"0\.15") as caught:
                 post(make(), server, timeout=0.15)
@@ -366,7 +368,7 @@ class TestNotSent:
         with pytest.raises(NotSent):
             make().send(Node("http", host, 4001), Request("POST", "/", b"", RequestKind.WRITE, 5.0))
 
-    def test_reason_of_a_missing_name(self, make: MakeTransport) -> None:
+    def test_dns_error_message_is_preserved(self, make: MakeTransport) -> None:
         with pytest.raises(socket.gaierror) as said:
             socket.getaddrinfo("no-such-name.invalid", 4001)
         with pytest.raises(NotSent) as caught:
@@ -376,7 +378,7 @@ class TestNotSent:
             )
         assert str(caught.value) == said.value.strerror
 
-    def test_name_of_several_addresses(
+    def test_host_with_several_addresses(
         self, make: MakeTransport, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """Of which the first leads nowhere, and says nothing of it."""

@@ -249,7 +249,7 @@ def test_a_repeated_head_is_parsed_once() -> None:
     assert not responses[-1].reusable
 
 
-def test_a_repeated_head_is_not_mistaken() -> None:
+def test_header_cache_distinguishes_similar_responses() -> None:
     parser, start = ResponseParser(EMBEDDED), b"HTTP/1.1 200 OK\r\nX-A: 1\r\nContent-Length: "
 
     def seen(data: bytes) -> tuple[object, bytes] | None:

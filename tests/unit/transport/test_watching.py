@@ -150,7 +150,7 @@ def test_new_socket(make: MakeTransport, why: str, monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the options are those of Linux")
-def test_kernel_watches_the_socket(make: MakeTransport, name: str) -> None:
+def test_tcp_keepalive_is_enabled(make: MakeTransport, name: str) -> None:
     with mock.patch.object(socket.socket, "setsockopt") as spy:
         ask(make, Watch(name, True), answer(b""))
     options = {call.args[-3:] for call in spy.call_args_list}
@@ -180,7 +180,7 @@ def test_watch_does_not_extend_the_timeout(make: MakeTransport, name: str) -> No
     assert watch.calls >= 1
 
 
-def test_half_a_response_may_take_its_time(make: MakeTransport, name: str) -> None:
+def test_partial_response_can_finish_after_a_watch_call(make: MakeTransport, name: str) -> None:
     head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
     watch = Watch(name, True)
     assert ask(make, watch, together(watch.seen, head, raw(b"te"))).body == b"late"

@@ -18,7 +18,7 @@ def test_equal_nodes() -> None:
     assert [member.id for member in report.nodes if member.leader] == ["n1"]
 
 
-def test_only_what_differs_goes_through_the_log() -> None:
+def test_only_differing_chunks_go_through_the_raft_log() -> None:
     cluster = FakeCluster(
         f"CREATE TABLE t (id INTEGER PRIMARY KEY, a); INSERT INTO t {NUMBERS.format(9000)} i, i FROM n"
     )
@@ -271,7 +271,7 @@ class TestSchema:
         assert found(report, "t") == {"(1,)": "n2 changed a, n3 changed a"}
         assert [row.name["name"] for row in report.schema] == ["t"]
 
-    def test_a_table_without_a_column(self) -> None:
+    def test_missing_column(self) -> None:
         cluster = FakeCluster(self.SCRIPT)
         cluster[2].script("DROP VIEW v; DROP INDEX i; ALTER TABLE t DROP COLUMN a")
         cluster[3].script("UPDATE t SET a = 5")

@@ -138,7 +138,7 @@ class TestWriters:
             assert node.rows("SELECT name FROM sqlite_schema") == [("t",)]
 
 
-class TestNodesThatGo:
+class TestNodeFailures:
     @pytest.mark.parametrize("when", [is_read, is_read_of_copy])
     def test_node_dies_during_verification(self, when: When) -> None:
         cluster = FakeCluster(TABLE)
@@ -153,7 +153,7 @@ class TestNodesThatGo:
         assert found(report, "t") == {"(1,)": "n2 changed a"}
         assert not report.complete
 
-    def test_the_leader(self) -> None:
+    def test_leader_dies_during_verification(self) -> None:
         cluster = FakeCluster(TABLE)
         cluster[3].script("UPDATE t SET a = 5 WHERE id = 1")
 

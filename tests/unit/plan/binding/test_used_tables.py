@@ -123,7 +123,7 @@ def test_a_trigger_that_only_the_server_understands() -> None:
 @pytest.mark.parametrize(
     ("default", "written"), [("1_000", {"parents", "children"}), ("(new syntax)", None)]
 )
-def test_a_cascade_into_newer_sql(default: str, written: set[str] | None) -> None:
+def test_cascade_into_a_table_with_newer_syntax(default: str, written: set[str] | None) -> None:
     finder = UsedTablesFinder(schema_with("CASCADE", f"CASCADE DEFAULT {default}"))
     found = finder.find(parse("DELETE FROM parents WHERE id = 1"))
     assert (None if found is None else found.written) == written
@@ -214,7 +214,7 @@ def _direct_recorder(actions: list[Any]) -> Callable[..., int]:
     return lambda *action: record(*action) if action[4] is None else sqlite3.SQLITE_OK
 
 
-def test_finds_that_views_and_triggers_are_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_check_detects_ignored_views_and_triggers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(used_tables, "_recorder", _direct_recorder)
     with pytest.raises(AssertionError, match="Sql"):
         all(map(check_random, range(1000)))

@@ -147,7 +147,7 @@ def test_mutations_are_detected(left_out: str, monkeypatch: pytest.MonkeyPatch) 
         [each(seed) for seed in range(300) for each in (check_statements, check_covers)]
 
 
-def test_orders_at_other_tills_share_no_conflict_range() -> None:
+def test_different_composite_keys_share_no_conflict_range() -> None:
     database = Database(
         "CREATE TABLE till(shop INT, id INT, next_sale INT, PRIMARY KEY (shop, id))",
         "CREATE TABLE sale(shop INT, till INT, id INT, PRIMARY KEY (shop, till, id))",

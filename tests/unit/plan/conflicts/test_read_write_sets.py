@@ -75,7 +75,9 @@ AT_X = f"customers.email:{bucket('x')}"
         ("SELECT * FROM nowhere", (), {READS_ALL}, {WRITES_ALL}),
     ],
 )  # fmt: skip
-def test_names(sql: str, values: tuple[Value, ...], reads: set[str], writes: set[str]) -> None:
+def test_read_and_write_sets(
+    sql: str, values: tuple[Value, ...], reads: set[str], writes: set[str]
+) -> None:
     found = rw_sets_of(parse(sql), [values], SHOP)
     assert found.read_set == reads
     assert found.write_set == writes

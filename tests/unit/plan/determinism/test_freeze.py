@@ -625,7 +625,7 @@ def test_a_write_that_does_not_parse_is_refused_if_it_may_read_a_clock() -> None
         frozen("UPDATE t SET a = date() WHER b")
 
 
-def test_a_time_in_double_quotes_must_not_be_a_column_too() -> None:
+def test_double_quoted_now_is_refused_if_it_may_be_a_column() -> None:
     connection = database()
     connection.execute('CREATE TABLE n("now", x)')
     known = Context(NOON, random.Random().randbytes, schema=schema_of(connection))
@@ -679,7 +679,7 @@ def test_trailing_random_parameters_are_not_numbered() -> None:
     assert [len(row) for row in rows.rows] == [2, 2]
 
 
-def test_a_value_that_is_now_is_replaced_row_by_row() -> None:
+def test_now_as_a_parameter_is_replaced_per_row() -> None:
     rows = freeze(
         parse("INSERT INTO t VALUES (datetime(?), ?)"),
         [["now", "now"], ["2020-01-01", 1]],

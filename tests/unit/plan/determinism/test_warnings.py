@@ -162,7 +162,7 @@ def test_messages_say_what_to_do() -> None:
         ("SELECT time_now()", []),
     ],
 )
-def test_clocks_that_a_write_reaches(sql: str, keys: list[tuple[str, ...]]) -> None:
+def test_clock_reads_through_triggers_and_cascades(sql: str, keys: list[tuple[str, ...]]) -> None:
     database = apsw.Connection(":memory:")
     database.execute("""
         PRAGMA foreign_keys = ON;

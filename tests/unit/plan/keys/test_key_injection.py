@@ -66,7 +66,7 @@ def check_same_rows(sql: str, parameters: Sequence[Value] | Mapping[str, Value])
         ("INSERT INTO t(x) VALUES (1) ON CONFLICT DO UPDATE SET x = excluded.x RETURNING id", ()),
     ],
 )
-def test_the_statement_with_keys_inserts_the_same(
+def test_injected_keys_do_not_change_the_rows(
     sql: str, parameters: Sequence[Value] | Mapping[str, Value]
 ) -> None:
     check_same_rows(sql, parameters)
@@ -74,7 +74,7 @@ def test_the_statement_with_keys_inserts_the_same(
 
 @examples(60)
 @given(st.data())
-def test_random_inserts_with_keys_insert_the_same(data: st.DataObject) -> None:
+def test_injected_keys_do_not_change_random_inserts(data: st.DataObject) -> None:
     columns = data.draw(st.permutations(["id", "x", "y"]))[: data.draw(st.integers(1, 3))]
     style = data.draw(st.sampled_from(["?", "?{}", ":v{}"]))
     values: list[Value] = []
@@ -189,7 +189,7 @@ def reserve(database: Database, count: int, after: int = 0) -> int:
 
 
 @pytest.mark.parametrize("kind", ["", " AUTOINCREMENT"])
-def test_reserved_keys_follow_all_others(kind: str) -> None:
+def test_reserved_keys_exceed_all_earlier_keys(kind: str) -> None:
     database = Database(f'CREATE TABLE "T"(id INTEGER PRIMARY KEY{kind}, x)')
     assert reserve(database, 2) == 1
     assert reserve(database, 1) == 3
@@ -200,7 +200,7 @@ def test_reserved_keys_follow_all_others(kind: str) -> None:
     assert reserve(database, 1) == 72
 
 
-def test_a_key_outside_of_transactions_keeps_out_of_reserved_ones() -> None:
+def test_autocommit_insert_avoids_reserved_keys() -> None:
     database = Database(T)
     assert database.ask(f"SELECT {next_key(table(database))}") == [(1,)]
     reserve(database, 5)
@@ -226,13 +226,13 @@ class TestRanges:
         assert [ranges.take(self.TABLE, 1, 0), ranges.take(self.TABLE, 2, 0)] == [5, 6]
         assert ranges.take(self.TABLE, 1, 0) is None
 
-    def test_keys_up_to_a_known_one_are_left_out(self) -> None:
+    def test_keys_up_to_a_known_key_are_skipped(self) -> None:
         ranges = KeyRanges()
         ranges.put(self.TABLE, 5, 8, 3)
         assert ranges.take(self.TABLE, 1, 7) is None
         assert ranges.take(self.TABLE, 1, 5) == 6
 
-    def test_grow_until_they_are_dropped(self) -> None:
+    def test_reservations_grow_until_they_are_dropped(self) -> None:
         ranges = KeyRanges()
         assert ranges.size(self.TABLE, 3) == 3
         ranges.put(self.TABLE, 5, 8, 3)

@@ -105,7 +105,7 @@ NEAREST = "SELECT rowid, distance FROM v WHERE e MATCH '[0]'"
         "SELECT a, distance FROM v JOIN t ON t.id = v.rowid WHERE e MATCH '[0]' AND k = 2",
     ],
 )
-def test_virtual_table_gets_no_limit_of_the_driver(sql: str) -> None:
+def test_no_limit_is_added_to_virtual_table_queries(sql: str) -> None:
     connection = database()
     connection.enable_load_extension(True)
     connection.load_extension(pytest.importorskip("sqlite_vec").loadable_path())
