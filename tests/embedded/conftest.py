@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from rqlite_embedded import EmbeddedServer, open_database
-from tests.embedded.asking import Ask, in_process, over_http
+from tests.embedded.api_client import Ask, in_process, over_http
 from tests.support.plain_http import PlainClient
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from rqlite_embedded import EmbeddedServer, Options
 from rqlite_embedded.auth import CredentialsError, CredentialStore
-from tests.embedded.asking import Ask, over_http
+from tests.embedded.api_client import Ask, over_http
 from tests.support.plain_http import PlainClient
 
 USERS = [

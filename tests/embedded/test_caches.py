@@ -12,7 +12,7 @@ import pytest
 from rqlite_embedded import open_database
 from rqlite_embedded.body import RequestStatement
 from rqlite_embedded.session import PrepareError, SqliteSession
-from tests.embedded.asking import Ask, in_process
+from tests.embedded.api_client import Ask, in_process
 
 TABLE = "CREATE TABLE pet (id INTEGER PRIMARY KEY, name TEXT)"
 RENAME = "ALTER TABLE pet RENAME name TO title"

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from rqlite_embedded import EmbeddedServer, Options, http
-from tests.embedded.asking import Ask
+from tests.embedded.api_client import Ask
 from tests.support.plain_http import send_once
 
 HOST = b"Host: x\r\n"

@@ -22,7 +22,7 @@ from rqlite_embedded.body import BodyError, RequestStatement, parse_body
 from rqlite_embedded.execution import ALONE, BatchError, StatementBatch, run_mixed
 from rqlite_embedded.queued import Settings
 from rqlite_embedded.session import SqliteSession, TimedOut
-from tests.embedded.asking import Ask, in_process, over_http
+from tests.embedded.api_client import Ask, in_process, over_http
 from tests.embedded.processes import wait_until
 from tests.support.plain_http import PlainClient
 

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from rqlite_embedded import EmbeddedServer
-from tests.embedded.asking import Ask
+from tests.embedded.api_client import Ask
 
 
 def test_status(remote: Ask, served: EmbeddedServer) -> None:

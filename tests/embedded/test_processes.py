@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from rqlite_embedded import DatabaseInUse, EmbeddedServer, open_database
-from tests.embedded.asking import in_process
+from tests.embedded.api_client import in_process
 from tests.embedded.kills import end_under_load, stored
 from tests.embedded.processes import process, wait_until
 from tests.support.plain_http import PlainClient, send_once

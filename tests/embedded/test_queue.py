@@ -8,7 +8,7 @@ import pytest
 
 from rqlite_embedded import EmbeddedServer, Options
 from rqlite_embedded.queued import Settings
-from tests.embedded.asking import Ask, over_http
+from tests.embedded.api_client import Ask, over_http
 from tests.embedded.processes import wait_until
 from tests.support.plain_http import PlainClient
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.embedded.asking import Ask
+from tests.embedded.api_client import Ask
 
 NO_BLOB = "unsupported type: a BLOB is a list of numbers from 0 to 255"
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.embedded.asking import Ask
+from tests.embedded.api_client import Ask
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a)"
 

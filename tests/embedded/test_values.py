@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from rqlite_embedded.durations import format_duration, parse_duration
-from tests.embedded.asking import Ask
+from tests.embedded.api_client import Ask
 
 
 def raw_value(ask: Ask, *statement: Any, q: str = "") -> str:

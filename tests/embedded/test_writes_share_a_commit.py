@@ -22,7 +22,7 @@ from rqlite_embedded.service import Service
 from rqlite_embedded.session import SqliteSession
 from rqlite_embedded.status import NodeIdentity
 from rqlite_embedded.writer import BUSY, OPEN_TRANSACTION, Job
-from tests.embedded.asking import Ask, Reply, in_process
+from tests.embedded.api_client import Ask, Reply, in_process
 from tests.embedded.processes import wait_until
 
 

@@ -1,6 +1,6 @@
 """The driver's layers, and a scanner for the imports between its modules.
 
-`tests/unit/test_border.py` enforces the layers, and `docs/draw_architecture.py` draws them.
+`tests/unit/test_layers.py` enforces the layers, and `docs/draw_architecture.py` draws them.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from rqlite_embedded.writer import OPEN_TRANSACTION
-from tests.embedded.asking import Ask
+from tests.embedded.api_client import Ask
 
 SCHEMA = (
     "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a TEXT, b BLOB)",
