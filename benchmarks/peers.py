@@ -44,7 +44,7 @@ def start(stack: ExitStack, server: Server, directory: Path) -> list[Worker]:
         target = f"file:{directory}/{subject.name}.db" if subject.in_process else server.url
         workers.append(stack.enter_context(Worker(subject.name, target)))
         if subject.in_process or subject.kind is Kind.BARE:
-            workers[-1].ask("load")
+            workers[-1].call("load")
     return workers
 
 

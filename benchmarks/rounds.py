@@ -38,19 +38,19 @@ class Worker:
         self._process = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
-        self.version = str(self._answer())
+        self.version = str(self._read_response())
 
-    def ask(self, *command: object) -> Any:
+    def call(self, *command: object) -> Any:
         """Send a command to the worker and return its response."""
         assert self._process.stdin is not None
         print(*command, file=self._process.stdin, flush=True)
-        return self._answer()
+        return self._read_response()
 
     def operations(self, case: Case) -> int:
         """Return the number of operations per timing for `case`."""
         return self.subject.fewer.get(case.name, case.operations)
 
-    def _answer(self) -> Any:
+    def _read_response(self) -> Any:
         assert self._process.stdout is not None
         line = self._process.stdout.readline()
         if not line:
@@ -77,7 +77,7 @@ def check(workers: Sequence[Worker], cases: Iterable[Case]) -> Iterator[tuple[Wo
     """Run each case once and yield (worker, description) for wrong results. Also a warm-up."""
     for case in cases:
         for worker in workers:
-            for note in worker.ask("check", case.name, worker.operations(case)):
+            for note in worker.call("check", case.name, worker.operations(case)):
                 yield worker, f"{case.name}: {note}"
 
 
@@ -91,7 +91,7 @@ def measure(workers: Sequence[Worker], cases: Sequence[Case], rounds: int) -> Sa
             for turn in range(number * case.turns, (number + 1) * case.turns):
                 for worker in order(workers, turn):
                     count = worker.operations(case)
-                    seconds = worker.ask("run", case.name, count)
+                    seconds = worker.call("run", case.name, count)
                     samples[case.name][worker.name].append(seconds / count)
     return samples
 

@@ -18,23 +18,23 @@ from benchmarks.subjects import SUBJECTS
 
 def main(subject_name: str, target: str) -> None:
     """Report the client library's version, then run commands until stdin is closed."""
-    answers = sys.stdout
+    responses = sys.stdout
     sys.stdout = sys.stderr  # keep library output out of the responses
     subject = SUBJECTS[subject_name]
     session = Session(lambda: subject.connect(target))
 
-    def answer(value: object) -> None:
-        print(json.dumps(value), file=answers, flush=True)
+    def respond(value: object) -> None:
+        print(json.dumps(value), file=responses, flush=True)
 
-    answer(_version(subject.distribution))
+    respond(_version(subject.distribution))
     for line in sys.stdin:
         verb, *rest = line.split()
         if verb == "load":
-            answer(load(session))
+            respond(load(session))
         elif verb == "check":
-            answer(list(check(session, CASES[rest[0]], int(rest[1]))))
+            respond(list(check(session, CASES[rest[0]], int(rest[1]))))
         elif verb == "run":
-            answer(run(session, CASES[rest[0]], int(rest[1])))
+            respond(run(session, CASES[rest[0]], int(rest[1])))
         else:
             raise ValueError(f"no such command: {line!r}")
 

@@ -24,7 +24,7 @@ from benchmarks import change_log
 from benchmarks.postgres import workloads
 from benchmarks.ratios import Ratio, times_faster
 from benchmarks.replica.picture import FRESHNESS, NO_REPLICA, REPLICA, draw
-from benchmarks.replica.proxy import far_away
+from benchmarks.replica.proxy import with_latency
 from benchmarks.servers import rqlited
 from pyrqlite._database.state.session import Session, send_query
 from pyrqlite._feed import log_reader
@@ -75,7 +75,7 @@ def seconds_of(work: Work) -> float:
     return time.perf_counter() - began
 
 
-def in_turn(rounds: int, ours: Work, theirs: Work) -> Ratio:
+def paired_speedup(rounds: int, ours: Work, theirs: Work) -> Ratio:
     """Time the two functions alternately and return the speedup of `ours` over `theirs`."""
     seconds: dict[Work, list[float]] = {ours: [], theirs: []}
     for number in range(rounds + 1):
@@ -178,7 +178,9 @@ def point_reads(url: str, file: Path, rounds: int) -> None:
         fill(theirs, "item")
         fill(ours, "item")
         wait_for_replica(partial(read_all, ours, "?"))
-        ratio = in_turn(rounds, partial(read_all, ours, "?"), partial(read_all, theirs, "%s"))
+        ratio = paired_speedup(
+            rounds, partial(read_all, ours, "?"), partial(read_all, theirs, "%s")
+        )
     print(f"a point read is {ratio} times as fast as with psycopg")
 
 
@@ -198,7 +200,7 @@ def order_entry(url: str, plain_url: str, file: Path, rounds: int) -> None:
         partial(connect(each, autocommit=False).commit, workloads.order_entry, 0)
         for each in (address, plain_url)
     )
-    ratio = in_turn(rounds, ours, theirs)
+    ratio = paired_speedup(rounds, ours, theirs)
     trips = [statistics.median(round_trips(work) for _ in range(5)) for work in (ours, theirs)]
     assert workloads.is_consistent(reader, 0)
     print(f"order entry takes {trips[0]} requests with a replica, and {trips[1]} without")
@@ -224,7 +226,7 @@ def run(options: argparse.Namespace) -> None:
         point_reads(url, folder / "items.db", 10 * options.rounds)
         with rqlited(binary, folder / "plain", foreign_keys=True) as plain:
             order_entry(url, plain.url, folder / "orders.db", 10 * options.rounds)
-        far = stack.enter_context(far_away(url, FAR_SECONDS))
+        far = stack.enter_context(with_latency(url, FAR_SECONDS))
         urls = {"on this machine": url, f"{FAR_SECONDS * 1000:.0f} ms away": far}
         measured = django_pages(urls, folder, options.rounds)
     if options.picture is not None:

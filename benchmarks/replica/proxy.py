@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 
 @contextmanager
-def far_away(url: str, seconds: float) -> Iterator[str]:
+def with_latency(url: str, seconds: float) -> Iterator[str]:
     """Yield the URL of a proxy to `url` that adds `seconds` to each round trip."""
     address = urlsplit(url)
 

@@ -28,13 +28,13 @@ class Kafka:
         """Send lines, and return whether Kafka has confirmed all of them."""
         failures: list[KafkaError] = []
 
-        def note(error: KafkaError | None, message: Message) -> None:
+        def on_delivery(error: KafkaError | None, message: Message) -> None:
             if error is not None:
                 failures.append(error)
 
         try:
             for host, value in _events(rows):
-                self._producer.produce(self._topic, value, key=host, on_delivery=note)
+                self._producer.produce(self._topic, value, key=host, on_delivery=on_delivery)
             while await asyncio.to_thread(self._producer.flush, 0.5):
                 pass  # flush in short intervals to keep shutdown fast
         except KafkaException as error:

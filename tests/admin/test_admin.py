@@ -69,7 +69,7 @@ def names(folder: Path) -> list[str]:
 
 
 @pytest.fixture(params=["urllib3", "requests", "asyncio", "in process", "in a thread"])
-def carried(request: pytest.FixtureRequest, connect: Connect) -> Iterator[Connection]:
+def any_transport(request: pytest.FixtureRequest, connect: Connect) -> Iterator[Connection]:
     """A connection to the real server by each transport, and to the embedded one in this process."""
     io_mode = ASYNCIO if request.param in ("asyncio", "in a thread") else SYNC
     if request.param.startswith("in "):
@@ -159,11 +159,11 @@ class TestRoundTrips:
         connection = connect(server.url)
         before = fill(connection)
         file = tmp_path / "copy"
-        told: list[tuple[int, int | None]] = []
-        size = connection.admin.backup(file, **form, progress=lambda *seen: told.append(seen))
+        reports: list[tuple[int, int | None]] = []
+        size = connection.admin.backup(file, **form, progress=lambda *seen: reports.append(seen))
         assert names(tmp_path) == ["copy"]
-        assert size == file.stat().st_size == told[-1][0]
-        assert told == sorted(told, key=lambda seen: seen[0])
+        assert size == file.stat().st_size == reports[-1][0]
+        assert reports == sorted(reports, key=lambda seen: seen[0])
         data = file.read_bytes()
         if "compress" in form:
             data = gzip.decompress(data)
@@ -179,26 +179,30 @@ class TestRoundTrips:
 class TestBackups:
     @pytest.mark.slow
     def test_large_backup_and_load_report_progress(
-        self, carried: Connection, tmp_path: Path
+        self, any_transport: Connection, tmp_path: Path
     ) -> None:
-        told: list[tuple[int, int | None]] = []
-        carried.admin.load(large(tmp_path / "given"), progress=lambda *seen: told.append(seen))
+        reports: list[tuple[int, int | None]] = []
+        any_transport.admin.load(
+            large(tmp_path / "given"), progress=lambda *seen: reports.append(seen)
+        )
         size = (tmp_path / "given").stat().st_size
-        assert told[0] == (0, size)
-        assert told[-1] == (size, size)
-        assert len(told) > 30
-        before = summary(carried)
-        told.clear()
-        size = carried.admin.backup(tmp_path / "copy", progress=lambda *seen: told.append(seen))
+        assert reports[0] == (0, size)
+        assert reports[-1] == (size, size)
+        assert len(reports) > 30
+        before = summary(any_transport)
+        reports.clear()
+        size = any_transport.admin.backup(
+            tmp_path / "copy", progress=lambda *seen: reports.append(seen)
+        )
         assert size > 10 * MEGABYTE
-        assert told[-1] == (size, size)
-        assert len(told) > 30
+        assert reports[-1] == (size, size)
+        assert len(reports) > 30
         copy = sqlite3.connect(tmp_path / "copy")
         assert copy.execute("SELECT count(*) FROM t").fetchone() == (10,)
         copy.close()
-        carried.execute("DELETE FROM t WHERE id > 3")
-        carried.admin.load(tmp_path / "copy")
-        assert summary(carried) == before
+        any_transport.execute("DELETE FROM t WHERE id > 3")
+        any_transport.admin.load(tmp_path / "copy")
+        assert summary(any_transport) == before
 
     def test_backup_of_selected_tables(self, server: RunningServer, connect: Connect) -> None:
         connection = connect(server.url)
@@ -220,19 +224,19 @@ class TestBackups:
             connection.admin.load(file)
 
     def test_callback_error_leaves_the_target_file_unchanged(
-        self, carried: Connection, tmp_path: Path
+        self, any_transport: Connection, tmp_path: Path
     ) -> None:
-        fill(carried)
+        fill(any_transport)
         (tmp_path / "copy").write_text("what was there before")
 
         def give_up(done: int, total: int | None) -> None:
             raise BrokenPipeError("nobody looks any more")
 
         with pytest.raises(BrokenPipeError, match="nobody looks"):
-            carried.admin.backup(tmp_path / "copy", progress=give_up)
+            any_transport.admin.backup(tmp_path / "copy", progress=give_up)
         assert names(tmp_path) == ["copy"]
         assert (tmp_path / "copy").read_text() == "what was there before"
-        carried.admin.backup(tmp_path / "copy")
+        any_transport.admin.backup(tmp_path / "copy")
 
     @pytest.mark.slow
     @pytest.mark.parametrize(
@@ -263,10 +267,10 @@ class TestBackups:
 
 
 class TestLoads:
-    def test_corrupt_files_are_refused(self, carried: Connection, tmp_path: Path) -> None:
-        before = fill(carried)
+    def test_corrupt_files_are_refused(self, any_transport: Connection, tmp_path: Path) -> None:
+        before = fill(any_transport)
         file = tmp_path / "copy"
-        carried.admin.backup(file)
+        any_transport.admin.backup(file)
         whole = file.read_bytes()
         for damaged in (
             whole[:-1],
@@ -278,17 +282,19 @@ class TestLoads:
         ):
             file.write_bytes(damaged)
             with pytest.raises(ProgrammingError):
-                carried.admin.load(file)
+                any_transport.admin.load(file)
             with pytest.raises(ProgrammingError):
-                carried.admin.boot(io.BytesIO(damaged))
-        assert summary(carried) == before
+                any_transport.admin.boot(io.BytesIO(damaged))
+        assert summary(any_transport) == before
 
-    def test_callback_error_applies_nothing(self, carried: Connection, tmp_path: Path) -> None:
-        fill(carried)
-        carried.admin.backup(tmp_path / "copy")
-        carried.execute("DELETE FROM t WHERE id > 5")
-        before = summary(carried)
-        for load in (carried.admin.load, carried.admin.boot):
+    def test_callback_error_applies_nothing(
+        self, any_transport: Connection, tmp_path: Path
+    ) -> None:
+        fill(any_transport)
+        any_transport.admin.backup(tmp_path / "copy")
+        any_transport.execute("DELETE FROM t WHERE id > 5")
+        before = summary(any_transport)
+        for load in (any_transport.admin.load, any_transport.admin.boot):
             for when in (0, 1):
 
                 def give_up(done: int, total: int | None, when: int = when) -> None:
@@ -297,7 +303,7 @@ class TestLoads:
 
                 with pytest.raises(BrokenPipeError, match="nobody looks"):
                     load(tmp_path / "copy", progress=give_up)
-        assert summary(carried) == before
+        assert summary(any_transport) == before
 
     def test_the_driver_sees_the_new_tables(
         self, server: RunningServer, connect: Connect, tmp_path: Path
@@ -379,9 +385,9 @@ class TestLoads:
     ) -> None:
         new = rqlited_factory()
         connection = connect(new.url, **transport)
-        told: list[tuple[int, int | None]] = []
-        connection.admin.boot(large(tmp_path / "copy"), progress=lambda *seen: told.append(seen))
-        assert told[-1][0] == told[-1][1] == (tmp_path / "copy").stat().st_size
+        reports: list[tuple[int, int | None]] = []
+        connection.admin.boot(large(tmp_path / "copy"), progress=lambda *seen: reports.append(seen))
+        assert reports[-1][0] == reports[-1][1] == (tmp_path / "copy").stat().st_size
         before = summary(connection)
         assert before.startswith("10 ")
         new.kill()
@@ -391,7 +397,7 @@ class TestLoads:
 
 
 @pytest.fixture
-def followed(rqlited_cluster: RqlitedCluster) -> RqlitedNode:
+def empty_follower(rqlited_cluster: RqlitedCluster) -> RqlitedNode:
     """A follower of a cluster without tables."""
     fresh(rqlited_cluster.leader().url)
     return rqlited_cluster.followers()[0]
@@ -412,9 +418,13 @@ class TestClusters:
             assert all(admin.ready(node=each, sync=True) for each in found)
 
     def test_backup_and_load_through_a_follower(
-        self, followed: RqlitedNode, connect: Connect, transport: dict[str, Any], tmp_path: Path
+        self,
+        empty_follower: RqlitedNode,
+        connect: Connect,
+        transport: dict[str, Any],
+        tmp_path: Path,
     ) -> None:
-        connection = connect(followed.url, **transport)
+        connection = connect(empty_follower.url, **transport)
         before = fill(connection)
         connection.admin.backup(tmp_path / "copy")
         connection.execute("DELETE FROM t")
@@ -443,14 +453,14 @@ class TestClusters:
         assert summary(connection) == before
 
     def test_backup_from_a_specific_node(
-        self, followed: RqlitedNode, connect: Connect, tmp_path: Path
+        self, empty_follower: RqlitedNode, connect: Connect, tmp_path: Path
     ) -> None:
-        connection = connect(followed.url)
+        connection = connect(empty_follower.url)
         connection.execute("CREATE TABLE t (a)")
 
         def arrived() -> bool:
             file = io.BytesIO()
-            connection.admin.backup(file, fmt="sql", node=followed.url)
+            connection.admin.backup(file, fmt="sql", node=empty_follower.url)
             return b"CREATE TABLE t" in file.getvalue()
 
         wait_until(arrived, what="the follower has the table")

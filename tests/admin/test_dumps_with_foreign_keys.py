@@ -48,13 +48,13 @@ def load(url: str, lines: list[str]) -> int:
     return main(["load", url, "dump.sql", "--yes"])
 
 
-def ask(url: str, query: str) -> list[object]:
+def fetch_all(url: str, query: str) -> list[object]:
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         return [*connection.execute(query)]
 
 
 def tables(url: str) -> list[object]:
-    return ask(url, "SELECT name FROM sqlite_schema WHERE name NOT GLOB '*_pyrqlite*'")
+    return fetch_all(url, "SELECT name FROM sqlite_schema WHERE name NOT GLOB '*_pyrqlite*'")
 
 
 @pytest.mark.parametrize("end", ["", "-- the end", "/* the end"])
@@ -62,14 +62,14 @@ def tables(url: str) -> list[object]:
 def test_children_before_parents(url: str, part: slice, end: str) -> None:
     assert load(url, [*dump(SHOP)[part], end]) == 0
     with closing(sqlite3.connect(":memory:")) as oracle:
-        assert ask(url, ROWS) == oracle.executescript(SHOP).execute(ROWS).fetchall()
+        assert fetch_all(url, ROWS) == oracle.executescript(SHOP).execute(ROWS).fetchall()
 
 
 @pytest.mark.parametrize("part", [slice(None), slice(1, -1)], ids=["transaction", "none"])
 def test_an_orphan_row_aborts_the_load(url: str, capsys: Output, part: slice) -> None:
     assert load(url, dump(SHOP + ORPHAN)[part]) == 1
-    said = "a row of sale refers to a missing row of sale (nothing was applied)"
-    assert said in capsys.readouterr().err
+    message = "a row of sale refers to a missing row of sale (nothing was applied)"
+    assert message in capsys.readouterr().err
     assert not tables(url)
 
 
@@ -92,7 +92,7 @@ def test_a_replay_of_the_load_keeps_a_new_fk(
         node.restart()
         node.wait_ready()
         with pytest.raises(pyrqlite.IntegrityError):
-            ask(node.url, "INSERT INTO sale VALUES ('d', 'nobody') RETURNING id")
+            fetch_all(node.url, "INSERT INTO sale VALUES ('d', 'nobody') RETURNING id")
         assert len(tables(node.url)) == 3  # with an index
 
 
@@ -126,7 +126,7 @@ def test_ordinary_scripts_run_foreign_key_actions(url: str, change: str) -> None
         "INSERT INTO line VALUES ('a');",
     ]
     assert load(url, [*script, change]) == 0
-    assert ask(url, "SELECT * FROM line") == [(None,)]
+    assert fetch_all(url, "SELECT * FROM line") == [(None,)]
 
 
 @pytest.mark.parametrize(
@@ -142,7 +142,7 @@ def test_sqlite_shell_dump_with_a_full_text_index(url: str) -> None:
     begin, *shop, commit = dump(SHOP)
     head = ["PRAGMA foreign_keys=OFF;", begin, *shop, "PRAGMA writable_schema=ON;", schema]
     assert load(url, [*head, *lines, "PRAGMA writable_schema=OFF;", commit]) == 0
-    assert ask(url, "SELECT note FROM words('tea')") == [("green tea",)]
+    assert fetch_all(url, "SELECT note FROM words('tea')") == [("green tea",)]
 
 
 def test_without_fk_an_orphan_is_loaded(
@@ -150,4 +150,4 @@ def test_without_fk_an_orphan_is_loaded(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     assert load(server.url, dump(SHOP + ORPHAN)) == 0
-    assert ask(server.url, "SELECT count(*) FROM sale") == [(3,)]
+    assert fetch_all(server.url, "SELECT count(*) FROM sale") == [(3,)]

@@ -82,7 +82,7 @@ def test_load_and_export_round_trip(
 
 
 @pytest.mark.parametrize(
-    ("schema", "said", "code"),
+    ("schema", "message", "code"),
     [
         (
             "CREATE TRIGGER g AFTER INSERT ON t BEGIN UPDATE t SET a = datetime(); END",
@@ -117,11 +117,11 @@ def test_load_and_export_round_trip(
     ],
 )
 def test_load_reports_preflight_issues(
-    server: RunningServer, connect: Connect, capsys: Output, schema: str, said: str, code: int
+    server: RunningServer, connect: Connect, capsys: Output, schema: str, message: str, code: int
 ) -> None:
     file = write(f"CREATE TABLE t (a PRIMARY KEY); INSERT INTO t VALUES ('x'), ('y'); {schema}")
     assert main(["load", server.url, file, "--yes" if code else "--dry-run"]) == code
-    assert said in "".join(capsys.readouterr())
+    assert message in "".join(capsys.readouterr())
     assert (
         not connect(server.url).execute("SELECT 1 FROM sqlite_schema WHERE name = 't'").fetchall()
     )
@@ -186,7 +186,7 @@ def test_bad_files_leave_the_old_data(server: RunningServer) -> None:
 
 @pytest.mark.parametrize("command", ["load", "boot"])
 @pytest.mark.parametrize(
-    ("owner", "method", "said", "kept"),
+    ("owner", "method", "message", "kept"),
     [
         (FileUpload, "read", "Nothing was changed", "old.db"),
         (FileUpload, "finish", "all of the old data or all of the new", "app.db"),
@@ -199,7 +199,7 @@ def test_ctrl_c(
     command: str,
     owner: type,
     method: str,
-    said: str,
+    message: str,
     kept: str,
 ) -> None:
     original = getattr(owner, method)
@@ -213,12 +213,12 @@ def test_ctrl_c(
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(owner, method, interrupt)
         assert main([command, server.url, write(SHOP), "--yes"]) == 130
-    assert said in capsys.readouterr().err
+    assert message in capsys.readouterr().err
     assert main(["compare", server.url, kept]) == 0
 
 
 @pytest.mark.parametrize(
-    ("said", "is_applied", "uploads", "code"),
+    ("message", "is_applied", "uploads", "code"),
     [
         ("store not ready", False, 2, 0),
         ("leadership lost while committing log", True, 1, 0),
@@ -228,7 +228,7 @@ def test_ctrl_c(
 def test_election_during_the_load(
     server: RunningServer,
     monkeypatch: pytest.MonkeyPatch,
-    said: str,
+    message: str,
     is_applied: bool,
     uploads: int,
     code: int,
@@ -246,7 +246,7 @@ def test_election_during_the_load(
         response = send(
             self, node, request if is_applied else request._replace(upload=None, body=b"--")
         )
-        return response._replace(status=500, body=said.encode())
+        return response._replace(status=500, body=message.encode())
 
     monkeypatch.setattr(Transfer, "send", fail_once)
     assert main(["load", server.url, write(SHOP)]) == code

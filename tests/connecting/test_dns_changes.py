@@ -29,8 +29,8 @@ class Dns:
     """The resolver and the clock. It gives ports too, so that all nodes can be on one machine."""
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
-        self.is_answering = threading.Event()
-        self.is_answering.set()
+        self.is_responding = threading.Event()
+        self.is_responding.set()
         self._ports: list[int] = []
         self._skipped = 0.0
         self._real, clock = socket.getaddrinfo, time.monotonic
@@ -41,7 +41,7 @@ class Dns:
     def _resolve(self, host: str, port: int, *rest: Any, **options: Any) -> list[Any]:
         if host != "db.test":
             return self._real(host, port, *rest, **options)
-        self.is_answering.wait()
+        self.is_responding.wait()
         if not self._ports:
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
         return [self._real("127.0.0.1", each, *rest, **options)[0] for each in self._ports]
@@ -55,7 +55,7 @@ class Dns:
 def dns(monkeypatch: pytest.MonkeyPatch) -> Iterator[Dns]:
     made = Dns(monkeypatch)
     yield made
-    made.is_answering.set()
+    made.is_responding.set()
     for thread in threading.enumerate():
         if thread.name == "pyrqlite lookup":
             thread.join()
@@ -165,7 +165,7 @@ def test_a_lost_write_is_not_resent_to_the_new_cluster(
 def test_a_connected_process_survives_a_dns_outage(dns: Dns, blue: str, hangs: bool) -> None:
     run(URL, "INSERT INTO sale(n) VALUES (1)")
     if hangs:
-        dns.is_answering.clear()
+        dns.is_responding.clear()
     dns.point_to()  # and the sockets are too old now
     assert sales(URL, deadline=4) == [1]
 
@@ -180,7 +180,7 @@ def test_a_hanging_resolver_times_out(dns: Dns, limit: str) -> None:
             await connection.execute("SELECT 1")
         await connection.close()
 
-    dns.is_answering.clear()
+    dns.is_responding.clear()
     with pytest.raises(pyrqlite.OperationalError, match="resolver"):
         run(URL, "SELECT 1", **options)
     asyncio.run(main())

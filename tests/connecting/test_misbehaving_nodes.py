@@ -39,11 +39,11 @@ def write(connection: Connection) -> None:
     )
 
 
-class Liar:
+class FakeNode:
     """An HTTP server that answers what a test wants, and keeps what it was asked."""
 
     def __init__(self, respond: Callable[[str], CannedResponse]) -> None:
-        self.asked: list[tuple[str, dict[str, str]]] = []
+        self.received: list[tuple[str, dict[str, str]]] = []
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), self._handler(respond))
         self._thread = threading.Thread(target=self._server.serve_forever, args=(0.01,))
 
@@ -51,7 +51,7 @@ class Liar:
     def address(self) -> str:
         return f"127.0.0.1:{self._server.server_address[1]}"
 
-    def __enter__(self) -> Liar:
+    def __enter__(self) -> FakeNode:
         self._thread.start()
         return self
 
@@ -61,12 +61,12 @@ class Liar:
         self._server.server_close()
 
     def _handler(self, respond: Callable[[str], CannedResponse]) -> type[BaseHTTPRequestHandler]:
-        asked = self.asked
+        received = self.received
 
         class Handler(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
                 self.rfile.read(int(self.headers.get("content-length", 0)))
-                asked.append((self.path, {k.lower(): v for k, v in self.headers.items()}))
+                received.append((self.path, {k.lower(): v for k, v in self.headers.items()}))
                 status, headers, body = respond(self.path)
                 self.send_response(status)
                 for name, value in {**headers, "Content-Length": str(len(body))}.items():
@@ -83,12 +83,12 @@ class Liar:
 
 
 @pytest.fixture
-def liar() -> Iterator[Callable[[Callable[[str], CannedResponse]], Liar]]:
+def fake_node() -> Iterator[Callable[[Callable[[str], CannedResponse]], FakeNode]]:
     with ExitStack() as stack:
-        yield lambda respond: stack.enter_context(Liar(respond))
+        yield lambda respond: stack.enter_context(FakeNode(respond))
 
 
-Lying = Callable[[Callable[[str], CannedResponse]], Liar]
+Lying = Callable[[Callable[[str], CannedResponse]], FakeNode]
 
 
 def redirecting(url: str) -> Callable[[str], CannedResponse]:
@@ -97,34 +97,36 @@ def redirecting(url: str) -> Callable[[str], CannedResponse]:
 
 class TestRedirects:
     @pytest.mark.parametrize("length", [1, 2, 3])
-    def test_redirect_loops_terminate(self, liar: Lying, connect: Connect, length: int) -> None:
+    def test_redirect_loops_terminate(
+        self, fake_node: Lying, connect: Connect, length: int
+    ) -> None:
         urls: list[str] = []
-        liars = [
-            liar(lambda path, n=n: redirecting(urls[(n + 1) % length])(path))  # type: ignore[misc]
+        fake_nodes = [
+            fake_node(lambda path, n=n: redirecting(urls[(n + 1) % length])(path))  # type: ignore[misc]
             for n in range(length)
         ]
-        urls += [f"http://{each.address}/" for each in liars]
+        urls += [f"http://{each.address}/" for each in fake_nodes]
         # A deadline might end during a request, whose outcome is unknown then.
         connection = connect(urls[0], retry=tenacity.Retrying(stop=tenacity.stop_after_attempt(5)))
         with pytest.raises(OperationalError, match="nothing was applied"):
             write(connection)
-        assert sum(len(each.asked) for each in liars) < 200
+        assert sum(len(each.received) for each in fake_nodes) < 200
 
-    def test_endless_redirect_chain(self, liar: Lying, connect: Connect) -> None:
-        liars: list[Liar] = []
+    def test_endless_redirect_chain(self, fake_node: Lying, connect: Connect) -> None:
+        fake_nodes: list[FakeNode] = []
 
         def further(path: str) -> CannedResponse:
             number = int(path.rpartition("hop=")[2] or 0) if "hop=" in path else 0
             return (
                 301,
                 {
-                    "Location": f"http://127.0.0.{number % 250 + 2}:{liars[0].address.partition(':')[2]}/"
+                    "Location": f"http://127.0.0.{number % 250 + 2}:{fake_nodes[0].address.partition(':')[2]}/"
                 },
                 b"",
             )
 
-        liars.append(liar(further))
-        connection = connect(f"http://{liars[0].address}", deadline=1.0)
+        fake_nodes.append(fake_node(further))
+        connection = connect(f"http://{fake_nodes[0].address}", deadline=1.0)
         with pytest.raises(OperationalError, match="nothing was applied"):
             write(connection)
 
@@ -140,32 +142,32 @@ class TestRedirects:
         ],
     )
     def test_invalid_location(
-        self, liar: Lying, connect: Connect, transport: dict[str, Any], location: str
+        self, fake_node: Lying, connect: Connect, transport: dict[str, Any], location: str
     ) -> None:
-        node = liar(redirecting(location))
+        node = fake_node(redirecting(location))
         connection = connect(f"http://{node.address}", **transport)
         with pytest.raises(OperationalError, match="cannot be followed") as caught:
             write(connection)
         assert type(caught.value) is OperationalError
-        assert len(node.asked) == 1
+        assert len(node.received) == 1
 
     def test_credentials_in_a_location_are_not_used(
-        self, liar: Lying, connect: Connect, transport: dict[str, Any]
+        self, fake_node: Lying, connect: Connect, transport: dict[str, Any]
     ) -> None:
-        other = liar(lambda path: (200, {}, OK))
-        node = liar(redirecting(f"http://evil:evil@{other.address}/elsewhere?x=y#z"))
+        other = fake_node(lambda path: (200, {}, OK))
+        node = fake_node(redirecting(f"http://evil:evil@{other.address}/elsewhere?x=y#z"))
         connection = connect(f"http://me:secret@{node.address},{other.address}", **transport)
         write(connection)
-        path, headers = other.asked[-1]
-        assert path == node.asked[-1][0]
-        assert headers["authorization"] == node.asked[0][1]["authorization"]
+        path, headers = other.received[-1]
+        assert path == node.received[-1][0]
+        assert headers["authorization"] == node.received[0][1]["authorization"]
         assert headers["host"] == other.address
 
 
 class TestListsOfNodes:
     """A leader that lists strange nodes."""
 
-    def leader(self, liar: Lying, listed: Any) -> Liar:
+    def leader(self, fake_node: Lying, listed: Any) -> FakeNode:
         store = {
             "node_id": "1",
             "raft": {"state": "Leader", "term": 2, "last_contact": 0},
@@ -179,15 +181,15 @@ class TestListsOfNodes:
                 return 200, {}, listed if isinstance(listed, bytes) else json.dumps(listed).encode()
             return 200, {}, OK
 
-        return liar(respond)
+        return fake_node(respond)
 
-    def looked(self, connect: Connect, leader: Liar) -> Cluster:
+    def looked(self, connect: Connect, leader: FakeNode) -> Cluster:
         connection = connect(f"http://{leader.address}", connect_timeout=0.2)
         shared = connection._session.cluster
         shared.next_update = 0.0
         write(connection)
         write(connection)
-        assert len([path for path, _ in leader.asked if path.startswith("/nodes")]) == 1
+        assert len([path for path, _ in leader.received if path.startswith("/nodes")]) == 1
         return shared
 
     @pytest.mark.parametrize(
@@ -212,14 +214,16 @@ class TestListsOfNodes:
         ],
         ids=["nothing", "HTML", "deep", "the same", "thousands", "schemes"],
     )
-    def test_bad_node_lists_are_ignored(self, liar: Lying, connect: Connect, listed: Any) -> None:
-        shared = self.looked(connect, self.leader(liar, listed))
+    def test_bad_node_lists_are_ignored(
+        self, fake_node: Lying, connect: Connect, listed: Any
+    ) -> None:
+        shared = self.looked(connect, self.leader(fake_node, listed))
         assert shared.nodes.known == list(shared.nodes.seeds)
 
-    def test_node_with_the_wrong_id_is_ignored(self, liar: Lying, connect: Connect) -> None:
-        impostor = self.leader(liar, {"nodes": []})
+    def test_node_with_the_wrong_id_is_ignored(self, fake_node: Lying, connect: Connect) -> None:
+        impostor = self.leader(fake_node, {"nodes": []})
         listed = {"nodes": [{"id": "2", "api_addr": f"http://{impostor.address}"}]}
-        shared = self.looked(connect, self.leader(liar, listed))
+        shared = self.looked(connect, self.leader(fake_node, listed))
         assert shared.nodes.known == list(shared.nodes.seeds)
 
 
@@ -264,12 +268,12 @@ def test_ipv6(connect: Connect, transport: dict[str, Any]) -> None:
 def test_threads_share_one_leader_search() -> None:
     shared = Cluster(DriverOptions(host="a,b,c"))
     waiting: set[int] = set()
-    asked: list[str] = []
-    everybody = threading.Event()
+    received: list[str] = []
+    all_waiting = threading.Event()
 
     def send(node: Node, request: Request) -> Response:
-        asked.append(node.host)
-        assert everybody.wait(30)
+        received.append(node.host)
+        assert all_waiting.wait(30)
         raft = {"state": "Leader" if node.host == "b" else "Follower", "term": 2, "last_contact": 0}
         body = json.dumps({"node_id": node.host, "raft": raft, "nodes": []}).encode()
         return Response(200, {}, body, node)
@@ -278,7 +282,7 @@ def test_threads_share_one_leader_search() -> None:
         def sleep(seconds: float) -> None:
             waiting.add(number)
             if len(waiting) == 19:
-                everybody.set()
+                all_waiting.set()
             time.sleep(seconds)
 
         leader = run(find_leader(shared), send, sleep).leader
@@ -287,4 +291,4 @@ def test_threads_share_one_leader_search() -> None:
 
     with ThreadPoolExecutor(20) as pool:
         assert set(pool.map(search, range(20))) == {"b"}
-    assert len(asked) <= 6
+    assert len(received) <= 6

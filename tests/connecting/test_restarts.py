@@ -93,7 +93,7 @@ def test_calls_wait_for_a_node_behind_a_proxy(status: int) -> None:
 def test_waits_for_a_leader_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     retries: list[None] = []
     monkeypatch.setattr("pyrqlite._cluster.failover.record_retry", lambda: retries.append(None))
-    leaderless = scripted.FakeCluster({host: scripted.Told(contact="never") for host in "abc"})
+    leaderless = scripted.FakeCluster({host: scripted.NodeState(contact="never") for host in "abc"})
     with pytest.raises(pyrqlite.NoLeaderError):
         scripted.play(leaderless, send_request(scripted.made(retry=nodes.attempts(4)), READ))
     assert len(retries) == 3

@@ -145,7 +145,7 @@ class TestSecured:
         place = secured.followers()[0].http_address
         url = f"https://keeper:{quote(PASSWORD, safe='')}@{place}/?ca_cert={files.ca}"
         connection = connect(url, client_cert=files.client, log_values=True, **transport)
-        said = [repr(connection.options), repr(connection._session.cluster.transport)]
+        outputs = [repr(connection.options), repr(connection._session.cluster.transport)]
         for call in (
             lambda: connection.execute("CREATE TABLE never (a)"),
             connection.admin.leader,
@@ -155,11 +155,11 @@ class TestSecured:
             try:
                 call()
             except (OperationalError, OSError) as error:
-                said += [repr(error), str(error), repr(vars(error))]
-        said.append(caplog.text)
+                outputs += [repr(error), str(error), repr(vars(error))]
+        outputs.append(caplog.text)
         credentials = base64.b64encode(f"keeper:{PASSWORD}".encode()).decode()
         for secret in (PASSWORD, quote(PASSWORD, safe=""), credentials):
-            assert secret not in "\n".join(said)
+            assert secret not in "\n".join(outputs)
 
 
 @pytest.mark.rqlited

@@ -107,7 +107,7 @@ def test_the_workers_of_a_web_server_share_a_file(tmp_path: Path) -> None:
         [*command, "--log-level", "warning"], env={**os.environ, "PYTHONPATH": paths}
     )
 
-    def ask(method: str, path: str, body: bytes | None = None) -> Any:
+    def call_api(method: str, path: str, body: bytes | None = None) -> Any:
         response = send_once(f"http://127.0.0.1:{port}", method, path, body)
         assert response.status == 200, response
         return response.json
@@ -117,7 +117,7 @@ def test_the_workers_of_a_web_server_share_a_file(tmp_path: Path) -> None:
 
         def look() -> bool:
             with suppress(OSError):
-                seen.add(ask("GET", "/pid"))
+                seen.add(call_api("GET", "/pid"))
             return len(seen) == count
 
         wait_until(look)
@@ -126,7 +126,7 @@ def test_the_workers_of_a_web_server_share_a_file(tmp_path: Path) -> None:
     def add(number: int) -> bool:
         """Return whether it was acknowledged: the client of a worker that is killed gets no answer."""
         try:
-            return bool(ask("POST", "/todos", b'{"texts": ["%d"]}' % number)["added"])
+            return bool(call_api("POST", "/todos", b'{"texts": ["%d"]}' % number)["added"])
         except (OSError, HTTPException):
             return False
 
@@ -137,7 +137,7 @@ def test_the_workers_of_a_web_server_share_a_file(tmp_path: Path) -> None:
             assert next(added)
             os.kill(min(first), signal.SIGKILL)
             acknowledged = [0, *(number for number, done in enumerate(added, 1) if done)]
-        stored = [int(todo["text"]) for todo in ask("GET", "/todos")]
+        stored = [int(todo["text"]) for todo in call_api("GET", "/todos")]
         assert set(stored) >= set(acknowledged)
         assert len(stored) == len(set(stored))
         assert len(acknowledged) > 100

@@ -55,11 +55,11 @@ def sockets(monkeypatch: pytest.MonkeyPatch) -> list[socket.socket]:
     """Those that the test connects. The list of nodes is not updated meanwhile."""
     opened, connect = [], socket.socket.connect
 
-    def note(sock: socket.socket, address: Any) -> None:
+    def record(sock: socket.socket, address: Any) -> None:
         opened.append(sock)
         connect(sock, address)
 
-    monkeypatch.setattr(socket.socket, "connect", note)
+    monkeypatch.setattr(socket.socket, "connect", record)
     monkeypatch.setattr("pyrqlite._cluster.cluster.Cluster.is_update_due", lambda *_: False)
     return opened
 

@@ -27,13 +27,13 @@ def requests(engine: Engine) -> Iterator[list[str]]:
     transport: Any = driver_connection(engine)._session.cluster.transport
     send, sent = transport.send, []
 
-    def note(node: Any, request: Any) -> Any:
+    def record(node: Any, request: Any) -> Any:
         # Ignore discovery requests and the watchdog's leader probes, which depend on timing.
         if request.path.startswith("/db/") and request.body is not LEADER_READ.body:
             sent.append(request.target)
         return send(node, request)
 
-    transport.send = note
+    transport.send = record
     try:
         yield sent
     finally:

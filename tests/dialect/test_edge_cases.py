@@ -205,7 +205,7 @@ class TestConcurrency:
             author.books.append(Book(title=f"b{number}"))
             session.add(author)
 
-        def patiently() -> None:
+        def with_retries() -> None:
             for _ in range(50):
                 try:
                     return run_transaction(sessions, work)
@@ -214,7 +214,7 @@ class TestConcurrency:
             raise AssertionError("never got through")
 
         with ThreadPoolExecutor(6) as pool:
-            for future in [pool.submit(patiently) for _ in range(30)]:
+            for future in [pool.submit(with_retries) for _ in range(30)]:
                 future.result()
         with sessions() as session:
             authors = session.scalars(select(Author).options(selectinload(Author.books))).all()

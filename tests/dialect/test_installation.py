@@ -26,9 +26,11 @@ def test_older_distribution_is_refused(tmp_path: Path) -> None:
     metadata = tmp_path / "sqlalchemy_rqlite-2.0.dist-info" / "METADATA"
     metadata.parent.mkdir()
     metadata.write_text("Metadata-Version: 2.1\nName: sqlalchemy-rqlite\nVersion: 2.0\n")
-    said = run(tmp_path, "import sqlalchemy_rqlite")
-    assert "ImportError: sqlalchemy-rqlite 2.0 is installed and conflicts with the dialect" in said
-    assert "pip uninstall sqlalchemy-rqlite" in said
+    output = run(tmp_path, "import sqlalchemy_rqlite")
+    assert (
+        "ImportError: sqlalchemy-rqlite 2.0 is installed and conflicts with the dialect" in output
+    )
+    assert "pip uninstall sqlalchemy-rqlite" in output
     metadata.write_text("Metadata-Version: 2.1\nName: sqlalchemy-rqlite\nVersion: 3.0\n")
     assert run(tmp_path, "import sqlalchemy_rqlite") == ""
 
@@ -37,8 +39,8 @@ def test_files_of_the_older_distribution_are_refused(tmp_path: Path) -> None:
     package = tmp_path / "sqlalchemy_rqlite"
     package.mkdir()
     (package / "__init__.py").write_text("")
-    said = run(tmp_path, "import sqlalchemy_rqlite\nfrom pyrqlite import dbapi2")
-    assert "ImportError: sqlalchemy-rqlite 2 has replaced" in said
+    output = run(tmp_path, "import sqlalchemy_rqlite\nfrom pyrqlite import dbapi2")
+    assert "ImportError: sqlalchemy-rqlite 2 has replaced" in output
 
 
 def test_old_and_new_import_together(tmp_path: Path) -> None:

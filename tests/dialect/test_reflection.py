@@ -50,7 +50,7 @@ def filled(engine: Engine) -> Engine:
     return engine
 
 
-ANSWERS = [
+METHODS = [
     "get_table_names",
     "get_view_names",
     "get_schema_names",
@@ -65,19 +65,19 @@ ANSWERS = [
 ]
 
 
-@pytest.mark.parametrize("answer", ANSWERS)
+@pytest.mark.parametrize("method", METHODS)
 @pytest.mark.parametrize("committed", [True, False])
-def test_same_as_sqlite(engine: Engine, answer: str, committed: bool) -> None:
-    answers = []
+def test_same_as_sqlite(engine: Engine, method: str, committed: bool) -> None:
+    results = []
     for each in (create_engine("sqlite://"), engine):
         with each.connect() as connection:
             create(connection)
             if committed:
                 connection.commit()
-            answers.append(outcome(getattr(inspect(connection), answer)))
+            results.append(outcome(getattr(inspect(connection), method)))
         each.dispose()
-    assert answers[0] == answers[1]
-    assert answers[1] not in ("[]", "{}")
+    assert results[0] == results[1]
+    assert results[1] not in ("[]", "{}")
 
 
 def test_views_and_tables(filled: Engine) -> None:
@@ -159,16 +159,18 @@ NAMES = [
     "words",
     "words_data",
 ]
-OF_ONE = [answer.replace("multi_", "") for answer in ANSWERS if answer.startswith("get_multi_")] + [
+SINGLE_TABLE_METHODS = [
+    method.replace("multi_", "") for method in METHODS if method.startswith("get_multi_")
+] + [
     "has_table",
     "get_view_definition",
 ]
 
 
-def outcome(ask: Callable[..., object], *arguments: object, **options: object) -> str:
+def outcome(method: Callable[..., object], *arguments: object, **options: object) -> str:
     """What is answered, or the kind of the error."""
     try:
-        return re.sub("0x[0-9a-f]+", "", repr(ask(*arguments, **options)))
+        return re.sub("0x[0-9a-f]+", "", repr(method(*arguments, **options)))
     except sa.exc.DBAPIError:
         return "DBAPIError"
     except (sa.exc.SQLAlchemyError, NotImplementedError) as error:
@@ -179,19 +181,19 @@ def outcomes(connection: Connection) -> dict[object, str]:
     """All answers, each by an inspector that knows nothing yet."""
     return {
         **{
-            (answer, name, schema): outcome(
-                getattr(inspect(connection), answer), name, schema=schema
+            (method, name, schema): outcome(
+                getattr(inspect(connection), method), name, schema=schema
             )
-            for answer in OF_ONE
+            for method in SINGLE_TABLE_METHODS
             for name in [*NAMES, "FAR", "nobody", "broken", "sqlite_schema", "sqlite_sequence"]
             for schema in (None, "main", "other")
         },
         **{
-            (answer, kind, names): outcome(
-                getattr(inspect(connection), answer), kind=kind, filter_names=names
+            (method, kind, names): outcome(
+                getattr(inspect(connection), method), kind=kind, filter_names=names
             )
-            for answer in ANSWERS
-            if "multi" in answer
+            for method in METHODS
+            if "multi" in method
             for kind in (ObjectKind.TABLE, ObjectKind.VIEW, ObjectKind.ANY)
             for names in (None, ("far", "a view", "nobody"))
         },
@@ -201,14 +203,14 @@ def outcomes(connection: Connection) -> dict[object, str]:
 @pytest.mark.slow
 @pytest.mark.parametrize("broken", [False, True])
 def test_unusual_schemas_match_sqlite(engine: Engine, broken: bool) -> None:
-    answers = []
+    results = []
     for each in (create_engine("sqlite://"), engine):
         with each.connect() as connection:
             create(connection, ODD + BROKEN * broken)
             connection.commit()
-            answers.append(outcomes(connection))
+            results.append(outcomes(connection))
         each.dispose()
-    assert answers[0] == answers[1]
+    assert results[0] == results[1]
 
 
 def test_inspector_can_be_reused_after_ddl(filled: Engine) -> None:

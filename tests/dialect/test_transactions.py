@@ -183,12 +183,12 @@ class TestRunTransaction:
             return connection.scalar(select(Book.price))
 
     def test_threads(self, counted: Engine) -> None:
-        patient = tenacity.Retrying(
+        policy = tenacity.Retrying(
             stop=tenacity.stop_after_attempt(500), wait=tenacity.wait_random(0, 0.05)
         )
         with ThreadPoolExecutor(4) as pool:
             futures = [
-                pool.submit(run_transaction, counted, self.increment, patient) for _ in range(20)
+                pool.submit(run_transaction, counted, self.increment, policy) for _ in range(20)
             ]
             assert sorted(future.result() for future in futures) == list(range(1, 21))
         assert self.price(counted) == 20

@@ -197,10 +197,10 @@ class TestKeys:
                 assert result.inserted_primary_key_rows == [(number,)]
                 connection.execute(add_tag.values(name=str(number)))
         with engine.begin() as connection:
-            told = connection.execute(add_tag.values(name="new"))
+            upserted = connection.execute(add_tag.values(name="new"))
         with engine.connect() as connection:
             stored = connection.execute(select(key).where(tag.c.name == "new")).one()
-        assert told.inserted_primary_key == stored
+        assert upserted.inserted_primary_key == stored
 
     def test_autoincrement_never_reuses_a_key(self, engine: Engine) -> None:
         table = Table(

@@ -55,15 +55,15 @@ def test_uuids(database: Any, version: int) -> None:
     token = model(Apps(), "Token", key=key, other=models.UUIDField(null=True))
     create(database, token)
     began = time.time()
-    told = [token.objects.create(), token.objects.create(other=function())]
-    told += token.objects.bulk_create(
+    created = [token.objects.create(), token.objects.create(other=function())]
+    created += token.objects.bulk_create(
         [token(), token(other=function()), token(key=uuid.UUID(int=1))]
     )
     with transaction.atomic():
-        told += [token.objects.create(), *token.objects.bulk_create([token(), token()])]
-        assert token.objects.filter(pk=told[0].pk).update(other=function()) == 1
+        created += [token.objects.create(), *token.objects.bulk_create([token(), token()])]
+        assert token.objects.filter(pk=created[0].pk).update(other=function()) == 1
     stored = dict(token.objects.values_list("key", "other"))
-    assert set(stored) == {each.pk for each in told}
+    assert set(stored) == {each.pk for each in created}
     assert token.objects.update(other=function()) == 8
     made = {*stored, *stored.values(), *token.objects.values_list(function(), flat=True)}
     made.update(token.objects.values_list("other", flat=True))

@@ -83,7 +83,7 @@ def site(url: str, tmp_path: Path) -> Iterator[Site]:
         )
         running = Site(f"http://127.0.0.1:{port}")
         try:
-            wait_until(lambda: _answers(running), what="the project answers", seconds=120)
+            wait_until(lambda: _responds(running), what="the project answers", seconds=120)
             yield running
         finally:
             running.close()
@@ -91,7 +91,7 @@ def site(url: str, tmp_path: Path) -> Iterator[Site]:
             process.wait(30)
 
 
-def _answers(site: Site) -> bool:
+def _responds(site: Site) -> bool:
     try:
         site.get("/balances/")
     except requests.ConnectionError:
@@ -120,8 +120,8 @@ def test_bank(site: Site) -> None:
         return requests.post(path, timeout=60).status_code
 
     with ThreadPoolExecutor(4) as pool:
-        answers = list(pool.map(move, range(11)))
-    assert sorted(answers) == [200] * 10 + [409]
+        statuses = list(pool.map(move, range(11)))
+    assert sorted(statuses) == [200] * 10 + [409]
     assert site.browser.get(f"{site.address}/balances/", timeout=30).json() == {
         "ann": 0,
         "bob": 100,

@@ -21,7 +21,7 @@ from hypothesis import strategies as st
 
 from django_rqlite.functions import TEMPLATES, reverse_without_loop, template_of
 from django_rqlite.let_expressions import Place, bind, inline
-from tests.django.values import Asker
+from tests.django.values import Evaluator
 from tests.support.properties import examples
 
 TEXT = st.one_of(
@@ -36,29 +36,29 @@ EXTENSIONS = frozenset({"crypto_md5", "crypto_sha256", "regexp", "sqrt", "power"
 
 
 @pytest.fixture(scope="module")
-def ask() -> Iterator[Asker]:
-    asker = Asker()
-    yield asker
-    asker.close()
+def evaluator() -> Iterator[Evaluator]:
+    instance = Evaluator()
+    yield instance
+    instance.close()
 
 
-def call(ask: Asker, name: str, *arguments: object) -> Any:
+def call(evaluator: Evaluator, name: str, *arguments: object) -> Any:
     """The function of plain SQL: of parameters, and of columns."""
     template = template_of(name, EXTENSIONS if name in ("MD5", "SHA256", "COT") else ())
     marks = ",".join(["%s"] * len(arguments))
-    of_parameters = ask.value(template % {"expressions": marks, "distinct": ""}, arguments)
+    of_parameters = evaluator.value(template % {"expressions": marks, "distinct": ""}, arguments)
     columns = ",".join(f"{{{name}}}" for name in "abcdef"[: len(arguments)])
     sql = template % {"expressions": columns, "distinct": ""}
-    assert ask.of_columns(sql, arguments) == of_parameters
+    assert evaluator.of_columns(sql, arguments) == of_parameters
     return of_parameters
 
 
-def call_in_schema(ask: Asker, template: str, *arguments: object) -> Any:
+def call_in_schema(evaluator: Evaluator, template: str, *arguments: object) -> Any:
     """What a template gives without any subquery."""
     marks = ",".join(["%s"] * len(arguments))
     sql, params = inline(template % {"expressions": marks}, arguments, Place.SCHEMA)
     assert "SELECT" not in sql
-    return ask.value(sql, params)
+    return evaluator.value(sql, params)
 
 
 def test_inlining_preserves_strings_identifiers_and_parameter_order() -> None:
@@ -75,20 +75,20 @@ def test_some_values_are_not_inlined_in_queries(value: str) -> None:
 
 
 @given(TEXT, COUNT, TEXT)
-def test_pads(ask: Asker, text: str | None, count: int | None, fill: str | None) -> None:
-    assert call(ask, "LPAD", text, count, fill) == python._sqlite_lpad(text, count, fill)
-    assert call(ask, "RPAD", text, count, fill) == python._sqlite_rpad(text, count, fill)
+def test_pads(evaluator: Evaluator, text: str | None, count: int | None, fill: str | None) -> None:
+    assert call(evaluator, "LPAD", text, count, fill) == python._sqlite_lpad(text, count, fill)
+    assert call(evaluator, "RPAD", text, count, fill) == python._sqlite_rpad(text, count, fill)
 
 
 @given(TEXT, COUNT)
-def test_repeat_and_reverse(ask: Asker, text: str | None, count: int | None) -> None:
-    assert call(ask, "REPEAT", text, count) == python._sqlite_repeat(text, count)
-    assert call(ask, "REVERSE", text) == python._sqlite_reverse(text)
-    assert call_in_schema(ask, reverse_without_loop(20), text) == python._sqlite_reverse(text)
+def test_repeat_and_reverse(evaluator: Evaluator, text: str | None, count: int | None) -> None:
+    assert call(evaluator, "REPEAT", text, count) == python._sqlite_repeat(text, count)
+    assert call(evaluator, "REVERSE", text) == python._sqlite_reverse(text)
+    assert call_in_schema(evaluator, reverse_without_loop(20), text) == python._sqlite_reverse(text)
 
 
 @given(NUMBER)
-def test_single_argument_math_functions(ask: Asker, x: float | None) -> None:
+def test_single_argument_math_functions(evaluator: Evaluator, x: float | None) -> None:
     functions: dict[str, Callable[[Any], Any]] = {
         "CEILING": python._sqlite_ceiling,
         "FLOOR": python._sqlite_floor,
@@ -96,53 +96,55 @@ def test_single_argument_math_functions(ask: Asker, x: float | None) -> None:
         "RADIANS": python._sqlite_radians,
     }
     for name, function in functions.items():
-        assert call(ask, name, x) == function(x), name
+        assert call(evaluator, name, x) == function(x), name
 
 
 @given(st.one_of(WHOLE, REAL), st.one_of(WHOLE, REAL))
-def test_remainder(ask: Asker, x: float, y: float) -> None:
+def test_remainder(evaluator: Evaluator, x: float, y: float) -> None:
     assume(y != 0)
-    assert call(ask, "MOD", x, y) == math.fmod(x, y)
+    assert call(evaluator, "MOD", x, y) == math.fmod(x, y)
 
 
 @given(st.floats(-1e15, 1e15), st.floats(1e-200, 1e200), st.sampled_from([-1, 0, 1]))
-def test_remainder_without_a_loop(ask: Asker, quotient: float, y: float, step: int) -> None:
+def test_remainder_without_a_loop(
+    evaluator: Evaluator, quotient: float, y: float, step: int
+) -> None:
     template = template_of("MOD", (), loops=False)
     # Beside a multiple of y, the quotient may be rounded up.
     for x in (quotient * y, math.nextafter(int(quotient) * y, step * math.inf if step else 0)):
-        assert call_in_schema(ask, template, x, y) == math.fmod(x, y)
-        assert call_in_schema(ask, template, x, -y) == math.fmod(x, -y)
+        assert call_in_schema(evaluator, template, x, y) == math.fmod(x, y)
+        assert call_in_schema(evaluator, template, x, -y) == math.fmod(x, -y)
 
 
-def test_remainder_with_zero_null_and_infinity(ask: Asker) -> None:
-    assert call(ask, "MOD", 5.5, 0) is None
-    assert call(ask, "MOD", None, 2) is None
-    assert ask.value(template_of("MOD", ()) % {"expressions": "9e999,%s"}, [2]) is None
-    assert ask.value(template_of("MOD", ()) % {"expressions": "%s,9e999"}, [2.5]) == 2.5
+def test_remainder_with_zero_null_and_infinity(evaluator: Evaluator) -> None:
+    assert call(evaluator, "MOD", 5.5, 0) is None
+    assert call(evaluator, "MOD", None, 2) is None
+    assert evaluator.value(template_of("MOD", ()) % {"expressions": "9e999,%s"}, [2]) is None
+    assert evaluator.value(template_of("MOD", ()) % {"expressions": "%s,9e999"}, [2.5]) == 2.5
 
 
 @given(st.integers(-(2**63), 2**63 - 1), st.integers(-(2**63), 2**63 - 1))
-def test_bits(ask: Asker, x: int, y: int) -> None:
-    assert call(ask, "BITXOR", x, y) == x ^ y
+def test_bits(evaluator: Evaluator, x: int, y: int) -> None:
+    assert call(evaluator, "BITXOR", x, y) == x ^ y
 
 
 @given(st.floats(0, 1e300, allow_subnormal=False))
-def test_root(ask: Asker, x: float) -> None:
-    assert math.isclose(call(ask, "SQRT", x), math.sqrt(x), rel_tol=1e-15)
+def test_root(evaluator: Evaluator, x: float) -> None:
+    assert math.isclose(call(evaluator, "SQRT", x), math.sqrt(x), rel_tol=1e-15)
 
 
-def test_roots_are_rounded_as_in_c(ask: Asker) -> None:
+def test_roots_are_rounded_as_in_c(evaluator: Evaluator) -> None:
     values = [*range(300), *(1.37**power for power in range(-2000, 2000, 7))]
     for loops in (True, False):
         sql, _ = inline(
             template_of("SQRT", (), loops=loops) % {"expressions": '"x"'}, (), Place.QUERY
         )
-        found = ask.over_rows(f"json_group_array(printf('%%!.17g',{sql}))", values)
+        found = evaluator.over_rows(f"json_group_array(printf('%%!.17g',{sql}))", values)
         assert [*map(float, json.loads(found))] == [*map(math.sqrt, values)]
 
 
-def test_root_of_whole_and_negative_numbers(ask: Asker) -> None:
-    assert [call(ask, "SQRT", x) for x in (0, 4, 10**10, 2, -1, None)] == [
+def test_root_of_whole_and_negative_numbers(evaluator: Evaluator) -> None:
+    assert [call(evaluator, "SQRT", x) for x in (0, 4, 10**10, 2, -1, None)] == [
         0.0,
         2.0,
         10.0**5,
@@ -153,7 +155,7 @@ def test_root_of_whole_and_negative_numbers(ask: Asker) -> None:
 
 
 @given(st.lists(st.one_of(st.integers(-1000, 1000), st.floats(-1e6, 1e6)), min_size=2, max_size=8))
-def test_statistics(ask: Asker, values: list[float]) -> None:
+def test_statistics(evaluator: Evaluator, values: list[float]) -> None:
     expected = {
         "VAR_POP": statistics.pvariance,
         "VAR_SAMP": statistics.variance,
@@ -163,20 +165,20 @@ def test_statistics(ask: Asker, values: list[float]) -> None:
     for name, function in expected.items():
         for functions in ((), EXTENSIONS):
             sql = template_of(name, functions) % {"expressions": "x", "distinct": ""}
-            found = ask.over_rows(sql, [*values, None])
+            found = evaluator.over_rows(sql, [*values, None])
             assert found == pytest.approx(function(values), rel=1e-9, abs=1e-9), name
 
 
 @pytest.mark.parametrize("name", ["VAR_POP", "VAR_SAMP", "STDDEV_POP", "STDDEV_SAMP", "BIT_AND"])
-def test_aggregates_over_no_values_are_null(ask: Asker, name: str) -> None:
+def test_aggregates_over_no_values_are_null(evaluator: Evaluator, name: str) -> None:
     sql = template_of(name, ()) % {"expressions": "x", "distinct": ""}
-    assert ask.over_rows(sql, []) is None
-    assert ask.over_rows(sql, [None]) is None
+    assert evaluator.over_rows(sql, []) is None
+    assert evaluator.over_rows(sql, [None]) is None
 
 
-def test_aggregates_of_bits(ask: Asker) -> None:
+def test_aggregates_of_bits(evaluator: Evaluator) -> None:
     found = [
-        ask.over_rows(
+        evaluator.over_rows(
             template_of(name, ()) % {"expressions": "x", "distinct": ""}, [12, None, 10, 7]
         )
         for name in ("BIT_AND", "BIT_OR", "BIT_XOR")
@@ -186,10 +188,10 @@ def test_aggregates_of_bits(ask: Asker) -> None:
 
 @examples(10)
 @given(st.lists(st.integers(-(2**63), 2**63 - 1), min_size=1, max_size=5))
-def test_all_64_bits(ask: Asker, values: list[int]) -> None:
+def test_all_64_bits(evaluator: Evaluator, values: list[int]) -> None:
     for name, combine in (("AND", operator.and_), ("OR", operator.or_), ("XOR", operator.xor)):
         sql = template_of(f"BIT_{name}", ()) % {"expressions": "x", "distinct": ""}
-        assert ask.over_rows(sql, values) == functools.reduce(combine, values)
+        assert evaluator.over_rows(sql, values) == functools.reduce(combine, values)
 
 
 @pytest.mark.parametrize("name", ["BIT_AND", "BIT_OR", "BIT_XOR"])
@@ -205,16 +207,16 @@ def test_aggregates_of_bits_are_linear(name: str) -> None:
     assert 0 < steps(400) < 5 * steps(100)
 
 
-def test_random_numbers(ask: Asker) -> None:
-    found = [ask.value(TEMPLATES["RAND"][0].sql, []) for _ in range(50)]
+def test_random_numbers(evaluator: Evaluator) -> None:
+    found = [evaluator.value(TEMPLATES["RAND"][0].sql, []) for _ in range(50)]
     assert all(0 <= number < 1 for number in found)
     assert len(set(found)) == 50
 
 
-def test_hashes(ask: Asker) -> None:
+def test_hashes(evaluator: Evaluator) -> None:
     for text in ("", "Köln", None):
-        assert call(ask, "MD5", text) == python._sqlite_md5(text)
-        assert call(ask, "SHA256", text) == python._sqlite_sha256(text)
+        assert call(evaluator, "MD5", text) == python._sqlite_md5(text)
+        assert call(evaluator, "SHA256", text) == python._sqlite_sha256(text)
 
 
 def test_error_names_the_missing_extension() -> None:

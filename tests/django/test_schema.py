@@ -221,7 +221,7 @@ DELETE FROM noted;
 OTHERS = ("twig", "leaf", "nest", "bird", "moss", "bark", "noted", "sqlite_sequence")
 
 
-def grown() -> list[Any]:
+def preserved_state() -> list[Any]:
     """All that a rebuild of the nodes has to leave alone."""
     with connection.cursor() as cursor:
         cursor.execute("SELECT id, name, parent_id FROM node")
@@ -243,26 +243,26 @@ class TestActions:
 
     @pytest.mark.parametrize("atomic", [True, False])
     def test_rebuild_triggers_no_actions(self, atomic: bool) -> None:
-        before = grown()
+        before = preserved_state()
         new = changed(models.CharField(max_length=90, null=True), "name")
         with connection.schema_editor(atomic=atomic) as editor:
             editor.alter_field(Node, Node._meta.get_field("name"), new)
-        assert grown() == before
+        assert preserved_state() == before
 
     def test_failed_rebuild_triggers_no_actions(self) -> None:
-        before = grown()
+        before = preserved_state()
         with connection.cursor() as cursor:
             cursor.execute("UPDATE node SET name = 'b'")
         new = changed(models.CharField(max_length=90, unique=True), "name")
         with pytest.raises(IntegrityError, match="UNIQUE"), connection.schema_editor() as editor:
             editor.alter_field(Node, Node._meta.get_field("name"), new)
-        assert grown()[1:] == before[1:]
+        assert preserved_state()[1:] == before[1:]
 
     def test_table_with_referencing_rows_cannot_be_dropped(self, tables: Any) -> None:
-        before = grown()
+        before = preserved_state()
         with pytest.raises(IntegrityError), connection.schema_editor() as editor:
             editor.delete_model(Node)
-        assert grown() == before
+        assert preserved_state() == before
 
     def test_table_without_referencing_rows_can_be_dropped(self, tables: Any) -> None:
         with connection.cursor() as cursor:

@@ -177,14 +177,14 @@ def fill(sample: Any) -> None:
             sample.objects.using(alias).bulk_create(sample(**each) for each in ROWS)
 
 
-def ask(alias: str, sql: str) -> list[tuple[Any, ...]]:
+def fetch_all(alias: str, sql: str) -> list[tuple[Any, ...]]:
     with connections[alias].cursor() as cursor:
         return [tuple(each) for each in cursor.execute(sql).fetchall()]
 
 
 def assert_same(sql: str) -> None:
     """Assert that both databases give equal values of equal types."""
-    found, expected = ([[(v, type(v)) for v in each] for each in ask(db, sql)] for db in BOTH)
+    found, expected = ([[(v, type(v)) for v in each] for each in fetch_all(db, sql)] for db in BOTH)
     assert found == expected
 
 
@@ -317,10 +317,10 @@ def test_unsupported_expression_leaves_the_schema_unchanged(
 ) -> None:
     sample = model()
     create(sample, "default")
-    before = ask("default", "SELECT sql FROM sqlite_master WHERE name LIKE '%sample'")
+    before = fetch_all("default", "SELECT sql FROM sqlite_master WHERE name LIKE '%sample'")
     with pytest.raises(NotSupportedError, match=message), ours.schema_editor() as editor:
         editor.add_field(sample, model(extra=field.clone())._meta.get_field("extra"))
-    assert ask("default", "SELECT sql FROM sqlite_master WHERE name LIKE '%sample'") == before
+    assert fetch_all("default", "SELECT sql FROM sqlite_master WHERE name LIKE '%sample'") == before
 
 
 @pytest.mark.parametrize("values", [{"name": "x" * 200}, {"x": 1e300}])

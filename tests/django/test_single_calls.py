@@ -73,7 +73,7 @@ def count_up(**_: Any) -> None:
 def click(url: str, barrier: Any, rounds: int) -> Counter[str]:
     """Make each call together with the other clients, and return what they have told."""
     connections["default"].settings_dict["NAME"] = url
-    told = Counter[str]()
+    counts = Counter[str]()
     groups = User.objects.get().groups
 
     def together(call: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
@@ -84,38 +84,38 @@ def click(url: str, barrier: Any, rounds: int) -> Counter[str]:
         for n in range(1, rounds + 1):
             name = f"name {n}"
             group, created = together(Group.objects.get_or_create, name=name)
-            told["groups"] += created
+            counts["groups"] += created
             together(groups.add, group)
             together(groups.remove, group)
             together(groups.set, [group])
             together(groups.clear)
             together(async_to_sync(groups.aadd), group)
-            told.update(together(Group.objects.filter(name=name).delete)[1])
+            counts.update(together(Group.objects.filter(name=name).delete)[1])
 
             customer, created = together(Customer.objects.update_or_create, name=name)
-            told["customers"] += created
+            counts["customers"] += created
             order = Order(pk=n, customer=customer, at=timezone.now())
             together(Order.objects.bulk_create, [order], ignore_conflicts=True)
             customer.balance = F("balance") + 1
-            told["updated"] += together(Customer.objects.bulk_update, [customer], ["balance"])
-            told.update(together(customer.delete)[1])
+            counts["updated"] += together(Customer.objects.bulk_update, [customer], ["balance"])
+            counts.update(together(customer.delete)[1])
 
             together(Inn(id=1000 * n, name=name).save)
             try:
                 together(Inn.objects.create, name=f"other {n}")
             except IntegrityError as error:
-                told[type(error).__name__] += 1
+                counts[type(error).__name__] += 1
             together(Inn.objects.all().delete)
 
             session = SessionStore("k" * 32)
-            session["client"] = id(told)
+            session["client"] = id(counts)
             together(session.save)
     except BaseException:
         barrier.abort()
         raise
     finally:
         connections.close_all()
-    return told
+    return counts
 
 
 def check_clicks(pool: Any, barrier: Any, url: str, rounds: int) -> None:

@@ -18,7 +18,7 @@ from django.db.backends.sqlite3 import _functions as python
 
 from django_rqlite import temporal
 from django_rqlite.temporal import Zones
-from tests.django.values import Asker
+from tests.django.values import Evaluator
 
 KEY = "Slim"
 
@@ -49,5 +49,5 @@ def slim_zone(tmp_path: Path) -> Iterator[None]:
 def test_summer_time_does_not_begin_early(year: int, hour: int) -> None:
     noon = f"{year}-07-01 12:00:00"
     assert python._sqlite_datetime_extract("hour", noon, KEY, "UTC") == hour
-    with closing(Asker()) as ask:
-        assert ask.value(*temporal.extract("hour", "%s", (noon,), Zones(KEY, "UTC"))) == hour
+    with closing(Evaluator()) as evaluator:
+        assert evaluator.value(*temporal.extract("hour", "%s", (noon,), Zones(KEY, "UTC"))) == hour

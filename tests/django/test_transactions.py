@@ -182,16 +182,16 @@ class TestConflicts:
         def call(amount: int) -> int:
             return view(RequestFactory().post("/"), amount).status_code
 
-        answers: list[int] = []
+        statuses: list[int] = []
         threads = [
-            threading.Thread(target=lambda n=amount: answers.append(in_a_thread(lambda: call(n))))
+            threading.Thread(target=lambda n=amount: statuses.append(in_a_thread(lambda: call(n))))
             for amount in (10, 20)
         ]
         for thread in threads:
             thread.start()
         for thread in threads:
             thread.join()
-        assert answers == [200, 200]
+        assert statuses == [200, 200]
         assert len(attempts) == 3
         assert Customer.objects.get().balance == 70
 
@@ -249,9 +249,9 @@ class TestRetrying:
 
         with ThreadPoolExecutor(clients) as pool:
             for name in ("ann", "bob", "cy"):
-                told = sorted(pool.map(race, [name] * clients))
+                results = sorted(pool.map(race, [name] * clients))
                 key = Customer.objects.get(name=name).pk
-                assert told == [(key, False)] * (clients - 1) + [(key, True)]
+                assert results == [(key, False)] * (clients - 1) + [(key, True)]
 
     @pytest.mark.parametrize("reaction", ["wrap", "continue", "return"])
     @pytest.mark.parametrize("statement", ["read", "write"])

@@ -10,7 +10,7 @@ from django.db.backends.sqlite3.base import FORMAT_QMARK_REGEX
 import pyrqlite
 
 
-class Asker:
+class Evaluator:
     """Evaluates the backend's SQL templates with given values."""
 
     def __init__(self) -> None:

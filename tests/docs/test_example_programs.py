@@ -74,8 +74,8 @@ def test_transfer(server: RunningServer, capsys: pytest.CaptureFixture[str]) -> 
             transfer.main(server.url, "ann", "cy", "21")
         rows = connection.execute("SELECT * FROM account ORDER BY name").fetchall()
     assert rows == [("ann", 20), ("bob", 160), ("cy", 20)]
-    said = sorted(capsys.readouterr().out.splitlines())
-    assert said == [
+    output = sorted(capsys.readouterr().out.splitlines())
+    assert output == [
         f"{giver} has {left} left" for giver in ("ann", "cy") for left in (20, 40, 60, 80)
     ]
 
@@ -88,11 +88,11 @@ class Served(uvicorn.Server):
         super().__init__(uvicorn.Config(app, loop=loop, log_level="warning"))
         self.thread = threading.Thread(target=self.run, args=([self.socket],))
 
-    def ask(self, method: str, path: str, body: object = None) -> Any:
+    def call(self, method: str, path: str, body: object = None) -> Any:
         port = self.socket.getsockname()[1]
         data = None if body is None else json.dumps(body).encode()
-        asked = urllib.request.Request(f"http://127.0.0.1:{port}{path}", data, method=method)
-        with urllib.request.urlopen(asked, timeout=60) as response:
+        request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", data, method=method)
+        with urllib.request.urlopen(request, timeout=60) as response:
             return json.load(response)
 
     def __enter__(self) -> Served:
@@ -109,16 +109,16 @@ class Served(uvicorn.Server):
 def test_todo_service(server: RunningServer, loop: Literal["asyncio", "uvloop"]) -> None:
     app: Starlette = load("todo_service").make_app(server.url)
     with Served(app, loop) as service, ThreadPoolExecutor(8) as pool:
-        assert service.ask("GET", "/todos") == []
+        assert service.call("GET", "/todos") == []
         lists = [[f"{number}a", f"{number}b"] for number in range(8)]
-        told = pool.map(lambda texts: service.ask("POST", "/todos", {"texts": texts}), lists)
-        assert list(told) == [{"added": 2}] * 8
-        todos = service.ask("GET", "/todos")
+        responses = pool.map(lambda texts: service.call("POST", "/todos", {"texts": texts}), lists)
+        assert list(responses) == [{"added": 2}] * 8
+        todos = service.call("GET", "/todos")
         assert sorted(todo["text"] for todo in todos) == sorted(chain(*lists))
         pairs = [(todo["id"], other["id"]) for todo in todos[:4] for other in todos[8:12]]
         swaps = [{"one": one, "other": other} for one, other in pairs]
-        list(pool.map(lambda swap: service.ask("POST", "/swap", swap), swaps))
-        done = pool.map(lambda _: service.ask("POST", f"/todos/{todos[0]['id']}/done"), range(8))
+        list(pool.map(lambda swap: service.call("POST", "/swap", swap), swaps))
+        done = pool.map(lambda _: service.call("POST", f"/todos/{todos[0]['id']}/done"), range(8))
         assert sum(response["changed"] for response in done) == 1
     connection = pyrqlite.connect(server.url, autocommit=True)
     places = connection.execute("SELECT place FROM todo ORDER BY place").fetchall()

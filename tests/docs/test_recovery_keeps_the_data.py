@@ -73,9 +73,11 @@ def test_one_node_is_left(has_restarted: bool, rqlited_binary: Path, tmp_path: P
 
         title = (GUIDES / "recover.md").read_text().rpartition("\n## ")[2].splitlines()[0]
         wait_until(lambda: title in diagnosis(), what="the advice to read the guide")
-        said = diagnosis()
-        assert f"No node responds at {addresses[1]}, {addresses[2]}" in said.replace("http://", "")
-        assert "pyrqlite remove" not in said
+        output = diagnosis()
+        assert f"No node responds at {addresses[1]}, {addresses[2]}" in output.replace(
+            "http://", ""
+        )
+        assert "pyrqlite remove" not in output
 
         operator.follow(Step("", "sh", here(save)))
         start(1)

@@ -42,7 +42,7 @@ class Reply:
 Send = Callable[[str, str, bytes, Mapping[str, str]], Reply]
 
 
-class Ask:
+class ApiClient:
     """A test client with shortcuts for common requests."""
 
     def __init__(self, send: Send) -> None:
@@ -74,17 +74,17 @@ class Ask:
         return [row[0] for row in result.get("values", [])]
 
 
-def in_process(handler: Handler) -> Ask:
+def in_process(handler: Handler) -> ApiClient:
     """Return a test client that calls `handler` directly."""
 
     def send(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Reply:
         status, received, content = handler.handle(method, target, headers, body)
         return Reply(status, {k.lower(): v for k, v in received.items()}, content)
 
-    return Ask(send)
+    return ApiClient(send)
 
 
-def over_http(client: PlainClient) -> Ask:
+def over_http(client: PlainClient) -> ApiClient:
     """Return a test client that sends requests over HTTP."""
 
     def send(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Reply:
@@ -92,4 +92,4 @@ def over_http(client: PlainClient) -> Ask:
         received = {k.lower(): v for k, v in response.headers}
         return Reply(response.status, received, response.body)
 
-    return Ask(send)
+    return ApiClient(send)

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 import pytest
 
 from rqlite_embedded import EmbeddedServer, open_database
-from tests.embedded.api_client import Ask, in_process, over_http
+from tests.embedded.api_client import ApiClient, in_process, over_http
 from tests.support.plain_http import PlainClient
 
 
 @pytest.fixture
-def local() -> Iterator[Ask]:
+def local() -> Iterator[ApiClient]:
     """An in-process client for an empty database."""
     with open_database() as handler:
         yield in_process(handler)
@@ -26,14 +26,14 @@ def served() -> Iterator[EmbeddedServer]:
 
 
 @pytest.fixture
-def remote(served: EmbeddedServer) -> Iterator[Ask]:
+def remote(served: EmbeddedServer) -> Iterator[ApiClient]:
     """An HTTP client for an empty database."""
     with PlainClient(served.url) as client:
         yield over_http(client)
 
 
 @pytest.fixture(params=["local", "remote"])
-def ask(request: pytest.FixtureRequest) -> Ask:
+def api(request: pytest.FixtureRequest) -> ApiClient:
     """A client for an empty database, parametrized over in-process and HTTP access."""
-    fixture: Ask = request.getfixturevalue(request.param)
+    fixture: ApiClient = request.getfixturevalue(request.param)
     return fixture

@@ -27,7 +27,7 @@ def process(
         text=True,
     )
     try:
-        wait_until(lambda: server.poll() is not None or answers(f"http://{url}"))
+        wait_until(lambda: server.poll() is not None or is_ready(f"http://{url}"))
         assert server.poll() is None, server.stderr
         yield server, f"http://{url}"
     finally:
@@ -35,7 +35,7 @@ def process(
         server.communicate()
 
 
-def answers(url: str) -> bool:
+def is_ready(url: str) -> bool:
     """Whether a server is ready at ``url``."""
     with suppress(OSError):
         return send_once(url, "GET", "/readyz").status == 200

@@ -12,7 +12,7 @@ import pytest
 
 from rqlite_embedded import EmbeddedServer, Options
 from rqlite_embedded.auth import CredentialsError, CredentialStore
-from tests.embedded.api_client import Ask, over_http
+from tests.embedded.api_client import ApiClient, over_http
 from tests.support.plain_http import PlainClient
 
 USERS = [
@@ -48,7 +48,7 @@ def basic(name: str, password: str) -> dict[str, str]:
 
 
 @pytest.fixture
-def ask(tmp_path: Path) -> Iterator[Ask]:
+def api(tmp_path: Path) -> Iterator[ApiClient]:
     file = tmp_path / "auth.json"
     file.write_text(json.dumps(USERS))
     with (
@@ -58,7 +58,7 @@ def ask(tmp_path: Path) -> Iterator[Ask]:
         yield over_http(client)
 
 
-def test_each_endpoint_requires_its_permissions(ask: Ask) -> None:
+def test_each_endpoint_requires_its_permissions(api: ApiClient) -> None:
     own = {
         "all": None,
         "reader": {"query", "status"},
@@ -69,12 +69,12 @@ def test_each_endpoint_requires_its_permissions(ask: Ask) -> None:
     for (method, path), wanted in PERMISSIONS.items():
         for name, permissions in own.items():
             allowed = permissions is None or wanted <= permissions | {"ready"}
-            reply = ask(method, path, headers=basic(name, passwords[name]))
+            reply = api(method, path, headers=basic(name, passwords[name]))
             assert (reply.status != 401) is allowed, (method, path, name)
             assert allowed or reply.body == b""
 
 
-def test_invalid_credentials_are_rejected(ask: Ask) -> None:
+def test_invalid_credentials_are_rejected(api: ApiClient) -> None:
     for headers in (
         {},
         basic("all", "wrong"),
@@ -84,19 +84,21 @@ def test_invalid_credentials_are_rejected(ask: Ask) -> None:
         {"Authorization": "Basic !"},
         {"Authorization": basic("all", "secret")["Authorization"].rstrip("=")},
     ):
-        reply = ask("GET", "/db/query?q=SELECT+1", headers=headers)
+        reply = api("GET", "/db/query?q=SELECT+1", headers=headers)
         assert reply.refusal == (401, "")
         assert reply.headers["www-authenticate"] == 'Basic realm="rqlite"'
         assert reply.headers["access-control-allow-credentials"] == "true"
         # What everybody may do, a wrong password does not take away.
-        assert ask("GET", "/readyz", headers=headers).status == 200
+        assert api("GET", "/readyz", headers=headers).status == 200
 
 
-def test_the_permission_is_checked_before_the_method_and_after_the_query_string(ask: Ask) -> None:
-    assert ask("GET", "/db/execute").status == 401
-    assert ask("GET", "/nope").status == 404
-    assert ask("GET", "/db/query?timeout=x").status == 400
-    assert ask("OPTIONS", "/db/query").status == 200
+def test_the_permission_is_checked_before_the_method_and_after_the_query_string(
+    api: ApiClient,
+) -> None:
+    assert api("GET", "/db/execute").status == 401
+    assert api("GET", "/nope").status == 404
+    assert api("GET", "/db/query?timeout=x").status == 400
+    assert api("OPTIONS", "/db/query").status == 200
 
 
 @pytest.mark.parametrize(

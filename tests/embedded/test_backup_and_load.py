@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from rqlite_embedded.writer import OPEN_TRANSACTION
-from tests.embedded.api_client import Ask
+from tests.embedded.api_client import ApiClient
 
 SCHEMA = (
     "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a TEXT, b BLOB)",
@@ -25,10 +25,10 @@ SCHEMA = (
 
 
 @pytest.fixture
-def filled(ask: Ask) -> Ask:
-    ask.execute(*SCHEMA, ["INSERT INTO t(a, b) VALUES (?,?)", "it's\né", [0, 255]])
-    ask.execute('INSERT INTO "od""d" VALUES (1.5)')
-    return ask
+def filled(api: ApiClient) -> ApiClient:
+    api.execute(*SCHEMA, ["INSERT INTO t(a, b) VALUES (?,?)", "it's\né", [0, 255]])
+    api.execute('INSERT INTO "od""d" VALUES (1.5)')
+    return api
 
 
 def read(path: Path, data: bytes, sql: str) -> list[Any]:
@@ -41,7 +41,7 @@ def read(path: Path, data: bytes, sql: str) -> list[Any]:
     ("query", "mode"),
     [("", b"\2\2"), ("fmt=odd", b"\2\2"), ("vacuum", b"\1\1"), ("fmt=delete", b"\1\1")],
 )
-def test_binary_backup(filled: Ask, tmp_path: Path, query: str, mode: bytes) -> None:
+def test_binary_backup(filled: ApiClient, tmp_path: Path, query: str, mode: bytes) -> None:
     reply = filled("GET", "/db/backup?" + query)
     assert reply.headers["content-type"] == "application/octet-stream"
     assert reply.body[18:20] == mode
@@ -51,7 +51,7 @@ def test_binary_backup(filled: Ask, tmp_path: Path, query: str, mode: bytes) -> 
         assert rows == [("it's\né", b"\0\xff")]
 
 
-def test_sql_backup(filled: Ask) -> None:
+def test_sql_backup(filled: ApiClient) -> None:
     reply = filled("GET", "/db/backup?fmt=sql")
     assert reply.headers["content-type"] == "application/sql"
     text = reply.body.decode()
@@ -68,31 +68,31 @@ def test_sql_backup(filled: Ask) -> None:
     assert "CREATE INDEX i" in some
 
 
-def test_formats_that_cannot_be_vacuumed(local: Ask) -> None:
+def test_formats_that_cannot_be_vacuumed(local: ApiClient) -> None:
     for form in ("sql", "delete"):
         reply = local("GET", f"/db/backup?vacuum&fmt={form}")
         assert reply.refusal == (500, "invalid backup format\n")
 
 
-def test_loading_sql(ask: Ask) -> None:
-    reply = ask("POST", "/db/load", b"CREATE TABLE t (a); INSERT INTO t VALUES (1),(2);")
+def test_loading_sql(api: ApiClient) -> None:
+    reply = api("POST", "/db/load", b"CREATE TABLE t (a); INSERT INTO t VALUES (1),(2);")
     assert reply.results == [{"last_insert_id": 2, "rows_affected": 2}]
     assert reply.headers["content-type"] == "text/plain; charset=utf-8"
-    broken = ask("POST", "/db/load", b"INSERT INTO t VALUES (3); INSERT INTO nope VALUES (1)")
+    broken = api("POST", "/db/load", b"INSERT INTO t VALUES (3); INSERT INTO nope VALUES (1)")
     assert broken.results == [{"error": "no such table: nope"}]
-    assert ask.column("SELECT a FROM t") == [1, 2, 3]
+    assert api.column("SELECT a FROM t") == [1, 2, 3]
     whole = b"BEGIN; DELETE FROM t; INSERT INTO nope VALUES (1); COMMIT"
-    assert ask("POST", "/db/load", whole).results == [{"error": "no such table: nope"}]
-    assert ask.column("SELECT a FROM t") == [1, 2, 3]
-    assert ask("POST", "/db/load", b"SELECT '\xff'").json == {
+    assert api("POST", "/db/load", whole).results == [{"error": "no such table: nope"}]
+    assert api.column("SELECT a FROM t") == [1, 2, 3]
+    assert api("POST", "/db/load", b"SELECT '\xff'").json == {
         "results": [],
         "error": "string field contains invalid UTF-8",
     }
-    pragma = ask("POST", "/db/load", b"PRAGMA journal_mode=delete").json
+    pragma = api("POST", "/db/load", b"PRAGMA journal_mode=delete").json
     assert pragma == {"results": [], "error": "disallowed pragma"}
 
 
-def test_loading_a_long_script(local: Ask) -> None:
+def test_loading_a_long_script(local: ApiClient) -> None:
     inserts = [f"INSERT INTO t VALUES ({number}, 'a;b')" for number in range(20_000)]
     script = ";\n".join(["BEGIN", "CREATE TABLE t (a PRIMARY KEY, b)", *inserts, "COMMIT"])
     assert local("POST", "/db/load", script.encode()).results == [
@@ -107,23 +107,23 @@ def test_loading_a_long_script(local: Ask) -> None:
     assert late.json["error"] == OPEN_TRANSACTION
 
 
-def load(ask: Ask, data: bytes) -> None:
-    assert ask("POST", "/db/load", data).json == {"results": []}
+def load(api: ApiClient, data: bytes) -> None:
+    assert api("POST", "/db/load", data).json == {"results": []}
 
 
-def boot(ask: Ask, data: bytes) -> None:
-    assert ask("POST", "/boot", data).refusal == (200, "")
+def boot(api: ApiClient, data: bytes) -> None:
+    assert api("POST", "/boot", data).refusal == (200, "")
 
 
 @pytest.fixture(params=[load, boot])
-def replace(request: pytest.FixtureRequest) -> Callable[[Ask, bytes], None]:
-    way: Callable[[Ask, bytes], None] = request.param
+def replace(request: pytest.FixtureRequest) -> Callable[[ApiClient, bytes], None]:
+    way: Callable[[ApiClient, bytes], None] = request.param
     return way
 
 
 @pytest.mark.parametrize("page_size", [4096, 8192, 512])
 def test_replacing_the_database(
-    ask: Ask, tmp_path: Path, replace: Callable[[Ask, bytes], None], page_size: int
+    api: ApiClient, tmp_path: Path, replace: Callable[[ApiClient, bytes], None], page_size: int
 ) -> None:
     path = tmp_path / "new.db"
     with closing(sqlite3.connect(path)) as connection:
@@ -131,26 +131,28 @@ def test_replacing_the_database(
             f"PRAGMA page_size={page_size}; CREATE TABLE n (a); INSERT INTO n VALUES (7)"
         )
     for _ in range(2):
-        ask.execute("CREATE TABLE t (a)", "PRAGMA foreign_keys=ON")
-        replace(ask, path.read_bytes())
-        assert ask.column("SELECT a FROM n") == [7]
-        assert ask.query("SELECT * FROM t").results == [{"error": "no such table: t"}]
+        api.execute("CREATE TABLE t (a)", "PRAGMA foreign_keys=ON")
+        replace(api, path.read_bytes())
+        assert api.column("SELECT a FROM n") == [7]
+        assert api.query("SELECT * FROM t").results == [{"error": "no such table: t"}]
         # Connections start afresh.
-        assert ask.execute("SELECT 1", "PRAGMA foreign_keys").results
-        assert ask("GET", "/status?key=store.sqlite3.pragmas.rw.foreign_keys").json == "0"
-        assert ask.execute("INSERT INTO n VALUES (8)", q="transaction").results
-        assert ask.column("SELECT a FROM n") == [7, 8]
-    assert ask.query("PRAGMA journal_mode").values == [["wal"]]
+        assert api.execute("SELECT 1", "PRAGMA foreign_keys").results
+        assert api("GET", "/status?key=store.sqlite3.pragmas.rw.foreign_keys").json == "0"
+        assert api.execute("INSERT INTO n VALUES (8)", q="transaction").results
+        assert api.column("SELECT a FROM n") == [7, 8]
+    assert api.query("PRAGMA journal_mode").values == [["wal"]]
 
 
-def test_a_backup_can_be_loaded(filled: Ask, replace: Callable[[Ask, bytes], None]) -> None:
+def test_a_backup_can_be_loaded(
+    filled: ApiClient, replace: Callable[[ApiClient, bytes], None]
+) -> None:
     backup = filled("GET", "/db/backup").body
     filled.execute("DROP TABLE t")
     replace(filled, backup)
     assert filled.column("SELECT a FROM t") == ["it's\né"]
 
 
-def test_bytes_that_only_look_like_a_database(filled: Ask) -> None:
+def test_bytes_that_only_look_like_a_database(filled: ApiClient) -> None:
     fake = b"SQLite format 3\0" + b"x" * 5000
     assert filled("POST", "/db/load", fake).status == 500
     assert filled("POST", "/boot", fake).status == 503
@@ -163,7 +165,7 @@ def test_bytes_that_only_look_like_a_database(filled: Ask) -> None:
     assert filled.execute("DELETE FROM t").results
 
 
-def test_a_backup_under_writes_is_consistent(local: Ask, tmp_path: Path) -> None:
+def test_a_backup_under_writes_is_consistent(local: ApiClient, tmp_path: Path) -> None:
     local.execute("CREATE TABLE t (a)", "CREATE TABLE u (a)")
     stop = threading.Event()
 
@@ -189,15 +191,17 @@ def test_a_backup_under_writes_is_consistent(local: Ask, tmp_path: Path) -> None
         writer.join()
 
 
-def test_snapshots(ask: Ask) -> None:
-    ask.execute("CREATE TABLE t (a)")
-    assert ask("POST", "/snapshot").refusal == (200, "")
-    assert ask("POST", "/snapshot").refusal == (204, "")
-    assert ask("POST", "/reap").json == {"snapshots_reaped": 0, "wals_checkpointed": 0}
+def test_snapshots(api: ApiClient) -> None:
+    api.execute("CREATE TABLE t (a)")
+    assert api("POST", "/snapshot").refusal == (200, "")
+    assert api("POST", "/snapshot").refusal == (204, "")
+    assert api("POST", "/reap").json == {"snapshots_reaped": 0, "wals_checkpointed": 0}
 
 
 @pytest.mark.parametrize("invalid", ["61ff", "c1a1", "80", "eda080", "27e282"])
-def test_a_dump_keeps_text_that_is_not_utf8(local: Ask, remote: Ask, invalid: str) -> None:
+def test_a_dump_keeps_text_that_is_not_utf8(
+    local: ApiClient, remote: ApiClient, invalid: str
+) -> None:
     text = f"(CAST(x'{invalid}' AS TEXT))"
     rows = f"('é'), {text}, ('é'), ('it''s'), (1.5), (2), (NULL), (x'ff'), {text}"
     remote.execute('CREATE TABLE t ("{a}")', f"INSERT INTO t VALUES {rows}")

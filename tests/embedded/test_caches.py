@@ -12,7 +12,7 @@ import pytest
 from rqlite_embedded import open_database
 from rqlite_embedded.body import RequestStatement
 from rqlite_embedded.session import PrepareError, SqliteSession
-from tests.embedded.api_client import Ask, in_process
+from tests.embedded.api_client import ApiClient, in_process
 
 TABLE = "CREATE TABLE pet (id INTEGER PRIMARY KEY, name TEXT)"
 RENAME = "ALTER TABLE pet RENAME name TO title"
@@ -29,7 +29,7 @@ def test_a_recurring_statement_is_compiled_once(monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.parametrize("sql", QUERIES)
-def test_columns_follow_ddl_and_its_rollback(local: Ask, sql: str) -> None:
+def test_columns_follow_ddl_and_its_rollback(local: ApiClient, sql: str) -> None:
     local.execute(TABLE, "INSERT INTO pet VALUES (1, 'Rex')")
     results = local.request(sql).results
     results += local.request(sql, "BEGIN", RENAME, sql, "ROLLBACK", sql, RENAME).results
@@ -54,7 +54,7 @@ def test_columns_follow_concurrent_ddl(tmp_path: Path, sql: str) -> None:
             session.query(RequestStatement(sql))
 
 
-def test_columns_follow_a_view_without_tables(local: Ask) -> None:
+def test_columns_follow_a_view_without_tables(local: ApiClient) -> None:
     sql = "SELECT * FROM v"
     for name in "abc":
         reply = local.request("DROP VIEW IF EXISTS v", f"CREATE VIEW v AS SELECT 1 AS {name}", sql)
@@ -64,19 +64,19 @@ def test_columns_follow_a_view_without_tables(local: Ask) -> None:
 def test_all_databases_share_the_budget_for_compiled_statements() -> None:
     with ExitStack() as stack:
         databases = [in_process(stack.enter_context(open_database())) for _ in range(6)]
-        for ask in databases:
-            ask.execute(f"CREATE VIEW big AS SELECT '{'x' * 100_000}' AS body")
-            ask.query("SELECT 1 FROM big")
+        for api in databases:
+            api.execute(f"CREATE VIEW big AS SELECT '{'x' * 100_000}' AS body")
+            api.query("SELECT 1 FROM big")
         before = apsw.memory_used()
         for number in range(20):
-            for ask in databases:
-                for send in (ask.query, ask.execute):
+            for api in databases:
+                for send in (api.query, api.execute):
                     [result] = send(f"SELECT length(body) + {number} FROM big").results
                     assert "error" not in result
             assert apsw.memory_used() - before < 3_500_000
 
 
-def test_plans_are_bounded_and_parameters_are_not_kept(local: Ask) -> None:
+def test_plans_are_bounded_and_parameters_are_not_kept(local: ApiClient) -> None:
     before = apsw.memory_used()
     tracemalloc.start()
     try:

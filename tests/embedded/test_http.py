@@ -10,12 +10,12 @@ from unittest.mock import Mock
 import pytest
 
 from rqlite_embedded import EmbeddedServer, Options, http
-from tests.embedded.api_client import Ask
+from tests.embedded.api_client import ApiClient
 from tests.support.plain_http import send_once
 
 HOST = b"Host: x\r\n"
 SELECT = b'["SELECT 1"]'
-ANSWER = b'{"results":[{"columns":["1"],"types":["integer"],"values":[[1]]}]}'
+RESPONSE_BODY = b'{"results":[{"columns":["1"],"types":["integer"],"values":[[1]]}]}'
 PING = b"GET /readyz?noleader HTTP/1.1\r\n" + HOST + b"\r\n"
 
 
@@ -73,7 +73,7 @@ def test_requests_in_one_packet(wire: Wire) -> None:
 def test_a_request_byte_by_byte(wire: Wire) -> None:
     for byte in post(SELECT):
         wire.send(bytes([byte]))
-    assert wire.read_until(ANSWER).startswith(b"HTTP/1.1 200 OK\r\n")
+    assert wire.read_until(RESPONSE_BODY).startswith(b"HTTP/1.1 200 OK\r\n")
 
 
 def test_chunked_request_body(wire: Wire) -> None:
@@ -83,10 +83,10 @@ def test_chunked_request_body(wire: Wire) -> None:
         b'C\r\n["select 1"]\r\n0\r\n\r\n',
     ):
         wire.send(post(chunks, chunked))
-        assert wire.read_until(ANSWER).startswith(b"HTTP/1.1 200 OK\r\n")
+        assert wire.read_until(RESPONSE_BODY).startswith(b"HTTP/1.1 200 OK\r\n")
     for byte in post(b'c\r\n["select 1"]\r\n0\r\n\r\n', chunked):
         wire.send(bytes([byte]))
-    wire.read_until(ANSWER)
+    wire.read_until(RESPONSE_BODY)
 
 
 def test_continue(wire: Wire) -> None:
@@ -94,7 +94,7 @@ def test_continue(wire: Wire) -> None:
     wire.send(head)
     assert wire.read_until(b"\r\n\r\n") == b"HTTP/1.1 100 Continue\r\n\r\n"
     wire.send(SELECT)
-    wire.read_until(ANSWER)
+    wire.read_until(RESPONSE_BODY)
 
 
 def test_http_1_0_clients(wire: Wire) -> None:
@@ -131,7 +131,7 @@ def test_malformed_requests(wire: Wire, request_: bytes, status: int) -> None:
 
 def test_upgrade_header_is_ignored(wire: Wire) -> None:
     wire.send(post(SELECT, b"Connection: Upgrade, HTTP2-Settings", b"Upgrade: h2c"))
-    wire.read_until(ANSWER)
+    wire.read_until(RESPONSE_BODY)
 
 
 def test_absolute_form_request_target(wire: Wire) -> None:
@@ -139,7 +139,7 @@ def test_absolute_form_request_target(wire: Wire) -> None:
     wire.read_until(b"[+]node ok")
 
 
-def test_long_header_whitespace_does_not_block_the_server(wire: Wire, remote: Ask) -> None:
+def test_long_header_whitespace_does_not_block_the_server(wire: Wire, remote: ApiClient) -> None:
     wire.send(b"GET /readyz?noleader HTTP/1.1\r\nA:" + b" " * 60_000 + b"x\r\n")
     assert remote.query("SELECT 1").values == [[1]]
     wire.send(b"\r\n")
@@ -217,7 +217,7 @@ def test_allowed_origin() -> None:
     with EmbeddedServer(None, Options(allow_origin="http://example.org")) as server:
         wire = Wire(server.port)
         wire.send(post(SELECT, PAGE, b"Connection: close"))
-        assert wire.read_all().endswith(ANSWER)
+        assert wire.read_all().endswith(RESPONSE_BODY)
         wire.socket.close()
 
 
@@ -234,7 +234,7 @@ def test_half_closed_client_gets_all_responses(wire: Wire) -> None:
     assert reply.count(b"HTTP/1.1 200 OK") == 2
 
 
-def test_large_headers_and_bodies(remote: Ask) -> None:
+def test_large_headers_and_bodies(remote: ApiClient) -> None:
     sql = "SELECT length('" + "x" * 60_000 + "')"
     assert remote("GET", "/db/query?q=" + sql.replace(" ", "%20")).values == [[60_000]]
     text = "é" * 3_000_000
@@ -245,7 +245,7 @@ def test_large_headers_and_bodies(remote: Ask) -> None:
     ]
 
 
-def test_stalled_clients_do_not_block_others(served: EmbeddedServer, remote: Ask) -> None:
+def test_stalled_clients_do_not_block_others(served: EmbeddedServer, remote: ApiClient) -> None:
     wires = [Wire(served.port) for _ in range(50)]
     try:
         for number, wire in enumerate(wires):

@@ -22,7 +22,7 @@ from rqlite_embedded.body import BodyError, RequestStatement, parse_body
 from rqlite_embedded.execution import ALONE, BatchError, StatementBatch, run_mixed
 from rqlite_embedded.queued import Settings
 from rqlite_embedded.session import SqliteSession, TimedOut
-from tests.embedded.api_client import Ask, in_process, over_http
+from tests.embedded.api_client import ApiClient, in_process, over_http
 from tests.embedded.processes import wait_until
 from tests.support.plain_http import PlainClient
 
@@ -31,37 +31,37 @@ SOON = "db_timeout=20ms"
 LATER = "db_timeout=600ms"  # time enough for a short statement before
 
 
-def test_a_query_that_takes_too_long(ask: Ask) -> None:
+def test_a_query_that_takes_too_long(api: ApiClient) -> None:
     late = {"error": "query timeout"}
-    assert ask.query(ENDLESS, "SELECT 1", q=SOON).results == [late, late]
-    assert ask.request(ENDLESS, q=SOON).results == [late]
-    assert ask.query(ENDLESS, q=SOON + "&associative").results == [{"rows": [], **late}]
-    assert ask.query(ENDLESS, q=SOON + "&transaction").json == {
+    assert api.query(ENDLESS, "SELECT 1", q=SOON).results == [late, late]
+    assert api.request(ENDLESS, q=SOON).results == [late]
+    assert api.query(ENDLESS, q=SOON + "&associative").results == [{"rows": [], **late}]
+    assert api.query(ENDLESS, q=SOON + "&transaction").json == {
         "results": [],
         "error": "sql: transaction has already been committed or rolled back",
     }
-    for send in (ask.query, ask.execute, ask.request):
+    for send in (api.query, api.execute, api.request):
         assert send("SELECT 1", "CREATE TABLE t (a)", q="db_timeout=1ns").json == {
             "results": [],
             "error": "context deadline exceeded",
         }
-    assert ask.query("SELECT 1", q="db_timeout=1h").values == [[1]]
-    assert ask.query("SELECT 1").values == [[1]]
+    assert api.query("SELECT 1", q="db_timeout=1h").values == [[1]]
+    assert api.query("SELECT 1").values == [[1]]
 
 
-def test_a_write_that_takes_too_long(ask: Ask) -> None:
-    ask.execute("CREATE TABLE t (a)")
+def test_a_write_that_takes_too_long(api: ApiClient) -> None:
+    api.execute("CREATE TABLE t (a)")
     late = {"error": "execute timeout"}
     first, slow = "INSERT INTO t VALUES (1)", f"INSERT INTO t {ENDLESS}"
-    assert ask.execute(first, slow, first, q=LATER).results[1:] == [late, late]
-    assert ask.column("SELECT a FROM t") == [1]
-    assert ask.execute(first, slow, first, q=LATER + "&transaction").results[1:] == [late]
-    assert ask.request(first, slow, first, q=LATER + "&transaction").results[1:] == [late]
-    assert ask.request(first, ENDLESS, first, q=LATER + "&transaction").results[1:] == [
+    assert api.execute(first, slow, first, q=LATER).results[1:] == [late, late]
+    assert api.column("SELECT a FROM t") == [1]
+    assert api.execute(first, slow, first, q=LATER + "&transaction").results[1:] == [late]
+    assert api.request(first, slow, first, q=LATER + "&transaction").results[1:] == [late]
+    assert api.request(first, ENDLESS, first, q=LATER + "&transaction").results[1:] == [
         {"error": "query timeout"}
     ]
-    assert ask.column("SELECT a FROM t") == [1]
-    assert ask.execute(first).results == [{"last_insert_id": 2, "rows_affected": 1}]
+    assert api.column("SELECT a FROM t") == [1]
+    assert api.execute(first).results == [{"last_insert_id": 2, "rows_affected": 1}]
 
 
 @pytest.mark.parametrize("endpoint", ["query", "request"])
@@ -74,11 +74,11 @@ def test_long_queries_do_not_block_other_clients(served: EmbeddedServer, endpoin
         for client in busy:
             client.sendall(head.encode() + body)
         with PlainClient(served.url) as short:
-            ask = over_http(short)
-            ask.execute("CREATE TABLE t (a)")
+            api = over_http(short)
+            api.execute("CREATE TABLE t (a)")
             for number in range(20):
-                ask.execute(["INSERT INTO t VALUES (?)", number])
-                assert ask.column("SELECT count(*) FROM t") == [number + 1]
+                api.execute(["INSERT INTO t VALUES (?)", number])
+                assert api.column("SELECT count(*) FROM t") == [number + 1]
         assert select.select(busy, [], [], 0)[0] == [], "the long queries are still running"
     finally:
         for client in busy:
@@ -93,10 +93,10 @@ def test_client_disconnect_cancels_the_statement(served: EmbeddedServer, endpoin
         client.sendall(b"POST /db/%b HTTP/1.1\r\nHost: x\r\n" % endpoint.encode())
         client.sendall(b"Content-Length: %d\r\n\r\n" % len(body) + body)
         client.shutdown(socket.SHUT_WR)
-        answer = b""
+        response = b""
         while received := client.recv(65536):
-            answer += received
-    assert answer.endswith(b'{"results":[{"error":"context canceled"}]}')
+            response += received
+    assert response.endswith(b'{"results":[{"error":"context canceled"}]}')
 
 
 def test_disconnected_clients_are_cleaned_up(served: EmbeddedServer) -> None:
@@ -115,28 +115,30 @@ def test_statements_have_a_time_limit() -> None:
         EmbeddedServer(None, Options(time_limit=0.05)) as server,
         PlainClient(server.url) as client,
     ):
-        ask = over_http(client)
-        assert ask.query(ENDLESS).results == [{"error": "query timeout"}]
+        api = over_http(client)
+        assert api.query(ENDLESS).results == [{"error": "query timeout"}]
         slow = ENDLESS.replace("count(*)", "count(hex(zeroblob(16000000)))")  # few steps, long ones
-        assert ask.query(slow).results == [{"error": "query timeout"}]
-        assert ask.execute(f"CREATE TABLE u AS {ENDLESS}").results == [{"error": "execute timeout"}]
-        assert ask.execute("CREATE TABLE t (a)").results == [{}]
+        assert api.query(slow).results == [{"error": "query timeout"}]
+        assert api.execute(f"CREATE TABLE u AS {ENDLESS}").results == [{"error": "execute timeout"}]
+        assert api.execute("CREATE TABLE t (a)").results == [{}]
 
 
 def test_a_result_does_not_fill_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "_MAX_RESULT", 1_000_000)
     rows = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT {} FROM c"
     with EmbeddedServer() as server, PlainClient(server.url) as client:
-        ask = over_http(client)
+        api = over_http(client)
         for endless in (rows.format("x"), rows.format("zeroblob(100000)")):
-            assert ask.query(endless).results == [{"error": "the result is too large: use LIMIT"}]
-        assert ask.query("SELECT zeroblob(300000)").results[0]["error"] == "string or blob too big"
-        assert len(ask.query(rows.format("x") + " LIMIT 5000").values) == 5000
+            assert api.query(endless).results == [{"error": "the result is too large: use LIMIT"}]
+        assert api.query("SELECT zeroblob(300000)").results[0]["error"] == "string or blob too big"
+        assert len(api.query(rows.format("x") + " LIMIT 5000").values) == 5000
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("form", ["", "associative", "blob_array", "associative&blob_array"])
-def test_spooled_results_match_in_memory_results(local: Ask, remote: Ask, form: str) -> None:
+def test_spooled_results_match_in_memory_results(
+    local: ApiClient, remote: ApiClient, form: str
+) -> None:
     long = "replace(hex(zeroblob(400000)), '0', '<é')"
     columns = (
         "NULL",
@@ -163,32 +165,32 @@ def test_spooled_results_match_in_memory_results(local: Ask, remote: Ask, form: 
 def test_regexp_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(extensions, "_REGEXP_TIMEOUT", 0.05)
     with open_database(extensions=True) as handler:
-        ask = in_process(handler)
-        assert ask.query("SELECT 'abc' REGEXP 'b.', 'abc' REGEXP '^b', NULL REGEXP 'a'").values == [
+        api = in_process(handler)
+        assert api.query("SELECT 'abc' REGEXP 'b.', 'abc' REGEXP '^b', NULL REGEXP 'a'").values == [
             [1, 0, None]
         ]
-        late = ask.query(["SELECT ? REGEXP '^(a|a)*$'", "a" * 50 + "!"]).results
+        late = api.query(["SELECT ? REGEXP '^(a|a)*$'", "a" * 50 + "!"]).results
         assert late == [{"error": "the regular expression timed out: simplify the pattern"}]
 
 
-def test_fts3_tokenizer_is_not_authorized(ask: Ask) -> None:
-    for send in (ask.query, ask.execute):
+def test_fts3_tokenizer_is_not_authorized(api: ApiClient) -> None:
+    for send in (api.query, api.execute):
         (result,) = send(["SELECT FTS3_Tokenizer('mine', ?)", [65] * 8]).results
         assert "not authorized" in result["error"]
-    assert "error" not in ask.execute("CREATE VIRTUAL TABLE f USING fts4(a)").results[0]
+    assert "error" not in api.execute("CREATE VIRTUAL TABLE f USING fts4(a)").results[0]
 
 
-@pytest.mark.parametrize("harm", ["BEGIN", "PRAGMA synchronous=0", f"INSERT INTO t {ENDLESS}"])
-def test_a_bad_queued_request_does_not_affect_the_next(harm: str) -> None:
+@pytest.mark.parametrize("bad_sql", ["BEGIN", "PRAGMA synchronous=0", f"INSERT INTO t {ENDLESS}"])
+def test_a_bad_queued_request_does_not_affect_the_next(bad_sql: str) -> None:
     # A short limit can end the next request too, on a busy machine.
-    limit = 0.5 if ENDLESS in harm else 60
+    limit = 0.5 if ENDLESS in bad_sql else 60
     options = Options(time_limit=limit, queue=Settings(batch_size=2, timeout=60))
     with EmbeddedServer(None, options) as server, PlainClient(server.url) as client:
-        ask = over_http(client)
-        ask.execute("CREATE TABLE t (a)")
-        ask.execute(harm, q="queue")
-        assert ask.execute("INSERT INTO t VALUES (1)", q="queue&wait&timeout=10s").status == 200
-        assert ask.column("SELECT a FROM t") == [1]
+        api = over_http(client)
+        api.execute("CREATE TABLE t (a)")
+        api.execute(bad_sql, q="queue")
+        assert api.execute("INSERT INTO t VALUES (1)", q="queue&wait&timeout=10s").status == 200
+        assert api.column("SELECT a FROM t") == [1]
 
 
 def test_time_limit_is_checked_between_statements() -> None:
@@ -208,7 +210,7 @@ def test_the_results_of_a_request_share_the_limit(monkeypatch: pytest.MonkeyPatc
 
 
 def test_large_results_share_a_spool_file(
-    monkeypatch: pytest.MonkeyPatch, local: Ask, remote: Ask
+    monkeypatch: pytest.MonkeyPatch, local: ApiClient, remote: ApiClient
 ) -> None:
     new_file = Mock(wraps=TemporaryFile)
     monkeypatch.setattr("rqlite_embedded.results.TemporaryFile", new_file)
@@ -221,15 +223,15 @@ def test_large_results_share_a_spool_file(
 def test_statement_count_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "_MAX_STATEMENTS", 2)
     with EmbeddedServer() as server, PlainClient(server.url) as client:
-        ask = over_http(client)
+        api = over_http(client)
         for path in ("query", "execute", "execute?queue", "request", "sql"):
-            assert ask("POST", f"/db/{path}", ["SELECT 1"] * 2).status == 200
-            refusal = ask("POST", f"/db/{path}", ["SELECT 1"] * 3).refusal
+            assert api("POST", f"/db/{path}", ["SELECT 1"] * 2).status == 200
+            refusal = api("POST", f"/db/{path}", ["SELECT 1"] * 3).refusal
             assert refusal == (400, "too many statements: the limit is 2\n")
 
 
-def test_deep_json_with_a_lone_surrogate(ask: Ask) -> None:
-    assert ask("POST", "/db/query", b'["\\ud800",' + b"[" * 800 + b"]" * 801).status == 400
+def test_deep_json_with_a_lone_surrogate(api: ApiClient) -> None:
+    assert api("POST", "/db/query", b'["\\ud800",' + b"[" * 800 + b"]" * 801).status == 400
 
 
 def test_an_interrupt_during_preparation_undoes_the_transaction() -> None:
@@ -251,21 +253,21 @@ def test_an_interrupt_during_preparation_undoes_the_transaction() -> None:
     session.close()
 
 
-def test_a_snapshot_after_an_interrupt(served: EmbeddedServer, remote: Ask) -> None:
+def test_a_snapshot_after_an_interrupt(served: EmbeddedServer, remote: ApiClient) -> None:
     assert served._running is not None
     remote.execute("CREATE TABLE t (a)")
     served._running[1].database.writer.exclusively(lambda session: session.connection.interrupt())
     assert remote("POST", "/snapshot").status == 200
 
 
-def test_large_body_is_refused_at_its_first_bad_statement(local: Ask) -> None:
+def test_large_body_is_refused_at_its_first_bad_statement(local: ApiClient) -> None:
     assert local("POST", "/db/query", b"[" + b"[]," * 100_000).refusal == (400, "invalid request\n")
 
 
 @pytest.mark.parametrize(
     "rest", ["", "]", ",]", '"a"', '"a",]', '"a" "a"]', '"a"\n,\t["SELECT ?", "\\ud800"] ]x']
 )
-def test_large_and_small_bodies_are_parsed_alike(local: Ask, rest: str) -> None:
+def test_large_and_small_bodies_are_parsed_alike(local: ApiClient, rest: str) -> None:
     short, long = (local("POST", "/db/query", f"[{' ' * n}{rest}".encode()) for n in (0, 100_000))
     assert long == short
 
@@ -300,10 +302,10 @@ def test_regexp_can_be_interrupted() -> None:
 def test_parameter_count_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "_MAX_STATEMENTS", 10)
     with EmbeddedServer() as server, PlainClient(server.url) as client:
-        ask, many = over_http(client), [7] * 100_000
-        assert ask.query(["SELECT length(?)", many]).values == [[100_000]]
+        api, many = over_http(client), [7] * 100_000
+        assert api.query(["SELECT length(?)", many]).values == [[100_000]]
         for q in ("", "queue"):
-            refusal = ask.execute(["SELECT 1", *many], q=q).refusal
+            refusal = api.execute(["SELECT 1", *many], q=q).refusal
             assert refusal == (400, "too many arguments in one statement\n")
 
 
@@ -324,12 +326,12 @@ def test_parameter_limit_does_not_change_parsing(rest: str) -> None:
     assert parse(100) == parse(inf)
 
 
-def test_a_load_has_a_time_limit(local: Ask) -> None:
+def test_a_load_has_a_time_limit(local: ApiClient) -> None:
     local.execute("CREATE TABLE t AS " + ENDLESS.replace("count(*)", "x") + " LIMIT 5000")
     with EmbeddedServer(None, Options(time_limit=-1)) as server, PlainClient(server.url) as client:
-        ask = over_http(client)
-        assert ask("POST", "/db/load", b"SELECT 1").json["error"] == "context deadline exceeded"
-        assert b"-time-limit" in ask("POST", "/db/load", local("GET", "/db/backup").body).body
+        api = over_http(client)
+        assert api("POST", "/db/load", b"SELECT 1").json["error"] == "context deadline exceeded"
+        assert b"-time-limit" in api("POST", "/db/load", local("GET", "/db/backup").body).body
 
 
 def test_queue_size_limit() -> None:
@@ -353,7 +355,7 @@ def test_a_snapshot_does_not_wait_if_its_client_has_left(
         )
 
 
-def test_a_long_blob_as_text_keeps_its_characters(remote: Ask) -> None:
+def test_a_long_blob_as_text_keeps_its_characters(remote: ApiClient) -> None:
     text = "a" + "€" * 50_000
     reply = remote.query(["SELECT CAST(? || x'e282' AS BLOB)", text])
     assert reply.values == [[text + "\ufffd\ufffd"]]
@@ -366,7 +368,7 @@ def test_a_server_leaves_no_threads() -> None:
     wait_until(lambda: set(threading.enumerate()) <= before)
 
 
-def test_a_dump_sends_long_values_in_chunks(local: Ask) -> None:
+def test_a_dump_sends_long_values_in_chunks(local: ApiClient) -> None:
     values = "randomblob(500000) a, hex(randomblob(250000)) || '''' b, 1.5 c, NULL d, x'' e"
     with open_database() as handler:
         in_process(handler).execute(f"CREATE TABLE t AS SELECT {values}")

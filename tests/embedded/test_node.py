@@ -7,10 +7,10 @@ import json
 import pytest
 
 from rqlite_embedded import EmbeddedServer
-from tests.embedded.api_client import Ask
+from tests.embedded.api_client import ApiClient
 
 
-def test_status(remote: Ask, served: EmbeddedServer) -> None:
+def test_status(remote: ApiClient, served: EmbeddedServer) -> None:
     status = remote("GET", "/status").json
     assert status["build"]["version"] == remote("GET", "/nodes").headers["x-rqlite-version"]
     assert status["cluster"]["api_addr"] == served.url.removeprefix("http://")
@@ -44,11 +44,11 @@ def test_status(remote: Ask, served: EmbeddedServer) -> None:
         ("http.queue._default.max_size", 1024),
     ],
 )
-def test_parts_of_the_status(ask: Ask, key: str, part: object) -> None:
-    assert ask("GET", f"/status?pretty&key={key}").json == part
+def test_parts_of_the_status(api: ApiClient, key: str, part: object) -> None:
+    assert api("GET", f"/status?pretty&key={key}").json == part
 
 
-def test_nodes(remote: Ask, served: EmbeddedServer) -> None:
+def test_nodes(remote: ApiClient, served: EmbeddedServer) -> None:
     (node,) = remote("GET", "/nodes?ver=2").json["nodes"]
     assert node["api_addr"] == served.url
     assert node["reachable"] is node["leader"] is node["voter"] is True
@@ -72,10 +72,10 @@ def test_nodes(remote: Ask, served: EmbeddedServer) -> None:
         ("", b"[]", 400),
     ],
 )
-def test_stepping_down(ask: Ask, query: str, body: bytes, status: int) -> None:
+def test_stepping_down(api: ApiClient, query: str, body: bytes, status: int) -> None:
     headers = {"Content-Type": "application/json"}
-    assert ask("POST", f"/leader?{query}", body, headers).status == status
-    assert ask("GET", "/leader").json["leader"] is True
+    assert api("POST", f"/leader?{query}", body, headers).status == status
+    assert api("GET", "/leader").json["leader"] is True
 
 
 @pytest.mark.parametrize(
@@ -89,26 +89,26 @@ def test_stepping_down(ask: Ask, query: str, body: bytes, status: int) -> None:
         (b"", 400),
     ],
 )
-def test_removing_nodes(ask: Ask, body: bytes, status: int) -> None:
-    assert ask("DELETE", "/remove", body).refusal == (status, "")
+def test_removing_nodes(api: ApiClient, body: bytes, status: int) -> None:
+    assert api("DELETE", "/remove", body).refusal == (status, "")
 
 
-def test_readiness(ask: Ask) -> None:
+def test_readiness(api: ApiClient) -> None:
     lines = "[+]node ok\n[+]leader ok\n[+]store ok\n"
-    assert ask("GET", "/readyz").refusal == (200, lines + "[+]db ok")
-    assert ask("GET", "/readyz?sync").refusal == (200, lines + "[+]sync ok\n[+]db ok")
-    assert ask("GET", "/readyz?noleader").refusal == (200, "[+]node ok")
+    assert api("GET", "/readyz").refusal == (200, lines + "[+]db ok")
+    assert api("GET", "/readyz?sync").refusal == (200, lines + "[+]sync ok\n[+]db ok")
+    assert api("GET", "/readyz?noleader").refusal == (200, "[+]node ok")
 
 
-def test_debug_vars(ask: Ask) -> None:
-    ask.query("SELECT 1")
-    assert ask("GET", "/debug/vars").json["http"]["queries"] == 1
-    assert ask("GET", "/debug/vars?key=http").json.keys() == {"http"}
-    assert ask("GET", "/debug/vars?key=nope").json == {}
+def test_debug_vars(api: ApiClient) -> None:
+    api.query("SELECT 1")
+    assert api("GET", "/debug/vars").json["http"]["queries"] == 1
+    assert api("GET", "/debug/vars?key=http").json.keys() == {"http"}
+    assert api("GET", "/debug/vars?key=nope").json == {}
 
 
-def test_compact_and_pretty_json(ask: Ask) -> None:
+def test_compact_and_pretty_json(api: ApiClient) -> None:
     for target in ("/status", "/status?pretty", "/nodes", "/leader?pretty"):
-        reply = ask("GET", target)
+        reply = api("GET", target)
         assert json.loads(reply.body)
         assert (b"\n    " in reply.body) is ("pretty" in target)

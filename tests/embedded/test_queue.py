@@ -8,7 +8,7 @@ import pytest
 
 from rqlite_embedded import EmbeddedServer, Options
 from rqlite_embedded.queued import Settings
-from tests.embedded.api_client import Ask, over_http
+from tests.embedded.api_client import ApiClient, over_http
 from tests.embedded.processes import wait_until
 from tests.support.plain_http import PlainClient
 
@@ -16,51 +16,51 @@ TABLE = "CREATE TABLE t (a)"
 INSERT = "INSERT INTO t VALUES (1)"
 
 
-def count(ask: Ask) -> int:
-    (number,) = ask.column("SELECT count(*) FROM t")
+def count(api: ApiClient) -> int:
+    (number,) = api.column("SELECT count(*) FROM t")
     assert isinstance(number, int)
     return number
 
 
-def test_a_write_arrives_later(ask: Ask) -> None:
-    ask.execute(TABLE)
-    first = ask.execute(INSERT, q="queue").json
-    second = ask.execute(INSERT, q="queue&timings").json
+def test_a_write_arrives_later(api: ApiClient) -> None:
+    api.execute(TABLE)
+    first = api.execute(INSERT, q="queue").json
+    second = api.execute(INSERT, q="queue&timings").json
     assert first["results"] == second["results"] == []
     assert second["sequence_number"] == first["sequence_number"] + 1 > 2**60
     assert second["time"] > 0
-    wait_until(lambda: count(ask) == 2)
-    queue = ask("GET", "/status").json["http"]["queue"]["_default"]
+    wait_until(lambda: count(api) == 2)
+    queue = api("GET", "/status").json["http"]["queue"]["_default"]
     assert queue["sequence_number"] == second["sequence_number"]
 
 
-def test_waiting_for_a_write(ask: Ask) -> None:
-    ask.execute(TABLE)
+def test_waiting_for_a_write(api: ApiClient) -> None:
+    api.execute(TABLE)
     for number in range(1, 4):
-        reply = ask.execute(INSERT, q="queue&wait&transaction&associative&raft_index")
+        reply = api.execute(INSERT, q="queue&wait&transaction&associative&raft_index")
         assert reply.json.keys() == {"results", "sequence_number"}
-        assert count(ask) == number
+        assert count(api) == number
 
 
-def test_errors_are_not_returned_and_do_not_stop_the_queue(ask: Ask) -> None:
-    ask.execute(TABLE)
-    assert ask.execute("INSERT INTO nope VALUES (1)", INSERT, q="queue&wait").results == []
-    assert count(ask) == 1
-    assert ask.execute("PRAGMA journal_mode=delete", INSERT, q="queue&wait").results == []
-    assert ask.execute(INSERT, q="queue&wait").results == []
-    assert count(ask) == 2
-    failed = ask("GET", "/debug/vars?key=http").json["http"]["queued_executions_failed"]
+def test_errors_are_not_returned_and_do_not_stop_the_queue(api: ApiClient) -> None:
+    api.execute(TABLE)
+    assert api.execute("INSERT INTO nope VALUES (1)", INSERT, q="queue&wait").results == []
+    assert count(api) == 1
+    assert api.execute("PRAGMA journal_mode=delete", INSERT, q="queue&wait").results == []
+    assert api.execute(INSERT, q="queue&wait").results == []
+    assert count(api) == 2
+    failed = api("GET", "/debug/vars?key=http").json["http"]["queued_executions_failed"]
     assert failed == 1
 
 
-def test_empty_and_invalid_bodies(ask: Ask) -> None:
-    assert ask("POST", "/db/execute?queue", b"[]").refusal == (400, "no statements\n")
+def test_empty_and_invalid_bodies(api: ApiClient) -> None:
+    assert api("POST", "/db/execute?queue", b"[]").refusal == (400, "no statements\n")
     for target, body in (("queue&wait", b"[]"), ("queue", b"{broken"), ("queue&wait", b"")):
-        assert ask("POST", f"/db/execute?{target}", body).results == []
+        assert api("POST", f"/db/execute?{target}", body).results == []
 
 
 @pytest.fixture
-def strict() -> Iterator[Ask]:
+def strict() -> Iterator[ApiClient]:
     settings = Settings(capacity=3, batch_size=2, timeout=3600, transaction=True)
     with (
         EmbeddedServer(None, Options(queue=settings)) as server,
@@ -69,7 +69,7 @@ def strict() -> Iterator[Ask]:
         yield over_http(client)
 
 
-def test_a_full_batch_is_written_at_once(strict: Ask) -> None:
+def test_a_full_batch_is_written_at_once(strict: ApiClient) -> None:
     strict.execute(TABLE)
     strict.execute(INSERT, q="queue")
     assert count(strict) == 0
@@ -77,7 +77,7 @@ def test_a_full_batch_is_written_at_once(strict: Ask) -> None:
     assert count(strict) == 2
 
 
-def test_wait_timeout(strict: Ask) -> None:
+def test_wait_timeout(strict: ApiClient) -> None:
     strict.execute(TABLE)
     reply = strict.execute(INSERT, q="queue&wait&timeout=1ms")
     assert reply.refusal == (408, "queue wait timeout\n")
@@ -86,7 +86,7 @@ def test_wait_timeout(strict: Ask) -> None:
     assert count(strict) == 2
 
 
-def test_a_batch_can_be_one_transaction(strict: Ask) -> None:
+def test_a_batch_can_be_one_transaction(strict: ApiClient) -> None:
     strict.execute(TABLE)
     strict.execute(INSERT, q="queue")
     strict.execute("INSERT INTO nope VALUES (1)", q="queue&wait")

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.embedded.api_client import Ask
+from tests.embedded.api_client import ApiClient
 
 NO_BLOB = "unsupported type: a BLOB is a list of numbers from 0 to 255"
 
@@ -27,28 +27,28 @@ NO_BLOB = "unsupported type: a BLOB is a list of numbers from 0 to 255"
         ("%4=1", 'invalid URL escape "%4"'),
     ],
 )
-def test_query_strings_that_are_refused(ask: Ask, query: str, message: str) -> None:
+def test_query_strings_that_are_refused(api: ApiClient, query: str, message: str) -> None:
     # Before the route, the permission and the method are looked at.
     for method, path in (("GET", "/db/query"), ("PUT", "/nope")):
-        reply = ask(method, f"{path}?{query}")
+        reply = api(method, f"{path}?{query}")
         assert reply.refusal == (400, message + "\n")
         assert reply.headers["content-type"] == "text/plain; charset=utf-8"
         assert reply.headers["x-content-type-options"] == "nosniff"
 
 
-def test_query_strings_that_are_accepted(ask: Ask) -> None:
-    assert ask("GET", "/db/query?q=SELECT%201%2B1&q=x&level=NONE&timeout=1.5s&pretty2").values == [
+def test_query_strings_that_are_accepted(api: ApiClient) -> None:
+    assert api("GET", "/db/query?q=SELECT%201%2B1&q=x&level=NONE&timeout=1.5s&pretty2").values == [
         [2]
     ]
-    assert ask("GET", "/db/query?q=SELECT+%27%C3%A9%27&redirect=false&retries=-1").values == [["é"]]
-    assert ask("GET", "/db/query").json == {"results": []}
+    assert api("GET", "/db/query?q=SELECT+%27%C3%A9%27&redirect=false&retries=-1").values == [["é"]]
+    assert api("GET", "/db/query").json == {"results": []}
 
 
 @pytest.mark.parametrize(
     "level",
     ["none&freshness=1ns&freshness_strict", "weak", "AUTO", "linearizable", "strong", "odd"],
 )
-def test_every_level_reads_the_leader(local: Ask, level: str) -> None:
+def test_every_level_reads_the_leader(local: ApiClient, level: str) -> None:
     local.execute("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)")
     assert local.query("SELECT a FROM t", q="level=" + level).values == [[1]]
     assert local.request("SELECT a FROM t", q="level=" + level).values == [[1]]
@@ -81,12 +81,12 @@ def test_every_level_reads_the_leader(local: Ask, level: str) -> None:
         (b'[["SELECT ?", {"a": {}}]]', NO_BLOB),
     ],
 )
-def test_bodies_that_are_refused(local: Ask, body: bytes, message: str) -> None:
+def test_bodies_that_are_refused(local: ApiClient, body: bytes, message: str) -> None:
     for path in ("/db/execute", "/db/query", "/db/request", "/db/sql"):
         assert local("POST", path, body).refusal == (400, message + "\n")
 
 
-def test_bodies_that_are_accepted(local: Ask) -> None:
+def test_bodies_that_are_accepted(local: ApiClient) -> None:
     for body in (b' ["SELECT 1"] rest', b'[["SELECT 1"]]', b'["SELECT 1\\u0000 rest"]'):
         assert local("POST", "/db/query", body).values == [[1]]
     mixed = local("POST", "/db/query", b'["SELECT 1",["SELECT ?",2]]').results
@@ -104,7 +104,7 @@ def test_bodies_that_are_accepted(local: Ask) -> None:
         (["SELECT ?", {"": 7}], [7]),
     ],
 )
-def test_arguments(local: Ask, statement: list[Any], row: list[Any]) -> None:
+def test_arguments(local: ApiClient, statement: list[Any], row: list[Any]) -> None:
     assert local.query(statement).values == [row]
     assert local.request(statement).values == [row]
 
@@ -118,12 +118,12 @@ def test_arguments(local: Ask, statement: list[Any], row: list[Any]) -> None:
         (["SELECT :a", {"_a": 1}], 'name "_a" does not begin with a letter'),
     ],
 )
-def test_arguments_that_are_refused(local: Ask, statement: list[Any], message: str) -> None:
-    for ask in (local.execute, local.query, local.request):
-        assert ask(statement).results == [{"error": message}]
+def test_arguments_that_are_refused(local: ApiClient, statement: list[Any], message: str) -> None:
+    for api in (local.execute, local.query, local.request):
+        assert api(statement).results == [{"error": message}]
 
 
-def test_missing_parameters_are_bound_as_null(local: Ask) -> None:
+def test_missing_parameters_are_bound_as_null(local: ApiClient) -> None:
     local.execute("CREATE TABLE t (a)", "INSERT INTO t VALUES (?)")
     assert local.column("SELECT a FROM t") == [None]
 
@@ -152,8 +152,8 @@ def test_missing_parameters_are_bound_as_null(local: Ask) -> None:
         ("GET", "/", 404),
     ],
 )
-def test_routes_and_methods(ask: Ask, method: str, path: str, status: int) -> None:
-    reply = ask(method, path)
+def test_routes_and_methods(api: ApiClient, method: str, path: str, status: int) -> None:
+    reply = api(method, path)
     assert reply.status == status
     if status in (404, 405):
         assert reply.body == b""

@@ -7,22 +7,22 @@ from typing import Any
 
 import pytest
 
-from tests.embedded.api_client import Ask
+from tests.embedded.api_client import ApiClient
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a)"
 
 
 @pytest.fixture
-def table(local: Ask) -> Ask:
+def table(local: ApiClient) -> ApiClient:
     local.execute(TABLE)
     return local
 
 
-def test_a_write_and_a_read(ask: Ask) -> None:
-    assert ask.execute(TABLE, ["INSERT INTO t(a) VALUES (?)", "x"]).json == {
+def test_a_write_and_a_read(api: ApiClient) -> None:
+    assert api.execute(TABLE, ["INSERT INTO t(a) VALUES (?)", "x"]).json == {
         "results": [{}, {"last_insert_id": 1, "rows_affected": 1}]
     }
-    reply = ask.query(["SELECT id, a FROM t WHERE id=?", 1])
+    reply = api.query(["SELECT id, a FROM t WHERE id=?", 1])
     assert reply.body == (
         b'{"results":[{"columns":["id","a"],"types":["integer","text"],"values":[[1,"x"]]}]}'
     )
@@ -30,14 +30,14 @@ def test_a_write_and_a_read(ask: Ask) -> None:
     assert "x-rqlite-served-by" in reply.headers
 
 
-def test_batch_without_a_transaction_continues_after_errors(table: Ask) -> None:
+def test_batch_without_a_transaction_continues_after_errors(table: ApiClient) -> None:
     statements = (
         "INSERT INTO t VALUES (1,1)",
         "INSERT INTO nope VALUES (1)",
         "INSERT INTO t VALUES (2,2)",
     )
-    for ask in (table.execute, table.request):
-        assert [r.get("error") for r in ask(*statements).results] == [
+    for api in (table.execute, table.request):
+        assert [r.get("error") for r in api(*statements).results] == [
             None,
             "no such table: nope",
             None,
@@ -47,14 +47,14 @@ def test_batch_without_a_transaction_continues_after_errors(table: Ask) -> None:
 
 
 @pytest.mark.parametrize("failing", ["INSERT INTO nope VALUES (1)", "INSERT INTO t VALUES (1,9)"])
-def test_execute_in_a_transaction_is_undone_by_any_error(table: Ask, failing: str) -> None:
+def test_execute_in_a_transaction_is_undone_by_any_error(table: ApiClient, failing: str) -> None:
     reply = table.execute("INSERT INTO t VALUES (1,1)", failing, "SELECT 1", q="transaction")
     assert len(reply.results) == 2
     assert set(reply.results[1]) == {"error"}
     assert table.column("SELECT a FROM t") == []
 
 
-def test_request_transaction_continues_after_a_prepare_error(table: Ask) -> None:
+def test_request_transaction_continues_after_a_prepare_error(table: ApiClient) -> None:
     reply = table.request(
         "INSERT INTO t VALUES (1,1)", "SELECT nope", "INSERT INTO t VALUES (2,2)", q="transaction"
     )
@@ -67,7 +67,7 @@ def test_request_transaction_continues_after_a_prepare_error(table: Ask) -> None
 
 
 def test_a_statement_that_worked_before_the_table_was_dropped_fails_at_preparation(
-    table: Ask,
+    table: ApiClient,
 ) -> None:
     insert = "INSERT INTO t(a) VALUES (1)"
     table.execute("CREATE TABLE kept (a)", insert, insert)
@@ -80,7 +80,7 @@ def test_a_statement_that_worked_before_the_table_was_dropped_fails_at_preparati
     "failing",
     ["SELECT json('x')", "INSERT INTO t VALUES (1,9)", ["SELECT ?"], ["SELECT :a", {"_": 1}]],
 )
-def test_request_transaction_rolls_back_on_a_runtime_error(table: Ask, failing: Any) -> None:
+def test_request_transaction_rolls_back_on_a_runtime_error(table: ApiClient, failing: Any) -> None:
     reply = table.request(
         "INSERT INTO t VALUES (1,1)", "SELECT a FROM t", failing, "SELECT 2", q="transaction"
     )
@@ -90,11 +90,11 @@ def test_request_transaction_rolls_back_on_a_runtime_error(table: Ask, failing: 
     assert table.column("SELECT a FROM t") == []
 
 
-def test_read_batch_continues_after_errors(table: Ask) -> None:
+def test_read_batch_continues_after_errors(table: ApiClient) -> None:
     failed = {"error": "malformed JSON"}
     for q in ("", "transaction"):
-        for ask in (table.query, table.request):
-            assert ask("SELECT 1", "SELECT json('x')", "SELECT 2", q=q).results[1:] == [
+        for api in (table.query, table.request):
+            assert api("SELECT 1", "SELECT json('x')", "SELECT 2", q=q).results[1:] == [
                 failed,
                 {"columns": ["2"], "types": ["integer"], "values": [[2]]},
             ]
@@ -104,26 +104,26 @@ def test_read_batch_continues_after_errors(table: Ask) -> None:
     assert len(strong.results) == 2
 
 
-def test_a_deferred_foreign_key_drops_all_results(local: Ask) -> None:
+def test_a_deferred_foreign_key_drops_all_results(local: ApiClient) -> None:
     local.execute(
         "PRAGMA foreign_keys=ON",
         "CREATE TABLE p (id INTEGER PRIMARY KEY)",
         "CREATE TABLE c (p REFERENCES p DEFERRABLE INITIALLY DEFERRED)",
     )
-    for ask in (local.execute, local.request):
-        assert ask("INSERT INTO c VALUES (1)", q="transaction").json == {
+    for api in (local.execute, local.request):
+        assert api("INSERT INTO c VALUES (1)", q="transaction").json == {
             "results": [],
             "error": "FOREIGN KEY constraint failed",
         }
-        assert ask("INSERT INTO c VALUES (1)").results == [
+        assert api("INSERT INTO c VALUES (1)").results == [
             {"error": "FOREIGN KEY constraint failed"}
         ]
-        assert ask("INSERT INTO c VALUES (1)", "INSERT INTO p VALUES (1)", q="transaction").results
+        assert api("INSERT INTO c VALUES (1)", "INSERT INTO p VALUES (1)", q="transaction").results
         local.execute("DELETE FROM c", "DELETE FROM p")
 
 
 @pytest.mark.parametrize(
-    ("statements", "answer", "left"),
+    ("statements", "expected", "left"),
     [
         (
             ["BEGIN"],
@@ -143,13 +143,13 @@ def test_a_deferred_foreign_key_drops_all_results(local: Ask) -> None:
     ],
 )
 def test_transaction_control_inside_a_transaction(
-    table: Ask, statements: list[str], answer: object, left: list[int]
+    table: ApiClient, statements: list[str], expected: object, left: list[int]
 ) -> None:
-    assert table.execute(*statements, q="transaction").json == answer
+    assert table.execute(*statements, q="transaction").json == expected
     assert table.column("SELECT a FROM t") == left
 
 
-def test_savepoints_inside_a_transaction(table: Ask) -> None:
+def test_savepoints_inside_a_transaction(table: ApiClient) -> None:
     table.execute(
         "SAVEPOINT s",
         "INSERT INTO t VALUES (1,1)",
@@ -162,26 +162,26 @@ def test_savepoints_inside_a_transaction(table: Ask) -> None:
 
 
 @pytest.mark.parametrize("begin", ["BEGIN", "SAVEPOINT s", "SELECT 1; BEGIN IMMEDIATE"])
-def test_a_transaction_ends_with_its_request(table: Ask, begin: str) -> None:
-    for ask in (table.execute, table.request):
-        assert ask(begin, "INSERT INTO t VALUES (1,1)").json == {
+def test_a_transaction_ends_with_its_request(table: ApiClient, begin: str) -> None:
+    for api in (table.execute, table.request):
+        assert api(begin, "INSERT INTO t VALUES (1,1)").json == {
             "results": [],
             "error": "the request left a transaction open: it was rolled back",
         }
         for q in ("", "transaction"):
-            assert ask("INSERT INTO t VALUES (2,2)", q=q).results[0]["rows_affected"] == 1
+            assert api("INSERT INTO t VALUES (2,2)", q=q).results[0]["rows_affected"] == 1
             assert table.column("SELECT id FROM t") == [2]
-            ask("DELETE FROM t")
+            api("DELETE FROM t")
 
 
-def test_begin_leaves_no_stale_read_snapshot(table: Ask) -> None:
+def test_begin_leaves_no_stale_read_snapshot(table: ApiClient) -> None:
     assert table.query("BEGIN", "SELECT a FROM t").results[0] == {}
     table.execute("INSERT INTO t VALUES (1,1)")
     assert table.column("SELECT a FROM t") == [1]
     assert table.query("BEGIN", "SELECT a FROM t", "COMMIT").results[2] == {}
 
 
-def test_writes_are_refused_as_queries(table: Ask) -> None:
+def test_writes_are_refused_as_queries(table: ApiClient) -> None:
     refused = {"error": "attempt to change database via query operation"}
     statements = ("INSERT INTO t VALUES (1,1)", "CREATE TABLE u (a)", "SELECT 1; DELETE FROM t")
     for q in ("", "transaction", "level=strong"):
@@ -192,7 +192,7 @@ def test_writes_are_refused_as_queries(table: Ask) -> None:
     ]
 
 
-def test_several_statements_in_one_string(table: Ask) -> None:
+def test_several_statements_in_one_string(table: ApiClient) -> None:
     assert table.execute("INSERT INTO t VALUES (1,1); INSERT INTO t VALUES (2,2)").results == [
         {"last_insert_id": 2, "rows_affected": 1}
     ]
@@ -207,13 +207,13 @@ def test_several_statements_in_one_string(table: Ask) -> None:
     assert table.column("SELECT a FROM t") == [6]
 
 
-def test_empty_statements(local: Ask) -> None:
-    for ask in (local.execute, local.query, local.request):
-        assert ask("", "").json == {"results": []}
-        assert ask("", "-- nothing", "  ", ";").results == [{}, {}, {}]
+def test_empty_statements(local: ApiClient) -> None:
+    for api in (local.execute, local.query, local.request):
+        assert api("", "").json == {"results": []}
+        assert api("", "-- nothing", "  ", ";").results == [{}, {}, {}]
 
 
-def test_change_counters_persist_between_statements(table: Ask) -> None:
+def test_change_counters_persist_between_statements(table: ApiClient) -> None:
     table.execute("INSERT INTO t VALUES (1,1),(2,2)")
     assert table.execute("CREATE TABLE u (a)").results == [
         {"last_insert_id": 2, "rows_affected": 2}
@@ -224,18 +224,18 @@ def test_change_counters_persist_between_statements(table: Ask) -> None:
 @pytest.mark.parametrize(
     "returning", ["RETURNING id, a", "RETURNING\nid, a", "RETURNING(id), a", "RETURNING [id], a"]
 )
-def test_returning(table: Ask, returning: str) -> None:
+def test_returning(table: ApiClient, returning: str) -> None:
     rows = {"columns": ["id", "a"], "types": ["integer", "text"], "values": [[1, "x"]]}
-    for ask in (table.execute, table.request):
-        assert ask(["INSERT INTO t(a) VALUES (?) " + returning, "x"]).results == [rows]
-        assert ask("UPDATE t SET a='y' WHERE 0 " + returning).results == [
+    for api in (table.execute, table.request):
+        assert api(["INSERT INTO t(a) VALUES (?) " + returning, "x"]).results == [rows]
+        assert api("UPDATE t SET a='y' WHERE 0 " + returning).results == [
             {"columns": ["id", "a"], "types": ["integer", ""]}
         ]
-        counts = ask("DELETE FROM t " + returning, q="noparse").results
+        counts = api("DELETE FROM t " + returning, q="noparse").results
         assert counts == [{"last_insert_id": 1}]
 
 
-def test_explain(table: Ask) -> None:
+def test_explain(table: ApiClient) -> None:
     missing = table.request("EXPLAIN SELECT * FROM nope", q="associative").results
     assert missing == [{"rows": [], "error": "no such table: nope"}]
     plan = "EXPLAIN QUERY PLAN DELETE FROM t"
@@ -249,7 +249,7 @@ def test_explain(table: Ask) -> None:
         assert reply.results[0] == {}
 
 
-def test_disallowed_pragmas_refuse_the_whole_call(table: Ask) -> None:
+def test_disallowed_pragmas_refuse_the_whole_call(table: ApiClient) -> None:
     for pragma in (
         "PRAGMA journal_mode = delete",
         " pragma main.synchronous=off",
@@ -257,8 +257,8 @@ def test_disallowed_pragmas_refuse_the_whole_call(table: Ask) -> None:
         "PRAGMA wal_autocheckpoint=1",
         "PRAGMA query_only=0",
     ):
-        for ask in (table.execute, table.query, table.request):
-            assert ask("INSERT INTO t VALUES (1,1)", pragma).json == {
+        for api in (table.execute, table.query, table.request):
+            assert api("INSERT INTO t VALUES (1,1)", pragma).json == {
                 "results": [],
                 "error": "disallowed pragma",
             }
@@ -266,7 +266,7 @@ def test_disallowed_pragmas_refuse_the_whole_call(table: Ask) -> None:
     assert table.query("PRAGMA journal_mode").values == [["wal"]]
 
 
-def test_column_names_follow_schema_changes(table: Ask) -> None:
+def test_column_names_follow_schema_changes(table: ApiClient) -> None:
     """A reader that has seen the old schema answers with the new one, rows or none."""
     assert table.query("SELECT * FROM t").results == [
         {"columns": ["id", "a"], "types": ["integer", ""]}
@@ -300,10 +300,12 @@ def test_column_names_follow_schema_changes(table: Ask) -> None:
         "CREATE TEMP TRIGGER r BEFORE INSERT ON t BEGIN SELECT raise(IGNORE); END",
     ],
 )
-def test_unsafe_statements_are_not_authorized(table: Ask, tmp_path: Path, statement: str) -> None:
+def test_unsafe_statements_are_not_authorized(
+    table: ApiClient, tmp_path: Path, statement: str
+) -> None:
     file = tmp_path / "other.db"
-    for ask in (table.execute, table.request, table.query):
-        (result,) = ask(statement.format(file=file)).results
+    for api in (table.execute, table.request, table.query):
+        (result,) = api(statement.format(file=file)).results
         assert "authoriz" in result["error"]  # "not authorized", "authorization denied"
     assert not file.exists()
     assert table.execute("INSERT INTO t VALUES (1,1)", "VACUUM").results[1:] == [
@@ -314,7 +316,7 @@ def test_unsafe_statements_are_not_authorized(table: Ask, tmp_path: Path, statem
     assert (writer["synchronous"], writer["journal_mode"]) == ("0", "wal")
 
 
-def test_only_triggers_of_the_driver_may_be_temporary(table: Ask) -> None:
+def test_only_triggers_of_the_driver_may_be_temporary(table: ApiClient) -> None:
     body = "AFTER INSERT ON t BEGIN SELECT 1; END"
     own = f"CREATE TEMP TRIGGER _pyrqlite_r {body}; DROP TRIGGER temp._pyrqlite_r"
     for other in (
@@ -327,7 +329,7 @@ def test_only_triggers_of_the_driver_may_be_temporary(table: Ask) -> None:
         assert "authoriz" in refused["error"], other
 
 
-def test_functions_that_the_real_server_lacks(table: Ask) -> None:
+def test_functions_that_the_real_server_lacks(table: ApiClient) -> None:
     for call in ("sqrt(4)", "LOG(2)", "log(2, 8)", "pi()", "median(id)", "sqrt()"):
         name = call.partition("(")[0]
         missing = {"error": f"no such function: {name}"}
@@ -342,14 +344,14 @@ def test_functions_that_the_real_server_lacks(table: Ask) -> None:
     ]
 
 
-def test_qualified_columns(table: Ask) -> None:
+def test_qualified_columns(table: ApiClient) -> None:
     table.execute("INSERT INTO t VALUES (1,2)")
-    for ask in (table.query, table.request):
-        reply = ask("SELECT x.id AS n, a, a+1 FROM t AS x", q="qualify_columns")
+    for api in (table.query, table.request):
+        reply = api("SELECT x.id AS n, a, a+1 FROM t AS x", q="qualify_columns")
         assert reply.results[0]["columns"] == ["t.n", "t.a", "a+1"]
 
 
-def test_response_formats(table: Ask) -> None:
+def test_response_formats(table: ApiClient) -> None:
     table.execute(["INSERT INTO t VALUES (1,?)", [0, 255]])
     assert table.query("SELECT a, 1 AS a, id FROM t", q="associative").body == (
         b'{"results":[{"types":{"a":"integer","id":"integer"},"rows":[{"a":1,"id":1}]}]}'
@@ -368,7 +370,7 @@ def test_response_formats(table: Ask) -> None:
     assert timed["results"][0]["time"] > 0
 
 
-def test_raft_index_counts_writes_and_strong_reads(table: Ask) -> None:
+def test_raft_index_counts_writes_and_strong_reads(table: ApiClient) -> None:
     def index(reply: Any) -> int | None:
         number: int | None = reply.json.get("raft_index")
         return number
@@ -384,7 +386,7 @@ def test_raft_index_counts_writes_and_strong_reads(table: Ask) -> None:
     assert table("GET", "/status?key=store.raft.applied_index").json == first + 4
 
 
-def test_plain_text_is_one_statement(table: Ask) -> None:
+def test_plain_text_is_one_statement(table: ApiClient) -> None:
     text = {"Content-Type": "text/plain; charset=utf-8"}
     assert table("POST", "/db/execute", b"INSERT INTO t VALUES (1,1)", text).results
     assert table("POST", "/db/query", b"SELECT a FROM t", text).values == [[1]]
@@ -392,7 +394,7 @@ def test_plain_text_is_one_statement(table: Ask) -> None:
     assert refused.refusal == (400, "invalid JSON body\n")
 
 
-def test_sql_endpoint_returns_statements_unchanged(local: Ask) -> None:
+def test_sql_endpoint_returns_statements_unchanged(local: ApiClient) -> None:
     sql = "INSERT INTO t SELECT random(), datetime('now')"
     assert local("POST", "/db/sql", [sql, "SELEC"]).results == [
         {"original": sql, "rewritten": sql},

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from rqlite_embedded.durations import format_duration, parse_duration
-from tests.embedded.api_client import Ask
+from tests.embedded.api_client import ApiClient
 
 
-def raw_value(ask: Ask, *statement: Any, q: str = "") -> str:
+def raw_value(api: ApiClient, *statement: Any, q: str = "") -> str:
     """The only value of a query, as it stands in the response."""
-    body = ask.query(list(statement), q=q).body.decode()
+    body = api.query(list(statement), q=q).body.decode()
     return body.partition('"values":[[')[2].removesuffix("]]}]}")
 
 
@@ -40,7 +40,7 @@ def raw_value(ask: Ask, *statement: Any, q: str = "") -> str:
         ("\ud800", '"\ufffd"'),
     ],
 )
-def test_values_that_are_bound(local: Ask, value: Any, shown: str) -> None:
+def test_values_that_are_bound(local: ApiClient, value: Any, shown: str) -> None:
     assert raw_value(local, "SELECT ?", value) == shown
 
 
@@ -59,7 +59,7 @@ def test_values_that_are_bound(local: Ask, value: Any, shown: str) -> None:
         ("[72,105]", "blob", '"Hi"'),
     ],
 )
-def test_literals_that_are_bound(local: Ask, literal: str, kind: str, shown: str) -> None:
+def test_literals_that_are_bound(local: ApiClient, literal: str, kind: str, shown: str) -> None:
     reply = local("POST", "/db/query", f'[["SELECT typeof(?1), ?1", {literal}]]'.encode())
     assert f'[["{kind}",{shown}]]'.encode() in reply.body
 
@@ -84,7 +84,7 @@ def test_literals_that_are_bound(local: Ask, literal: str, kind: str, shown: str
         (None, None),
     ],
 )
-def test_dates(local: Ask, stored: Any, shown: Any) -> None:
+def test_dates(local: ApiClient, stored: Any, shown: Any) -> None:
     local.execute(
         "CREATE TABLE t (d DATE, dt DateTime, ts TIMESTAMP, other DATETIME(6))",
         ["INSERT INTO t VALUES (?1, ?1, ?1, ?1)", stored],
@@ -93,14 +93,14 @@ def test_dates(local: Ask, stored: Any, shown: Any) -> None:
     assert row == [shown, shown, shown, stored, stored]
 
 
-def test_out_of_range_date_fails_its_statement(local: Ask) -> None:
+def test_out_of_range_date_fails_its_statement(local: ApiClient) -> None:
     local.execute("CREATE TABLE t (d DATE)", "INSERT INTO t VALUES (253402300800)")
     assert local.query("SELECT d FROM t", "SELECT 1").results[0] == {
         "error": "Time.MarshalText: year outside of range [0,9999]"
     }
 
 
-def test_booleans(local: Ask) -> None:
+def test_booleans(local: ApiClient) -> None:
     local.execute(
         "CREATE TABLE t (b BOOLEAN)", "INSERT INTO t VALUES (1),(0),(2),(-1),('x'),(NULL)"
     )
@@ -114,7 +114,7 @@ def test_booleans(local: Ask) -> None:
     ]
 
 
-def test_blobs_depend_on_the_declared_type(local: Ask) -> None:
+def test_blobs_depend_on_the_declared_type(local: ApiClient) -> None:
     local.execute(
         "CREATE TABLE t (b BLOB, n INTEGER, v VARCHAR(9), u)",
         ["INSERT INTO t VALUES (?1, ?1, ?1, ?1)", [255, 65]],
@@ -125,7 +125,7 @@ def test_blobs_depend_on_the_declared_type(local: Ask) -> None:
     ]
 
 
-def test_types_are_inferred_from_the_first_row(local: Ask) -> None:
+def test_types_are_inferred_from_the_first_row(local: ApiClient) -> None:
     results = local.query(
         "SELECT 1, 1.5, 'x', x'00', NULL",
         "SELECT 1 WHERE 0",
@@ -138,7 +138,7 @@ def test_types_are_inferred_from_the_first_row(local: Ask) -> None:
     assert results[3]["values"] == [[None], ["\ufffd"]]
 
 
-def test_text_that_is_not_utf8(local: Ask) -> None:
+def test_text_that_is_not_utf8(local: ApiClient) -> None:
     """One mark for each byte, in queries of any kind that can be told again."""
     sql = "SELECT CAST(x'ff41e282' AS TEXT) AS t, 1 -- the end"
     reply = local.query(sql, "WITH c(x) AS (VALUES (CAST(x'fe' AS TEXT))) SELECT x FROM c;")
@@ -152,7 +152,7 @@ def test_text_that_is_not_utf8(local: Ask) -> None:
     )
 
 
-def test_many_rows(local: Ask) -> None:
+def test_many_rows(local: ApiClient) -> None:
     """Long results take another way through the encoder."""
     rows = [[i, f"<{i}>", None] for i in range(100)]
     texts = local.query(
@@ -163,7 +163,7 @@ def test_many_rows(local: Ask) -> None:
     assert numbers.values == [[0.5, "\0"], [1, "\0"]]
 
 
-def test_an_infinity_breaks_the_response_after_the_write(local: Ask) -> None:
+def test_an_infinity_breaks_the_response_after_the_write(local: ApiClient) -> None:
     local.execute("CREATE TABLE t (a)")
     reply = local.execute("INSERT INTO t VALUES (9e999) RETURNING a")
     assert reply.refusal == (

@@ -22,7 +22,7 @@ from rqlite_embedded.service import Service
 from rqlite_embedded.session import SqliteSession
 from rqlite_embedded.status import NodeIdentity
 from rqlite_embedded.writer import BUSY, OPEN_TRANSACTION, Job
-from tests.embedded.api_client import Ask, Reply, in_process
+from tests.embedded.api_client import ApiClient, Reply, in_process
 from tests.embedded.processes import wait_until
 
 
@@ -31,7 +31,7 @@ class Crowd:
 
     def __init__(self, database: EmbeddedDatabase) -> None:
         self.database = database
-        self.ask: Ask = in_process(Handler(Service(database, NodeIdentity())))
+        self.api: ApiClient = in_process(Handler(Service(database, NodeIdentity())))
         self.commits = 0
 
     def send(self, *requests: tuple[str, list[Any]]) -> list[Reply]:
@@ -40,7 +40,7 @@ class Crowd:
             with self._held_up():
                 futures = []
                 for number, (endpoint, statements) in enumerate(requests, 1):
-                    futures.append(pool.submit(self.ask, "POST", endpoint, statements))
+                    futures.append(pool.submit(self.api, "POST", endpoint, statements))
                     wait_until(lambda n=number: self.database.writer.waiting == n)  # type: ignore[misc]
             return [future.result() for future in futures]
 
@@ -73,7 +73,7 @@ class Crowd:
 def crowd(tmp_path: Path) -> Iterator[Crowd]:
     database = EmbeddedDatabase(str(tmp_path / "db.sqlite"))
     crowd = Crowd(database)
-    crowd.ask.execute(
+    crowd.api.execute(
         "CREATE TABLE t (id INTEGER PRIMARY KEY, a UNIQUE)",
         "CREATE TABLE p (id INTEGER PRIMARY KEY)",
         "CREATE TABLE c (p REFERENCES p DEFERRABLE INITIALLY DEFERRED)",
@@ -96,7 +96,7 @@ def test_concurrent_writes_share_one_commit(crowd: Crowd) -> None:
     assert [reply.results[0]["last_insert_id"] for reply in replies] == list(range(1, 11))
     indexes = [reply.json["raft_index"] for reply in replies]
     assert indexes == list(range(indexes[0], indexes[0] + 10))
-    assert crowd.ask.column("SELECT a FROM t") == list(range(10))
+    assert crowd.api.column("SELECT a FROM t") == list(range(10))
 
 
 def test_each_request_fails_alone(crowd: Crowd) -> None:
@@ -112,11 +112,11 @@ def test_each_request_fails_alone(crowd: Crowd) -> None:
     assert replies[1].results[1] == {"error": "UNIQUE constraint failed: t.a"}
     assert replies[3].results[1] == {"error": "malformed JSON"}
     assert replies[5].results[1]["values"] == [["1,3,5,6"]]
-    assert crowd.ask.column("SELECT a FROM t") == [1, 3, 5, 6]
+    assert crowd.api.column("SELECT a FROM t") == [1, 3, 5, 6]
 
 
 def test_rollback_affects_only_its_own_request(crowd: Crowd) -> None:
-    crowd.ask.execute(
+    crowd.api.execute(
         "CREATE TRIGGER r BEFORE INSERT ON t WHEN new.a < 0 BEGIN SELECT RAISE(ROLLBACK, 'no'); END"
     )
     replies = crowd.send(
@@ -127,11 +127,11 @@ def test_rollback_affects_only_its_own_request(crowd: Crowd) -> None:
     )
     assert errors(replies) == [None, "no", "UNIQUE constraint failed: t.a", None]
     assert crowd.commits == 2
-    assert crowd.ask.column("SELECT a FROM t") == [1, 2]
+    assert crowd.api.column("SELECT a FROM t") == [1, 2]
 
 
 def test_foreign_keys_are_checked_per_request(crowd: Crowd) -> None:
-    crowd.ask.execute("PRAGMA foreign_keys=ON")
+    crowd.api.execute("PRAGMA foreign_keys=ON")
     child, parent = ["INSERT INTO c VALUES (7)"], ["INSERT INTO p VALUES (7)"]
     replies = crowd.send(("/db/execute", child), ("/db/execute", parent), ("/db/execute", child))
     assert errors(replies) == ["FOREIGN KEY constraint failed", None, None]
@@ -140,7 +140,7 @@ def test_foreign_keys_are_checked_per_request(crowd: Crowd) -> None:
     alone = crowd.send(("/db/execute?transaction", ["INSERT INTO c VALUES (9)"]), insert(2))
     assert alone[0].json == {"results": [], "error": "FOREIGN KEY constraint failed"}
     assert alone[1].results[0]["rows_affected"] == 1
-    assert crowd.ask.column("SELECT p FROM c") == [7, 8]
+    assert crowd.api.column("SELECT p FROM c") == [7, 8]
 
 
 def test_ungroupable_statements_run_in_order(crowd: Crowd) -> None:
@@ -155,14 +155,14 @@ def test_ungroupable_statements_run_in_order(crowd: Crowd) -> None:
         ("/db/execute", ["INSERT INTO t(a) VALUES (5); INSERT INTO t(a) VALUES (6)"]),
     )
     assert errors(replies) == [None] * 8
-    assert crowd.ask.column("SELECT a FROM t") == [1, 2, 4, 5, 6]
-    assert crowd.ask.column("PRAGMA user_version") == [5]
+    assert crowd.api.column("SELECT a FROM t") == [1, 2, 4, 5, 6]
+    assert crowd.api.column("PRAGMA user_version") == [5]
 
 
 def test_open_transaction_does_not_capture_other_requests(crowd: Crowd) -> None:
     replies = crowd.send(insert(1), ("/db/execute", ["BEGIN"]), insert(2), insert(3, "transaction"))
     assert replies[1].json["error"] == OPEN_TRANSACTION
-    assert crowd.ask.column("SELECT a FROM t") == [1, 2, 3]
+    assert crowd.api.column("SELECT a FROM t") == [1, 2, 3]
 
 
 def test_commit_failure_is_reported_to_every_request(crowd: Crowd) -> None:
@@ -174,7 +174,7 @@ def test_commit_failure_is_reported_to_every_request(crowd: Crowd) -> None:
     crowd._count = lambda: True  # type: ignore[method-assign]
     replies = crowd.send(insert(1), insert(2))
     assert errors(replies) == ["constraint failed"] * 2
-    assert crowd.ask.column("SELECT a FROM t") == []
+    assert crowd.api.column("SELECT a FROM t") == []
     assert issubclass(apsw.ConstraintError, apsw.Error)
 
 
@@ -209,15 +209,15 @@ def test_a_waiting_write_times_out(crowd: Crowd) -> None:
         crowd.run(late)
     assert late.error == BUSY
     assert errors(crowd.send(insert(2), insert(3))) == [None, None]
-    assert crowd.ask.column("SELECT a FROM t") == [2, 3]
+    assert crowd.api.column("SELECT a FROM t") == [2, 3]
 
 
 def test_many_clients_at_once(crowd: Crowd) -> None:
-    crowd.ask.execute("INSERT INTO t(id, a) VALUES (1, 0)")
+    crowd.api.execute("INSERT INTO t(id, a) VALUES (1, 0)")
     add = ("UPDATE t SET a = a + 1 WHERE id = 1", "SELECT a FROM t WHERE id = 1")
 
     def work(_: int) -> list[int]:
-        return [crowd.ask.request(*add).results[1]["values"][0][0] for _ in range(50)]
+        return [crowd.api.request(*add).results[1]["values"][0][0] for _ in range(50)]
 
     with ThreadPoolExecutor(8) as pool:
         seen = [value for values in pool.map(work, range(8)) for value in values]
@@ -242,4 +242,4 @@ def test_a_write_after_a_rollback_is_applied_once(crowd: Crowd, endpoint: str) -
     statements = ["INSERT OR ROLLBACK INTO t(a) VALUES (1)", "INSERT INTO p DEFAULT VALUES"]
     replies = crowd.send(insert(1), (endpoint, statements))
     assert errors(replies) == [None, "UNIQUE constraint failed: t.a"]
-    assert crowd.ask.column("SELECT id FROM p") == [1]
+    assert crowd.api.column("SELECT id FROM p") == [1]

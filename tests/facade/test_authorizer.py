@@ -16,9 +16,11 @@ from tests.facade.conftest import Compare
 from tests.support.servers import RunningServer
 
 
-def answering(verdict: int, action: int, *names: str) -> Any:
-    def authorize(asked: int, *given: str) -> int:
-        return verdict if (asked, given[: len(names)]) == (action, names) else standard.SQLITE_OK
+def authorizer_for(verdict: int, action: int, *names: str) -> Any:
+    def authorize(requested: int, *given: str) -> int:
+        return (
+            verdict if (requested, given[: len(names)]) == (action, names) else standard.SQLITE_OK
+        )
 
     return authorize
 
@@ -27,12 +29,12 @@ def test_authorizer_sees_columns_read_through_a_view(compare: Compare) -> None:
     def run(each: Any) -> Any:
         read = set()
 
-        def note(action: int, *names: str) -> int:
+        def record(action: int, *names: str) -> int:
             if action == standard.SQLITE_READ:
                 read.add(names)
             return standard.SQLITE_OK
 
-        each.set_authorizer(note)
+        each.set_authorizer(record)
         each.execute("SELECT * FROM named LIMIT 0")
         return sorted(read, key=str)
 
@@ -59,7 +61,7 @@ def test_authorizer_sees_columns_read_through_a_view(compare: Compare) -> None:
 def test_denied_statements_have_no_effect(
     compare: Compare, denied: Any, sql: str, method: str
 ) -> None:
-    compare(lambda each: each.set_authorizer(answering(standard.SQLITE_DENY, *denied)))
+    compare(lambda each: each.set_authorizer(authorizer_for(standard.SQLITE_DENY, *denied)))
     compare(lambda each: getattr(each, method)(sql))
     compare(lambda each: (each.commit(), each.set_authorizer(None)))
     compare(lambda each: each.execute("SELECT count(*), max(price) FROM log, sale"))
@@ -68,7 +70,7 @@ def test_denied_statements_have_no_effect(
 def test_a_script_is_authorized_against_its_own_ddl(compare: Compare) -> None:
     compare(
         lambda each: each.set_authorizer(
-            answering(standard.SQLITE_DENY, standard.SQLITE_DELETE, "log")
+            authorizer_for(standard.SQLITE_DENY, standard.SQLITE_DELETE, "log")
         )
     )
     script = """CREATE TABLE made (a); CREATE TRIGGER t AFTER INSERT ON made BEGIN DELETE FROM log; END;
@@ -79,7 +81,7 @@ def test_a_script_is_authorized_against_its_own_ddl(compare: Compare) -> None:
 def test_authorizer_sees_another_clients_trigger(
     connection: sqlite3.Connection, server: RunningServer
 ) -> None:
-    connection.set_authorizer(answering(standard.SQLITE_DENY, standard.SQLITE_DELETE))
+    connection.set_authorizer(authorizer_for(standard.SQLITE_DENY, standard.SQLITE_DELETE))
     connection.execute("SELECT * FROM empty")
     with closing(pyrqlite.connect(server.url, autocommit=True, timeout=77)) as other:
         other.execute("CREATE TRIGGER t AFTER INSERT ON empty BEGIN DELETE FROM log; END")
@@ -88,7 +90,7 @@ def test_authorizer_sees_another_clients_trigger(
 
 
 def test_an_ignored_column_is_null(compare: Compare, connection: sqlite3.Connection) -> None:
-    hide = answering(standard.SQLITE_IGNORE, standard.SQLITE_READ, "customer", "secret")
+    hide = authorizer_for(standard.SQLITE_IGNORE, standard.SQLITE_READ, "customer", "secret")
     compare(lambda each: each.set_authorizer(hide))
     query = "SELECT id, secret FROM customer WHERE secret IS NULL ORDER BY id"
     assert len(compare(lambda each: each.execute(query))[1]) == 3
@@ -103,13 +105,13 @@ def test_a_broken_authorizer_denies(compare: Compare, authorizer: Any) -> None:
 
 
 def test_a_commit_can_be_denied(compare: Compare) -> None:
-    deny = answering(standard.SQLITE_DENY, standard.SQLITE_TRANSACTION, "COMMIT")
+    deny = authorizer_for(standard.SQLITE_DENY, standard.SQLITE_TRANSACTION, "COMMIT")
     compare(lambda each: (each.set_authorizer(deny), each.execute("DELETE FROM log").rowcount))
     assert compare(lambda each: each.commit()) == ("DatabaseError", "not authorized")
 
 
 def test_table_valued_pragma_is_authorized_as_a_pragma(connection: sqlite3.Connection) -> None:
-    connection.set_authorizer(answering(standard.SQLITE_DENY, standard.SQLITE_PRAGMA))
+    connection.set_authorizer(authorizer_for(standard.SQLITE_DENY, standard.SQLITE_PRAGMA))
     connection.execute("CREATE VIEW v AS SELECT count(*) FROM pragma_table_info('log')")
     for query in ("SELECT * FROM pragma_table_info('log')", "SELECT * FROM v"):
         with pytest.raises(sqlite3.DatabaseError, match="not authorized"):
@@ -122,7 +124,7 @@ def test_table_valued_pragma_is_authorized_as_a_pragma(connection: sqlite3.Conne
     "sql", ["VACUUM", "VACUUM INTO ':memory:'", "VACUUM INTO ':' || 'memory:'"]
 )
 def test_denying_attach_also_denies_vacuum(connection: sqlite3.Connection, sql: str) -> None:
-    connection.set_authorizer(answering(standard.SQLITE_DENY, standard.SQLITE_ATTACH))
+    connection.set_authorizer(authorizer_for(standard.SQLITE_DENY, standard.SQLITE_ATTACH))
     with pytest.raises(sqlite3.DatabaseError, match="not authorized"):
         connection.execute(sql)
 
@@ -131,7 +133,7 @@ def test_denying_attach_also_denies_vacuum(connection: sqlite3.Connection, sql: 
 def test_iterdump_does_not_reveal_denied_columns(
     connection: sqlite3.Connection, verdict: int
 ) -> None:
-    connection.set_authorizer(answering(verdict, standard.SQLITE_READ, "customer", "secret"))
+    connection.set_authorizer(authorizer_for(verdict, standard.SQLITE_READ, "customer", "secret"))
     with pytest.raises(sqlite3.DatabaseError, match=r"prohibited|SQLITE_IGNORE"):
         next(connection.iterdump())
     assert any("log" in line for line in connection.iterdump(filter="log"))

@@ -123,12 +123,12 @@ def test_writes_without_fk(server: RunningServer) -> None:
 
 
 def test_foreign_keys_pragma_matches_sqlite(fk_server: str) -> None:
-    ask = ["PRAGMA foreign_keys", "SELECT * FROM pragma_foreign_keys"]
+    show = ["PRAGMA foreign_keys", "SELECT * FROM pragma_foreign_keys"]
     on, off = "PRAGMA foreign_keys = ON", "PRAGMA foreign_keys = OFF"
     delete = "DELETE FROM feed WHERE url = '{}'".format
-    steps = [*ask, "BEGIN", on, *ask, delete("a"), "COMMIT", *ask]
-    steps += [on, *ask, delete("b"), "BEGIN", off, *ask, delete("c"), "COMMIT", off, *ask]
-    steps += [f"{delete('d')}; {on}; {delete('e')}; BEGIN; {off}; {delete('f')}; COMMIT", *ask]
+    steps = [*show, "BEGIN", on, *show, delete("a"), "COMMIT", *show]
+    steps += [on, *show, delete("b"), "BEGIN", off, *show, delete("c"), "COMMIT", off, *show]
+    steps += [f"{delete('d')}; {on}; {delete('e')}; BEGIN; {off}; {delete('f')}; COMMIT", *show]
     compare(fk_server, steps)
 
 
@@ -240,12 +240,12 @@ def test_sqlalchemy(url: str, is_async: bool, scheme: str, pragma: bool, left: i
 
 def test_write_timestamp_is_found_with_foreign_keys_off() -> None:
     # By this time a later read finds out whether its node has the write.
-    note = version_table.check_and_record(frozenset(), {}, 7, None)
-    wire_statements, index = KEYS_OFF.wire_statements([[note]]), len(KEYS_OFF.before)
+    bump = version_table.check_and_record(frozenset(), {}, 7, None)
+    wire_statements, index = KEYS_OFF.wire_statements([[bump]]), len(KEYS_OFF.before)
     done, failed = (WireResult(None, [], [], None, 0, error) for error in (None, "failed"))
-    assert version_table.written_time(note, index, [done] * len(wire_statements)) == 7
+    assert version_table.written_time(bump, index, [done] * len(wire_statements)) == 7
     assert (
-        version_table.written_time(note, index, [failed] * (len(wire_statements) - 1) + [done]) == 0
+        version_table.written_time(bump, index, [failed] * (len(wire_statements) - 1) + [done]) == 0
     )
 
 

@@ -21,9 +21,9 @@ def test_bookmarks(compare: ScenarioComparison, foreign_keys: bool) -> None:
             f"- [Café {n}](https://example.org/{n}) <!-- TAGS: t{n % 3} -->" for n in range(30)
         ]
         (site.folder / "links.md").write_text("\n".join(links))
-        said = run("--tacit --import links.md", "--add https://example.com/ sea,t1 --title Sea")
+        outputs = run("--tacit --import links.md", "--add https://example.com/ sea,t1 --title Sea")
         site.kill_leader()
-        return said + run(
+        return outputs + run(
             "--update 2 --tag + night --comment 'a garden'",
             "--tacit --delete 5",
             "--sany garden sea",

@@ -20,6 +20,6 @@ def test_analysis(compare: ScenarioComparison, foreign_keys: bool) -> None:
         site.kill_leader()
         return [site.run(f"{SALES} ask"), site.query("SELECT * FROM report ORDER BY 1")]
 
-    answers, report = compare(scenario, "sales.db", foreign_keys=foreign_keys)
-    assert "Hafen" in answers
+    results, report = compare(scenario, "sales.db", foreign_keys=foreign_keys)
+    assert "Hafen" in results
     assert report.count("\n") == 3

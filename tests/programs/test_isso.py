@@ -47,10 +47,10 @@ def test_comments(compare: ScenarioComparison, foreign_keys: bool) -> None:
         (site.folder / "isso.cfg").write_text(CONFIG.format(port=port))
         site.start("isso -c isso.cfg run")
         wait_until(lambda: is_listening(port), what="Isso listens", seconds=TIMEOUT)
-        said = [write(n) for n in range(5)]
+        outputs = [write(n) for n in range(5)]
         site.kill_leader()
         return [
-            *said,
+            *outputs,
             *map(write, range(5, 10)),
             send("PUT", "/id/2", {"text": "changed"}),
             send("DELETE", "/id/1"),

@@ -38,9 +38,9 @@ def test_events(compare: ScenarioComparison, foreign_keys: bool) -> None:
         [dentist] = home.iterdir()
         run("new -a home --repeat weekly --until 2030-06-01 2030-05-07 18:00 19:00 Café")
         site.kill_leader()
-        said = run("new -a home 2030-05-08 2030-05-09 Garden", "list 2030-05-01 60d")
+        outputs = run("new -a home 2030-05-08 2030-05-09 Garden", "list 2030-05-01 60d")
         dentist.unlink()
-        return said + run("search Garden", "at 2030-05-14 18:30", "list 2030-05-01 60d")
+        return outputs + run("search Garden", "at 2030-05-14 18:30", "list 2030-05-01 60d")
 
     _, before, *_, after = compare(scenario, "khal.db", foreign_keys=foreign_keys)
     assert (before.count("Café"), before.count("Dentist"), after.count("Dentist")) == (4, 1, 0)

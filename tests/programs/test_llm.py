@@ -51,9 +51,9 @@ def test_logs(compare: ScenarioComparison, foreign_keys: bool) -> None:
     def scenario(site: ScenarioSite) -> list[str]:
         install_plugin(site)
         (site.folder / "poem.txt").write_text("the sea at night")
-        said = [site.run(f"{LLM} -m echo -f poem.txt -s 'be short' 'a garden' </dev/null")]
+        outputs = [site.run(f"{LLM} -m echo -f poem.txt -s 'be short' 'a garden' </dev/null")]
         site.kill_leader()
-        said += [
+        outputs += [
             site.run(f"{LLM} --continue 'a river' </dev/null"),
             site.run(f"{LLM} logs"),
             site.run(f"{LLM} logs -q river --short"),
@@ -61,7 +61,7 @@ def test_logs(compare: ScenarioComparison, foreign_keys: bool) -> None:
             site.query("SELECT type, name, sql FROM sqlite_master ORDER BY name"),
         ]
         times_and_ids = r"\d{4}-\d\d-\d\d[T ][\d:.+]+|\b[0-9a-z]{26}\b"
-        return [re.sub(times_and_ids, "", text) for text in said]
+        return [re.sub(times_and_ids, "", text) for text in outputs]
 
     _, continued, _, found, *_ = compare(scenario, "logs.db", foreign_keys=foreign_keys)
     assert "A RIVER (4 messages)" in continued

@@ -27,11 +27,11 @@ def test_issues(compare: ScenarioComparison, foreign_keys: bool) -> None:
 
         site.run(f"{ADMIN} install classic sqlite {SETTINGS}")
         site.run(f"{ADMIN} initialise secret")
-        said = [run(*(f"create issue title='garden {n}' priority=bug" for n in range(5)))]
+        outputs = [run(*(f"create issue title='garden {n}' priority=bug" for n in range(5)))]
         site.kill_leader()
         changes = ["set issue2 status=resolved title=sea nosy=+admin", "retire issue3", "commit"]
-        said.append(run(*changes, "create issue title=lost", "rollback", "find issue status=1"))
-        return [*said, run("table issue id,title,status,nosy"), site.run(SEARCH)]
+        outputs.append(run(*changes, "create issue title=lost", "rollback", "find issue status=1"))
+        return [*outputs, run("table issue id,title,status,nosy"), site.run(SEARCH)]
 
     *_, table, found = compare(scenario, "tracker/db/db", foreign_keys=foreign_keys)
     assert "sea" in table

@@ -21,8 +21,8 @@ def test_rows(program: Program) -> None:
     second.wait_for("\n21\n")
     program.lose(first)
     second.finish()
-    said = {int(word) for word in (first.output + second.output).split()}
+    acknowledged = {int(word) for word in (first.output + second.output).split()}
     with pyrqlite.connect(program.url) as connection:
         stored = {key for (key,) in connection.execute("SELECT id FROM star")}
-    assert said <= stored
-    assert len(stored - said) <= 1
+    assert acknowledged <= stored
+    assert len(stored - acknowledged) <= 1

@@ -27,16 +27,16 @@ def test_bank(compare: ScenarioComparison, foreign_keys: bool) -> None:
         run(
             "aerich init -t models.CONFIG"
         )  # it opens no database, and `pyrqlite run` warns of that
-        said = run("aerich init-db", "python work.py fill")
+        outputs = run("aerich init-db", "python work.py fill")
         transfers = site.start(f"{env} python work.py transfers")
         transfers.wait_for("moved")
         site.kill_leader()
-        said.append(transfers.finish())
+        outputs.append(transfers.finish())
         (site.folder / "version").touch()
-        said += run("aerich migrate --name labels", "aerich upgrade", "python work.py label")
-        said += [site.query(SCHEMA), *run("aerich downgrade --yes", "aerich heads")]
+        outputs += run("aerich migrate --name labels", "aerich upgrade", "python work.py label")
+        outputs += [site.query(SCHEMA), *run("aerich downgrade --yes", "aerich heads")]
         (site.folder / "version").unlink()
-        return [*said, site.query(SCHEMA), *run("python work.py report")]
+        return [*outputs, site.query(SCHEMA), *run("python work.py report")]
 
     *_, upgraded, _, _, downgraded, report = compare(scenario, "bank.db", foreign_keys=foreign_keys)
     assert "city" in upgraded

@@ -47,9 +47,11 @@ class Selection:
         in_source_order = [*items]  # a plugin may shuffle them
         yield  # apply -m and -k first, so that `-m "not rqlited"` keeps the embedded variants
         reasons = {item: reason for item in items if (reason := self._obstacle(item))}
-        judged = {_on_any_server(each) for each in items if _is_real(each) and each not in reasons}
+        run_on_rqlited = {
+            _on_any_server(each) for each in items if _is_real(each) and each not in reasons
+        }
         for item in items:
-            is_counterpart = not _is_real(item) and _on_any_server(item) in judged
+            is_counterpart = not _is_real(item) and _on_any_server(item) in run_on_rqlited
             if is_counterpart and not item.nodeid.startswith("tests/embedded/"):
                 reasons[item] = "run on rqlited in place of the embedded server"
         if (cases := config.getoption("--cases")) != "all":

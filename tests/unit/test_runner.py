@@ -41,7 +41,7 @@ WRITE = Request("POST", "/db/execute", b"[]", RequestKind.WRITE, 3.0, wants_redi
 OK = results({"rows_affected": 1})
 
 
-def ask_all(seconds: float, wanted: int) -> Flow[list[SendResult]]:
+def send_to_all(seconds: float, wanted: int) -> Flow[list[SendResult]]:
     def enough(arrivals: Sequence[SendResult]) -> bool:
         return len(arrivals) >= wanted
 
@@ -59,7 +59,7 @@ class TestConcurrentRequests:
             barrier.wait(10)
             return Response(200, {}, node.host.encode(), node)
 
-        arrivals = run(ask_all(10.0, 3), send)
+        arrivals = run(send_to_all(10.0, 3), send)
         assert sorted(arrival.node.host for arrival in arrivals) == ["a", "b", "c"]
         assert all(arrival.seconds >= 0 for arrival in arrivals)
 
@@ -71,7 +71,7 @@ class TestConcurrentRequests:
                 release.wait(10)
             return Response(200, {}, b"", node)
 
-        arrivals = run(ask_all(10.0, 1), send)
+        arrivals = run(send_to_all(10.0, 1), send)
         release.set()
         assert [arrival.node.host for arrival in arrivals] == ["b"]
 
@@ -82,7 +82,7 @@ class TestConcurrentRequests:
             release.wait(10)
             return Response(200, {}, b"", node)
 
-        arrivals = run(ask_all(0.05, 1), send)
+        arrivals = run(send_to_all(0.05, 1), send)
         release.set()
         assert arrivals == []
 
@@ -94,7 +94,7 @@ class TestConcurrentRequests:
                 raise ZeroDivisionError("a fault of a hook, perhaps")
             return Response(200, {}, b"", node)
 
-        arrivals = run(ask_all(10.0, 3), send)
+        arrivals = run(send_to_all(10.0, 3), send)
         outcomes = {arrival.node.host: type(arrival.outcome) for arrival in arrivals}
         assert outcomes == {"a": ResponseLost, "b": NotSent, "c": Response}
 
@@ -191,7 +191,7 @@ class TestDeadline:
 
         def flow() -> Flow[list[SendResult]]:
             yield Send(NODES[0], GET)
-            found = yield from ask_all(9.0, 1)
+            found = yield from send_to_all(9.0, 1)
             return found
 
         nodes = Slow(clock, OK)

@@ -47,7 +47,7 @@ class Reference:
             for sql, values in made.statements:
                 self.connection.execute(sql, values)
 
-    def ask(self, query: Query) -> QueryResult:
+    def result_of(self, query: Query) -> QueryResult:
         try:
             info = apsw.ext.query_info(self.connection, query.sql)
             rows = [shown(row) for row in self.run(query.sql, query.values)]

@@ -20,7 +20,7 @@ from tests.values.values import shown
 QUERIES = 12
 
 
-def asked(connection: Connection, query: Query) -> QueryResult:
+def run_on_driver(connection: Connection, query: Query) -> QueryResult:
     try:
         cursor = connection.execute(query.dressed, query.values)
     except pyrqlite.Error:
@@ -45,14 +45,18 @@ def test_queries(choose: Chooser, url: str) -> None:
         for sql, values in made.statements:
             connection.execute(sql, values)
         for _ in range(QUERIES):
-            asking = query(made, choose)
-            expected = reference.ask(asking)
+            generated = query(made, choose)
+            expected = reference.result_of(generated)
             for attempt in range(2):  # the second time in the form that the first has chosen
-                answer = asked(connection, asking)
-                if asking.ordered:
-                    assert answer == expected, (attempt, asking, made.statements)
+                actual = run_on_driver(connection, generated)
+                if generated.ordered:
+                    assert actual == expected, (attempt, generated, made.statements)
                 else:
-                    assert answer.as_bag() == expected.as_bag(), (attempt, asking, made.statements)
+                    assert actual.as_bag() == expected.as_bag(), (
+                        attempt,
+                        generated,
+                        made.statements,
+                    )
     connection.close()
 
 

@@ -7,10 +7,10 @@ let shown = "";  // the query whose lines are on the page
 
 async function get(path, parameters) {
   const response = await fetch(path + "?" + new URLSearchParams(parameters));
-  const answer = await response.json();
-  if (response.ok) return answer;
-  const mark = "start" in answer ? `${parameters.q}\n${" ".repeat(answer.start)}${"^".repeat(answer.end - answer.start)} ` : "";
-  throw new Error(mark + answer.error);
+  const body = await response.json();
+  if (response.ok) return body;
+  const mark = "start" in body ? `${parameters.q}\n${" ".repeat(body.start)}${"^".repeat(body.end - body.start)} ` : "";
+  throw new Error(mark + body.error);
 }
 
 function when(time) {
@@ -104,8 +104,8 @@ async function offerOlder() {
 }
 
 async function drawHistogram(q) {
-  const answer = await get("histogram", {q});
-  if (shown === q) draw(answer);
+  const body = await get("histogram", {q});
+  if (shown === q) draw(body);
 }
 
 async function update(change) {

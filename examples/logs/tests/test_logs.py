@@ -117,7 +117,7 @@ def test_sent_lines_appear_in_search_and_histogram(tmp_path: Path) -> None:
     assert printed.stdout.endswith(f" web shop[7]: {attack} login\n")
 
 
-class WeakStore(Store):
+class FlakyStore(Store):
     """A store that injects the next fault from `failures` for each batch."""
 
     failures: list[str]
@@ -134,7 +134,7 @@ class WeakStore(Store):
 
 
 @pytest.fixture(autouse=True)
-def no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+def no_backoff(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("logs.spool.BATCH_SECONDS", 0.01)
 
 
@@ -149,7 +149,7 @@ async def messages(store: Store) -> list[str]:
 @pytest.mark.parametrize("failure", ["before", "after", "nonsense"])
 def test_store_failures_cause_no_lost_or_duplicate_lines(tmp_path: Path, failure: str) -> None:
     async def main() -> None:
-        async with WeakStore(f":memory:{tmp_path}") as store:
+        async with FlakyStore(f":memory:{tmp_path}") as store:
             store.failures = [failure, failure]
             spool = Spool(tmp_path, store)
             for number in range(7_000):
@@ -205,7 +205,7 @@ def test_unstored_lines_are_sent_after_a_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def main() -> None:
-        async with WeakStore(f":memory:{tmp_path}") as store:
+        async with FlakyStore(f":memory:{tmp_path}") as store:
             store.failures = ["before"] * 1_000
             first = Spool(tmp_path, store)
             first.add(b"one", "a")
@@ -368,8 +368,8 @@ def test_login(tmp_path: Path) -> None:
         await make_app(store, Spool(tmp_path, store), login)(scope, receive, send)
         return int(sent[0]["status"])
 
-    answers = {None: 401, "Basic YW5uOnRlYQ==": 200, "Basic YW5uOnRlYQ": 401, "Basic \xe9": 401}
-    for authorization, status in answers.items():
+    statuses = {None: 401, "Basic YW5uOnRlYQ==": 200, "Basic YW5uOnRlYQ": 401, "Basic \xe9": 401}
+    for authorization, status in statuses.items():
         assert asyncio.run(get(authorization)) == status
     hosts = {
         "[::1]:80": 200,

@@ -55,7 +55,7 @@ class Stage:
                 Service,
                 "respond",
                 lambda service, request: (
-                    self._answer(service, request) or respond(service, request)
+                    self._intercept(service, request) or respond(service, request)
                 ),
             )
             try:
@@ -63,7 +63,7 @@ class Stage:
             finally:
                 self._has_ended.set()
 
-    def _answer(self, service: Service, request: ServerRequest) -> PendingResponse | None:
+    def _intercept(self, service: Service, request: ServerRequest) -> PendingResponse | None:
         node = self.nodes[int(service.node.node_id) - 1]
         leads = self.has_leader and node is self.nodes[0]
         if request.path == "/nodes":

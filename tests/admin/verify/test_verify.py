@@ -46,9 +46,7 @@ def differing(report: Report) -> dict[str, dict[str, dict[str, int]]]:
     }
 
 
-def join_anew(
-    cluster: RqlitedCluster, node: RqlitedNode, capsys: pytest.CaptureFixture[str]
-) -> None:
+def rejoin(cluster: RqlitedCluster, node: RqlitedNode, capsys: pytest.CaptureFixture[str]) -> None:
     """Do what `verify` prints for a node that differs."""
     capsys.readouterr()
     assert main(["verify", cluster.leader().url, "--watch", "0"]) == 1
@@ -123,7 +121,7 @@ def test_a_file_changed_by_hand(
     assert first["leader"][:2] == [5, "name5"]
     assert first["others"][node][:2] == [5, "other"]
 
-    join_anew(empty_cluster, follower, capsys)
+    rejoin(empty_cluster, follower, capsys)
     assert main(["verify", url, "--watch", "0"]) == 0
 
 
@@ -160,7 +158,7 @@ def test_timestamp_defaults_diverge_after_a_restart(
     snapshot(leader)
     for node in empty_cluster.followers():
         if node.raft_address in verify(leader.url).differing_nodes:
-            join_anew(empty_cluster, node, capsys)
+            rejoin(empty_cluster, node, capsys)
     assert verify(leader.url).equal
 
 
@@ -243,7 +241,7 @@ def test_verify_and_repair_during_writes(
         # Rows that are counted up, and others.
         change_file(follower, "UPDATE t SET at = 'now' WHERE id % 20 = 0")
         found = verify(leader.url, max_rows=1000)
-        join_anew(empty_cluster, follower, capsys)
+        rejoin(empty_cluster, follower, capsys)
         again = sum(done)
         wait_until(lambda: sum(done) > again + 20, what="the writers go on")
     assert quiet.equal

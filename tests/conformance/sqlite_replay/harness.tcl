@@ -3,8 +3,8 @@
 proc hex {text} {binary encode hex [encoding convertto utf-8 $text]}
 proc ask {args} {
   puts [join [lmap word $args {hex $word}] ,]; flush stdout
-  lassign [split [gets stdin] ,] failed answer
-  return -code $failed [encoding convertfrom utf-8 [binary decode hex $answer]]
+  lassign [split [gets stdin] ,] failed response
+  return -code $failed [encoding convertfrom utf-8 [binary decode hex $response]]
 }
 interp create -safe t
 interp alias t ask {} ask

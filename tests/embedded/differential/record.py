@@ -37,14 +37,14 @@ def record_rqlited() -> int:
     if binary is None:
         print("rqlited not found: set RQLITED_PATH", file=sys.stderr)
         return 1
-    recording = ask_all(binary)
+    recording = run_all(binary)
     save(recording)
     print(f"{len(recording.responses)} cases recorded from {recording.server}")
     return 0
 
 
 def record_differences() -> int:
-    embedded = ask_all(None)
+    embedded = run_all(None)
     listed: dict[str, list[NormalizedResponse]] = {}
     unlisted = 0
     for name, expected, actual in differing(load(), embedded):
@@ -58,7 +58,7 @@ def record_differences() -> int:
     return 1 if unlisted else 0
 
 
-def ask_all(binary: Path | None) -> Recording:
+def run_all(binary: Path | None) -> Recording:
     """Run all cases on rqlited, or on the embedded server if `binary` is None."""
     with (
         tempfile.TemporaryDirectory() as directory,

@@ -26,13 +26,13 @@ def load(file: Path = RECORDED) -> Recording:
     document = json.loads(file.read_text(encoding="utf-8"))
     headers = document["headers"]
 
-    def answer(status: int, number: int, body: Any) -> NormalizedResponse:
+    def response(status: int, number: int, body: Any) -> NormalizedResponse:
         return NormalizedResponse(status, headers[number], body)
 
     cases = document["cases"]
     return Recording(
         document["server"],
-        {name: [answer(*fields) for fields in responses] for name, responses in cases.items()},
+        {name: [response(*fields) for fields in responses] for name, responses in cases.items()},
     )
 
 
@@ -42,8 +42,8 @@ def save(recording: Recording, file: Path = RECORDED) -> None:
     lines = []
     for name, responses in recording.responses.items():
         fields = [
-            [answer.status, numbers.setdefault(answer.headers, len(numbers)), answer.body]
-            for answer in responses
+            [response.status, numbers.setdefault(response.headers, len(numbers)), response.body]
+            for response in responses
         ]
         lines.append(f"{_dumps(name)}: {_dumps(fields)}")
     parts = [

@@ -45,7 +45,7 @@ async def start():
     return hass
 
 
-async def settle(hass):
+async def drain_recorder(hass):
     """Wait for the recorder's queue to drain, repeatedly because a purge requeues itself."""
     recorder = get_instance(hass)
     await hass.async_block_till_done()
@@ -62,7 +62,7 @@ async def record(hass, days):
                 attributes = {"friendly_name": f"Küche {number} 🌡", "week": day // 7}
                 hass.states.async_set(sensor, day + hour / 100, attributes, timestamp=time)
             hass.bus.async_fire("doorbell", {"day": day}, time_fired=time)
-        await settle(hass)
+        await drain_recorder(hass)
         print("recorded day", day, flush=True)
 
 
@@ -88,7 +88,7 @@ async def main():
         await record(hass, range(30, 40))
         purge = {"keep_days": 20, "repack": True}  # no state is near that limit
         await hass.services.async_call("recorder", "purge", purge, blocking=True)
-    await settle(hass)
+    await drain_recorder(hass)
     await show(hass)
     await hass.async_stop()
 

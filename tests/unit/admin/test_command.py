@@ -94,15 +94,15 @@ def test_standard_streams(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     assert rows(url) == [(1,), (2,)]
 
 
-@pytest.mark.parametrize(("said", "loaded"), [("y\n", True), ("n\n", False), ("", False)])
+@pytest.mark.parametrize(("typed", "loaded"), [("y\n", True), ("n\n", False), ("", False)])
 def test_load_prompts_for_confirmation(
-    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, said: str, loaded: bool
+    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, typed: str, loaded: bool
 ) -> None:
     file = tmp_path / "other.db"
     database = sqlite3.connect(file)
     database.executescript("CREATE TABLE t (a); INSERT INTO t VALUES (7);")
     database.close()
-    monkeypatch.setattr(sys, "stdin", Terminal(said))
+    monkeypatch.setattr(sys, "stdin", Terminal(typed))
     assert main(["load", url, str(file)]) == (0 if loaded else 1)
     assert rows(url) == [(7 if loaded else 1,)]
 

@@ -95,14 +95,14 @@ class TestDownloads:
     def test_download_restarts_at_the_initial_offset(self) -> None:
         file = io.BytesIO(b"head")
         file.seek(4)
-        told: list[tuple[int, int | None]] = []
-        download = FileDownload(file, lambda *seen: told.append(seen))
+        reports: list[tuple[int, int | None]] = []
+        download = FileDownload(file, lambda *seen: reports.append(seen))
         download.begin(None)
         download.write(b"a long beginning")
         download.begin(9)
         download.write(b"SELECT 1;")
         assert file.getvalue() == b"headSELECT 1;"
-        assert (download.done, told) == (9, [(16, None), (9, 9)])
+        assert (download.done, reports) == (9, [(16, None), (9, 9)])
 
     def test_unseekable_target_cannot_restart(self) -> None:
         stream = Stream()
@@ -133,15 +133,15 @@ def read_all(upload: FileUpload) -> bytes:
 
 class TestSources:
     def test_a_path_is_read_in_place(self, database: Path) -> None:
-        told: list[tuple[int, int | None]] = []
+        reports: list[tuple[int, int | None]] = []
         with open_source(database) as source:
-            upload = FileUpload(source, lambda *seen: told.append(seen))
+            upload = FileUpload(source, lambda *seen: reports.append(seen))
             assert source.is_database
             for _ in range(2):
                 assert read_all(upload) == database.read_bytes()
             assert source.file.name == str(database)
-        assert told[0] == (0, upload.size)
-        assert all(done < upload.size for done, _ in told), "the last piece has not left yet"
+        assert reports[0] == (0, upload.size)
+        assert all(done < upload.size for done, _ in reports), "the last piece has not left yet"
 
     @pytest.mark.parametrize("how", ["gzip", "stream", "gzip stream", "pipe", "gzip by name"])
     def test_streams_pipes_and_gzip_files_are_copied(
@@ -167,7 +167,7 @@ class TestSources:
             assert read_all(FileUpload(source, None)) == b"SELECT 1;"
 
     @pytest.mark.parametrize(
-        ("damage", "said"),
+        ("damage", "message"),
         [
             (lambda data: data[:-1], "not a complete SQLite file"),
             (lambda data: data[:200], "not a complete SQLite file"),
@@ -183,12 +183,14 @@ class TestSources:
             (lambda data: data[100:], "neither a SQLite file nor SQL"),
         ],
     )
-    def test_corrupt_database_is_refused(self, database: Path, damage: object, said: str) -> None:
+    def test_corrupt_database_is_refused(
+        self, database: Path, damage: object, message: str
+    ) -> None:
         database.write_bytes(damage(database.read_bytes()))  # type: ignore[operator]
-        with pytest.raises(ProgrammingError, match=said), open_source(database):
+        with pytest.raises(ProgrammingError, match=message), open_source(database):
             pass
         with (
-            pytest.raises(ProgrammingError, match=said),
+            pytest.raises(ProgrammingError, match=message),
             open_source(io.BytesIO(database.read_bytes())),
         ):
             pass

@@ -193,7 +193,7 @@ class TestStepDown:
         )
 
     @pytest.mark.parametrize(
-        ("said", "kind", "text"),
+        ("body", "kind", "text"),
         [
             (b"stepdown: node not found in cluster\n", ProgrammingError, "'x'"),
             (b"stepdown: cannot step down to the current Leader\n", ProgrammingError, "already"),
@@ -202,9 +202,9 @@ class TestStepDown:
             (b"stepdown: i/o timeout\n", OutcomeUnknownError, "i/o timeout"),
         ],
     )
-    def test_refusals(self, said: bytes, kind: type[Error], text: str) -> None:
+    def test_refusals(self, body: bytes, kind: type[Error], text: str) -> None:
         with pytest.raises(Error) as raised:
-            Nodes(self.MEMBERS, Reply(500, said)).play(
+            Nodes(self.MEMBERS, Reply(500, body)).play(
                 _node_operations.step_down(session(), "x", True, None)
             )
         error = raised.value
@@ -337,7 +337,7 @@ def loading(
 
 
 SCRIPT = b"BEGIN; CREATE TABLE t (a); COMMIT;"
-SAID_NOTHING = results({})
+EMPTY_RESULT = results({})
 
 
 UNREADABLE = Reply(401)  # for who asks for the schema
@@ -351,7 +351,7 @@ class TestLoad:
         with open_source(file, check=False) as source:
             upload = FileUpload(source, None)
             found = redirect("http://b:1/db/load?redirect")
-            nodes = Nodes(found, SAID_NOTHING, results(), UNREADABLE)
+            nodes = Nodes(found, EMPTY_RESULT, results(), UNREADABLE)
             nodes.play(backup_and_load.load(made, upload, None))
         loading = nodes.sent[:3]
         assert [sent.node.host for sent in loading] == ["a", "b", "b"]
@@ -361,7 +361,7 @@ class TestLoad:
     def test_schema_is_reloaded(self, tmp_path: Path) -> None:
         made = session()
         assert made.database.schema_cache.is_fresh()
-        nodes = Nodes(SAID_NOTHING, SAID_NOTHING, UNREADABLE)
+        nodes = Nodes(EMPTY_RESULT, EMPTY_RESULT, UNREADABLE)
         with open_source(io.BytesIO(SCRIPT)) as source:
             nodes.play(backup_and_load.load(made, FileUpload(source, None), None))
         assert "sqlite_schema" in nodes.sent[-1].statements[0][0]
@@ -390,7 +390,7 @@ class TestLoad:
     def test_lost_responses(
         self, tmp_path: Path, content: bytes, what: str, reply: Answering
     ) -> None:
-        error = loading(tmp_path, content, SAID_NOTHING, reply)
+        error = loading(tmp_path, content, EMPTY_RESULT, reply)
         assert type(error) is OutcomeUnknownError
         assert what in str(error)
 
@@ -399,7 +399,7 @@ class TestLoad:
         [Reply(500, b"store not ready\n"), results(error="timed out enqueuing operation")],
     )
     def test_refusals_that_say_nothing_was_applied(self, tmp_path: Path, reply: Answering) -> None:
-        error = loading(tmp_path, PAGE, SAID_NOTHING, reply)
+        error = loading(tmp_path, PAGE, EMPTY_RESULT, reply)
         assert type(error) is OperationalError
 
     @pytest.mark.parametrize(
@@ -407,7 +407,7 @@ class TestLoad:
     )
     def test_statements_that_fail(self, tmp_path: Path, content: bytes, what: str) -> None:
         failed = results({"error": "table t already exists"})
-        error = loading(tmp_path, content, SAID_NOTHING, failed)
+        error = loading(tmp_path, content, EMPTY_RESULT, failed)
         assert type(error) is InvalidStatementError
         assert what in str(error)
 

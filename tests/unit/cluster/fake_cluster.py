@@ -29,7 +29,7 @@ OK = results({"rows_affected": 1})
 
 
 @dataclass
-class Told:
+class NodeState:
     """A node's reported status. A `silent` node never responds; a `mute` node returns HTTP 401."""
 
     id: str = ""
@@ -49,35 +49,37 @@ class Told:
 class FakeCluster:
     """Fake nodes by host name. Unknown hosts refuse connections."""
 
-    told: dict[str, Told] = field(default_factory=dict)
-    asked: list[str] = field(default_factory=list)
+    states: dict[str, NodeState] = field(default_factory=dict)
+    received: list[str] = field(default_factory=list)
 
     def respond(self, node: Node, target: str) -> SendResult | None:
-        self.asked.append(f"{node.host} {target.partition('?')[0]}")
-        told = self.told.get(node.host)
-        if told is None:
+        self.received.append(f"{node.host} {target.partition('?')[0]}")
+        state = self.states.get(node.host)
+        if state is None:
             return SendResult(node, NotSent("refused"), 0.001)
-        if told.silent:
+        if state.silent:
             return None
-        if told.mute:
-            return SendResult(node, Response(401, {}, b"", node), told.seconds)
-        if target.startswith("/db/query") and not told.leads:
-            return SendResult(node, Response(301, {}, b"", node), told.seconds)
-        said: Any = told.nodes if target.startswith("/nodes") else self._store(node.host, told)
-        body = said if isinstance(said, bytes) else json.dumps(said).encode()
-        return SendResult(node, Response(200, {}, body, node), told.seconds)
+        if state.mute:
+            return SendResult(node, Response(401, {}, b"", node), state.seconds)
+        if target.startswith("/db/query") and not state.leads:
+            return SendResult(node, Response(301, {}, b"", node), state.seconds)
+        document: Any = (
+            state.nodes if target.startswith("/nodes") else self._store(node.host, state)
+        )
+        body = document if isinstance(document, bytes) else json.dumps(document).encode()
+        return SendResult(node, Response(200, {}, body, node), state.seconds)
 
-    def _store(self, host: str, told: Told) -> Mapping[str, object]:
+    def _store(self, host: str, state: NodeState) -> Mapping[str, object]:
         return {
-            "node_id": told.id or host,
-            "fsm_index": told.applied,
-            "leader_appended_at_time": told.written,
+            "node_id": state.id or host,
+            "fsm_index": state.applied,
+            "leader_appended_at_time": state.written,
             "raft": {
-                "state": "Leader" if told.leads else "Follower",
-                "term": told.term,
-                "last_contact": 0 if told.leads else told.contact,
+                "state": "Leader" if state.leads else "Follower",
+                "term": state.term,
+                "last_contact": 0 if state.leads else state.contact,
             },
-            "nodes": [{"id": each} for each in told.members],
+            "nodes": [{"id": each} for each in state.members],
         }
 
     def together(self, io_operation: SendAll) -> list[SendResult]:

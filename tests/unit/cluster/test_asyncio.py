@@ -26,7 +26,7 @@ NODES = [Node("http", name, 4001) for name in "abc"]
 GET = Request("GET", "/status", None, RequestKind.ADMIN, 0.9)
 
 
-def ask_all(seconds: float, wanted: int) -> Flow[list[SendResult]]:
+def send_to_all(seconds: float, wanted: int) -> Flow[list[SendResult]]:
     def enough(arrivals: Sequence[SendResult]) -> bool:
         return len(arrivals) >= wanted
 
@@ -62,7 +62,7 @@ def test_requests_run_concurrently() -> None:
             await everybody.wait()
             return Response(200, {}, b"", node)
 
-        return await run(ask_all(10.0, 3), send)
+        return await run(send_to_all(10.0, 3), send)
 
     assert sorted(arrival.node.host for arrival in asyncio.run(play())) == ["a", "b", "c"]
 
@@ -70,7 +70,7 @@ def test_requests_run_concurrently() -> None:
 def test_stops_after_enough_responses() -> None:
     async def play() -> tuple[list[SendResult], list[str]]:
         slow = Slow()
-        return await run(ask_all(10.0, 1), slow.send), slow.given_up
+        return await run(send_to_all(10.0, 1), slow.send), slow.given_up
 
     arrivals, given_up = asyncio.run(play())
     assert [arrival.node.host for arrival in arrivals] == ["b"]
@@ -80,7 +80,7 @@ def test_stops_after_enough_responses() -> None:
 def test_stops_at_the_timeout() -> None:
     async def play() -> tuple[list[SendResult], list[str]]:
         slow = Slow()
-        return await run(ask_all(0.05, 2), slow.send), slow.given_up
+        return await run(send_to_all(0.05, 2), slow.send), slow.given_up
 
     arrivals, given_up = asyncio.run(play())
     assert [arrival.node.host for arrival in arrivals] == ["b"]
@@ -92,7 +92,7 @@ def test_failures_are_returned_as_results() -> None:
         async def send(node: Node, request: Request) -> Response:
             raise ResponseLost("gone")
 
-        return await run(ask_all(10.0, 3), send)
+        return await run(send_to_all(10.0, 3), send)
 
     assert [type(arrival.outcome) for arrival in asyncio.run(play())] == [ResponseLost] * 3
 

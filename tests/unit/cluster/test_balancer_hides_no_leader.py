@@ -13,13 +13,13 @@ import pytest
 from pyrqlite._cluster.failover import send_request
 from pyrqlite._transport.sans_io import Request, RequestKind, SendAll, SendResult
 from pyrqlite.node import Node
-from tests.unit.cluster.fake_cluster import OK, READ, WRITE, FakeCluster, Told, made
+from tests.unit.cluster.fake_cluster import OK, READ, WRITE, FakeCluster, NodeState, made
 from tests.unit.nodes import Nodes, Reply, attempts, failed_request, no_leader, redirect
 
 ROLES = {
-    "leader": Told("x", leads=True),
-    "follower": Told("y"),
-    "alone": Told("z", contact="9s"),
+    "leader": NodeState("x", leads=True),
+    "follower": NodeState("y"),
+    "alone": NodeState("z", contact="9s"),
 }
 ORDERS = [
     *permutations(ROLES),

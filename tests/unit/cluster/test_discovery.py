@@ -10,30 +10,32 @@ from pyrqlite._cluster.leader_probe import MAX_PROBED_NODES
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cluster.single_flight import SingleFlight
 from pyrqlite._transport.sans_io import Flow, RequestKind, Response, SendAll, SendResult, Sleep
-from tests.unit.cluster.fake_cluster import FakeCluster, Told, listed, made, play, search
+from tests.unit.cluster.fake_cluster import FakeCluster, NodeState, listed, made, play, search
 from tests.unit.nodes import Nodes
 
 
 class TestLeader:
     def test_leader_is_found(self) -> None:
         known = made()
-        probe = search(FakeCluster({"a": Told(), "b": Told(leads=True), "c": Told()}), known)
+        probe = search(
+            FakeCluster({"a": NodeState(), "b": NodeState(leads=True), "c": NodeState()}), known
+        )
         assert probe.leader is not None
         assert probe.leader.host == "b"
         assert known.nodes.leader == probe.leader
 
     def test_leader_from_an_earlier_term_is_ignored(self) -> None:
         fake_cluster = FakeCluster(
-            {"a": Told(term=3), "b": Told(leads=True, term=2), "c": Told(term=3)}
+            {"a": NodeState(term=3), "b": NodeState(leads=True, term=2), "c": NodeState(term=3)}
         )
         assert search(fake_cluster, made()).leader is None
 
     def test_latest_term_wins(self) -> None:
-        old, new = Told(leads=True, term=2), Told(leads=True, term=3, seconds=0.1)
-        probe = search(FakeCluster({"a": old, "b": Told(term=2), "c": new}), made())
+        old, new = NodeState(leads=True, term=2), NodeState(leads=True, term=3, seconds=0.1)
+        probe = search(FakeCluster({"a": old, "b": NodeState(term=2), "c": new}), made())
         # The first two have a majority, and neither knows of the third.
         assert probe.leader is not None
-        fake_cluster = FakeCluster({"a": old, "b": Told(term=3), "c": new})
+        fake_cluster = FakeCluster({"a": old, "b": NodeState(term=3), "c": new})
         probe = search(fake_cluster, made())
         assert probe.leader is not None
         assert probe.leader.host == "c"
@@ -42,17 +44,21 @@ class TestLeader:
     def test_leader_of_another_cluster_is_ignored(self, seconds: float) -> None:
         """A node that has lost its data, and leads itself; or the address is another cluster's by now."""
         for foreign_node in (
-            Told(leads=True, term=9, members=("a",), seconds=seconds),
-            Told(leads=True, term=9, members=("x", "y"), seconds=seconds),
-            Told(term=9, members=("x", "y"), seconds=seconds),
+            NodeState(leads=True, term=9, members=("a",), seconds=seconds),
+            NodeState(leads=True, term=9, members=("x", "y"), seconds=seconds),
+            NodeState(term=9, members=("x", "y"), seconds=seconds),
         ):
             fake_cluster = FakeCluster(
-                {"a": foreign_node, "b": Told(leads=True, term=3), "c": Told(term=3, seconds=0.5)}
+                {
+                    "a": foreign_node,
+                    "b": NodeState(leads=True, term=3),
+                    "c": NodeState(term=3, seconds=0.5),
+                }
             )
             probe = search(fake_cluster, made())
             assert probe.leader is not None
             assert probe.leader.host == "b"
-            fake_cluster.told["b"].leads = False
+            fake_cluster.states["b"].leads = False
             probe = search(fake_cluster, made())
             assert probe.leader is None
             assert "a" not in {node.host for node in probe.followers}
@@ -60,16 +66,18 @@ class TestLeader:
     def test_latest_term_decides_between_two_nodes(self) -> None:
         """A node that has lost its data, and one that has not: there is no third to ask."""
         fake_cluster = FakeCluster(
-            {"a": Told(leads=True, term=2, members=("a",)), "b": Told(term=5)}
+            {"a": NodeState(leads=True, term=2, members=("a",)), "b": NodeState(term=5)}
         )
         assert search(fake_cluster, made()).leader is None
         fake_cluster = FakeCluster(
-            {"a": Told(term=5, members=("a", "b", "x")), "b": Told(leads=True, term=5)}
+            {"a": NodeState(term=5, members=("a", "b", "x")), "b": NodeState(leads=True, term=5)}
         )
         assert search(fake_cluster, made()).leader is not None
 
     def test_does_not_wait_for_a_silent_node(self) -> None:
-        fake_cluster = FakeCluster({"a": Told(silent=True), "b": Told(leads=True), "c": Told()})
+        fake_cluster = FakeCluster(
+            {"a": NodeState(silent=True), "b": NodeState(leads=True), "c": NodeState()}
+        )
         known = made()
         assert search(fake_cluster, known).leader is not None
         assert not known.nodes.is_in_backoff(known.nodes.seeds[0])
@@ -79,7 +87,7 @@ class TestLeader:
         known.nodes.set_leader(known.nodes.seeds[0])
         known.nodes.mark_failed(known.nodes.seeds[0])
         fake_cluster = FakeCluster(
-            {"b": Told(contact="0.1ns", seconds=0), "c": Told(contact="1m2.5s")}
+            {"b": NodeState(contact="0.1ns", seconds=0), "c": NodeState(contact="1m2.5s")}
         )
         probe = search(fake_cluster, known)
         assert probe.leader is None
@@ -122,47 +130,62 @@ class TestNodeDiscovery:
         return [node.host for node in known.nodes.known]
 
     def test_nodes_are_found(self) -> None:
-        nodes = {"a": Told(leads=True, nodes=listed("a", "b", "c")), "b": Told(), "c": Told()}
+        nodes = {
+            "a": NodeState(leads=True, nodes=listed("a", "b", "c")),
+            "b": NodeState(),
+            "c": NodeState(),
+        }
         known = made("a")
         assert self.look(FakeCluster(nodes), known) == ["a", "b", "c"]
         assert known.nodes.leader == known.nodes.seeds[0]
 
     def test_discovery_can_be_disabled(self) -> None:
-        nodes = {"a": Told(leads=True, nodes=listed("a", "b", "c")), "b": Told(), "c": Told()}
+        nodes = {
+            "a": NodeState(leads=True, nodes=listed("a", "b", "c")),
+            "b": NodeState(),
+            "c": NodeState(),
+        }
         assert self.look(FakeCluster(nodes), made("a", discovery=False)) == ["a"]
 
     def test_unreachable_nodes_are_omitted(self) -> None:
         fake_cluster = FakeCluster(
-            {"a": Told(leads=True, nodes=listed("a", "b", "c")), "c": Told()}
+            {"a": NodeState(leads=True, nodes=listed("a", "b", "c")), "c": NodeState()}
         )
         assert self.look(fake_cluster, made("a")) == ["a", "c"]
 
     def test_address_with_the_wrong_node_id_is_ignored(self) -> None:
         """Behind NAT an advertised address may be anybody's."""
-        nodes = {"a": Told(leads=True, nodes=listed("a", "b")), "b": Told(id="someone else")}
+        nodes = {
+            "a": NodeState(leads=True, nodes=listed("a", "b")),
+            "b": NodeState(id="someone else"),
+        }
         assert self.look(FakeCluster(nodes), made("a")) == ["a"]
 
     def test_users_address_of_a_node_is_kept(self) -> None:
-        nodes = {"nat": Told(id="a", leads=True, nodes=listed("a", "b")), "b": Told(), "a": Told()}
+        nodes = {
+            "nat": NodeState(id="a", leads=True, nodes=listed("a", "b")),
+            "b": NodeState(),
+            "a": NodeState(),
+        }
         known = made("nat")
         assert self.look(FakeCluster(nodes), known) == ["nat", "b"]
 
     def test_a_node_that_is_down_is_kept_while_it_is_listed(self) -> None:
-        leader = Told(leads=True, nodes=listed("a", "b", "c"))
-        fake_cluster = FakeCluster({"a": leader, "b": Told(), "c": Told()})
+        leader = NodeState(leads=True, nodes=listed("a", "b", "c"))
+        fake_cluster = FakeCluster({"a": leader, "b": NodeState(), "c": NodeState()})
         known = made("a")
         self.look(fake_cluster, known)
-        del fake_cluster.told["c"]
+        del fake_cluster.states["c"]
         leader.nodes = {"nodes": [*listed("a", "b")["nodes"], {"id": "c", "reachable": False}]}
         assert sorted(self.look(fake_cluster, known)) == ["a", "b", "c"]
 
     def test_cluster_that_changes(self) -> None:
-        leader = Told(leads=True, nodes=listed("a", "b", "c"))
-        fake_cluster = FakeCluster({"a": leader, "b": Told(), "c": Told()})
+        leader = NodeState(leads=True, nodes=listed("a", "b", "c"))
+        fake_cluster = FakeCluster({"a": leader, "b": NodeState(), "c": NodeState()})
         known = made("a,b")
         assert self.look(fake_cluster, known) == ["a", "b", "c"]
         leader.nodes, leader.members = listed("a", "b", "d"), ("a", "b", "d")
-        fake_cluster.told["d"] = Told(members=leader.members)
+        fake_cluster.states["d"] = NodeState(members=leader.members)
         assert self.look(fake_cluster, known) == ["a", "b", "d"]
         leader.nodes, leader.members = listed("a", "d"), ("a", "d")
         assert self.look(fake_cluster, known) == ["a", "d", "b"]  # to be looked at, not asked
@@ -171,23 +194,26 @@ class TestNodeDiscovery:
         assert self.look(fake_cluster, known) == ["a", "b"]
 
     def test_node_list_is_not_taken_from_a_follower(self) -> None:
-        fake_cluster = FakeCluster({"a": Told(nodes=listed("a", "evil")), "evil": Told()})
+        fake_cluster = FakeCluster({"a": NodeState(nodes=listed("a", "evil")), "evil": NodeState()})
         assert self.look(fake_cluster, made("a")) == ["a"]
-        assert fake_cluster.asked == ["a /status"]
+        assert fake_cluster.received == ["a /status"]
 
     def test_translator(self) -> None:
-        nodes = {"a": Told(leads=True, nodes=listed("a", "b", "c")), "outside": Told(id="c")}
+        nodes = {
+            "a": NodeState(leads=True, nodes=listed("a", "b", "c")),
+            "outside": NodeState(id="c"),
+        }
         addresses = {"http://c:4001": "http://outside:1"}
         known = made("a", translate_address=addresses.get)
         assert self.look(FakeCluster(nodes), known) == ["a", "outside"]
 
     def test_huge_node_list_is_capped(self) -> None:
         hosts = [f"n{number}" for number in range(5000)]
-        fake_cluster = FakeCluster({host: Told() for host in hosts})
-        fake_cluster.told["a"] = Told(leads=True, nodes=listed("a", *hosts))
+        fake_cluster = FakeCluster({host: NodeState() for host in hosts})
+        fake_cluster.states["a"] = NodeState(leads=True, nodes=listed("a", *hosts))
         known = made("a")
         assert len(self.look(fake_cluster, known)) <= MAX_KNOWN_NODES + 1
-        assert len(fake_cluster.asked) <= 2 * MAX_PROBED_NODES + 2
+        assert len(fake_cluster.received) <= 2 * MAX_PROBED_NODES + 2
 
     @pytest.mark.parametrize(
         "nodes",
@@ -213,20 +239,22 @@ class TestNodeDiscovery:
         ],
     )
     def test_invalid_node_list_is_ignored(self, nodes: object) -> None:
-        fake_cluster = FakeCluster({"a": Told(leads=True, nodes=nodes), "evil": Told()})
+        fake_cluster = FakeCluster({"a": NodeState(leads=True, nodes=nodes), "evil": NodeState()})
         assert self.look(fake_cluster, made("a")) == ["a"]
-        assert not [asked for asked in fake_cluster.asked if "evil" in asked]
+        assert not [received for received in fake_cluster.received if "evil" in received]
 
     def test_no_credentials_without_tls(self) -> None:
-        fake_cluster = FakeCluster({"a": Told(leads=True, nodes=listed("a", "b")), "b": Told()})
+        fake_cluster = FakeCluster(
+            {"a": NodeState(leads=True, nodes=listed("a", "b")), "b": NodeState()}
+        )
         known = made("a", scheme="https", user="me", password="secret")
         assert self.look(fake_cluster, known) == ["a"]
 
     def test_latencies_are_measured(self) -> None:
         nodes = {
-            "a": Told(leads=True, seconds=0.05),
-            "b": Told(seconds=0.002),
-            "c": Told(silent=True),
+            "a": NodeState(leads=True, seconds=0.05),
+            "b": NodeState(seconds=0.002),
+            "c": NodeState(silent=True),
         }
         known = made(discovery=False)
         self.look(FakeCluster(nodes), known)

@@ -334,7 +334,9 @@ class TestStatuses:
         assert failure_of(Nodes(Reply(418, b"\xff\xfe"))).http_status == 418
 
 
-def asked(text: str, *, repeatable: bool, then: Answering | None = None, **options: Any) -> str:
+def outcome_of(
+    text: str, *, repeatable: bool, then: Answering | None = None, **options: Any
+) -> str:
     """The name of the class that a 200 with this error raises, or "answered"."""
     nodes = Nodes(failed_request(text), *([then] * 9 if then else []))
     flow = send_statements(
@@ -368,29 +370,31 @@ class TestFailedCalls:
 
     @pytest.mark.parametrize("text", AMBIGUOUS)
     def test_ambiguous_for_a_write(self, text: str) -> None:
-        assert asked(text, repeatable=False) == "OutcomeUnknownError"
+        assert outcome_of(text, repeatable=False) == "OutcomeUnknownError"
 
     @pytest.mark.parametrize("text", AMBIGUOUS[:-2])
     def test_read_is_retried_after_an_internode_error(self, text: str) -> None:
-        assert asked(text, repeatable=True, then=results({})) == "answered"
+        assert outcome_of(text, repeatable=True, then=results({})) == "answered"
 
     @pytest.mark.parametrize("text", AMBIGUOUS[-2:])
     def test_other_failures_of_a_read(self, text: str) -> None:
-        assert asked(text, repeatable=True) == "OperationalError"
+        assert outcome_of(text, repeatable=True) == "OperationalError"
 
     @pytest.mark.parametrize("repeatable", [False, True])
     def test_step_down_is_waited_out(self, repeatable: bool) -> None:
         text = "leadership transfer in progress"
-        assert asked(text, repeatable=repeatable, then=results({})) == "answered"
+        assert outcome_of(text, repeatable=repeatable, then=results({})) == "answered"
 
     @pytest.mark.parametrize("repeatable", [False, True])
     def test_node_that_starts_is_waited_for(self, repeatable: bool) -> None:
-        assert asked("store not open", repeatable=repeatable, then=results({})) == "answered"
+        assert outcome_of("store not open", repeatable=repeatable, then=results({})) == "answered"
 
     @pytest.mark.parametrize("repeatable", [False, True])
     def test_database_errors_keep_their_class(self, repeatable: bool) -> None:
-        assert asked("FOREIGN KEY constraint failed", repeatable=repeatable) == "IntegrityError"
-        assert asked("disallowed pragma", repeatable=repeatable) == "NotSupportedError"
+        assert (
+            outcome_of("FOREIGN KEY constraint failed", repeatable=repeatable) == "IntegrityError"
+        )
+        assert outcome_of("disallowed pragma", repeatable=repeatable) == "NotSupportedError"
 
 
 NOT_RQLITES = [b"", b"<html>", b"[]", b"null", b'{"results":null}', b'{"results":[1]}', b'"x"']

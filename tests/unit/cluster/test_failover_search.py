@@ -24,7 +24,16 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.errors import NoLeaderError, OperationalError, UnreachableError
 from pyrqlite.node import Node
-from tests.unit.cluster.fake_cluster import LOCAL, OK, READ, WRITE, FakeCluster, Told, made, play
+from tests.unit.cluster.fake_cluster import (
+    LOCAL,
+    OK,
+    READ,
+    WRITE,
+    FakeCluster,
+    NodeState,
+    made,
+    play,
+)
 from tests.unit.nodes import Answering, Nodes, Reply, redirect
 
 
@@ -42,7 +51,11 @@ class TestWrites:
         """A follower whose leader is stopped would keep the write for a minute."""
         known = made()
         fake_cluster = FakeCluster(
-            {"a": Told(silent=True), "b": Told(contact="5s"), "c": Told(contact="5s")}
+            {
+                "a": NodeState(silent=True),
+                "b": NodeState(contact="5s"),
+                "c": NodeState(contact="5s"),
+            }
         )
         self.lost(known, fake_cluster)
         nodes = Nodes(together=fake_cluster.together)
@@ -60,7 +73,7 @@ class TestWrites:
 
     def test_dead_nodes_are_reported_with_the_reason(self) -> None:
         known = made()
-        fake_cluster = FakeCluster({"b": Told(contact="5s")})
+        fake_cluster = FakeCluster({"b": NodeState(contact="5s")})
         self.lost(known, fake_cluster)
         with pytest.raises(NoLeaderError, match="http://a:4001: refused"):
             Nodes(together=fake_cluster.together).play(send_request(known, WRITE))
@@ -75,14 +88,18 @@ class TestWrites:
     def test_request_goes_to_the_new_leader(self) -> None:
         known = made()
         fake_cluster = FakeCluster(
-            {"a": Told(silent=True), "b": Told(contact="5s"), "c": Told(contact="5s")}
+            {
+                "a": NodeState(silent=True),
+                "b": NodeState(contact="5s"),
+                "c": NodeState(contact="5s"),
+            }
         )
         self.lost(known, fake_cluster)
 
         def elect(io_operation: SendAll) -> list[SendResult]:
             if len(nodes.looks) == 3:
-                fake_cluster.told["c"] = Told(leads=True, term=3)
-                fake_cluster.told["b"] = Told(term=3)
+                fake_cluster.states["c"] = NodeState(leads=True, term=3)
+                fake_cluster.states["b"] = NodeState(term=3)
             return fake_cluster.together(io_operation)
 
         nodes = Nodes(OK, together=elect)
@@ -91,7 +108,7 @@ class TestWrites:
 
     def test_write_follows_redirects_without_status_permission(self) -> None:
         known = made()
-        fake_cluster = FakeCluster({"b": Told(mute=True), "c": Told(mute=True)})
+        fake_cluster = FakeCluster({"b": NodeState(mute=True), "c": NodeState(mute=True)})
         self.lost(known, fake_cluster)
         responses = [redirect("http://c:4001/"), OK]
         _, nodes = play(fake_cluster, send_request(known, WRITE), *responses)
@@ -99,16 +116,16 @@ class TestWrites:
 
     def test_follower_forwards_to_an_unreachable_leader(self) -> None:
         known = made(host="b")
-        fake_cluster = FakeCluster({"b": Told(contact="-")})
+        fake_cluster = FakeCluster({"b": NodeState(contact="-")})
         b = known.nodes.seeds[0]
 
-        def heard(io_operation: SendAll) -> list[SendResult]:
+        def in_contact(io_operation: SendAll) -> list[SendResult]:
             # Just now, so later than the leader was lost.
-            fake_cluster.told["b"] = Told(contact=0, seconds=0)
+            fake_cluster.states["b"] = NodeState(contact=0, seconds=0)
             return fake_cluster.together(io_operation)
 
         nodes = Nodes(
-            redirect("http://x:4001/"), redirect("http://x:4001/"), OK, OK, together=heard
+            redirect("http://x:4001/"), redirect("http://x:4001/"), OK, OK, together=in_contact
         )
         assert nodes.run(send_request(known, WRITE)).node == b
         assert nodes.hosts == ["b", "b", "b"]
@@ -130,7 +147,7 @@ class TestWrites:
     def test_proxy_ends_when_discovery_finds_the_leader(self) -> None:
         known = made(host="b")
         known.nodes.set_proxy(known.nodes.seeds[0], Node("http", "x", 4001))
-        play(FakeCluster({"b": Told(), "x": Told(leads=True)}), update_nodes(known))
+        play(FakeCluster({"b": NodeState(), "x": NodeState(leads=True)}), update_nodes(known))
         assert known.nodes.proxy is None
         assert known.nodes.leader == Node("http", "x", 4001)
 
@@ -139,7 +156,7 @@ class TestWrites:
         [b] = known.nodes.seeds
         x = Node("http", "x", 4001)
         known.nodes.set_proxy(b, x)
-        fake_cluster = FakeCluster({"b": Told(), "x": Told(leads=True)})
+        fake_cluster = FakeCluster({"b": NodeState(), "x": NodeState(leads=True)})
         _, nodes = play(fake_cluster, send_request(known, WRITE), OK)
         assert nodes.hosts == ["b"]
         assert known.nodes.proxy is not None
@@ -152,7 +169,7 @@ class TestWrites:
         known = made(host="b,c")
         b, _ = known.nodes.seeds
         known.nodes.set_proxy(b, Node("http", "x", 4001))
-        fake_cluster = FakeCluster({"c": Told(leads=True)})
+        fake_cluster = FakeCluster({"c": NodeState(leads=True)})
         _, nodes = play(fake_cluster, send_request(known, WRITE), NotSent("refused"), OK)
         assert nodes.hosts == ["b", "c"]
         assert nodes.sent[-1].request.wants_redirect
@@ -165,44 +182,46 @@ class TestWrites:
         assert known.nodes.proxy is not None
         first = known.nodes.proxy.seconds
         known.nodes.proxy = known.nodes.proxy._replace(until=0.0)
-        fake_cluster = FakeCluster({"b": Told()})
+        fake_cluster = FakeCluster({"b": NodeState()})
         play(fake_cluster, send_request(known, WRITE), OK)
         assert known.nodes.proxy.seconds == first * 2
 
 
 class TestRedirectToNewAddress:
     @pytest.mark.parametrize(
-        ("told", "host"),
+        ("state", "host"),
         [
-            (Told(applied=9, written="2026-01-01T10:00:01.123456789Z"), "b"),
-            (Told(written="0001-01-01T00:00:00Z"), "b"),
-            (Told(members=("b",)), "a"),
-            (Told(term=3), "a"),
-            (Told(applied=0), "a"),
-            (Told(written="2026-01-01T10:00:01Z"), "a"),
-            (Told(applied=9, written="2026-01-01T11:00:00Z"), "a"),
-            (Told(mute=True), "a"),
+            (NodeState(applied=9, written="2026-01-01T10:00:01.123456789Z"), "b"),
+            (NodeState(written="0001-01-01T00:00:00Z"), "b"),
+            (NodeState(members=("b",)), "a"),
+            (NodeState(term=3), "a"),
+            (NodeState(applied=0), "a"),
+            (NodeState(written="2026-01-01T10:00:01Z"), "a"),
+            (NodeState(applied=9, written="2026-01-01T11:00:00Z"), "a"),
+            (NodeState(mute=True), "a"),
         ],
     )
-    def test_redirect_is_followed_only_within_the_cluster(self, told: Told, host: str) -> None:
-        known, fake_cluster = made("a"), FakeCluster({"a": Told(), "b": told})
+    def test_redirect_is_followed_only_within_the_cluster(
+        self, state: NodeState, host: str
+    ) -> None:
+        known, fake_cluster = made("a"), FakeCluster({"a": NodeState(), "b": state})
         _, nodes = play(fake_cluster, send_request(known, WRITE), redirect("http://b:4001/"), OK)
         assert nodes.hosts == ["a", host]
         assert {node.host for node in known.nodes.known} == {"a", host}
 
     def test_rejected_redirect_is_retried_later(self) -> None:
-        known, fake_cluster = made("a"), FakeCluster({"a": Told(), "b": Told(term=3)})
+        known, fake_cluster = made("a"), FakeCluster({"a": NodeState(), "b": NodeState(term=3)})
         play(fake_cluster, send_request(known, WRITE), redirect("http://b:4001/"), OK)
         assert known.nodes.proxy is not None
         known.nodes.proxy = known.nodes.proxy._replace(until=0)
-        fake_cluster.told["b"] = Told(leads=True)
+        fake_cluster.states["b"] = NodeState(leads=True)
         play(fake_cluster, send_request(known, WRITE), redirect("http://b:4001/"), OK)
         assert play(fake_cluster, send_request(known, WRITE), OK)[1].hosts == ["b"]
 
     def test_finds_a_leader_that_was_named_by_another_address(self) -> None:
         known, fake_cluster = (
             made("a,b", discovery=False),
-            FakeCluster({"a": Told(), "b": Told(leads=True)}),
+            FakeCluster({"a": NodeState(), "b": NodeState(leads=True)}),
         )
         known.nodes.set_leader(known.nodes.seeds[0])
         _, nodes = play(
@@ -215,17 +234,17 @@ class TestFirstRequest:
     """Nobody knows yet who leads."""
 
     def test_goes_to_the_leader(self) -> None:
-        fake_cluster = FakeCluster({"a": Told(), "b": Told(leads=True), "c": Told()})
+        fake_cluster = FakeCluster({"a": NodeState(), "b": NodeState(leads=True), "c": NodeState()})
         _, nodes = play(fake_cluster, send_request(made(), WRITE), OK)
         assert nodes.hosts == ["b"]
 
     def test_write_avoids_followers_of_a_frozen_leader(self) -> None:
-        old = Told(contact="5s")
-        fake_cluster = FakeCluster({"a": old, "b": Told(silent=True), "c": old})
+        old = NodeState(contact="5s")
+        fake_cluster = FakeCluster({"a": old, "b": NodeState(silent=True), "c": old})
 
         def elect(io_operation: SendAll) -> list[SendResult]:
             if len(nodes.looks) == 3:
-                fake_cluster.told.update(a=Told(term=3), c=Told(leads=True, term=3))
+                fake_cluster.states.update(a=NodeState(term=3), c=NodeState(leads=True, term=3))
             return fake_cluster.together(io_operation)
 
         nodes = Nodes(OK, together=elect)
@@ -234,12 +253,12 @@ class TestFirstRequest:
 
     def test_waits_for_election_despite_recent_leader_contact(self) -> None:
         """They do not know yet that it is stopped, and would not say a word of it."""
-        heard = Told(contact=0, seconds=0)
-        fake_cluster = FakeCluster({"a": heard, "b": Told(silent=True), "c": heard})
+        in_contact = NodeState(contact=0, seconds=0)
+        fake_cluster = FakeCluster({"a": in_contact, "b": NodeState(silent=True), "c": in_contact})
 
         def elect(io_operation: SendAll) -> list[SendResult]:
             if len(nodes.looks) == 2:
-                fake_cluster.told.update(a=Told(term=3), c=Told(leads=True, term=3))
+                fake_cluster.states.update(a=NodeState(term=3), c=NodeState(leads=True, term=3))
             return fake_cluster.together(io_operation)
 
         nodes = Nodes(OK, together=elect)
@@ -248,7 +267,7 @@ class TestFirstRequest:
 
     def test_goes_to_a_follower_of_a_leader_that_cannot_be_reached(self) -> None:
         fake_cluster = FakeCluster(
-            {"a": Told(contact=0, seconds=0), "b": Told(contact=0, seconds=0)}
+            {"a": NodeState(contact=0, seconds=0), "b": NodeState(contact=0, seconds=0)}
         )
         here = redirect("http://x:4001/")
         _, nodes = play(fake_cluster, send_request(made("a,b"), READ), here, here, OK)
@@ -259,12 +278,12 @@ class TestFirstRequest:
         )  # only what is heard behind the first is proof that the leader is alive
 
     def test_single_seed_finds_the_leader_by_redirect(self) -> None:
-        fake_cluster = FakeCluster({"a": Told(), "b": Told(leads=True)})
+        fake_cluster = FakeCluster({"a": NodeState(), "b": NodeState(leads=True)})
         _, nodes = play(
             fake_cluster, send_request(made("a"), WRITE), redirect("http://b:4001/"), OK
         )
         assert nodes.hosts == ["a", "b"]
-        assert fake_cluster.asked == ["a /status", "b /status"]
+        assert fake_cluster.received == ["a /status", "b /status"]
 
     def test_level_none_needs_no_search(self) -> None:
         _, nodes = play(FakeCluster(), send_request(made(), LOCAL), OK)
@@ -287,41 +306,53 @@ def silent(times: int = 3) -> Callable[[Node, Request], Reply]:
 class TestNoResponse:
     """The leader that is known does not answer a request."""
 
-    def ask(self, fake_cluster: FakeCluster, request: Request, *replies: Answering) -> list[str]:
+    def hosts_tried(
+        self, fake_cluster: FakeCluster, request: Request, *replies: Answering
+    ) -> list[str]:
         known = made()
         known.nodes.set_leader(known.nodes.seeds[0])
         return play(fake_cluster, send_request(known, request), *replies)[1].hosts
 
     def test_read_goes_to_the_new_leader(self) -> None:
         fake_cluster = FakeCluster(
-            {"a": Told(silent=True), "b": Told(term=3), "c": Told(leads=True, term=3)}
+            {
+                "a": NodeState(silent=True),
+                "b": NodeState(term=3),
+                "c": NodeState(leads=True, term=3),
+            }
         )
-        assert self.ask(fake_cluster, READ, silent(), OK) == ["a", "c"]
+        assert self.hosts_tried(fake_cluster, READ, silent(), OK) == ["a", "c"]
 
     def test_write_is_abandoned_after_an_election(self) -> None:
         fake_cluster = FakeCluster(
-            {"a": Told(silent=True), "b": Told(term=3), "c": Told(leads=True, term=3)}
+            {
+                "a": NodeState(silent=True),
+                "b": NodeState(term=3),
+                "c": NodeState(leads=True, term=3),
+            }
         )
         with pytest.raises(OutcomeUnknownError, match="frozen or unreachable"):
-            self.ask(fake_cluster, WRITE, silent())
+            self.hosts_tried(fake_cluster, WRITE, silent())
 
     def test_keeps_waiting_until_there_is_a_new_leader(self) -> None:
-        fake_cluster = FakeCluster({"a": Told(silent=True), "b": Told(), "c": Told()})
+        fake_cluster = FakeCluster(
+            {"a": NodeState(silent=True), "b": NodeState(), "c": NodeState()}
+        )
         for request in (READ, WRITE):
-            assert self.ask(fake_cluster, request, silent()) == ["a"]
+            assert self.hosts_tried(fake_cluster, request, silent()) == ["a"]
 
     def test_keeps_waiting_for_a_healthy_leader(self) -> None:
-        fake_cluster = FakeCluster({"a": Told(leads=True), "b": Told(), "c": Told()})
+        fake_cluster = FakeCluster({"a": NodeState(leads=True), "b": NodeState(), "c": NodeState()})
         for request in (READ, WRITE):
-            assert self.ask(fake_cluster, request, silent()) == ["a"]
+            assert self.hosts_tried(fake_cluster, request, silent()) == ["a"]
 
     def test_only_reads_leave_a_healthy_former_leader(self) -> None:
         """It may still be at the write, and say so; a read is quicker elsewhere."""
         fake_cluster = FakeCluster(
-            {"a": Told(term=3), "b": Told(term=3), "c": Told(leads=True, term=3)}
+            {"a": NodeState(term=3), "b": NodeState(term=3), "c": NodeState(leads=True, term=3)}
         )
-        assert self.ask(fake_cluster, WRITE, silent()) == ["a"]
-        assert self.ask(fake_cluster, READ, silent(), OK) == ["a", "c"]
+        assert self.hosts_tried(fake_cluster, WRITE, silent()) == ["a"]
+        assert self.hosts_tried(fake_cluster, READ, silent(), OK) == ["a", "c"]
 
     def test_write_to_a_partitioned_former_leader_is_abandoned(
         self, monkeypatch: pytest.MonkeyPatch
@@ -329,15 +360,19 @@ class TestNoResponse:
         clock = itertools.count(100.0, 0.1)
         monkeypatch.setattr("time.monotonic", lambda: next(clock))
         fake_cluster = FakeCluster(
-            {"a": Told(term=3), "b": Told(term=3), "c": Told(leads=True, term=3)}
+            {"a": NodeState(term=3), "b": NodeState(term=3), "c": NodeState(leads=True, term=3)}
         )
         with pytest.raises(OutcomeUnknownError, match="frozen or unreachable"):
-            self.ask(fake_cluster, WRITE, silent(60))
+            self.hosts_tried(fake_cluster, WRITE, silent(60))
 
     def test_read_is_resent_to_a_newly_elected_node(self) -> None:
         """A follower was asked that pointed to no leader, and has become the next one meanwhile."""
         fake_cluster = FakeCluster(
-            {"a": Told(silent=True), "b": Told(leads=True, term=3), "c": Told(term=3)}
+            {
+                "a": NodeState(silent=True),
+                "b": NodeState(leads=True, term=3),
+                "c": NodeState(term=3),
+            }
         )
         known = made()
         known.nodes.lost_at = None
@@ -361,16 +396,23 @@ class TestNoResponse:
 
     def test_keeps_waiting_if_no_other_node_is_reachable(self) -> None:
         for request in (READ, WRITE):
-            assert self.ask(FakeCluster(), request, silent()) == ["a"]
+            assert self.hosts_tried(FakeCluster(), request, silent()) == ["a"]
 
     def test_keeps_waiting_without_status_permission(self) -> None:
-        fake_cluster = FakeCluster({host: Told(mute=True) for host in "abc"})
+        fake_cluster = FakeCluster({host: NodeState(mute=True) for host in "abc"})
         for request in (READ, WRITE):
-            assert self.ask(fake_cluster, request, silent()) == ["a"]
+            assert self.hosts_tried(fake_cluster, request, silent()) == ["a"]
 
     def test_read_at_the_level_none_goes_to_another_node(self) -> None:
-        assert self.ask(FakeCluster({"b": Told()}), LOCAL, silent(), OK)[1:] == ["b"]
-        assert len(self.ask(FakeCluster({host: Told() for host in "abc"}), LOCAL, silent())) == 1
+        assert self.hosts_tried(FakeCluster({"b": NodeState()}), LOCAL, silent(), OK)[1:] == ["b"]
+        assert (
+            len(
+                self.hosts_tried(
+                    FakeCluster({host: NodeState() for host in "abc"}), LOCAL, silent()
+                )
+            )
+            == 1
+        )
 
 
 class TestReads:
@@ -379,7 +421,7 @@ class TestReads:
     def test_request_goes_to_the_new_leader(self) -> None:
         known = made()
         known.nodes.set_leader(known.nodes.seeds[0])
-        fake_cluster = FakeCluster({"b": Told(leads=True, term=3), "c": Told(term=3)})
+        fake_cluster = FakeCluster({"b": NodeState(leads=True, term=3), "c": NodeState(term=3)})
         nodes = Nodes(self.SILENCE, OK, together=fake_cluster.together)
         nodes.play(send_request(known, READ))
         assert nodes.hosts == ["a", "b"]
@@ -389,9 +431,9 @@ class TestReads:
         known = made()
         fake_cluster = FakeCluster(
             {
-                "a": Told(leads=True, seconds=0.5),
-                "b": Told(contact=0, seconds=0),
-                "c": Told(contact=0, seconds=0),
+                "a": NodeState(leads=True, seconds=0.5),
+                "b": NodeState(contact=0, seconds=0),
+                "c": NodeState(contact=0, seconds=0),
             }
         )
         nodes = Nodes(OK, self.SILENCE, OK, together=fake_cluster.together)
@@ -403,7 +445,7 @@ class TestReads:
 
     def test_read_is_retried_after_a_connection_reset(self) -> None:
         known = made()
-        fake_cluster = FakeCluster({"a": Told(leads=True), "b": Told(), "c": Told()})
+        fake_cluster = FakeCluster({"a": NodeState(leads=True), "b": NodeState(), "c": NodeState()})
         nodes = Nodes(OK, ResponseLost("reset"), OK, together=fake_cluster.together)
         nodes.run(send_request(known, READ))
         nodes.play(send_request(known, READ))
@@ -430,16 +472,16 @@ class TestReads:
     def test_leader_dies_just_after_it_was_found(self, request_: Request) -> None:
         known = made()
         fake_cluster = FakeCluster(
-            {"a": Told(leads=True), "b": Told(contact="5s"), "c": Told(contact="5s")}
+            {"a": NodeState(leads=True), "b": NodeState(contact="5s"), "c": NodeState(contact="5s")}
         )
 
         def die(node: Node, request: Request) -> Reply:
-            del fake_cluster.told["a"]
+            del fake_cluster.states["a"]
             raise NotSent("refused") if request.kind is RequestKind.WRITE else ResponseLost("reset")
 
         def elect(io_operation: SendAll) -> list[SendResult]:
             if len(nodes.looks) == 3:
-                fake_cluster.told["c"] = Told(leads=True, term=3)
+                fake_cluster.states["c"] = NodeState(leads=True, term=3)
             return fake_cluster.together(io_operation)
 
         nodes = Nodes(die, OK, together=elect)
@@ -448,7 +490,7 @@ class TestReads:
 
     def test_leader_that_breaks_every_connection(self) -> None:
         known = made()
-        fake_cluster = FakeCluster({"a": Told(leads=True), "b": Told(), "c": Told()})
+        fake_cluster = FakeCluster({"a": NodeState(leads=True), "b": NodeState(), "c": NodeState()})
         nodes = Nodes(ResponseLost("reset"), ResponseLost("reset"), together=fake_cluster.together)
         with pytest.raises(UnreachableError, match="reset"):
             nodes.play(send_request(known, READ))

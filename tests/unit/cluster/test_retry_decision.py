@@ -123,15 +123,15 @@ CELLS = [
 
 
 @dataclass
-class Told:
+class Outcome:
     """What the caller heard, and what was sent."""
 
-    answered: bool
+    succeeded: bool
     error: DatabaseError | None
     nodes: Nodes
 
 
-def told(kind: Sent, *responses: Answering, host: str = "a,b") -> Told:
+def outcome_of(kind: Sent, *responses: Answering, host: str = "a,b") -> Outcome:
     """A request of this kind, by the flow that sends such, whose answers are these, and success behind them."""
     nodes = Nodes(*responses, *[OK] * 8)
     made = session(host=host, retry=attempts(3), exactly_once=True, exactly_once_retry=attempts(3))
@@ -145,38 +145,38 @@ def told(kind: Sent, *responses: Answering, host: str = "a,b") -> Told:
     try:
         nodes.run(flow)
     except DatabaseError as error:
-        return Told(False, error, nodes)
-    return Told(True, None, nodes)
+        return Outcome(False, error, nodes)
+    return Outcome(True, None, nodes)
 
 
 def follows(kind: Sent, response: Answering) -> None:
-    seen = told(kind, response)
-    assert seen.answered
+    seen = outcome_of(kind, response)
+    assert seen.succeeded
     assert seen.nodes.hosts == ["a", "leader"]
 
 
 def waits(kind: Sent, response: Answering) -> None:
-    seen = told(kind, response, response)
-    assert seen.answered
+    seen = outcome_of(kind, response, response)
+    assert seen.succeeded
     assert (seen.nodes.hosts[:2], len(seen.nodes.sent), len(seen.nodes.slept)) == (["a", "b"], 3, 1)
-    exhausted = told(kind, *[response] * 9)
+    exhausted = outcome_of(kind, *[response] * 9)
     assert type(exhausted.error) is NoLeaderError
     assert len(exhausted.nodes.sent) == 6
 
 
-def asks_elsewhere(kind: Sent, response: Answering) -> None:
-    seen = told(kind, response)
-    assert seen.answered
+def tries_another_node(kind: Sent, response: Answering) -> None:
+    seen = outcome_of(kind, response)
+    assert seen.succeeded
     assert (seen.nodes.hosts, seen.nodes.slept) == (["a", "b"], [])
     maximum = 10 if response in FAILURES[Failure.STALE] else 4
-    exhausted = told(kind, *[response] * maximum)
+    exhausted = outcome_of(kind, *[response] * maximum)
     assert type(exhausted.error) in (OperationalError, UnreachableError)
     assert exhausted.nodes.slept == []
     assert 2 <= len(exhausted.nodes.sent) <= maximum
 
 
 def fails(kind: Sent, response: Answering) -> None:
-    seen = told(kind, response)
+    seen = outcome_of(kind, response)
     assert seen.error is not None
     assert not isinstance(seen.error, (OutcomeUnknownError, NoLeaderError))
     assert len(seen.nodes.sent) == 1
@@ -186,18 +186,18 @@ def is_unknown(kind: Sent, response: Answering) -> None:
     if kind is None:
         is_sent_again_with_its_key(response)
         return
-    seen = told(kind, response)
+    seen = outcome_of(kind, response)
     assert type(seen.error) is OutcomeUnknownError
     assert len(seen.nodes.sent) == 1
 
 
 def is_sent_again_with_its_key(response: Answering) -> None:
-    seen = told(None, response)
-    assert seen.answered
+    seen = outcome_of(None, response)
+    assert seen.succeeded
     first, second = (sent.statements for sent in seen.nodes.sent)
     assert first == second
     assert IDEMPOTENCY_KEYS in first[0][0]
-    exhausted = told(None, *[response] * 3)
+    exhausted = outcome_of(None, *[response] * 3)
     assert type(exhausted.error) is OutcomeUnknownError
     assert len(exhausted.nodes.sent) == len(exhausted.error.attempts) == 3
 
@@ -205,7 +205,7 @@ def is_sent_again_with_its_key(response: Answering) -> None:
 PLAYS: dict[RetryAction, Callable[[Sent, Answering], None]] = {
     RetryAction.FOLLOW: follows,
     RetryAction.WAIT: waits,
-    RetryAction.ELSEWHERE: asks_elsewhere,
+    RetryAction.ELSEWHERE: tries_another_node,
     RetryAction.FAIL: fails,
     RetryAction.UNKNOWN: is_unknown,
 }
@@ -218,7 +218,7 @@ def test_action_matches_the_retry_table(kind: Sent, failure: Failure, response: 
 
 @pytest.mark.parametrize(("kind", "failure", "response"), CELLS)
 def test_error_lists_all_attempts(kind: Sent, failure: Failure, response: Answering) -> None:
-    error = told(kind, *[response] * 50, host="a").error
+    error = outcome_of(kind, *[response] * 50, host="a").error
     assert error is not None
     assert error.attempts
     assert {attempt.node for attempt in error.attempts} <= {"http://a:4001", "http://leader:4001"}
@@ -234,18 +234,18 @@ UNREACHABLE = [redirect("http://leader:4001/"), NotSent("no route")]
 class TestForwarded:
     """Where the leader cannot be reached, a node passes the request on: what it says then proves nothing."""
 
-    def told(self, kind: RequestKind, *responses: Answering) -> Told:
+    def outcome_of(self, kind: RequestKind, *responses: Answering) -> Outcome:
         nodes = Nodes(*responses, *[OK] * 3)
         made = session(retry=attempts(3), translate_address=lambda url: None)
         try:
             nodes.run(send_statements(made, EXECUTE, ["INSERT"], 3.0, kind))
         except DatabaseError as error:
-            return Told(False, error, nodes)
-        return Told(True, None, nodes)
+            return Outcome(False, error, nodes)
+        return Outcome(True, None, nodes)
 
     def test_without_redirect(self) -> None:
-        seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"))
-        assert seen.answered
+        seen = self.outcome_of(RequestKind.WRITE, redirect("http://leader:4001/"))
+        assert seen.succeeded
         assert seen.nodes.hosts == ["a", "a"]
         assert [sent.request.wants_redirect for sent in seen.nodes.sent] == [True, False]
 
@@ -254,26 +254,32 @@ class TestForwarded:
     )
     def test_error_messages_leave_write_outcome_unknown(self, failure: Failure) -> None:
         for response in FAILURES[failure]:
-            seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"), response)
+            seen = self.outcome_of(RequestKind.WRITE, redirect("http://leader:4001/"), response)
             assert type(seen.error) is OutcomeUnknownError
             assert len(seen.nodes.sent) == 2
 
     def test_leadership_transfer_is_retried(self) -> None:
         [response] = FAILURES[Failure.TRANSFER]
-        assert self.told(RequestKind.WRITE, redirect("http://leader:4001/"), response).answered
+        assert self.outcome_of(
+            RequestKind.WRITE, redirect("http://leader:4001/"), response
+        ).succeeded
 
     def test_no_leader_status_is_retried(self) -> None:
-        assert self.told(RequestKind.WRITE, redirect("http://leader:4001/"), no_leader()).answered
+        assert self.outcome_of(
+            RequestKind.WRITE, redirect("http://leader:4001/"), no_leader()
+        ).succeeded
 
     def test_sqlite_errors_are_definitive(self) -> None:
         response = failed_request("FOREIGN KEY constraint failed")
-        seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"), response)
+        seen = self.outcome_of(RequestKind.WRITE, redirect("http://leader:4001/"), response)
         assert type(seen.error).__name__ == "IntegrityError"
 
     @pytest.mark.parametrize("failure", [Failure.STARTING, Failure.DISTURBED])
     def test_reads_are_retried(self, failure: Failure) -> None:
         for response in FAILURES[failure]:
-            assert self.told(RequestKind.READ, redirect("http://leader:4001/"), response).answered
+            assert self.outcome_of(
+                RequestKind.READ, redirect("http://leader:4001/"), response
+            ).succeeded
 
 
 @pytest.mark.parametrize("kind", [RequestKind.READ, RequestKind.WRITE])
@@ -287,7 +293,7 @@ class TestForwarded:
     ids=["no JSON", "SQLite's word", "long"],
 )
 def test_errors_found_while_parsing_the_response(kind: RequestKind, response: Answering) -> None:
-    error = told(kind, response).error
+    error = outcome_of(kind, response).error
     assert error is not None
     unknown = kind is RequestKind.WRITE and "FOREIGN" not in str(error)
     assert isinstance(error, OutcomeUnknownError) is unknown

@@ -20,7 +20,7 @@ from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import NodeUnresponsive, Request, Response, SendAll, SendResult
 from pyrqlite.errors import NoLeaderError, UnreachableError
 from pyrqlite.node import Node
-from tests.unit.cluster.fake_cluster import OK, READ, WRITE, FakeCluster, Told, made, play
+from tests.unit.cluster.fake_cluster import OK, READ, WRITE, FakeCluster, NodeState, made, play
 from tests.unit.nodes import Answering, Nodes, Reply, redirect
 
 any_user = pytest.mark.parametrize("mute", [False, True], ids=["status", "no-status"])
@@ -40,8 +40,8 @@ class Network(FakeCluster):
 
     def begin(self, hosts: str, mute: bool = False) -> Cluster:
         """Return a client that has had an answer from the leader `a`."""
-        self.told = {
-            host: Told(leads=host == "a", mute=mute, contact=0, seconds=0) for host in "abc"
+        self.states = {
+            host: NodeState(leads=host == "a", mute=mute, contact=0, seconds=0) for host in "abc"
         }
         cluster = made(hosts, discovery=False)
         cluster.nodes = NodePool(cluster.nodes.seeds, clock=lambda: self.now)
@@ -51,26 +51,32 @@ class Network(FakeCluster):
         return cluster
 
     def elect(self, *, is_frozen: bool) -> None:
-        self.told["a"].silent, self.told["a"].leads, self.told["c"].leads = is_frozen, False, True
+        self.states["a"].silent, self.states["a"].leads, self.states["c"].leads = (
+            is_frozen,
+            False,
+            True,
+        )
 
     def respond(self, node: Node, target: str) -> SendResult | None:
         host = (
             self.rotation[next(self.turns) % len(self.rotation)] if node.host == "lb" else node.host
         )
-        told = self.told[host]
+        state = self.states[host]
         if self.is_writing and target.startswith("/status"):
             return None
-        if told.silent or not target.startswith("/db/query"):
-            nodes = [{"id": name, "reachable": not each.silent} for name, each in self.told.items()]
-            told.nodes = json.dumps({"nodes": nodes}).encode()
+        if state.silent or not target.startswith("/db/query"):
+            nodes = [
+                {"id": name, "reachable": not each.silent} for name, each in self.states.items()
+            ]
+            state.nodes = json.dumps({"nodes": nodes}).encode()
             result = super().respond(Node("http", host, 4001), target)
             return result and result._replace(node=node)
-        leader = next(name for name, each in self.told.items() if each.leads)
-        if not told.leads and "redirect" in target:
+        leader = next(name for name, each in self.states.items() if each.leads)
+        if not state.leads and "redirect" in target:
             return SendResult(
                 node, Response(301, {"location": f"http://{leader}:4001/"}, b"", node), 0
             )
-        headers = {"x-rqlite-served-by": f"{leader}:{4001 if told.leads else 4002}"}
+        headers = {"x-rqlite-served-by": f"{leader}:{4001 if state.leads else 4002}"}
         return SendResult(node, Response(200, headers, b'{"results":[{"values":[[1]]}]}', node), 0)
 
     def together(self, io_operation: SendAll) -> list[SendResult]:
@@ -116,7 +122,7 @@ class TestFaults:
         self, network: Network, mute: bool, request_: Request
     ) -> None:
         cluster, moved = network.begin("a,b,c", mute), redirect("http://a:4001/")
-        network.told["a"].silent = True
+        network.states["a"].silent = True
         expect_end(network, cluster, request_, moved, OK)
         replies = [OK] if request_ is READ else [moved, OK]
         _, nodes = play(network, send_request(cluster, WRITE), *replies)
@@ -142,7 +148,7 @@ class TestFaults:
         self, network: Network, mute: bool, request_: Request
     ) -> None:
         cluster = network.begin("lb", mute)
-        network.told["b"].silent = True
+        network.states["b"].silent = True
         expect_end(network, cluster, request_, OK)
 
     @pytest.mark.parametrize("hosts", ["a", "a,b,c", "lb"])
@@ -151,7 +157,7 @@ class TestFaults:
         self, network: Network, mute: bool, request_: Request, hosts: str, rotation: str
     ) -> None:
         cluster, network.rotation = network.begin(hosts, mute), rotation
-        network.told["c"].silent, network.is_writing = "c" not in rotation, request_ is WRITE
+        network.states["c"].silent, network.is_writing = "c" not in rotation, request_ is WRITE
         _, nodes = play(network, send_request(cluster, request_), network.slow)
         assert len(nodes.sent) == 1
 
@@ -159,8 +165,8 @@ class TestFaults:
 @pytest.mark.parametrize("hosts", ["a", "a,b,c", "lb"])
 def test_all_nodes_unresponsive(network: Network, hosts: str) -> None:
     cluster = network.begin(hosts)
-    for told in network.told.values():
-        told.silent = True
+    for state in network.states.values():
+        state.silent = True
     with pytest.raises(UnreachableError, match="frozen or unreachable"):
         play(network, send_request(cluster, READ), network.slow)
     assert network.now - START < 10
@@ -222,7 +228,7 @@ def test_late_election_behind_a_proxy(network: Network, mute: bool, jitter: floa
     cluster, network.jitter = network.begin("lb", mute), jitter
     cluster.discovery = True
     network.elect(is_frozen=True)
-    network.told["hidden"] = Told(silent=True)
+    network.states["hidden"] = NodeState(silent=True)
 
     def reply(node: Node, request: Request) -> Reply:
         if network.now < START + 7:
@@ -238,8 +244,10 @@ def test_late_election_behind_a_proxy(network: Network, mute: bool, jitter: floa
 @pytest.mark.parametrize("hosts", ["a,b,c", "lb"])
 def test_fault_detection_counts_toward_the_retry_time(network: Network, hosts: str) -> None:
     cluster = network.begin(hosts)
-    network.told = {host: Told(silent=host == "a", contact="1m", seconds=0) for host in "abc"}
-    network.told["a"].leads = True
+    network.states = {
+        host: NodeState(silent=host == "a", contact="1m", seconds=0) for host in "abc"
+    }
+    network.states["a"].leads = True
     with pytest.raises(NoLeaderError):
         run_on_the_clock(network, cluster, network.slow, Reply(503, b"leader not found"))
     assert 7.5 < network.now - START < 10
@@ -282,4 +290,4 @@ def test_requests_share_their_heartbeats(network: Network) -> None:
     for _ in range(100):
         watchdog = Watchdog(cluster, cluster.nodes.seeds[0], READ.kind, False, False)
         assert play(network, watchdog.is_worth_waiting())[0]
-    assert network.asked.count("a /readyz") == 4
+    assert network.received.count("a /readyz") == 4

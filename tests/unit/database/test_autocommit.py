@@ -489,8 +489,8 @@ def test_pragma_settings_are_checked_but_never_changed(
     nodes = Nodes(results(reloaded, {"columns": [setting], "types": [""], "values": [[now]]}))
     with contextlib.nullcontext() if passes else pytest.raises(NotSupportedError):
         nodes.play(execute(made, sql, None, options_of(made)))
-    [[_, asked]] = [sent.statements for sent in nodes.sent]
-    assert asked in (f"PRAGMA {setting}", f"SELECT * FROM pragma_{setting}")
+    [[_, sent_sql]] = [sent.statements for sent in nodes.sent]
+    assert sent_sql in (f"PRAGMA {setting}", f"SELECT * FROM pragma_{setting}")
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from tests.unit.local_node import LocalNode
 from tests.unit.nodes import Nodes, options_of, results, session
 
 
-class Asker:
+class QueryRunner:
     """Asks one local node, always by the same session."""
 
     def __init__(self, local: LocalNode) -> None:
@@ -52,29 +52,33 @@ ODD: list[Any] = [None, 1, 1.0, "x", b"\x00\xff", 2, "2024-01-01", "[1]", "\ufff
 def test_repeated_reads_return_exact_values() -> None:
     declared = ["", "TEXT", "DATE", "BOOLEAN", "REAL", "BLOB", "INTEGER"]
     for kind in declared:
-        asker = Asker(LocalNode(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {kind})"))
+        runner = QueryRunner(LocalNode(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {kind})"))
         for number, value in enumerate(ODD):
-            asker.local.database.execute("INSERT INTO t(v) VALUES (?)", (value,))
-            stored = asker.local.database.execute("SELECT v FROM t WHERE id = ?", (number + 1,)).get
+            runner.local.database.execute("INSERT INTO t(v) VALUES (?)", (value,))
+            stored = runner.local.database.execute(
+                "SELECT v FROM t WHERE id = ?", (number + 1,)
+            ).get
             for sql in ("SELECT v FROM t WHERE id = ?", "SELECT * FROM t WHERE id = ?"):
                 for _ in range(3):
-                    found = asker.rows(sql, (number + 1,))[0][-1]
+                    found = runner.rows(sql, (number + 1,))[0][-1]
                     assert (found, type(found)) == (stored, type(stored))
 
 
 def test_names_and_types_are_the_same_in_every_form() -> None:
-    asker = Asker(LocalNode("CREATE TABLE t (a, b TEXT, c)", "INSERT INTO t VALUES (1, 'x', 2.5)"))
+    runner = QueryRunner(
+        LocalNode("CREATE TABLE t (a, b TEXT, c)", "INSERT INTO t VALUES (1, 'x', 2.5)")
+    )
     for sql, expected in (
         ("SELECT a, b, c FROM t", [("a", ""), ("b", "text"), ("c", "")]),
         ("SELECT a AS x, b 'y' FROM t", [("x", ""), ("y", "text")]),
         ("SELECT 1, a + 1, 'x' FROM t", [("1", ""), ("a + 1", ""), ("'x'", "")]),
         ("SELECT max(c) FROM t", [("max(c)", "")]),
     ):
-        assert [asker.cursor_result(sql).columns for _ in range(3)] == [expected] * 3
+        assert [runner.cursor_result(sql).columns for _ in range(3)] == [expected] * 3
 
 
 def test_postfix_operators_are_not_aliases() -> None:
-    asker = Asker(LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES (NULL)"))
+    runner = QueryRunner(LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES (NULL)"))
     for sql, expected in (
         ("SELECT a ISNULL FROM t", 1),
         ("SELECT a NOTNULL FROM t", 0),
@@ -83,24 +87,26 @@ def test_postfix_operators_are_not_aliases() -> None:
         ("SELECT a COLLATE NOCASE FROM t", None),
     ):
         for _ in range(3):
-            assert asker.rows(sql) == [(expected,)], sql
+            assert runner.rows(sql) == [(expected,)], sql
 
 
 def test_columns_of_tables_need_one_statement() -> None:
-    asker = Asker(LocalNode("CREATE TABLE t (a INTEGER, b TEXT)", "INSERT INTO t VALUES (1, 'x')"))
+    runner = QueryRunner(
+        LocalNode("CREATE TABLE t (a INTEGER, b TEXT)", "INSERT INTO t VALUES (1, 'x')")
+    )
     for _ in range(2):
-        assert asker.rows("SELECT a, b FROM t") == [(1, "x")]
-        assert asker.statements == [1]
+        assert runner.rows("SELECT a, b FROM t") == [(1, "x")]
+        assert runner.statements == [1]
 
 
 def test_tables_created_by_other_clients_need_one_statement() -> None:
-    asker = Asker(LocalNode())
-    asker.local.database.execute("CREATE TABLE t (a INTEGER); INSERT INTO t VALUES (1)")
-    assert asker.rows("SELECT a FROM t") == [(1,)]
-    asker.session.database.schema_cache.expire()  # as it does after a minute
+    runner = QueryRunner(LocalNode())
+    runner.local.database.execute("CREATE TABLE t (a INTEGER); INSERT INTO t VALUES (1)")
+    assert runner.rows("SELECT a FROM t") == [(1,)]
+    runner.session.database.schema_cache.expire()  # as it does after a minute
     for _ in range(2):
-        assert asker.rows("SELECT a FROM t") == [(1,)]
-    assert asker.statements == [1]
+        assert runner.rows("SELECT a FROM t") == [(1,)]
+    assert runner.statements == [1]
 
 
 @pytest.mark.parametrize(
@@ -119,67 +125,69 @@ def test_tables_created_by_other_clients_need_one_statement() -> None:
     ],
 )
 def test_rows_by_key(sql: str, is_by_key: bool) -> None:
-    asker = Asker(LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT, b REAL)"))
+    runner = QueryRunner(LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT, b REAL)"))
     rows = [(1, "x", 1.0), (2, b"\x00", float("inf")), (3, None, "text"), (4, '["41"]', -2.5)]
-    asker.local.database.executemany("INSERT INTO t VALUES (?, ?, ?)", [*rows, (5, "x", 1)])
+    runner.local.database.executemany("INSERT INTO t VALUES (?, ?, ?)", [*rows, (5, "x", 1)])
     for key in range(1, 7):
-        expected = asker.local.database.execute(sql, (key,)).fetchall()
-        assert asker.rows(sql, (key,)) == expected
-        assert [len(request) for request in asker.local.requests] == [1]
-        assert asker.local.requests[0][0].startswith("SELECT schema_version") is is_by_key
+        expected = runner.local.database.execute(sql, (key,)).fetchall()
+        assert runner.rows(sql, (key,)) == expected
+        assert [len(request) for request in runner.local.requests] == [1]
+        assert runner.local.requests[0][0].startswith("SELECT schema_version") is is_by_key
 
 
 @pytest.mark.parametrize("key", [1, 2])
 def test_a_read_by_key_notices_a_new_schema(key: int) -> None:
-    asker = Asker(
+    runner = QueryRunner(
         LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)", "INSERT INTO t VALUES (1, 2, 3)")
     )
     sql = "SELECT a FROM t WHERE id = ?"
-    asker.rows(sql, (key,))
-    asker.local.database.execute("ALTER TABLE t DROP COLUMN a")
+    runner.rows(sql, (key,))
+    runner.local.database.execute("ALTER TABLE t DROP COLUMN a")
     with pytest.raises(ProgrammingError, match="no such column: a"):
-        asker.rows(sql, (key,))
+        runner.rows(sql, (key,))
 
 
 @pytest.mark.parametrize("blob", [b"\x00\xff", b"\x00", b"\x01", b"\x131"])
 def test_blobs_in_columns_of_other_types(blob: bytes) -> None:
-    asker = Asker(LocalNode("CREATE TABLE t (a TEXT)"))
-    asker.local.database.execute("INSERT INTO t VALUES ('x'), (?)", (blob,))
-    assert asker.rows("SELECT a FROM t") == [("x",), (blob,)]
-    assert asker.statements == [1]
+    runner = QueryRunner(LocalNode("CREATE TABLE t (a TEXT)"))
+    runner.local.database.execute("INSERT INTO t VALUES ('x'), (?)", (blob,))
+    assert runner.rows("SELECT a FROM t") == [("x",), (blob,)]
+    assert runner.statements == [1]
 
 
 @pytest.mark.parametrize("level", ["weak", "none"])
 def test_table_recreated_by_another_client(level: str) -> None:
-    asker = Asker(LocalNode("CREATE TABLE t (a INTEGER PRIMARY KEY)", "INSERT INTO t VALUES (1)"))
-    assert asker.cursor_result("SELECT a FROM t", level=level).columns == [("a", "integer")]
+    runner = QueryRunner(
+        LocalNode("CREATE TABLE t (a INTEGER PRIMARY KEY)", "INSERT INTO t VALUES (1)")
+    )
+    assert runner.cursor_result("SELECT a FROM t", level=level).columns == [("a", "integer")]
     for kind, value in (("DATE", "2024-01-02"), ("BLOB", b"\x00"), ("TEXT", b"\x00\xff")):
-        asker.local.database.execute(f"DROP TABLE t; CREATE TABLE t (A {kind})")
-        asker.local.database.execute("INSERT INTO t VALUES (?)", (value,))
+        runner.local.database.execute(f"DROP TABLE t; CREATE TABLE t (A {kind})")
+        runner.local.database.execute("INSERT INTO t VALUES (?)", (value,))
         for _ in range(3):
-            found = asker.cursor_result("SELECT a FROM t", level=level)
+            found = runner.cursor_result("SELECT a FROM t", level=level)
             assert (found.columns, found.rows) == ([("A", kind.lower())], [(value,)])
-    assert len(asker.statements) == 1
+    assert len(runner.statements) == 1
 
 
 def test_level_none_needs_no_schema() -> None:
-    asker = Asker(LocalNode("CREATE TABLE t (a TEXT)", "INSERT INTO t VALUES ('x')"))
-    asker.session.database.schema_cache.expire()
-    assert asker.rows("SELECT a FROM t", level="none") == [("x",)]
-    assert ["level=none" in target for target in asker.targets] == [True]
+    runner = QueryRunner(LocalNode("CREATE TABLE t (a TEXT)", "INSERT INTO t VALUES ('x')"))
+    runner.session.database.schema_cache.expire()
+    assert runner.rows("SELECT a FROM t", level="none") == [("x",)]
+    assert ["level=none" in target for target in runner.targets] == [True]
 
 
 def test_select_star_column_count_is_cached_and_refreshed() -> None:
-    asker = Asker(LocalNode("CREATE TABLE t (a, b)", "INSERT INTO t VALUES (1, 2)"))
+    runner = QueryRunner(LocalNode("CREATE TABLE t (a, b)", "INSERT INTO t VALUES (1, 2)"))
     sql = "SELECT * FROM t, t AS u"
-    assert asker.rows(sql) == [(1, 2, 1, 2)]
-    assert asker.rows(sql) == [(1, 2, 1, 2)]
-    assert len(asker.statements) == 1
-    asker.local.database.execute("ALTER TABLE t ADD COLUMN c DEFAULT 3")
-    assert asker.rows(sql) == [(1, 2, 3, 1, 2, 3)]
-    asker.local.database.execute("ALTER TABLE t DROP COLUMN a")
-    assert asker.rows(sql) == [(2, 3, 2, 3)]
-    assert asker.rows(sql) == [(2, 3, 2, 3)]
+    assert runner.rows(sql) == [(1, 2, 1, 2)]
+    assert runner.rows(sql) == [(1, 2, 1, 2)]
+    assert len(runner.statements) == 1
+    runner.local.database.execute("ALTER TABLE t ADD COLUMN c DEFAULT 3")
+    assert runner.rows(sql) == [(1, 2, 3, 1, 2, 3)]
+    runner.local.database.execute("ALTER TABLE t DROP COLUMN a")
+    assert runner.rows(sql) == [(2, 3, 2, 3)]
+    assert runner.rows(sql) == [(2, 3, 2, 3)]
 
 
 @pytest.mark.parametrize(
@@ -204,42 +212,42 @@ def test_select_star_column_count_is_cached_and_refreshed() -> None:
     ],
 )
 def test_unusual_select_lists(sql: str, expected: tuple[Any, ...]) -> None:
-    asker = Asker(LocalNode("CREATE TABLE w (window, a)", "INSERT INTO w VALUES (1, 2)"))
+    runner = QueryRunner(LocalNode("CREATE TABLE w (window, a)", "INSERT INTO w VALUES (1, 2)"))
     values = (1, 0) if "?" in sql else ()
     for _ in range(3):
-        assert asker.rows(sql, values) == [expected]
+        assert runner.rows(sql, values) == [expected]
 
 
 class TestStrings:
     def test_genuine_replacement_characters_are_preserved(self) -> None:
-        asker = Asker(
+        runner = QueryRunner(
             LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES ('\ufffd'), (x'efbfbd')")
         )
         for _ in range(3):
-            assert asker.rows("SELECT a FROM t") == [("\ufffd",), (b"\xef\xbf\xbd",)]
+            assert runner.rows("SELECT a FROM t") == [("\ufffd",), (b"\xef\xbf\xbd",)]
 
     def test_invalid_utf8(self) -> None:
-        asker = Asker(
+        runner = QueryRunner(
             LocalNode("CREATE TABLE t (a, b)", "INSERT INTO t VALUES (1, CAST(x'41ff' AS TEXT))")
         )
         for sql in ("SELECT a, b FROM t", "SELECT a, b||'' AS b FROM t", "SELECT * FROM t"):
             for _ in range(3):
                 with pytest.raises(OperationalError, match=r"UTF-8.*'b'"):
-                    asker.rows(sql)
-        assert asker.rows("SELECT a, CAST(b AS BLOB) FROM t") == [(1, b"A\xff")]
+                    runner.rows(sql)
+        assert runner.rows("SELECT a, CAST(b AS BLOB) FROM t") == [(1, b"A\xff")]
 
     def test_json_stays_text(self) -> None:
-        asker = Asker(LocalNode())
+        runner = QueryRunner(LocalNode())
         for sql in (
             "SELECT json('[1]')",
             "SELECT json_array('a')",
             "SELECT json_object('a', 1) AS j",
         ):
             for _ in range(3):
-                assert isinstance(asker.rows(sql)[0][0], str)
+                assert isinstance(runner.rows(sql)[0][0], str)
 
     def test_strings_resembling_blob_markers(self) -> None:
-        asker = Asker(LocalNode("CREATE TABLE t (a)"))
+        runner = QueryRunner(LocalNode("CREATE TABLE t (a)"))
         texts = [
             '["41"]',
             '[["41"]]',
@@ -254,52 +262,52 @@ class TestStrings:
             '",["41"],"',
         ]
         texts += [b"\x41".hex(), "41"]
-        asker.local.database.executemany("INSERT INTO t VALUES (?)", [(text,) for text in texts])
+        runner.local.database.executemany("INSERT INTO t VALUES (?)", [(text,) for text in texts])
         for _ in range(3):
-            assert asker.rows("SELECT a FROM t") == [(text,) for text in texts]
-        asker.local.database.execute("INSERT INTO t VALUES (x'41')")
-        assert asker.rows("SELECT a FROM t") == [*[(text,) for text in texts], (b"A",)]
+            assert runner.rows("SELECT a FROM t") == [(text,) for text in texts]
+        runner.local.database.execute("INSERT INTO t VALUES (x'41')")
+        assert runner.rows("SELECT a FROM t") == [*[(text,) for text in texts], (b"A",)]
 
     @pytest.mark.parametrize(
         "blob", [b"\x00", b"\x01", b"\x02", b"\x0b", b"\x131", b"\x17A", b"\x0c", b"", b"\x5b"]
     )
     def test_blobs_that_are_sqlites_binary_json(self, blob: bytes) -> None:
-        asker = Asker(LocalNode("CREATE TABLE t (a)"))
-        asker.local.database.execute("INSERT INTO t VALUES (?), ('text')", (blob,))
+        runner = QueryRunner(LocalNode("CREATE TABLE t (a)"))
+        runner.local.database.execute("INSERT INTO t VALUES (?), ('text')", (blob,))
         for sql in ("SELECT a FROM t", "SELECT * FROM t", "SELECT a FROM t ORDER BY rowid"):
             for _ in range(3):
-                assert asker.rows(sql) == [(blob,), ("text",)]
+                assert runner.rows(sql) == [(blob,), ("text",)]
 
 
 class TestErrors:
     def test_query_errors(self) -> None:
-        asker = Asker(LocalNode("CREATE TABLE t (a)"))
+        runner = QueryRunner(LocalNode("CREATE TABLE t (a)"))
         for _ in range(2):
             with pytest.raises(ProgrammingError, match="no such table: nope"):
-                asker.rows("SELECT a FROM nope")
+                runner.rows("SELECT a FROM nope")
             with pytest.raises(ProgrammingError, match="no such column: b"):
-                asker.rows("SELECT b FROM t")
+                runner.rows("SELECT b FROM t")
             with pytest.raises(OperationalError, match="malformed JSON"):
-                asker.rows("SELECT json('{')")
+                runner.rows("SELECT json('{')")
 
     def test_application_json_errors_are_raised(self) -> None:
-        asker = Asker(LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES (x'ff')"))
+        runner = QueryRunner(LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES (x'ff')"))
         for _ in range(3):
             with pytest.raises(OperationalError, match="JSON cannot hold BLOB values"):
-                asker.rows("SELECT json_group_array(a) FROM t")
+                runner.rows("SELECT json_group_array(a) FROM t")
 
     def test_application_column_count_error_is_raised(self) -> None:
-        asker = Asker(LocalNode())
+        runner = QueryRunner(LocalNode())
         with pytest.raises(ProgrammingError, match="2 values for 1 columns"):
-            asker.rows("WITH x(a) AS (SELECT 1, 2) SELECT a FROM x")
+            runner.rows("WITH x(a) AS (SELECT 1, 2) SELECT a FROM x")
 
     def test_result_too_large_for_one_string(self) -> None:
         def refuse(sql: str, result: dict[str, Any]) -> dict[str, Any]:
             return {"error": "string or blob too big"} if "json_" in sql else result
 
-        asker = Asker(LocalNode("CREATE TABLE t (a)", tamper=refuse))
+        runner = QueryRunner(LocalNode("CREATE TABLE t (a)", tamper=refuse))
         with pytest.raises(DataError, match="LIMIT"):
-            asker.rows("SELECT a FROM t")
+            runner.rows("SELECT a FROM t")
 
     def test_fewer_results_than_statements(self) -> None:
         made = session()
@@ -316,9 +324,9 @@ class TestErrors:
             width = next(counter) + 1
             return {"columns": ["a"] * width, "types": [""] * width}
 
-        asker = Asker(LocalNode("CREATE TABLE t (a)", tamper=tamper))
+        runner = QueryRunner(LocalNode("CREATE TABLE t (a)", tamper=tamper))
         with pytest.raises(Exception, match="changed"):
-            asker.rows("SELECT * FROM t")
+            runner.rows("SELECT * FROM t")
 
 
 class TestOptions:
@@ -326,11 +334,11 @@ class TestOptions:
         "sql", ["SELECT a FROM t", "PRAGMA table_info(t)", "EXPLAIN SELECT 1", "SELECT 1"]
     )
     def test_level_and_freshness_go_with_every_request(self, sql: str) -> None:
-        asker = Asker(LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)"))
+        runner = QueryRunner(LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)"))
         for _ in range(2):
-            asker.cursor_result(sql, (), level="none", freshness="2s", freshness_strict=True)
-            assert asker.targets
-            for target in asker.targets:
+            runner.cursor_result(sql, (), level="none", freshness="2s", freshness_strict=True)
+            assert runner.targets
+            for target in runner.targets:
                 assert target.startswith("/db/query?")
                 assert "&level=none&freshness=2s&freshness_strict" in target
 
@@ -345,20 +353,20 @@ class TestOptions:
         ],
     )
     def test_lagging_node_falls_back_to_the_leader(self, sql: str) -> None:
-        asker = Asker(LocalNode(create(VERSIONS), "CREATE TABLE t (a)"))
-        asker.local.database.execute(f"INSERT INTO {VERSIONS} VALUES ('', 5)")
+        runner = QueryRunner(LocalNode(create(VERSIONS), "CREATE TABLE t (a)"))
+        runner.local.database.execute(f"INSERT INTO {VERSIONS} VALUES ('', 5)")
         for at_least, levels in ((5, ["none"]), (6, ["none", "linearizable"])):
             with suppress(DatabaseError):  # of the leader too
-                asker.cursor_result(sql, (), level="none", freshness="2s", at_least=at_least)
-            asked = [re.findall("level=([a-z]+)", target)[0] for target in asker.targets]
-            assert asked[:2] == levels
+                runner.cursor_result(sql, (), level="none", freshness="2s", at_least=at_least)
+            requested = [re.findall("level=([a-z]+)", target)[0] for target in runner.targets]
+            assert requested[:2] == levels
         with pytest.raises(InterfaceError, match="last_write"):
-            asker.cursor_result(sql, (), at_least="5")
+            runner.cursor_result(sql, (), at_least="5")
 
     def test_reads_are_retryable_and_use_the_timeout(self) -> None:
-        asker = Asker(LocalNode("CREATE TABLE t (a)"))
-        nodes = Nodes(*[asker.local] * 2)
-        flow = execute(asker.session, "SELECT 1", None, options_of(asker.session, timeout=1.25))
+        runner = QueryRunner(LocalNode("CREATE TABLE t (a)"))
+        nodes = Nodes(*[runner.local] * 2)
+        flow = execute(runner.session, "SELECT 1", None, options_of(runner.session, timeout=1.25))
         from pyrqlite._runner import run
 
         run(flow, nodes.send)
@@ -366,16 +374,16 @@ class TestOptions:
         assert {sent.request.timeout for sent in nodes.sent} == {1.25}
 
     def test_only_writes_can_be_queued(self) -> None:
-        asker = Asker(LocalNode())
+        runner = QueryRunner(LocalNode())
         with pytest.raises(ProgrammingError, match="queued"):
-            asker.cursor_result("SELECT 1", (), queue=True)
+            runner.cursor_result("SELECT 1", (), queue=True)
 
 
 def test_empty_statement_sends_no_request() -> None:
-    asker = Asker(LocalNode())
+    runner = QueryRunner(LocalNode())
     for sql in ("", "  ", "-- comment", ";", "/* */;"):
-        assert asker.cursor_result(sql) == CursorResult()
-        assert asker.targets == []
+        assert runner.cursor_result(sql) == CursorResult()
+        assert runner.targets == []
 
 
 def test_names_in_a_long_query() -> None:
@@ -384,16 +392,16 @@ def test_names_in_a_long_query() -> None:
     columns = ", ".join(
         f"c{number} {'BLOB' if number % 7 == 0 else 'TEXT'}" for number in range(width)
     )
-    asker = Asker(LocalNode(f"CREATE TABLE t ({columns})"))
+    runner = QueryRunner(LocalNode(f"CREATE TABLE t ({columns})"))
     values = [bytes([number]) if number % 7 == 0 else str(number) for number in range(width)]
-    asker.local.database.execute(f"INSERT INTO t VALUES ({','.join('?' * width)})", values)
+    runner.local.database.execute(f"INSERT INTO t VALUES ({','.join('?' * width)})", values)
     for _ in range(3):
-        assert asker.rows("SELECT * FROM t") == [tuple(values)]
+        assert runner.rows("SELECT * FROM t") == [tuple(values)]
 
 
 def test_names_show_the_statement_as_written() -> None:
     """Some values need another form of their placeholder, which nobody wants to see."""
-    asker = Asker(LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)"))
+    runner = QueryRunner(LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)"))
     for value in ("x'6869'", float("inf"), "plain", 5):
         for sql, names in (
             ("SELECT typeof(?)", ["typeof(?)"]),
@@ -403,5 +411,5 @@ def test_names_show_the_statement_as_written() -> None:
             ("SELECT a, ? FROM t", ["a", "?"]),
         ):
             for _ in range(3):
-                columns = asker.cursor_result(sql, (value,) * sql.count("?")).columns or []
+                columns = runner.cursor_result(sql, (value,) * sql.count("?")).columns or []
                 assert [name for name, _ in columns] == names

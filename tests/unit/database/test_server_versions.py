@@ -89,8 +89,8 @@ def test_old_leader_behind_a_new_node_that_forwards(new: EngineSession) -> None:
 
     new.cluster.nodes.set_proxy(new.cluster.nodes.seeds[0], None)
     assert len(requests("a", "3.53.2")) == len(requests("a", "3.53.2")) == 1
-    fast, asked, slow = requests("b", "3.51.2")
-    assert ("printf" in fast, asked, "printf" in slow) == (False, CAPABILITIES_QUERY, True)
+    fast, probed, slow = requests("b", "3.51.2")
+    assert ("printf" in fast, probed, "printf" in slow) == (False, CAPABILITIES_QUERY, True)
 
 
 def test_versions_without_the_permission_status() -> None:
@@ -102,8 +102,8 @@ def test_versions_without_the_permission_status() -> None:
                 host: Response(401, {"x-rqlite-version": version}, b"", io_operation.sends[0].node)
                 for host, version in versions.items()
             }
-            asked = (send.node for send in io_operation.sends)
-            return [SendResult(node, outcomes.get(node.host, NotSent()), 0) for node in asked]
+            probed = (send.node for send in io_operation.sends)
+            return [SendResult(node, outcomes.get(node.host, NotSent()), 0) for node in probed]
 
         Nodes(together=refuse).play(list_versions(made.database))
         return made.database.capabilities.rqlite_version

@@ -146,8 +146,8 @@ def test_the_clock_remembers_the_latest_time(database: Database) -> None:
             database.connection.execute("DELETE FROM _pyrqlite_versions")
             database.ask(check_and_record({ConflictRange("a*")}, {}, known))
         [row] = database.ask(version_table.CLOCK)
-        answer = WireResult(["n", "schema_version"], ["", ""], [[*row]], None, 0, None)
-        assert clock.read(answer) == (known or 0)
+        wire_result = WireResult(["n", "schema_version"], ["", ""], [[*row]], None, 0, None)
+        assert clock.read(wire_result) == (known or 0)
     assert clock.latest == 6
     missing = WireResult(None, [], [], None, 0, "no such table: _pyrqlite_versions")
     assert clock.read(missing) == 0

@@ -28,11 +28,11 @@ from tests.unit.nodes import Reply, attempts, results
 SEND = Send(Node("http", "a", 1), Request("POST", "/", b"", RequestKind.WRITE, None))
 
 
-def flow(io_operation: Send | Sleep, noted: list[bool]) -> Flow[None]:
+def flow(io_operation: Send | Sleep, sent_flags: list[bool]) -> Flow[None]:
     try:
         yield io_operation
     except Interrupted as interrupted:
-        noted.append(interrupted.sent)
+        sent_flags.append(interrupted.sent)
         raise
 
 
@@ -48,19 +48,19 @@ def stopped(error: BaseException) -> Any:
 def test_flow_learns_whether_the_request_may_have_been_sent(
     io_operation: Send | Sleep, sent: bool, error: BaseException
 ) -> None:
-    noted: list[bool] = []
+    sent_flags: list[bool] = []
     with pytest.raises(type(error)) as caught:
-        run(flow(io_operation, noted), stopped(error), stopped(error))
-    assert (caught.value, noted) == (error, [sent])
+        run(flow(io_operation, sent_flags), stopped(error), stopped(error))
+    assert (caught.value, sent_flags) == (error, [sent])
 
 
 def test_interruption_before_sending() -> None:
-    noted: list[bool] = []
+    sent_flags: list[bool] = []
     error = KeyboardInterrupt()
     error.__cause__ = NotSent("not yet")
     with pytest.raises(KeyboardInterrupt):
-        run(flow(SEND, noted), stopped(error))
-    assert noted == [False]
+        run(flow(SEND, sent_flags), stopped(error))
+    assert sent_flags == [False]
 
 
 def test_flow_must_not_continue_after_an_interrupt() -> None:

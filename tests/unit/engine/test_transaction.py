@@ -60,7 +60,7 @@ ROW = results(
 WAITING, NOBODY_WAITS = {"rows_affected": 1}, {"rows_affected": 0}
 
 
-def nobody_first(node: Node, request: Request) -> Reply:
+def grant_ticket(node: Node, request: Request) -> Reply:
     """The answer to a request that takes a ticket."""
     *changes, query = json.loads(request.body or b"")
     own = {"columns": ["ticket", "beats"], "types": ["", ""], "values": [[query[1], 0]]}
@@ -191,14 +191,14 @@ class TestCommit:
     def test_endless_version_conflicts_raise(self, made: EngineSession) -> None:
         freely: list[Answering] = [NEWER, ROW, TRIED]
         while_others_wait: list[Answering] = [ROW, TRIED, newer_when_granted, applied()]
-        replies = [*(freely * 10)[:-2], nobody_first, *while_others_wait * 20, applied()]
+        replies = [*(freely * 10)[:-2], grant_ticket, *while_others_wait * 20, applied()]
         error = commit_failure(made, *replies)
         assert isinstance(error, SerializationError)
         assert "faster than" in str(error)
 
     def test_repeated_version_conflicts_take_the_lock(self, made: EngineSession) -> None:
         freely: list[Answering] = [NEWER, ROW, TRIED]
-        nodes = Nodes(*(freely * 10)[:-2], nobody_first, ROW, TRIED, applied(WROTE))
+        nodes = Nodes(*(freely * 10)[:-2], grant_ticket, ROW, TRIED, applied(WROTE))
         nodes.play(commit_open(made))
         locked, *_, last = nodes.sent[28:]
         assert '["*"]' in locked.statements[0]
@@ -207,7 +207,7 @@ class TestCommit:
         assert not made.database.locks.tickets()
 
     def test_waits_for_the_database_lock(self, made: EngineSession) -> None:
-        nodes = Nodes(LOCKED, nobody_first, ROW, TRIED, applied(WROTE))
+        nodes = Nodes(LOCKED, grant_ticket, ROW, TRIED, applied(WROTE))
         nodes.play(commit_open(made))
         assert '["+"]' in nodes.sent[1].statements[0]
         assert nodes.sent[-1].own_statements == [UPDATE]
@@ -268,7 +268,7 @@ class TestLockFairness:
     def test_in_another_process(self, made: EngineSession) -> None:
         Nodes(results(KEY, WROTE, WAITING, WROTE)).play(commit_open(made))
         made.begin()
-        nodes = do(made, UPDATE, nobody_first, TRIED)
+        nodes = do(made, UPDATE, grant_ticket, TRIED)
         assert "IGNORE INTO _pyrqlite_tickets" in nodes.sent[0].statements[0][0]
 
     def test_lock_of_the_application_comes_first(self, made: EngineSession) -> None:
@@ -279,7 +279,7 @@ class TestLockFairness:
         cache = made.database.schema_cache
         assert cache.schema is not None
         cache.put(replace(cache.schema, version=rows.schema().version))
-        nodes = do(made, select, nobody_first, rows)
+        nodes = do(made, select, grant_ticket, rows)
         assert '"t:2 [2]"' in nodes.sent[0].statements[0][-1]
         assert not made.retry_hints.contended_names
 

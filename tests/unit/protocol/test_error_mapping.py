@@ -202,7 +202,7 @@ def test_serialization_error_looks_like_sqlite_busy() -> None:
 
 
 def test_http_in_place_of_https() -> None:
-    said = "Client sent an HTTP request to an HTTPS server.\n"
-    error = http_error(400, said, "http://h:1")
+    body = "Client sent an HTTP request to an HTTPS server.\n"
+    error = http_error(400, body, "http://h:1")
     assert type(error) is errors.OperationalError
     assert "use https://" in str(error)

@@ -128,7 +128,7 @@ def test_access_check(
         (owner + 1, False, True),
     ]:
         monkeypatch.setattr(os, "geteuid", lambda user=user: user)
-        monkeypatch.setattr(os, "access", lambda *_, answer=may_write: answer)
+        monkeypatch.setattr(os, "access", lambda *_, result=may_write: result)
         if is_allowed:
             replica_reader.check_access(path)
         else:
@@ -237,8 +237,8 @@ def test_values_that_only_the_server_understands(file: ReplicaReader) -> None:
 def test_a_schema_that_changes(file: ReplicaReader, writer: sqlite3.Connection) -> None:
     assert rows(file, "SELECT * FROM u WHERE id = ?", 1) == [(1, 1, "a")]
     writer.execute("ALTER TABLE u ADD COLUMN more DATE")
-    asked = query("SELECT * FROM u WHERE id = ?", 1)
-    planned = file.query_for(asked)
+    statement = query("SELECT * FROM u WHERE id = ?", 1)
+    planned = file.query_for(statement)
     assert planned is not None
     assert file.read(planned, [1], *KNOWN) is None
 
@@ -246,8 +246,8 @@ def test_a_schema_that_changes(file: ReplicaReader, writer: sqlite3.Connection) 
 def test_stale_plan_is_rejected_after_reopening(
     file: ReplicaReader, writer: sqlite3.Connection
 ) -> None:
-    asked = query("SELECT * FROM u WHERE id = ?", 1)
-    planned = file.query_for(asked)
+    statement = query("SELECT * FROM u WHERE id = ?", 1)
+    planned = file.query_for(statement)
     assert planned is not None
     writer.execute("ALTER TABLE u ADD COLUMN more DATE")
     file.close()
@@ -392,9 +392,9 @@ def test_rows_and_state_come_from_one_snapshot(
     clock = file.read_of(f"SELECT n FROM {VERSIONS} WHERE name = ''", ())
     for time in (10, 11, 11):
         writer.execute(f"UPDATE {VERSIONS} SET n = ? WHERE name = ''", (time,))
-        answer = file.read_together([clock, clock], *KNOWN)
-        assert answer is not None
-        assert (answer.state, answer.results) == (ReplicaState(5, time, 77), [[(time,)]] * 2)
+        result = file.read_together([clock, clock], *KNOWN)
+        assert result is not None
+        assert (result.state, result.results) == (ReplicaState(5, time, 77), [[(time,)]] * 2)
     assert file.read_together([clock], 5, 12) is None
     assert file.read_together([clock], 6, 10) is None
 

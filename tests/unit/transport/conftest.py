@@ -60,7 +60,7 @@ class Certificates:
     client_key: Path
     server: ssl.SSLContext
     wrong_name: ssl.SSLContext
-    asks_client: ssl.SSLContext
+    mutual_tls: ssl.SSLContext
 
 
 @pytest.fixture(scope="session")
@@ -79,9 +79,9 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Certificates:
         authority.issue_cert(host).configure_cert(made)
         return made
 
-    asks_client = context("127.0.0.1")
-    asks_client.verify_mode = ssl.CERT_REQUIRED
-    authority.configure_trust(asks_client)
+    mutual_tls = context("127.0.0.1")
+    mutual_tls.verify_mode = ssl.CERT_REQUIRED
+    authority.configure_trust(mutual_tls)
     return Certificates(
         folder / "ca.pem",
         folder / "other.pem",
@@ -90,5 +90,5 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Certificates:
         folder / "key.pem",
         context("127.0.0.1"),
         context("example.org"),
-        asks_client,
+        mutual_tls,
     )

@@ -29,8 +29,8 @@ def received(*chunks: bytes) -> Response:
 
 
 def test_trailing_data_prevents_connection_reuse() -> None:
-    answer = received(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nabHTTP/1.1 200 OK\r\n\r\n")
-    assert (answer.body, answer.reusable) == (b"ab", False)
+    response = received(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nabHTTP/1.1 200 OK\r\n\r\n")
+    assert (response.body, response.reusable) == (b"ab", False)
 
 
 @pytest.mark.parametrize("sent", [0, 1, 30, 50])
@@ -41,12 +41,12 @@ def test_a_response_that_ends_early(sent: int) -> None:
 
 
 def test_body_delimited_by_connection_close() -> None:
-    answer = received(b"HTTP/1.1 200 OK\r\n\r\n", b"ab", b"cd")
-    assert (answer.body, answer.reusable) == (b"abcd", False)
+    response = received(b"HTTP/1.1 200 OK\r\n\r\n", b"ab", b"cd")
+    assert (response.body, response.reusable) == (b"abcd", False)
 
 
 def test_a_long_body_in_chunks() -> None:
     body = bytes(range(256)) * 600
     with suppress(BlockingIOError):
-        answer = received(b"HTTP/1.1 200 OK\r\nContent-Length: 153600\r\n\r\n" + body)
-        assert (answer.body, answer.reusable) == (body, True)
+        response = received(b"HTTP/1.1 200 OK\r\nContent-Length: 153600\r\n\r\n" + body)
+        assert (response.body, response.reusable) == (body, True)

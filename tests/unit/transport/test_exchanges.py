@@ -104,8 +104,8 @@ class TestRequests:
             transport = make()
             with ThreadPoolExecutor(8) as pool:
                 bodies = [b"%d" % number for number in range(200)]
-                answers = pool.map(lambda body: post(transport, server, body).body, bodies)
-                assert list(answers) == bodies
+                responses = pool.map(lambda body: post(transport, server, body).body, bodies)
+                assert list(responses) == bodies
             assert sorted(server.bodies) == sorted(bodies)
 
 
@@ -369,14 +369,14 @@ class TestNotSent:
             make().send(Node("http", host, 4001), Request("POST", "/", b"", RequestKind.WRITE, 5.0))
 
     def test_dns_error_message_is_preserved(self, make: MakeTransport) -> None:
-        with pytest.raises(socket.gaierror) as said:
+        with pytest.raises(socket.gaierror) as lookup:
             socket.getaddrinfo("no-such-name.invalid", 4001)
         with pytest.raises(NotSent) as caught:
             make().send(
                 Node("http", "no-such-name.invalid", 4001),
                 Request("POST", "/", b"", RequestKind.WRITE, 5.0),
             )
-        assert str(caught.value) == said.value.strerror
+        assert str(caught.value) == lookup.value.strerror
 
     def test_host_with_several_addresses(
         self, make: MakeTransport, monkeypatch: pytest.MonkeyPatch

@@ -23,18 +23,18 @@ def arrived(chunks: Sequence[bytes]) -> Response:
     """What is made of these pieces, before the connection ends."""
     arriving = ResponseParser(EMBEDDED)
     for chunk in chunks:
-        answer = arriving.feed(chunk)
-        if answer is not None:
-            return answer
+        response = arriving.feed(chunk)
+        if response is not None:
+            return response
     return arriving.end()
 
 
 def by_us(chunks: Sequence[bytes]) -> Read:
     try:
-        answer = arrived(chunks)
+        response = arrived(chunks)
     except InvalidResponse:
         return InvalidResponse
-    return answer.status, answer.body, answer.headers.get("x-a", "") or None
+    return response.status, response.body, response.headers.get("x-a", "") or None
 
 
 def cut(data: bytes, places: Sequence[int]) -> list[bytes]:
@@ -126,8 +126,8 @@ def test_chunks(chunks: Sequence[bytes], places: Sequence[int]) -> None:
     chunks = [chunk for chunk in chunks if chunk]
     body = b"".join(b"%x;a=b\r\n%s\r\n" % (len(chunk), chunk) for chunk in chunks)
     data = CHUNKED + body + b"0\r\nTrailer: 1\r\n\r\n"
-    answer = arrived(cut(data, places))
-    assert (answer.body, answer.reusable) == (b"".join(chunks), True)
+    response = arrived(cut(data, places))
+    assert (response.body, response.reusable) == (b"".join(chunks), True)
     for end in range(len(data)):
         with pytest.raises(InvalidResponse):
             arrived([data[:end]])
@@ -137,17 +137,17 @@ def test_one_parser_reads_all_responses_of_a_connection() -> None:
     parser = ResponseParser(EMBEDDED)
     assert parser.feed(b"HTTP/1.1 503 No\r\nX-A: 1\r\nContent-Length: 1\r\n\r\na")
     for _ in range(3000):  # their headers do not add up to the limit
-        answer = parser.feed(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-        assert answer is not None
-        assert (answer.status, answer.body, answer.headers.get("x-a", "")) == (200, b"", "")
+        response = parser.feed(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+        assert response is not None
+        assert (response.status, response.body, response.headers.get("x-a", "")) == (200, b"", "")
     with pytest.raises(InvalidResponse):
         parser.end()
 
 
 @pytest.mark.parametrize("rest", [b"x", b"HT", b"HTTP/1.1 204 No\r\n\r\n"])
 def test_bytes_after_a_response_end_the_connection(rest: bytes) -> None:
-    answer = arrived([CHUNKED + b"1\r\na\r\n0\r\n\r\n" + rest])
-    assert (answer.status, answer.body, answer.reusable) == (200, b"a", False)
+    response = arrived([CHUNKED + b"1\r\na\r\n0\r\n\r\n" + rest])
+    assert (response.status, response.body, response.reusable) == (200, b"a", False)
 
 
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, MemoryError])
@@ -186,8 +186,8 @@ def test_chunk_boundaries_do_not_matter(places: Sequence[int]) -> None:
     data = (
         interim + b"HTTP/1.1 503 No leader\r\nContent-Length: 5\r\nConnection: Close\r\n\r\nabcde"
     )
-    answer = arrived(cut(data, places))
-    assert (answer.status, answer.body, answer.reusable) == (503, b"abcde", False)
+    response = arrived(cut(data, places))
+    assert (response.status, response.body, response.reusable) == (503, b"abcde", False)
 
 
 @pytest.mark.parametrize(
@@ -221,8 +221,8 @@ def test_invalid_response_is_rejected_immediately(data: bytes) -> None:
 def test_many_small_chunks_of_a_large_response() -> None:
     chunk = b"8000\r\n" + b"x" * 0x8000 + b"\r\n"
     data = CHUNKED + chunk * 100 + b"0\r\n\r\n"
-    answer = arrived([data[start : start + 4096] for start in range(0, len(data), 4096)])
-    assert len(answer.body) == 0x8000 * 100
+    response = arrived([data[start : start + 4096] for start in range(0, len(data), 4096)])
+    assert len(response.body) == 0x8000 * 100
 
 
 @pytest.mark.parametrize(
@@ -253,8 +253,8 @@ def test_header_cache_distinguishes_similar_responses() -> None:
     parser, start = ResponseParser(EMBEDDED), b"HTTP/1.1 200 OK\r\nX-A: 1\r\nContent-Length: "
 
     def seen(data: bytes) -> tuple[object, bytes] | None:
-        answer = parser.feed(data)
-        return None if answer is None else (answer.headers.get("x-a", ""), answer.body)
+        response = parser.feed(data)
+        return None if response is None else (response.headers.get("x-a", ""), response.body)
 
     assert seen(start + b"1\r\n\r\na") == ("1", b"a")
     assert seen(start + b"2\r\n\r\nbc") == ("1", b"bc")
@@ -270,7 +270,7 @@ def test_header_cache_distinguishes_similar_responses() -> None:
 def test_a_head_is_parsed_again_only_if_more_than_its_date_changes() -> None:
     parser = ResponseParser(EMBEDDED)
 
-    def answer(second: int, node: str, body: bytes) -> Response:
+    def parse(second: int, node: str, body: bytes) -> Response:
         head = (
             f"HTTP/1.1 200 OK\r\nX-Rqlite-Served-By: {node}\r\n"
             f"Date: Mon, 05 Jan 2026 10:00:0{second} GMT\r\nContent-Length: {len(body)}\r\n\r\n"
@@ -280,6 +280,6 @@ def test_a_head_is_parsed_again_only_if_more_than_its_date_changes() -> None:
         assert (response.body, response.headers.get("x-rqlite-served-by", "")) == (body, node)
         return response
 
-    first = answer(1, "a", b"one")
-    assert answer(2, "a", b"another").headers is first.headers
-    assert answer(3, "b", b"one").headers is not first.headers
+    first = parse(1, "a", b"one")
+    assert parse(2, "a", b"another").headers is first.headers
+    assert parse(3, "b", b"one").headers is not first.headers

@@ -71,13 +71,13 @@ def test_client_certificate(make: MakeTransport, certificates: Certificates, fil
             "client_cert": str(certificates.client_cert),
             "client_key": str(certificates.client_key),
         }
-    with SocketServer([answer()], tls=certificates.asks_client) as server:
+    with SocketServer([answer()], tls=certificates.mutual_tls) as server:
         assert post(make(ca_cert=str(certificates.ca), **options), server).status == 200
 
 
 def test_missing_client_certificate(make: MakeTransport, certificates: Certificates) -> None:
     with (
-        SocketServer([answer()], tls=certificates.asks_client) as server,
+        SocketServer([answer()], tls=certificates.mutual_tls) as server,
         pytest.raises(TransportError),
     ):
         post(make(ca_cert=str(certificates.ca)), server)

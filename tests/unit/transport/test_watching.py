@@ -51,18 +51,18 @@ def soon(monkeypatch: pytest.MonkeyPatch) -> None:
 class Watch:
     """Says what it is told to, and counts how often it was asked; `each` is called before."""
 
-    def __init__(self, name: str, says: bool, each: Callable[[], object] = lambda: None) -> None:
+    def __init__(self, name: str, verdict: bool, each: Callable[[], object] = lambda: None) -> None:
         self.calls = 0
         self.called = threading.Event()
         self.for_transport: Callable[[], Any] = self._awaited if name == "loop" else self._look
-        self._says = says
+        self._verdict = verdict
         self._each = each
 
     def _look(self) -> bool:
         self.calls += 1
         self.called.set()
         self._each()
-        return self._says
+        return self._verdict
 
     async def _awaited(self) -> bool:
         await asyncio.sleep(0)
@@ -78,7 +78,9 @@ def pause(server: SocketServer, connection: socket.socket, received: Received) -
     threading.Event().wait(5 * _transport.PROBE_INTERVAL)
 
 
-def ask(make: MakeTransport, watch: Watch, *acts: Act, timeout: float | None = None) -> Response:
+def send_watched(
+    make: MakeTransport, watch: Watch, *acts: Act, timeout: float | None = None
+) -> Response:
     with SocketServer(acts) as server:
         node = Node("http", "127.0.0.1", server.port)
         request = Request(
@@ -89,14 +91,14 @@ def ask(make: MakeTransport, watch: Watch, *acts: Act, timeout: float | None = N
 
 def test_true_keeps_waiting(make: MakeTransport, name: str) -> None:
     watch = Watch(name, True)
-    assert ask(make, watch, together(watch.seen, answer(b"late"))).body == b"late"
+    assert send_watched(make, watch, together(watch.seen, answer(b"late"))).body == b"late"
     assert watch.calls >= 1
 
 
 def test_false_abandons_the_request(make: MakeTransport, name: str) -> None:
     watch = Watch(name, False)
     with pytest.raises(NodeUnresponsive, match="frozen or unreachable"):
-        ask(make, watch, no_response)
+        send_watched(make, watch, no_response)
     assert watch.calls == 1
 
 
@@ -124,7 +126,7 @@ def test_a_download_is_watched_too(
 def test_half_a_response_is_watched_too(make: MakeTransport, name: str) -> None:
     head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
     with pytest.raises(NodeUnresponsive):
-        ask(make, Watch(name, False), together(head, no_response), timeout=SECONDS)
+        send_watched(make, Watch(name, False), together(head, no_response), timeout=SECONDS)
 
 
 def test_half_a_request_is_watched_too(make: MakeTransport, name: str) -> None:
@@ -152,7 +154,7 @@ def test_new_socket(make: MakeTransport, why: str, monkeypatch: pytest.MonkeyPat
 @pytest.mark.skipif(sys.platform != "linux", reason="the options are those of Linux")
 def test_tcp_keepalive_is_enabled(make: MakeTransport, name: str) -> None:
     with mock.patch.object(socket.socket, "setsockopt") as spy:
-        ask(make, Watch(name, True), answer(b""))
+        send_watched(make, Watch(name, True), answer(b""))
     options = {call.args[-3:] for call in spy.call_args_list}
     assert (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1) in options
     assert (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 7000) in options
@@ -163,32 +165,32 @@ def test_watch_errors_propagate(make: MakeTransport, name: str) -> None:
         raise RuntimeError("interrupted")
 
     with pytest.raises(RuntimeError, match="interrupted"):
-        ask(make, Watch(name, True, fail), no_response)
+        send_watched(make, Watch(name, True, fail), no_response)
 
 
 def test_watch_is_not_called_after_the_timeout(make: MakeTransport, name: str) -> None:
     watch = Watch(name, True)
     with pytest.raises(ResponseLost, match=r"0\.009 s"):
-        ask(make, watch, no_response, timeout=0.009)
+        send_watched(make, watch, no_response, timeout=0.009)
     assert watch.calls == 0
 
 
 def test_watch_does_not_extend_the_timeout(make: MakeTransport, name: str) -> None:
     watch = Watch(name, True)
     with pytest.raises(ResponseLost, match=r"within 1 s"):
-        ask(make, watch, no_response, timeout=1)
+        send_watched(make, watch, no_response, timeout=1)
     assert watch.calls >= 1
 
 
 def test_partial_response_can_finish_after_a_watch_call(make: MakeTransport, name: str) -> None:
     head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
     watch = Watch(name, True)
-    assert ask(make, watch, together(watch.seen, head, raw(b"te"))).body == b"late"
+    assert send_watched(make, watch, together(watch.seen, head, raw(b"te"))).body == b"late"
 
 
 def test_response_may_stall_beyond_the_probe_interval(make: MakeTransport, name: str) -> None:
     head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
-    assert ask(make, Watch(name, True), together(head, pause, raw(b"te"))).body == b"late"
+    assert send_watched(make, Watch(name, True), together(head, pause, raw(b"te"))).body == b"late"
 
 
 def test_request_may_stall_beyond_the_probe_interval(make: MakeTransport, name: str) -> None:
@@ -216,11 +218,11 @@ def test_request_may_stall_beyond_the_probe_interval(make: MakeTransport, name: 
 def test_response_during_the_watch_is_accepted(make: MakeTransport, name: str) -> None:
     sent = threading.Event()
 
-    def note(server: SocketServer, connection: socket.socket, received: Received) -> None:
+    def record(server: SocketServer, connection: socket.socket, received: Received) -> None:
         sent.set()
 
     watch = Watch(name, False, lambda: sent.wait(SECONDS))
-    assert ask(make, watch, together(watch.seen, answer(b"late"), note)).body == b"late"
+    assert send_watched(make, watch, together(watch.seen, answer(b"late"), record)).body == b"late"
 
 
 def test_probe_delays() -> None:

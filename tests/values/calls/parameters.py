@@ -13,33 +13,33 @@ from tests.values.calls.model import Observed, call, differs, error_of
 
 @call()
 def parameters(module: Any, connection: Any) -> Observed:
-    def ask(sql: str, *values: Any) -> Any:
+    def fetch(sql: str, *values: Any) -> Any:
         return connection.execute(sql, *values).fetchall()
 
     return [
-        ask("SELECT ?, ?", (1, "a")),
-        ask("SELECT ?, ?", [1, "a"]),
-        ask("SELECT ?2, ?1", (1, "a")),
-        ask("SELECT ?2, ?2", (1, "a")),
-        ask("SELECT :a, @b, $c, :a", {"a": 1, "b": 2, "c": 3, "more": 4}),
-        ask("SELECT '?', \"?\", ? -- ?", (1,)),
-        ask("SELECT 1", ()),
-        ask("SELECT 1", {}),
-        ask("SELECT 1 /* :a */"),
-        ask("SELECT ?", range(7, 8)),
-        error_of(lambda: ask("SELECT ?")),
-        error_of(lambda: ask("SELECT ?", ())),
-        error_of(lambda: ask("SELECT ?", (1, 2))),
-        error_of(lambda: ask("SELECT 1", (1,))),
-        error_of(lambda: ask("SELECT :a", {"b": 1})),
-        error_of(lambda: ask("SELECT ?", {"a": 1})),
-        error_of(lambda: ask("SELECT ?", 5)),
-        error_of(lambda: ask("SELECT ?", {1})),
-        error_of(lambda: ask("SELECT ?0", (1,))),
-        error_of(lambda: ask("SELECT ?32767", (1,))) != "no error",
-        error_of(lambda: ask("SELECT ?", (object(),))),
-        error_of(lambda: ask("SELECT ?", (2**64,))),
-        error_of(lambda: ask("SELECT ?", ("\ud800",))),
+        fetch("SELECT ?, ?", (1, "a")),
+        fetch("SELECT ?, ?", [1, "a"]),
+        fetch("SELECT ?2, ?1", (1, "a")),
+        fetch("SELECT ?2, ?2", (1, "a")),
+        fetch("SELECT :a, @b, $c, :a", {"a": 1, "b": 2, "c": 3, "more": 4}),
+        fetch("SELECT '?', \"?\", ? -- ?", (1,)),
+        fetch("SELECT 1", ()),
+        fetch("SELECT 1", {}),
+        fetch("SELECT 1 /* :a */"),
+        fetch("SELECT ?", range(7, 8)),
+        error_of(lambda: fetch("SELECT ?")),
+        error_of(lambda: fetch("SELECT ?", ())),
+        error_of(lambda: fetch("SELECT ?", (1, 2))),
+        error_of(lambda: fetch("SELECT 1", (1,))),
+        error_of(lambda: fetch("SELECT :a", {"b": 1})),
+        error_of(lambda: fetch("SELECT ?", {"a": 1})),
+        error_of(lambda: fetch("SELECT ?", 5)),
+        error_of(lambda: fetch("SELECT ?", {1})),
+        error_of(lambda: fetch("SELECT ?0", (1,))),
+        error_of(lambda: fetch("SELECT ?32767", (1,))) != "no error",
+        error_of(lambda: fetch("SELECT ?", (object(),))),
+        error_of(lambda: fetch("SELECT ?", (2**64,))),
+        error_of(lambda: fetch("SELECT ?", ("\ud800",))),
     ]
 
 
@@ -108,20 +108,20 @@ class Number(int):
 
 @call()
 def adapted_parameters(module: Any, connection: Any) -> Observed:
-    def ask(value: Any) -> Any:
+    def fetch(value: Any) -> Any:
         return connection.execute("SELECT ?, typeof(?)", (value, value)).fetchone()
 
     return [
-        ask(True),
-        ask(Text("x")),
-        ask(Number(7)),
-        ask(bytearray(b"ab")),
-        ask(memoryview(b"ab")),
-        ask(Point()),
-        ask(module.Binary(b"ab")),
-        error_of(lambda: ask((1,))),
-        error_of(lambda: ask({})),
-        error_of(lambda: ask(...)),
+        fetch(True),
+        fetch(Text("x")),
+        fetch(Number(7)),
+        fetch(bytearray(b"ab")),
+        fetch(memoryview(b"ab")),
+        fetch(Point()),
+        fetch(module.Binary(b"ab")),
+        error_of(lambda: fetch((1,))),
+        error_of(lambda: fetch({})),
+        error_of(lambda: fetch(...)),
     ]
 
 

@@ -139,13 +139,13 @@ class FakeCluster:
                 return response
         if fake.down:
             raise NotSent("connection refused")
-        answer = self._answer(fake, request)
-        return Response(200, {}, json.dumps(answer).encode(), node)
+        document = self._respond(fake, request)
+        return Response(200, {}, json.dumps(document).encode(), node)
 
     def sleep(self, seconds: float) -> None:
         self.slept += seconds
 
-    def _answer(self, node: FakeNode, request: Request) -> Any:
+    def _respond(self, node: FakeNode, request: Request) -> Any:
         target = request.target
         if target.startswith("/nodes"):
             return {"nodes": [self._listed(each) for each in self.nodes]}

@@ -60,7 +60,7 @@ def fall_behind(cluster: FakeCluster, node: FakeNode, *writes: str) -> None:
     once(cluster, is_read, write)
     each_time(
         cluster,
-        lambda asked, request: asked is node and node.slow and is_read_of_copy(asked, request),
+        lambda target, request: target is node and node.slow and is_read_of_copy(target, request),
         lambda number: cluster.catch_up(node) if number == 4 else None,
     )
 
@@ -177,11 +177,11 @@ class TestNodeFailures:
 
     def test_node_restarts(self) -> None:
         cluster = FakeCluster(TABLE)
-        said = iter([b'{"results":[],"error":"store not open"}'] * 3)
+        bodies = iter([b'{"results":[],"error":"store not open"}'] * 3)
 
         def restart(node: FakeNode, request: Request) -> Response | None:
             waits = node is cluster[2] and is_read(node, request)
-            body = next(said, None) if waits else None
+            body = next(bodies, None) if waits else None
             return None if body is None else Response(200, {}, body, None)  # type: ignore[arg-type]
 
         cluster.events.append(restart)

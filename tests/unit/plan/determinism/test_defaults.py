@@ -70,10 +70,10 @@ def outcome(milliseconds: int, sql: str, values: Sequence[Value]) -> object:
     connection = database()
     CLOCK.milliseconds = milliseconds
     try:
-        answer: object = list(connection.execute(sql, tuple(values)))
+        result: object = list(connection.execute(sql, tuple(values)))
     except apsw.Error as error:
-        answer = type(error).__name__
-    return answer, [list(connection.execute(f"SELECT * FROM {table}")) for table in TABLES]
+        result = type(error).__name__
+    return result, [list(connection.execute(f"SELECT * FROM {table}")) for table in TABLES]
 
 
 INSERTS = [

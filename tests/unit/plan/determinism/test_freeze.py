@@ -72,7 +72,7 @@ class Evaluation(NamedTuple):
     rows: list[tuple[object, ...]]
 
 
-def ask(
+def evaluate(
     connection: apsw.Connection, milliseconds: int, sql: str, values: Sequence[Value]
 ) -> Evaluation | str:
     """The result, or the complaint, at this time."""
@@ -290,9 +290,9 @@ INSTANTS = st.one_of(
 def test_frozen_queries_match_the_original(query: Fragment, milliseconds: int) -> None:
     statement = parse(query.sql)
     result = freeze(statement, [query.values], context(time_at(milliseconds)))
-    wanted = ask(DATABASE, milliseconds, statement.text, query.values)
+    wanted = evaluate(DATABASE, milliseconds, statement.text, query.values)
     for other in (milliseconds + 86_400_000_000, 0):
-        assert ask(DATABASE, other, result.text, result.rows[0]) == wanted, result
+        assert evaluate(DATABASE, other, result.text, result.rows[0]) == wanted, result
 
 
 @given(queries(), INSTANTS)
@@ -363,10 +363,10 @@ def _after(
     connection.execute(
         "CREATE TABLE u(x, y); CREATE TABLE k(x PRIMARY KEY, y); INSERT INTO k VALUES (1, 2)"
     )
-    evaluation = ask(connection, milliseconds, sql, values)
+    evaluation = evaluate(connection, milliseconds, sql, values)
     tables = [row[0] for row in connection.execute("SELECT name FROM sqlite_schema ORDER BY 1")]
     return evaluation, [
-        (table, ask(connection, 0, f"SELECT * FROM {table} ORDER BY rowid", ()))
+        (table, evaluate(connection, 0, f"SELECT * FROM {table} ORDER BY rowid", ()))
         for table in tables
         if not table.startswith("sqlite_")
     ]
@@ -644,7 +644,7 @@ def test_double_quoted_now_is_refused_if_it_may_be_a_column() -> None:
 
 def test_connection_functions_use_driver_state() -> None:
     sql = "SELECT last_insert_rowid(), changes() AS c FROM t ORDER BY total_changes(), a"
-    evaluation = ask(DATABASE, 0, frozen(sql).text, ())
+    evaluation = evaluate(DATABASE, 0, frozen(sql).text, ())
     assert evaluation == Evaluation(["last_insert_rowid()", "c"], [(7, 2), (7, 2)])
     assert (
         frozen("INSERT INTO t VALUES (last_insert_rowid(), 1)").text
