@@ -19,7 +19,7 @@ from pyrqlite import InterfaceError, OperationalError, ProgrammingError, Row, ai
 from pyrqlite._transport.embedded import EmbeddedTransport
 from pyrqlite.aio import AsyncConnection, AsyncCursor
 from tests.support.rqlited import wait_until
-from tests.unit.transport.socket_server import SECONDS, SocketServer, answer, no_response
+from tests.unit.transport.socket_server import SECONDS, SocketServer, no_response, respond
 
 Main = Callable[[], Coroutine[Any, Any, None]]
 
@@ -340,7 +340,7 @@ def know_versions(connection: AsyncConnection) -> None:
 
 class TestSharing:
     def test_connections_of_a_loop_share_their_sockets(self) -> None:
-        served = answer(b'{"results":[{},{},{},{},{}]}')  # all but one are the driver's own
+        served = respond(b'{"results":[{},{},{},{},{}]}')  # all but one are the driver's own
 
         async def main(url: str) -> None:
             for _ in range(3):
@@ -488,7 +488,7 @@ class TestEnds:
                 server.wait_closed(0)  # it blocks the loop
                 await connection.execute("REINDEX")
 
-        served = answer(b'{"results":[{},{},{},{},{}]}')  # all but one are the driver's own
+        served = respond(b'{"results":[{},{},{},{},{}]}')  # all but one are the driver's own
         with SocketServer([served], [served]) as server:
             asyncio.run(main(f"http://127.0.0.1:{server.port}?{ONE_REQUEST}"))
         assert len(server.received) == 2

@@ -26,7 +26,7 @@ from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import BatchResult
 from pyrqlite._transport.sans_io import NotSent, ResponseLost
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
-from tests.unit.nodes import Answering, Nodes, Reply, failed_request, no_leader, results, session
+from tests.unit.nodes import CannedReply, Nodes, Reply, failed_request, no_leader, results, session
 
 WRITE = "UPDATE t SET n = n + 1"
 TARGET = "/db/execute?blob_array&norwrandom&norwtime&noparse"
@@ -158,7 +158,7 @@ class TestSending:
         ],
     )
     def test_definite_failure_of_the_first_attempt(
-        self, reply: Answering, error: type[Exception]
+        self, reply: CannedReply, error: type[Exception]
     ) -> None:
         nodes = Nodes(reply)
         with pytest.raises(error) as caught:
@@ -280,12 +280,12 @@ class TestLostResponses:
         "reply", [NotSent("refused"), Reply(401, b""), failed_request("stale read")]
     )
     def test_unreachable_cluster_is_waited_for_once_a_response_was_lost(
-        self, reply: Answering
+        self, reply: CannedReply
     ) -> None:
         assert counts_of(play(Nodes(LOST, reply, applied(CHANGED)))) == [(1, 9)]
 
     @pytest.mark.parametrize("last", [LOST, NotSent("refused"), Reply(401, b"")])
-    def test_exhausted_retries_leave_outcome_unknown(self, last: Answering) -> None:
+    def test_exhausted_retries_leave_outcome_unknown(self, last: CannedReply) -> None:
         nodes = Nodes(LOST, LOST, last)
         with pytest.raises(OutcomeUnknownError, match="outcome of a write is unknown") as caught:
             play(nodes)
@@ -323,7 +323,7 @@ class TestInvalidation:
     @pytest.mark.parametrize("fault", [LOST, NotSent("refused"), Reply(502, b""), Reply(200, b"")])
     @pytest.mark.parametrize("stored", [None, "[2,null]"])
     def test_invalidation_is_repeated_until_it_is_answered(
-        self, fault: Answering, stored: str | None
+        self, fault: CannedReply, stored: str | None
     ) -> None:
         nodes = Nodes(LOST, REFUSED, fault, fault, invalidated(stored))
         batch_result = play(nodes)
@@ -359,7 +359,7 @@ class TestInvalidation:
 class TestCommits:
     """The same through a connection's transaction."""
 
-    def written(self, *replies: Answering) -> None:
+    def written(self, *replies: CannedReply) -> None:
         nodes = Nodes(Reply(401), *replies)  # the first one is asked for the schema
         made = prepared()
         made.mode = made.mode.with_autocommit(False)

@@ -23,7 +23,7 @@ from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
-from tests.unit.nodes import Answering, Nodes, applied, no_leader, session
+from tests.unit.nodes import CannedReply, Nodes, applied, no_leader, session
 
 LOST = ResponseLost("the connection was reset")
 
@@ -56,7 +56,7 @@ class Outage:
         self._monkeypatch = monkeypatch
 
     def write(
-        self, script: Callable[[Request], tuple[float, Answering]], **options: Any
+        self, script: Callable[[Request], tuple[float, CannedReply]], **options: Any
     ) -> BatchResult:
         def send(node: Node, request: Request) -> Response:
             seconds, reply = script(request)
@@ -82,7 +82,7 @@ def outage(monkeypatch: pytest.MonkeyPatch) -> Outage:
 
 @pytest.mark.parametrize("first", [0.1, 4.0])
 @pytest.mark.parametrize("later", [(0.1, LOST), (0.1, no_leader()), (100.0, LOST)])
-def test_gives_up_in_time(outage: Outage, first: float, later: tuple[float, Answering]) -> None:
+def test_gives_up_in_time(outage: Outage, first: float, later: tuple[float, CannedReply]) -> None:
     with pytest.raises(OutcomeUnknownError):
         outage.write(lambda _: later if outage.now else (first, LOST))
     assert 10 <= outage.now < 12
@@ -91,7 +91,7 @@ def test_gives_up_in_time(outage: Outage, first: float, later: tuple[float, Answ
 def test_invalidation_counts_too(outage: Outage) -> None:
     refused = applied({"error": "CHECK constraint failed: n < 5"})
 
-    def script(request: Request) -> tuple[float, Answering]:
+    def script(request: Request) -> tuple[float, CannedReply]:
         is_write = request.path == "/db/execute"
         return 0.1, refused if is_write and outage.now > 8 else LOST
 
@@ -101,7 +101,7 @@ def test_invalidation_counts_too(outage: Outage) -> None:
 
 
 def test_time_of_a_slow_write_does_not_count(outage: Outage) -> None:
-    def script(_: Request) -> tuple[float, Answering]:
+    def script(_: Request) -> tuple[float, CannedReply]:
         if not outage.now:
             return 40.0, LOST
         return 0.1, no_leader() if outage.now < 44 else applied({"rows_affected": 3})
@@ -112,7 +112,7 @@ def test_time_of_a_slow_write_does_not_count(outage: Outage) -> None:
 def test_policy_may_take_a_minute(outage: Outage) -> None:
     a_minute = tenacity.Retrying(stop=tenacity.stop_after_delay(60), wait=tenacity.wait_fixed(1))
 
-    def script(_: Request) -> tuple[float, Answering]:
+    def script(_: Request) -> tuple[float, CannedReply]:
         return (0.1, LOST) if outage.now < 50 else (20.0, applied({"rows_affected": 3}))
 
     assert outage.write(script, exactly_once_retry=a_minute).results[0].rows_affected == 3

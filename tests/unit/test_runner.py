@@ -33,7 +33,7 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.errors import NoLeaderError
 from pyrqlite.node import Node
-from tests.unit.nodes import Answering, Nodes, attempts, cluster, no_leader, results, session
+from tests.unit.nodes import CannedReply, Nodes, attempts, cluster, no_leader, results, session
 
 NODES = [Node("http", name, 4001) for name in "abc"]
 GET = Request("GET", "/status", None, RequestKind.ADMIN, 0.9)
@@ -127,7 +127,7 @@ class Clock:
 class Slow(Nodes):
     """Nodes whose every answer and failure takes a second."""
 
-    def __init__(self, clock: Clock, *replies: Answering) -> None:
+    def __init__(self, clock: Clock, *replies: CannedReply) -> None:
         super().__init__(*replies)
         self._clock = clock
 

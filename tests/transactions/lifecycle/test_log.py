@@ -86,7 +86,7 @@ def test_statement_log_replays_with_same_results(one: Connection, other: Connect
             continue
         results = [*map(sqlite.result, entry.wire_statements)]
         if isinstance(entry, Write):
-            [(count,)] = sqlite.ask("SELECT changes()")
+            [(count,)] = sqlite.fetch("SELECT changes()")
             assert entry.rowcount == count
         else:
             entry.compare(results)

@@ -30,7 +30,7 @@ from pyrqlite.admin._backup import backup_and_load
 from pyrqlite.admin._backup.backup_and_load import BackupFormat
 from pyrqlite.admin._backup.backup_files import FileUpload, open_source
 from pyrqlite.node import Node
-from tests.unit.nodes import Answering, Nodes, Reply, no_leader, redirect, results, session
+from tests.unit.nodes import CannedReply, Nodes, Reply, no_leader, redirect, results, session
 
 OK = Reply(200, b"")
 LISTED = {
@@ -54,11 +54,11 @@ def listed() -> Reply:
     return Reply(200, json.dumps(LISTED).encode())
 
 
-def play(flow: Callable[..., Flow[Any]], *arguments: Any, replies: list[Answering]) -> Any:
+def play(flow: Callable[..., Flow[Any]], *arguments: Any, replies: list[CannedReply]) -> Any:
     return Nodes(*replies).play(flow(*arguments))
 
 
-def failure(flow: Flow[Any], *replies: Answering) -> Error:
+def failure(flow: Flow[Any], *replies: CannedReply) -> Error:
     nodes = Nodes(*replies)
     with pytest.raises(Error) as caught:
         nodes.play(flow)
@@ -317,7 +317,7 @@ class TestBackup:
 
 
 def loading(
-    tmp_path: Path, content: bytes, *replies: Answering, boot: bool = False
+    tmp_path: Path, content: bytes, *replies: CannedReply, boot: bool = False
 ) -> Error | None:
     """How loading this ends."""
     file = tmp_path / "given"
@@ -388,7 +388,7 @@ class TestLoad:
         ],
     )
     def test_lost_responses(
-        self, tmp_path: Path, content: bytes, what: str, reply: Answering
+        self, tmp_path: Path, content: bytes, what: str, reply: CannedReply
     ) -> None:
         error = loading(tmp_path, content, EMPTY_RESULT, reply)
         assert type(error) is OutcomeUnknownError
@@ -398,7 +398,9 @@ class TestLoad:
         "reply",
         [Reply(500, b"store not ready\n"), results(error="timed out enqueuing operation")],
     )
-    def test_refusals_that_say_nothing_was_applied(self, tmp_path: Path, reply: Answering) -> None:
+    def test_refusals_that_say_nothing_was_applied(
+        self, tmp_path: Path, reply: CannedReply
+    ) -> None:
         error = loading(tmp_path, PAGE, EMPTY_RESULT, reply)
         assert type(error) is OperationalError
 
@@ -439,7 +441,9 @@ class TestBoot:
             (Reply(401), AccessDeniedError, "load permission"),
         ],
     )
-    def test_refusals(self, tmp_path: Path, reply: Answering, kind: type[Error], text: str) -> None:
+    def test_refusals(
+        self, tmp_path: Path, reply: CannedReply, kind: type[Error], text: str
+    ) -> None:
         error = loading(tmp_path, PAGE, reply, boot=True)
         assert type(error) is kind
         assert text in str(error)

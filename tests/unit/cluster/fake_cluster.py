@@ -20,7 +20,7 @@ from pyrqlite._transport.sans_io import (
     SendResult,
 )
 from pyrqlite.node import Node
-from tests.unit.nodes import Answering, Nodes, attempts, cluster, results
+from tests.unit.nodes import CannedReply, Nodes, attempts, cluster, results
 
 WRITE = Request("POST", "/db/execute", b"[]", RequestKind.WRITE, 3.0, wants_redirect=True)
 READ = Request("POST", "/db/query", b"[]", RequestKind.READ, 3.0, wants_redirect=True)
@@ -98,7 +98,7 @@ def listed(*hosts: str, **more: Any) -> dict[str, Any]:
     }
 
 
-def play(fake_cluster: FakeCluster, flow: Flow[Any], *replies: Answering) -> tuple[Any, Nodes]:
+def play(fake_cluster: FakeCluster, flow: Flow[Any], *replies: CannedReply) -> tuple[Any, Nodes]:
     nodes = Nodes(*replies, together=fake_cluster.together)
     return nodes.play(flow), nodes
 

@@ -24,7 +24,7 @@ from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._transport.sans_io import NotSent, Request, RequestKind, Response, ResponseLost
 from pyrqlite.errors import Error, NoLeaderError, UnreachableError
 from tests.unit.nodes import (
-    Answering,
+    CannedReply,
     Nodes,
     Reply,
     attempts,
@@ -335,7 +335,7 @@ class TestStatuses:
 
 
 def outcome_of(
-    text: str, *, repeatable: bool, then: Answering | None = None, **options: Any
+    text: str, *, repeatable: bool, then: CannedReply | None = None, **options: Any
 ) -> str:
     """The name of the class that a 200 with this error raises, or "answered"."""
     nodes = Nodes(failed_request(text), *([then] * 9 if then else []))
@@ -430,13 +430,13 @@ def test_values_are_logged_only_with_log_values(caplog: pytest.LogCaptureFixture
     assert "tell-tale" in caplog.text
 
 
-HARMLESS: list[Answering] = [
+HARMLESS: list[CannedReply] = [
     NotSent("refused"),
     no_leader(),
     no_leader(500),
     redirect("http://b:1/"),
 ]
-FATAL: list[Answering] = [
+FATAL: list[CannedReply] = [
     ResponseLost("gone"),
     Reply(502),
     Reply(504),
@@ -449,7 +449,7 @@ FATAL: list[Answering] = [
 
 @given(st.lists(st.sampled_from(HARMLESS), max_size=40), st.sampled_from(FATAL), st.integers(1, 4))
 def test_possibly_delivered_write_is_never_resent(
-    before: list[Answering], last: Answering, seeds: int
+    before: list[CannedReply], last: CannedReply, seeds: int
 ) -> None:
     nodes = Nodes(*before, last)
     hosts = ",".join("abcd"[:seeds])

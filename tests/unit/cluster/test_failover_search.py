@@ -34,7 +34,7 @@ from tests.unit.cluster.fake_cluster import (
     made,
     play,
 )
-from tests.unit.nodes import Answering, Nodes, Reply, redirect
+from tests.unit.nodes import CannedReply, Nodes, Reply, redirect
 
 
 class TestWrites:
@@ -307,7 +307,7 @@ class TestNoResponse:
     """The leader that is known does not answer a request."""
 
     def hosts_tried(
-        self, fake_cluster: FakeCluster, request: Request, *replies: Answering
+        self, fake_cluster: FakeCluster, request: Request, *replies: CannedReply
     ) -> list[str]:
         known = made()
         known.nodes.set_leader(known.nodes.seeds[0])

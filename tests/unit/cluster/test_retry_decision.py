@@ -20,7 +20,7 @@ from pyrqlite._transport.sans_io import NotSent, RequestKind, ResponseLost
 from pyrqlite.errors import DatabaseError, NoLeaderError, UnreachableError
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.nodes import (
-    Answering,
+    CannedReply,
     Nodes,
     Reply,
     attempts,
@@ -32,7 +32,7 @@ from tests.unit.nodes import (
 )
 
 # For each failure, answers that are of its kind.
-FAILURES: dict[Failure, list[Answering]] = {
+FAILURES: dict[Failure, list[CannedReply]] = {
     Failure.NOT_SENT: [NotSent("refused")],
     Failure.LOST: [ResponseLost("reset"), ResponseLost("silent", timed_out=True)],
     Failure.REDIRECTED: [redirect("http://leader:4001/")],
@@ -131,7 +131,7 @@ class Outcome:
     nodes: Nodes
 
 
-def outcome_of(kind: Sent, *responses: Answering, host: str = "a,b") -> Outcome:
+def outcome_of(kind: Sent, *responses: CannedReply, host: str = "a,b") -> Outcome:
     """A request of this kind, by the flow that sends such, whose answers are these, and success behind them."""
     nodes = Nodes(*responses, *[OK] * 8)
     made = session(host=host, retry=attempts(3), exactly_once=True, exactly_once_retry=attempts(3))
@@ -149,13 +149,13 @@ def outcome_of(kind: Sent, *responses: Answering, host: str = "a,b") -> Outcome:
     return Outcome(True, None, nodes)
 
 
-def follows(kind: Sent, response: Answering) -> None:
+def follows(kind: Sent, response: CannedReply) -> None:
     seen = outcome_of(kind, response)
     assert seen.succeeded
     assert seen.nodes.hosts == ["a", "leader"]
 
 
-def waits(kind: Sent, response: Answering) -> None:
+def waits(kind: Sent, response: CannedReply) -> None:
     seen = outcome_of(kind, response, response)
     assert seen.succeeded
     assert (seen.nodes.hosts[:2], len(seen.nodes.sent), len(seen.nodes.slept)) == (["a", "b"], 3, 1)
@@ -164,7 +164,7 @@ def waits(kind: Sent, response: Answering) -> None:
     assert len(exhausted.nodes.sent) == 6
 
 
-def tries_another_node(kind: Sent, response: Answering) -> None:
+def tries_another_node(kind: Sent, response: CannedReply) -> None:
     seen = outcome_of(kind, response)
     assert seen.succeeded
     assert (seen.nodes.hosts, seen.nodes.slept) == (["a", "b"], [])
@@ -175,14 +175,14 @@ def tries_another_node(kind: Sent, response: Answering) -> None:
     assert 2 <= len(exhausted.nodes.sent) <= maximum
 
 
-def fails(kind: Sent, response: Answering) -> None:
+def fails(kind: Sent, response: CannedReply) -> None:
     seen = outcome_of(kind, response)
     assert seen.error is not None
     assert not isinstance(seen.error, (OutcomeUnknownError, NoLeaderError))
     assert len(seen.nodes.sent) == 1
 
 
-def is_unknown(kind: Sent, response: Answering) -> None:
+def is_unknown(kind: Sent, response: CannedReply) -> None:
     if kind is None:
         is_sent_again_with_its_key(response)
         return
@@ -191,7 +191,7 @@ def is_unknown(kind: Sent, response: Answering) -> None:
     assert len(seen.nodes.sent) == 1
 
 
-def is_sent_again_with_its_key(response: Answering) -> None:
+def is_sent_again_with_its_key(response: CannedReply) -> None:
     seen = outcome_of(None, response)
     assert seen.succeeded
     first, second = (sent.statements for sent in seen.nodes.sent)
@@ -202,7 +202,7 @@ def is_sent_again_with_its_key(response: Answering) -> None:
     assert len(exhausted.nodes.sent) == len(exhausted.error.attempts) == 3
 
 
-PLAYS: dict[RetryAction, Callable[[Sent, Answering], None]] = {
+PLAYS: dict[RetryAction, Callable[[Sent, CannedReply], None]] = {
     RetryAction.FOLLOW: follows,
     RetryAction.WAIT: waits,
     RetryAction.ELSEWHERE: tries_another_node,
@@ -212,12 +212,14 @@ PLAYS: dict[RetryAction, Callable[[Sent, Answering], None]] = {
 
 
 @pytest.mark.parametrize(("kind", "failure", "response"), CELLS)
-def test_action_matches_the_retry_table(kind: Sent, failure: Failure, response: Answering) -> None:
+def test_action_matches_the_retry_table(
+    kind: Sent, failure: Failure, response: CannedReply
+) -> None:
     PLAYS[action_after(failure, kind or RequestKind.WRITE)](kind, response)
 
 
 @pytest.mark.parametrize(("kind", "failure", "response"), CELLS)
-def test_error_lists_all_attempts(kind: Sent, failure: Failure, response: Answering) -> None:
+def test_error_lists_all_attempts(kind: Sent, failure: Failure, response: CannedReply) -> None:
     error = outcome_of(kind, *[response] * 50, host="a").error
     assert error is not None
     assert error.attempts
@@ -234,7 +236,7 @@ UNREACHABLE = [redirect("http://leader:4001/"), NotSent("no route")]
 class TestForwarded:
     """Where the leader cannot be reached, a node passes the request on: what it says then proves nothing."""
 
-    def outcome_of(self, kind: RequestKind, *responses: Answering) -> Outcome:
+    def outcome_of(self, kind: RequestKind, *responses: CannedReply) -> Outcome:
         nodes = Nodes(*responses, *[OK] * 3)
         made = session(retry=attempts(3), translate_address=lambda url: None)
         try:
@@ -292,7 +294,7 @@ class TestForwarded:
     ],
     ids=["no JSON", "SQLite's word", "long"],
 )
-def test_errors_found_while_parsing_the_response(kind: RequestKind, response: Answering) -> None:
+def test_errors_found_while_parsing_the_response(kind: RequestKind, response: CannedReply) -> None:
     error = outcome_of(kind, response).error
     assert error is not None
     unknown = kind is RequestKind.WRITE and "FOREIGN" not in str(error)

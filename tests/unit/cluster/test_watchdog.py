@@ -21,7 +21,7 @@ from pyrqlite._transport.sans_io import NodeUnresponsive, Request, Response, Sen
 from pyrqlite.errors import NoLeaderError, UnreachableError
 from pyrqlite.node import Node
 from tests.unit.cluster.fake_cluster import OK, READ, WRITE, FakeCluster, NodeState, made, play
-from tests.unit.nodes import Answering, Nodes, Reply, redirect
+from tests.unit.nodes import CannedReply, Nodes, Reply, redirect
 
 any_user = pytest.mark.parametrize("mute", [False, True], ids=["status", "no-status"])
 any_request = pytest.mark.parametrize("request_", [READ, WRITE], ids=["read", "write"])
@@ -105,7 +105,7 @@ def network(monkeypatch: pytest.MonkeyPatch) -> Network:
     return network
 
 
-def expect_end(network: Network, cluster: Cluster, request: Request, *then: Answering) -> None:
+def expect_end(network: Network, cluster: Cluster, request: Request, *then: CannedReply) -> None:
     """Within 10 seconds a read has had the replies `then`, and a write, sent once, its error."""
     if request is READ:
         play(network, send_request(cluster, READ), network.slow, *then)
@@ -205,7 +205,7 @@ def test_search_that_meets_the_frozen_node_behind_a_proxy(network: Network) -> N
     expect_end(network, cluster, READ, no_leader_yet, OK)
 
 
-def run_on_the_clock(network: Network, cluster: Cluster, *replies: Answering) -> None:
+def run_on_the_clock(network: Network, cluster: Cluster, *replies: CannedReply) -> None:
     """Send a read with the default policy, whose pauses move the clock. The last reply is repeated."""
 
     def sleep(seconds: float) -> None:

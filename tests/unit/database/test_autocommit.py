@@ -27,7 +27,7 @@ from pyrqlite._plan.effects.change_counters import NO_ROWID
 from pyrqlite._transport.sans_io import ResponseLost
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.local_node import LocalNode
-from tests.unit.nodes import Answering, Nodes, applied, options_of, results, session
+from tests.unit.nodes import CannedReply, Nodes, applied, options_of, results, session
 
 LOCAL = LocalNode(
     "CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)",
@@ -46,7 +46,7 @@ def started(**options: Any) -> EngineSession:
 def wrote(
     sql: str,
     values: Any = None,
-    *replies: Answering,
+    *replies: CannedReply,
     made: EngineSession | None = None,
     **options: Any,
 ) -> tuple[CursorResult, Nodes]:
@@ -57,7 +57,7 @@ def wrote(
 
 
 def wrote_many(
-    sql: str, rows: Any, *replies: Answering, made: EngineSession | None = None, **options: Any
+    sql: str, rows: Any, *replies: CannedReply, made: EngineSession | None = None, **options: Any
 ) -> tuple[CursorResult, Nodes]:
     made = made or started()
     nodes = Nodes(*(replies or (DONE,)))

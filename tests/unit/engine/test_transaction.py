@@ -28,7 +28,7 @@ from pyrqlite.node import Node
 from tests.support.fake_clock import FakeClock
 from tests.unit.local_node import LocalNode
 from tests.unit.nodes import (
-    Answering,
+    CannedReply,
     Nodes,
     Reply,
     applied,
@@ -81,13 +81,13 @@ def made(without_sandbox: None, fake_clock: FakeClock) -> EngineSession:
     return found
 
 
-def do(made: EngineSession, sql: str, *replies: Answering) -> Nodes:
+def do(made: EngineSession, sql: str, *replies: CannedReply) -> Nodes:
     nodes = Nodes(*replies)
     nodes.play(execute(made, sql, None, options_of(made)))
     return nodes
 
 
-def failure(made: EngineSession, sql: str, *replies: Answering) -> Error:
+def failure(made: EngineSession, sql: str, *replies: CannedReply) -> Error:
     nodes = Nodes(*replies)
     with pytest.raises(Error) as caught:
         run(execute(made, sql, None, options_of(made)), nodes.send, nodes.slept.append)
@@ -95,7 +95,7 @@ def failure(made: EngineSession, sql: str, *replies: Answering) -> Error:
     return caught.value
 
 
-def commit_failure(made: EngineSession, *replies: Answering) -> Error:
+def commit_failure(made: EngineSession, *replies: CannedReply) -> Error:
     nodes = Nodes(*replies)
     with pytest.raises(Error) as caught:
         run(commit_open(made), nodes.send, nodes.slept.append)
@@ -189,15 +189,15 @@ class TestCommit:
         assert made.retry_hints.has_conflicted
 
     def test_endless_version_conflicts_raise(self, made: EngineSession) -> None:
-        freely: list[Answering] = [NEWER, ROW, TRIED]
-        while_others_wait: list[Answering] = [ROW, TRIED, newer_when_granted, applied()]
+        freely: list[CannedReply] = [NEWER, ROW, TRIED]
+        while_others_wait: list[CannedReply] = [ROW, TRIED, newer_when_granted, applied()]
         replies = [*(freely * 10)[:-2], grant_ticket, *while_others_wait * 20, applied()]
         error = commit_failure(made, *replies)
         assert isinstance(error, SerializationError)
         assert "faster than" in str(error)
 
     def test_repeated_version_conflicts_take_the_lock(self, made: EngineSession) -> None:
-        freely: list[Answering] = [NEWER, ROW, TRIED]
+        freely: list[CannedReply] = [NEWER, ROW, TRIED]
         nodes = Nodes(*(freely * 10)[:-2], grant_ticket, ROW, TRIED, applied(WROTE))
         nodes.play(commit_open(made))
         locked, *_, last = nodes.sent[28:]
@@ -298,7 +298,7 @@ class TestLockFairness:
         self, times: int, waits: bool, made: EngineSession
     ) -> None:
         newer = results(KEY, WROTE, NOBODY_WAITS, {"error": "bad JSON path: 'pyrqlite:t!'"})
-        rounds: list[Answering] = [newer, ROW, TRIED] * times
+        rounds: list[CannedReply] = [newer, ROW, TRIED] * times
         Nodes(*rounds, results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
         assert bool(made.retry_hints.contended_names) is waits
 

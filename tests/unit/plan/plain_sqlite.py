@@ -67,7 +67,7 @@ class Database:
         is_write = cursor.rowcount >= 0
         return Shown(rows, cursor.rowcount, key=cursor.lastrowid if is_write else None)
 
-    def ask(self, wire_statement: str | list[Any]) -> list[tuple[Any, ...]]:
+    def fetch(self, wire_statement: str | list[Any]) -> list[tuple[Any, ...]]:
         """Run a wire statement and return its rows."""
         return self._execute(wire_statement).fetchall()
 

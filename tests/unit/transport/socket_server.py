@@ -136,7 +136,7 @@ def raw(data: bytes) -> Act:
     return act
 
 
-def answer(body: bytes = b"{}", status: str = "200 OK", *headers: str) -> Act:
+def respond(body: bytes = b"{}", status: str = "200 OK", *headers: str) -> Act:
     """Return an action that sends a complete HTTP response."""
     lines = [f"HTTP/1.1 {status}", f"Content-Length: {len(body)}", *headers]
     return raw("\r\n".join([*lines, "", ""]).encode("latin-1") + body)
@@ -144,7 +144,7 @@ def answer(body: bytes = b"{}", status: str = "200 OK", *headers: str) -> Act:
 
 def echo(server: SocketServer, connection: socket.socket, received: Received) -> None:
     """Respond with the request body."""
-    answer(received.body)(server, connection, received)
+    respond(received.body)(server, connection, received)
 
 
 def nothing(server: SocketServer, connection: socket.socket, received: Received) -> None:

@@ -20,7 +20,7 @@ from pyrqlite.aio._transports import AsyncEmbeddedTransport
 from pyrqlite.node import Node
 from pyrqlite.options import Options
 from tests.unit.transport.conftest import Certificates
-from tests.unit.transport.socket_server import SocketServer, answer, no_response, raw, together
+from tests.unit.transport.socket_server import SocketServer, no_response, raw, respond, together
 
 SECONDS = 10.0
 
@@ -93,7 +93,7 @@ def test_closed_while_it_connects() -> None:
         with pytest.raises(NotSent, match="closed"):
             await sending
 
-    with SocketServer([answer()]) as server:
+    with SocketServer([respond()]) as server:
         run(main())
         assert server.received == []
 
@@ -172,7 +172,7 @@ def test_cancelled_close_still_closes_connections() -> None:
         with pytest.raises(NotSent):
             await loading
 
-    with SocketServer([answer()] * 2, [no_response]) as server:
+    with SocketServer([respond()] * 2, [no_response]) as server:
         run(main())
 
 

@@ -26,12 +26,12 @@ from tests.unit.transport.socket_server import (
     Act,
     Received,
     SocketServer,
-    answer,
     echo,
     no_response,
     nothing,
     raw,
     reset,
+    respond,
     together,
 )
 
@@ -57,7 +57,7 @@ def post(
 
 class TestRequests:
     def test_post(self, make: MakeTransport) -> None:
-        with SocketServer([answer()]) as server:
+        with SocketServer([respond()]) as server:
             post(make(), server, b'["\xc3\xa4"]')
         (received,) = server.received
         assert received.line == "POST /db/x?a=b&c HTTP/1.1"
@@ -74,7 +74,7 @@ class TestRequests:
     def test_methods(self, make: MakeTransport, method: str, body: bytes | None) -> None:
         if method == "GET" and body:
             body = None
-        with SocketServer(*[[answer()] * 3] * 3) as server:
+        with SocketServer(*[[respond()] * 3] * 3) as server:
             transport = make()
             post(transport, server)
             transport.send(node(server), Request(method, "/x", body, RequestKind.ADMIN, 5.0))
@@ -94,7 +94,7 @@ class TestRequests:
 
     @pytest.mark.parametrize("value", ["a\r\nEvil: 1", "a\nEvil: 1", "a\rEvil: 1"])
     def test_headers_cannot_be_smuggled_in(self, make: MakeTransport, value: str) -> None:
-        with SocketServer([answer()]) as server:
+        with SocketServer([respond()]) as server:
             with pytest.raises((InterfaceError, NotSent)):
                 post(make(headers={"X": value}), server)
             assert server.received == []
@@ -114,7 +114,7 @@ class TestResponses:
     def test_status_codes_are_passed_through(self, make: MakeTransport, status: int) -> None:
         body = b"" if status == 204 else b"text"
         location = "Location: http://127.0.0.1:1/elsewhere"
-        with SocketServer([answer(body, f"{status} Words", location)]) as server:
+        with SocketServer([respond(body, f"{status} Words", location)]) as server:
             response = post(make(), server)
         assert (response.status, response.body) == (status, body)
         assert response.headers.get("location", "") == "http://127.0.0.1:1/elsewhere"
@@ -146,8 +146,8 @@ class TestResponses:
     def test_interim_responses_are_not_final(self, make: MakeTransport, status: str) -> None:
         """Some libraries take them for the answer, which would then be taken for that to the next request."""
         interim = raw(f"HTTP/1.1 {status}\r\nLink: </x>\r\n\r\n".encode())
-        script = [together(interim, answer(b"first")), answer(b"second")]
-        with SocketServer(script, [answer(b"second")]) as server:
+        script = [together(interim, respond(b"first")), respond(b"second")]
+        with SocketServer(script, [respond(b"second")]) as server:
             transport = make()
             with contextlib.suppress(ResponseLost):
                 assert post(transport, server).body == b"first"
@@ -188,21 +188,21 @@ class TestResponses:
 
 class TestKeptConnections:
     def test_connection_is_reused(self, make: MakeTransport) -> None:
-        with SocketServer([answer()] * 5) as server:
+        with SocketServer([respond()] * 5) as server:
             transport = make()
             for _ in range(5):
                 post(transport, server)
             assert server.opened == 1
 
     def test_connection_close_header(self, make: MakeTransport) -> None:
-        closing = answer(b"{}", "200 OK", "Connection: close")
-        with SocketServer([closing], [answer()]) as server:
+        closing = respond(b"{}", "200 OK", "Connection: close")
+        with SocketServer([closing], [respond()]) as server:
             transport = make()
             assert [post(transport, server).status for _ in range(2)] == [200, 200]
         assert len(server.received) == 2
 
     def test_closed_by_the_node_between_requests(self, make: MakeTransport) -> None:
-        with SocketServer([answer()], [answer()], [answer()]) as server:
+        with SocketServer([respond()], [respond()], [respond()]) as server:
             transport = make()
             for number in range(3):
                 assert post(transport, server, b"%d" % number).status == 200
@@ -214,7 +214,7 @@ class TestKeptConnections:
         self, make: MakeTransport, end: Act
     ) -> None:
         """The node may have taken it: it must not be sent again, by whatever layer."""
-        with SocketServer([answer(), end], [answer()], [answer()]) as server:
+        with SocketServer([respond(), end], [respond()], [respond()]) as server:
             transport = make()
             post(transport, server, b"first")
             with pytest.raises(ResponseLost):
@@ -224,14 +224,14 @@ class TestKeptConnections:
 
     def test_garbage_after_a_response(self, make: MakeTransport) -> None:
         both = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nfirst" + b"HTTP/1.1 200 OK\r\n\r\nbad"
-        with SocketServer([raw(both), answer(b"second")], [answer(b"second")]) as server:
+        with SocketServer([raw(both), respond(b"second")], [respond(b"second")]) as server:
             transport = make()
             assert post(transport, server).body == b"first"
             assert post(transport, server).body == b"second"
 
     @pytest.mark.parametrize("name", ["urllib3", "loop"])
     def test_close_releases_sockets(self, make: MakeTransport) -> None:
-        with SocketServer([answer(), answer()]) as server:
+        with SocketServer([respond(), respond()]) as server:
             transport = make()
             post(transport, server)
             transport.close()
@@ -240,7 +240,7 @@ class TestKeptConnections:
 
     @pytest.mark.parametrize("name", ["requests"])
     def test_the_users_session_stays_open(self, make: MakeTransport) -> None:
-        with SocketServer([answer(), answer()]) as server:
+        with SocketServer([respond(), respond()]) as server:
             transport = make()
             post(transport, server)
             transport.close()
@@ -248,7 +248,7 @@ class TestKeptConnections:
             assert server.opened == 1
 
     def test_interrupted_exchange_leaves_no_half_read_connection(self, make: MakeTransport) -> None:
-        with SocketServer([answer(b"1"), no_response], [answer(b"2")]) as server:
+        with SocketServer([respond(b"1"), no_response], [respond(b"2")]) as server:
             transport = make()
             post(transport, server)
             with pytest.raises(ResponseLost):
@@ -274,7 +274,7 @@ class TestLostResponses:
     @pytest.mark.parametrize("end", [nothing, reset], ids=["end", "reset"])
     @pytest.mark.parametrize("data", CUT)
     def test_truncated_response(self, make: MakeTransport, data: bytes, end: Act) -> None:
-        with SocketServer([together(raw(data), end)], [answer()]) as server:
+        with SocketServer([together(raw(data), end)], [respond()]) as server:
             with pytest.raises(ResponseLost) as caught:
                 post(make(), server)
             assert caught.value.sent
@@ -327,7 +327,7 @@ class TestLostResponses:
             assert post(make(), server, timeout=3.0).body == b"012345"
 
     def test_no_timeout(self, make: MakeTransport) -> None:
-        with SocketServer([answer()]) as server:
+        with SocketServer([respond()]) as server:
             assert post(make(connect_timeout=None), server, timeout=None).status == 200
 
     @pytest.mark.parametrize("name", ["urllib3", "loop"])  # those of a session are out of reach
@@ -389,7 +389,7 @@ class TestNotSent:
             return [(*kind, (address, server.port)) for address in ("127.0.0.2", "127.0.0.1")]
 
         with ExitStack() as stack:
-            server = stack.enter_context(SocketServer([answer(b"found")]))
+            server = stack.enter_context(SocketServer([respond(b"found")]))
             listener = stack.enter_context(
                 socket.create_server(("127.0.0.2", server.port), backlog=0)
             )
@@ -434,7 +434,7 @@ connection.execute("REINDEX parent")
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="Windows does not fork")
 def test_forked_process_does_not_use_its_parents_sockets() -> None:
-    served = answer(b'{"results":[{},{},{},{},{}]}')  # all but one are the driver's own
+    served = respond(b'{"results":[{},{},{},{},{}]}')  # all but one are the driver's own
     with SocketServer(*[[served] * 20] * 6) as server:
         url = f"http://127.0.0.1:{server.port}"
         script = [sys.executable, "-W", "error", "-c", FORK, url]
@@ -457,7 +457,7 @@ def test_netrc_does_not_replace_the_users_credentials(
     file.chmod(0o600)
     monkeypatch.setenv("NETRC", str(file))
     sent = "Basic " + base64.b64encode(b"bob:pw").decode()
-    with SocketServer([answer()]) as server:
+    with SocketServer([respond()]) as server:
         post(make(headers={"Authorization": sent}), server)
     assert server.received[0].header("Authorization") == sent
 
@@ -468,5 +468,5 @@ def test_proxy_environment_variables_are_ignored(
     make: MakeTransport, monkeypatch: pytest.MonkeyPatch, variable: str
 ) -> None:
     monkeypatch.setenv(variable, "http://127.0.0.1:1")
-    with SocketServer([answer()]) as server:
+    with SocketServer([respond()]) as server:
         assert post(make(), server).status == 200

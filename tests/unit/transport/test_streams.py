@@ -22,7 +22,7 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.node import Node
 from tests.unit.transport.conftest import Certificates, MakeTransport
-from tests.unit.transport.socket_server import Act, Received, SocketServer, answer, raw, reset
+from tests.unit.transport.socket_server import Act, Received, SocketServer, raw, reset, respond
 
 SIZE = 3_000_000
 
@@ -96,7 +96,7 @@ class Stop(BaseException):
 class TestUploads:
     def test_has_a_length_and_arrives_whole(self, make: MakeTransport) -> None:
         data = os.urandom(SIZE)
-        with SocketServer(*[[answer()] * 3] * 3) as server:
+        with SocketServer(*[[respond()] * 3] * 3) as server:
             transport = make()
             for _ in range(2):
                 assert load(transport, server, Source(data)).body == b"{}"
@@ -108,7 +108,7 @@ class TestUploads:
 
     @pytest.mark.parametrize("error", [Local(), Stop()])
     def test_local_upload_error(self, make: MakeTransport, error: BaseException) -> None:
-        with SocketServer([answer()], [answer()]) as server:
+        with SocketServer([respond()], [respond()]) as server:
             transport = make()
             with pytest.raises(type(error)) as caught:
                 load(transport, server, Source(os.urandom(SIZE), error))
@@ -166,7 +166,7 @@ class TestDownloads:
     def test_with_a_length(self, make: MakeTransport, length: int) -> None:
         data = os.urandom(length)
         sink = Sink()
-        with SocketServer([answer(data), answer(b"next")], [answer(b"next")]) as server:
+        with SocketServer([respond(data), respond(b"next")], [respond(b"next")]) as server:
             transport = make()
             response = fetch(transport, server, sink)
             assert transport.send(
@@ -210,14 +210,14 @@ class TestDownloads:
     def test_non_200_body_is_not_downloaded(self, make: MakeTransport, status: int) -> None:
         body = b"" if status == 204 else b"text"
         sink = Sink()
-        with SocketServer([answer(body, f"{status} Words")]) as server:
+        with SocketServer([respond(body, f"{status} Words")]) as server:
             response = fetch(make(), server, sink)
         assert (response.status, response.body) == (status, body)
         assert (bytes(sink.taken), sink.lengths) == (b"", [])
 
     @pytest.mark.parametrize("error", [Local(), Stop()])
     def test_local_download_error(self, make: MakeTransport, error: BaseException) -> None:
-        with SocketServer([answer(os.urandom(SIZE))], [answer(b"again")]) as server:
+        with SocketServer([respond(os.urandom(SIZE))], [respond(b"again")]) as server:
             transport = make()
             with pytest.raises(type(error)) as caught:
                 fetch(transport, server, Sink(error))
@@ -239,7 +239,7 @@ def test_over_tls(make: MakeTransport, certificates: Certificates) -> None:
     data, sink = os.urandom(SIZE), Sink()
 
     def act(server: SocketServer, connection: socket.socket, received: Received) -> None:
-        answer(data if received.line.startswith("GET") else b"")(server, connection, received)
+        respond(data if received.line.startswith("GET") else b"")(server, connection, received)
 
     with SocketServer([act, act], [act], tls=certificates.server) as server:
         transport = make(ca_cert=str(certificates.ca))
@@ -261,7 +261,7 @@ def test_own_tls_context_and_no_proxy(
     monkeypatch.setenv("no_proxy", "example.org")
     sink = Sink()
     request = Request("GET", "/x", None, RequestKind.ADMIN, 5.0, download=sink)
-    with SocketServer([answer(b"data")], [], tls=certificates.server) as server:
+    with SocketServer([respond(b"data")], [], tls=certificates.server) as server:
         make(ssl_context=ssl.create_default_context(cafile=certificates.ca)).send(
             node(server, "https"), request
         )

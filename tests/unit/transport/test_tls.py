@@ -21,11 +21,11 @@ from pyrqlite.node import Node
 from tests.unit.transport.conftest import Certificates, MakeTransport
 from tests.unit.transport.socket_server import (
     SocketServer,
-    answer,
     no_tls,
     nothing,
     raw,
     reset,
+    respond,
     together,
 )
 
@@ -36,7 +36,7 @@ def post(transport: Transport, server: SocketServer) -> Response:
 
 
 def test_trusted_authority(make: MakeTransport, certificates: Certificates) -> None:
-    with SocketServer([answer()] * 3, tls=certificates.server) as server:
+    with SocketServer([respond()] * 3, tls=certificates.server) as server:
         transport = make(ca_cert=str(certificates.ca))
         assert [post(transport, server).status for _ in range(3)] == [200] * 3
         assert server.opened == 1
@@ -44,7 +44,7 @@ def test_trusted_authority(make: MakeTransport, certificates: Certificates) -> N
 
 @pytest.mark.filterwarnings("ignore:Unverified HTTPS request")
 def test_insecure(make: MakeTransport, certificates: Certificates) -> None:
-    with SocketServer([answer()], tls=certificates.wrong_name) as server:
+    with SocketServer([respond()], tls=certificates.wrong_name) as server:
         assert post(make(insecure=True), server).status == 200
 
 
@@ -53,13 +53,13 @@ def test_refused(make: MakeTransport, certificates: Certificates, case: str) -> 
     ca = {"another authority": certificates.other_ca, "another name": certificates.ca}.get(case)
     tls = certificates.wrong_name if case == "another name" else certificates.server
     text = r"^TLS certificate not accepted \(.*\): check the host name and `ca_cert`$"
-    with SocketServer([answer()], tls=tls) as server, pytest.raises(NotSent, match=text):
+    with SocketServer([respond()], tls=tls) as server, pytest.raises(NotSent, match=text):
         post(make(ca_cert=str(ca) if ca else None), server)
     assert server.received == []
 
 
 def test_server_without_tls(make: MakeTransport, certificates: Certificates) -> None:
-    with SocketServer([answer()]) as server, pytest.raises(TransportError):
+    with SocketServer([respond()]) as server, pytest.raises(TransportError):
         post(make(ca_cert=str(certificates.ca), connect_timeout=0.2), server)
 
 
@@ -71,13 +71,13 @@ def test_client_certificate(make: MakeTransport, certificates: Certificates, fil
             "client_cert": str(certificates.client_cert),
             "client_key": str(certificates.client_key),
         }
-    with SocketServer([answer()], tls=certificates.mutual_tls) as server:
+    with SocketServer([respond()], tls=certificates.mutual_tls) as server:
         assert post(make(ca_cert=str(certificates.ca), **options), server).status == 200
 
 
 def test_missing_client_certificate(make: MakeTransport, certificates: Certificates) -> None:
     with (
-        SocketServer([answer()], tls=certificates.mutual_tls) as server,
+        SocketServer([respond()], tls=certificates.mutual_tls) as server,
         pytest.raises(TransportError),
     ):
         post(make(ca_cert=str(certificates.ca)), server)
@@ -87,7 +87,7 @@ def test_missing_client_certificate(make: MakeTransport, certificates: Certifica
 def test_own_context(certificates: Certificates) -> None:
     context = ssl.create_default_context(cafile=certificates.ca)
     transport = BlockingTransport(TransportOptions({}, connect_timeout=5.0, ssl_context=context))
-    with SocketServer([answer()], tls=certificates.server) as server:
+    with SocketServer([respond()], tls=certificates.server) as server:
         assert post(transport, server).status == 200
     transport.close()
 
@@ -98,7 +98,7 @@ def test_missing_files_are_named(
 ) -> None:
     files = {"ca_cert": str(certificates.ca), option: "/no/such/file.pem"}
     refused = pytest.raises((Error, NotSent), match=r"/no/such/file\.pem|ca_cert|client_cert")
-    with SocketServer([answer()], tls=certificates.server) as server, refused:
+    with SocketServer([respond()], tls=certificates.server) as server, refused:
         post(make(**files), server)
     assert server.received == []
 
@@ -107,8 +107,8 @@ def test_garbage_after_a_response(make: MakeTransport, certificates: Certificate
     """Where it comes in one record with the answer's end, the system knows of nothing more to read."""
     rest = b"first" + b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nbad"
     head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n")
-    script = [together(head, raw(rest)), answer(b"second")]
-    with SocketServer(script, [answer(b"second")], tls=certificates.server) as server:
+    script = [together(head, raw(rest)), respond(b"second")]
+    with SocketServer(script, [respond(b"second")], tls=certificates.server) as server:
         transport = make(ca_cert=str(certificates.ca))
         assert post(transport, server).body == b"first"
         assert post(transport, server).body == b"second"
@@ -120,8 +120,8 @@ def test_failure_after_sending_is_a_lost_response(
     make: MakeTransport, certificates: Certificates, end: object, earlier: int
 ) -> None:
     """The node has the whole request: whatever breaks now must not count as never sent."""
-    script = [*[answer()] * earlier, end]
-    with SocketServer(script, [answer()], tls=certificates.server) as server:  # type: ignore[arg-type]
+    script = [*[respond()] * earlier, end]
+    with SocketServer(script, [respond()], tls=certificates.server) as server:  # type: ignore[arg-type]
         transport = make(ca_cert=str(certificates.ca))
         for _ in range(earlier):
             post(transport, server)

@@ -28,9 +28,9 @@ from tests.unit.transport.socket_server import (
     Act,
     Received,
     SocketServer,
-    answer,
     no_response,
     raw,
+    respond,
     together,
 )
 from tests.unit.transport.test_streams import Sink
@@ -91,7 +91,7 @@ def send_watched(
 
 def test_true_keeps_waiting(make: MakeTransport, name: str) -> None:
     watch = Watch(name, True)
-    assert send_watched(make, watch, together(watch.seen, answer(b"late"))).body == b"late"
+    assert send_watched(make, watch, together(watch.seen, respond(b"late"))).body == b"late"
     assert watch.calls >= 1
 
 
@@ -140,7 +140,7 @@ def test_half_a_request_is_watched_too(make: MakeTransport, name: str) -> None:
 def test_new_socket(make: MakeTransport, why: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """A firewall may have forgotten the old one."""
     request, clock = Request("GET", "/", None, RequestKind.ADMIN, SECONDS), time.monotonic
-    with SocketServer([answer(b"old"), answer(b"old")], [answer(b"new")]) as server:
+    with SocketServer([respond(b"old"), respond(b"old")], [respond(b"new")]) as server:
         transport, node = make(), Node("http", "127.0.0.1", server.port)
         transport.send(node, request)
         if why == "idle":
@@ -154,7 +154,7 @@ def test_new_socket(make: MakeTransport, why: str, monkeypatch: pytest.MonkeyPat
 @pytest.mark.skipif(sys.platform != "linux", reason="the options are those of Linux")
 def test_tcp_keepalive_is_enabled(make: MakeTransport, name: str) -> None:
     with mock.patch.object(socket.socket, "setsockopt") as spy:
-        send_watched(make, Watch(name, True), answer(b""))
+        send_watched(make, Watch(name, True), respond(b""))
     options = {call.args[-3:] for call in spy.call_args_list}
     assert (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1) in options
     assert (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 7000) in options
@@ -222,7 +222,7 @@ def test_response_during_the_watch_is_accepted(make: MakeTransport, name: str) -
         sent.set()
 
     watch = Watch(name, False, lambda: sent.wait(SECONDS))
-    assert send_watched(make, watch, together(watch.seen, answer(b"late"), record)).body == b"late"
+    assert send_watched(make, watch, together(watch.seen, respond(b"late"), record)).body == b"late"
 
 
 def test_probe_delays() -> None:

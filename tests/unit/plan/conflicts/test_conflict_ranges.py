@@ -84,7 +84,7 @@ class Case:
     def rows(self, predicate: Predicate) -> list[tuple[Value, ...]]:
         where = " AND ".join(f"{name} = ?" for name in predicate.columns)
         query = f"SELECT {','.join(self.layout.columns)} FROM t WHERE {where}"
-        return sorted(self.database.ask([query, *predicate.values]), key=repr)
+        return sorted(self.database.fetch([query, *predicate.values]), key=repr)
 
 
 def check_statements(seed: int) -> None:

@@ -155,7 +155,7 @@ def read_names(database: Database, sql: Sql) -> frozenset[str]:
     found = rw_sets_of(parse(sql.text), [sql.values], database.schema)
     if found.keys is None:
         return found.read_set
-    return found.with_keys(database.ask(found.keys))
+    return found.with_keys(database.fetch(found.keys))
 
 
 def check(database: Database, reads: list[Sql], writes: list[Sql]) -> int:

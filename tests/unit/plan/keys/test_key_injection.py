@@ -149,7 +149,7 @@ def test_key_collision_bypasses_conflict_resolution(sql: str) -> None:
     assert insert is not None
     values = insert.with_keys((), 3)
     with pytest.raises(sqlite3.Error, match=f"{KEY_TAKEN} 3"):
-        database.ask([insert.keyed.text, *values])
+        database.fetch([insert.keyed.text, *values])
 
 
 @pytest.mark.every_case
@@ -161,10 +161,10 @@ def test_one_check_covers_the_keys_of_all_rows_and_no_others(taken: int) -> None
     statement = [insert.keyed.text, *insert.with_keys((30, 40, 50), 3)]
     if taken in (3, 4, 5):
         with pytest.raises(sqlite3.Error, match=KEY_TAKEN):
-            database.ask(statement)
+            database.fetch(statement)
     else:
-        database.ask(statement)
-        assert database.ask("SELECT id, x FROM t WHERE x") == [(3, 30), (4, 40), (5, 50)]
+        database.fetch(statement)
+        assert database.fetch("SELECT id, x FROM t WHERE x") == [(3, 30), (4, 40), (5, 50)]
 
 
 def test_explicit_keys_are_detected() -> None:
@@ -184,7 +184,9 @@ def table(database: Database) -> Table:
 
 
 def reserve(database: Database, count: int, after: int = 0) -> int:
-    [(following,)] = [database.ask(each) for each in reservation(table(database), count, after)][-1]
+    [(following,)] = [database.fetch(each) for each in reservation(table(database), count, after)][
+        -1
+    ]
     return following - count  # type: ignore[no-any-return]
 
 
@@ -193,26 +195,26 @@ def test_reserved_keys_exceed_all_earlier_keys(kind: str) -> None:
     database = Database(f'CREATE TABLE "T"(id INTEGER PRIMARY KEY{kind}, x)')
     assert reserve(database, 2) == 1
     assert reserve(database, 1) == 3
-    database.ask("INSERT INTO t VALUES (50, 1)")
+    database.fetch("INSERT INTO t VALUES (50, 1)")
     assert reserve(database, 1) == 51
     assert reserve(database, 1, after=70) == 71
-    database.ask("DELETE FROM t")
+    database.fetch("DELETE FROM t")
     assert reserve(database, 1) == 72
 
 
 def test_autocommit_insert_avoids_reserved_keys() -> None:
     database = Database(T)
-    assert database.ask(f"SELECT {next_key(table(database))}") == [(1,)]
+    assert database.fetch(f"SELECT {next_key(table(database))}") == [(1,)]
     reserve(database, 5)
-    assert database.ask(f"SELECT {next_key(table(database))}") == [(6,)]
+    assert database.fetch(f"SELECT {next_key(table(database))}") == [(6,)]
 
 
 def test_recreated_table_restarts_its_keys() -> None:
     database = Database(T)
     reserve(database, 5)
-    database.ask("DROP TABLE t")
-    database.ask(FORGET_ROW_KEYS)
-    database.ask(T)
+    database.fetch("DROP TABLE t")
+    database.fetch(FORGET_ROW_KEYS)
+    database.fetch(T)
     assert reserve(database, 1) == 1
 
 
