@@ -32,12 +32,12 @@ def stored_rows() -> list[Row]:
 
 
 def keys(count: int) -> list[int]:
-    """Keys of `item`, scattered over the table."""
+    """Return `item` keys scattered over the table."""
     return [position * _STRIDE % STORED + 1 for position in range(count)]
 
 
 def new_rows(count: int) -> list[Row]:
-    """Rows for `sale`."""
+    """Return rows to insert into `sale`."""
     return [row[:3] for row in stored_rows()[:count]]
 
 

@@ -31,12 +31,12 @@ class Results:
     samples: Samples
 
     def against_peers(self) -> dict[str, dict[str, Ratio]]:
-        """Ratios to the fastest peer of each case, by case and subject."""
+        """Return speed ratios against each case's fastest peer, keyed by case and subject."""
         references = {case: fastest(timed, PEERS) for case, timed in self.samples.items()}
         return ratios(self.samples, references)
 
     def against_bare(self) -> dict[str, dict[str, Ratio]]:
-        """Ratios to bare http.client, by case and subject."""
+        """Return speed ratios against bare http.client, keyed by case and subject."""
         return ratios(self.samples, dict.fromkeys(self.samples, BARE))
 
     def save(self, file: Path) -> None:
@@ -62,7 +62,7 @@ class Results:
         file.write_text(json.dumps(document, indent=1) + "\n")
 
     def text(self) -> Iterator[str]:
-        """The report, line by line."""
+        """Yield the report's lines."""
         yield f"against {self.server}, {self.rounds} rounds; " + ", ".join(
             f"{name} {version}" for name, version in self.versions.items()
         )

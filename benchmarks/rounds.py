@@ -82,7 +82,7 @@ def check(workers: Sequence[Worker], cases: Iterable[Case]) -> Iterator[tuple[Wo
 
 
 def measure(workers: Sequence[Worker], cases: Sequence[Case], rounds: int) -> Samples:
-    """Time every case with every worker, in small turns whose order changes each time."""
+    """Time every case with every worker, in short turns with a rotating worker order."""
     samples: Samples = {case.name: {worker.name: [] for worker in workers} for case in cases}
     for number in range(rounds):
         if sys.stderr.isatty():

@@ -17,7 +17,7 @@ class TooLittle(Exception):
 
 
 def transfer(connection: Connection, giver: str, taker: str, amount: int) -> int:
-    """Transfer a positive `amount` atomically and return the giver's new balance."""
+    """Transfer a positive `amount` atomically and return the source account's new balance."""
 
     def move(connection: Connection) -> int:
         # This function may be retried, so it must have no side effects outside the database.

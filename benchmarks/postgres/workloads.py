@@ -1,4 +1,4 @@
-"""Two kinds of transactions and two single statements, in SQL that both systems understand."""
+"""Two transaction workloads and two single statements, in SQL that both systems accept."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Django's command line for the bank."""
+"""Django's management commands for the example project."""
 
 import os
 import sys

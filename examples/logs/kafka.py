@@ -20,7 +20,7 @@ class Kafka:
 
     def __init__(self, brokers: str, topic: str) -> None:
         self._topic = topic
-        # Idempotence keeps the order when the client repeats a request.
+        # Idempotence preserves ordering when the client retries a request.
         self._options: dict[str, Any] = {"bootstrap.servers": brokers, "enable.idempotence": True}
         self._producer = Producer(self._options)
 

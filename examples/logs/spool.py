@@ -157,7 +157,7 @@ class Spool:
             files.task_done()
 
     async def _store_file(self, path: Path) -> bool:
-        """Store a file. Return False if it has to be sent again."""
+        """Store a file. Return False if it must be retried."""
         rows = orjson.loads(path.read_bytes())
         try:
             await self._store.add(rows)
@@ -179,7 +179,7 @@ class Spool:
         return True
 
     async def _publish_file(self, path: Path) -> bool:
-        """Send a file to Kafka. Return False if it has to be sent again."""
+        """Send a file to Kafka. Return False if it must be retried."""
         assert self._kafka is not None
         is_sent = await self._kafka.send(orjson.loads(path.read_bytes()))
         if is_sent:

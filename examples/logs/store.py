@@ -119,7 +119,7 @@ class Store:
             if await found.fetchone() != tuple(rows[0]):
                 raise
         except pyrqlite.ProgrammingError:
-            self._days.discard(day)  # somebody has dropped the tables
+            self._days.discard(day)  # another client has dropped the tables
             raise
 
     async def search(

@@ -36,7 +36,7 @@ MEGABYTE = 1_000_000
 
 
 def fill(connection: Connection, rows: int = 300) -> str:
-    """A table of about a kilobyte for each row; the text by which to know it again."""
+    """Create a table with about 1 kB per row, and return its `summary`."""
     connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a BLOB)")
     connection.executemany(
         "INSERT INTO t (a) VALUES (?)", [(os.urandom(1000),) for _ in range(rows)]
@@ -45,7 +45,7 @@ def fill(connection: Connection, rows: int = 300) -> str:
 
 
 def large(file: Path, megabytes: int = 10) -> Path:
-    """The same table, of that size."""
+    """Create a database file of the given size, with the same table as `fill`."""
     database = sqlite3.connect(file)
     database.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a BLOB)")
     database.executemany(
@@ -70,7 +70,7 @@ def names(folder: Path) -> list[str]:
 
 @pytest.fixture(params=["urllib3", "requests", "asyncio", "in process", "in a thread"])
 def any_transport(request: pytest.FixtureRequest, connect: Connect) -> Iterator[Connection]:
-    """A connection to the real server by each transport, and to the embedded one in this process."""
+    """A connection to rqlited through each transport, or to an in-process embedded server."""
     io_mode = ASYNCIO if request.param in ("asyncio", "in a thread") else SYNC
     if request.param.startswith("in "):
         yield connect(":memory:", io_mode=io_mode)
@@ -353,7 +353,7 @@ class TestLoads:
         transport: dict[str, Any],
         tmp_path: Path,
     ) -> None:
-        """Stopped before its answer: the load may have been applied, and it says so."""
+        """The node freezes before it responds, so the load's outcome is unknown."""
         node = rqlited_factory()
         connection = connect(node.url, **transport)
         connection.admin.load(large(tmp_path / "copy", 2))
@@ -373,7 +373,7 @@ class TestLoads:
         if isinstance(caught.value, OutcomeUnknownError):
             assert "the database may have been replaced" in str(caught.value)
             assert after in (before, deleted)
-        else:  # the last of it did not even fit into the buffers
+        else:  # the end of the upload did not even fit into the socket buffers
             assert after == deleted
 
     def test_boot(
@@ -398,7 +398,7 @@ class TestLoads:
 
 @pytest.fixture
 def empty_follower(rqlited_cluster: RqlitedCluster) -> RqlitedNode:
-    """A follower of a cluster without tables."""
+    """A follower in a cluster with an empty database."""
     fresh(rqlited_cluster.leader().url)
     return rqlited_cluster.followers()[0]
 
@@ -502,14 +502,14 @@ class TestClusters:
             if leader.running:
                 leader.kill()
 
-        # Another node leads then, and the copy begins anew.
+        # The backup restarts on the new leader.
         connection.admin.backup(tmp_path / "copy", progress=kill)
         assert not leader.running
         copy = sqlite3.connect(tmp_path / "copy")
         assert copy.execute("PRAGMA integrity_check").fetchone() == ("ok",)
         copy.close()
         assert summary(connection) == before
-        # A follower that hands its leader's copy on ends it in good order: only the bytes tell.
+        # A forwarding follower ends the response normally, so only the content reveals truncation.
         check = SqliteCheck()
         check.feed(forwarded(cluster.followers()[0], cluster.leader()))
         with pytest.raises(OperationalError, match="not complete"):
@@ -517,9 +517,9 @@ class TestClusters:
 
 
 def forwarded(follower: RqlitedNode, leader: RqlitedNode) -> bytes:
-    """What a client gets by a follower whose leader is killed meanwhile."""
+    """Download a backup through a follower, and kill the leader during the download."""
     client = http.client.HTTPConnection(follower.http_address, timeout=30)
-    client.request("GET", "/db/backup")  # the driver would ask for a redirect
+    client.request("GET", "/db/backup")  # the driver would request a redirect
     response = client.getresponse()
     assert response.status == 200
     data = response.read(10_000)
@@ -534,7 +534,7 @@ def forwarded(follower: RqlitedNode, leader: RqlitedNode) -> bytes:
 
 
 def test_cancelled_backups_leave_no_partial_file(tmp_path: Path) -> None:
-    """Wherever a task is cancelled: the name stands for what it stood for, or for a whole copy."""
+    """After cancellation at any point, the target is either unchanged or a complete backup."""
     file = tmp_path / "copy"
 
     async def back_up(ticks: int | None) -> bool:

@@ -64,7 +64,7 @@ QUERIES = (
 
 
 def given(connection: Connection, script: str) -> apsw.Connection:
-    """Give the server the database that the script makes, and return it as the oracle."""
+    """Build a database from `script`, load it into the server, and return it as the oracle."""
     oracle = apsw.Connection(":memory:")
     oracle.execute(script)
     connection.admin.load(io.BytesIO(oracle.serialize("main")))
@@ -184,7 +184,7 @@ CREATE TABLE parent (id INTEGER PRIMARY KEY); INSERT INTO parent VALUES (1), (2)
 
 
 def load_twice(connection: Connection) -> None:
-    """Delete a parent after a load that succeeds, and one after a load that fails."""
+    """Delete one parent row after a successful load, and another after a failed load."""
     load(connection, f"{FAMILY} PRAGMA main.'foreign_keys'(1); -- {'€' * 50_000}")
     connection.execute("DELETE FROM parent WHERE id = 1")
     with pytest.raises(ProgrammingError, match=r"already exists.*nothing was applied"):

@@ -28,7 +28,7 @@ ROWS = 'SELECT * FROM "a ""line" JOIN sale ON id = sale ORDER BY id'
 
 @pytest.fixture
 def url(fk_server: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """A server with -fk. After the test it must enforce the keys as before."""
+    """A server with -fk. It must still enforce foreign keys after the test."""
     monkeypatch.chdir(tmp_path)
     yield fk_server
     with closing(pyrqlite.connect(fk_server, autocommit=True)) as connection:

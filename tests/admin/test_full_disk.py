@@ -98,7 +98,7 @@ def test_writes_raise_outcome_unknown_error(cluster: RqlitedCluster, exactly_onc
         )
         one.execute(f"{DEPOSIT} WHERE id = 1")
         write, commit = partial(one.execute, DEPOSIT), partial(commit_deposit, two)
-        for room in (0, 200_000):  # without room, even the driver's first statement fails
+        for room in (0, 200_000):  # with no free space, even the driver's first statement fails
             for calls in ((write,), (commit,), (commit, write)):
                 with full_disk(cluster, leader, room):
                     errors = together(calls)

@@ -47,7 +47,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def write(script: str, name: str = "app.db") -> str:
-    """Run a script on a file, as a program with a function, a collation and a tokenizer of its own."""
+    """Run a script on a file, with an application-defined function, collation and tokenizer."""
     with closing(apsw.Connection(name)) as database, database:
         database.create_scalar_function("slug", lambda *values: values[0], deterministic=True)
         database.create_collation("backwards", lambda a, b: (a < b) - (a > b))
@@ -205,7 +205,7 @@ def test_ctrl_c(
     original = getattr(owner, method)
 
     def interrupt(self: FileUpload, *arguments: object, **_: object) -> object:
-        if method == "read" and self.left == self.size:  # the first piece is sent
+        if method == "read" and self.left == self.size:  # let the first chunk through
             return original(self, *arguments)
         raise KeyboardInterrupt
 

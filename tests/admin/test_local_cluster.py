@@ -88,7 +88,7 @@ def test_no_nodes() -> None:
 def test_command_cleans_up_if_its_terminal_is_closed(
     tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    # Under nohup the command would inherit that the signal is ignored. It inherits no handler.
+    # Under nohup, the child would inherit the ignored signal. Handlers are not inherited.
     before = signal.signal(signal.SIGHUP, lambda *_: None)
     request.addfinalizer(lambda: signal.signal(signal.SIGHUP, before))
     command = [sys.executable, "-m", "pyrqlite", "cluster", "--nodes=1", f"--port={_free_ports(2)}"]

@@ -59,7 +59,7 @@ def use(connection: Connection) -> None:
 
 
 def refusal(call: Callable[[], object]) -> AccessDeniedError | None:
-    """Why the call was not permitted, if it was not; that there is no such node says that it was."""
+    """Return the call's AccessDeniedError, or None. An unknown-node error counts as permitted."""
     try:
         call()
     except AccessDeniedError as error:
@@ -158,7 +158,7 @@ class TestAuthentication:
     @pytest.mark.parametrize("user", [*PERMISSIONS, "nobody"])
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_each_permission(self, guarded: RqlitedNode, connect: Connect, user: str) -> None:
-        """Each call works for who has its permission, and names it to who has not."""
+        """Each call succeeds with its permission. Otherwise, the error names the permission."""
         connection = connect(guarded.url, user=user, password=PASSWORD)
         admin = connection.admin
         calls: dict[str, tuple[Callable[[], object], ...]] = {
@@ -167,13 +167,13 @@ class TestAuthentication:
             "status": (admin.nodes, admin.status, lambda: admin.status(node=guarded.url)),
             "ready": (admin.ready, lambda: admin.ready(node=guarded.url)),
             "leader-ops": (admin.leader, lambda: admin.step_down("nobody")),
-            # Who may list the nodes is told that there is none of that name.
+            # A user who may list nodes gets an unknown-node error instead.
             "remove": () if user == "status" else (lambda: admin.remove_node("nobody"),),
             "snapshot": (admin.snapshot,),
             "backup": (lambda: admin.backup(io.BytesIO()),),
             "load": (lambda: admin.load(io.BytesIO(b"CREATE TABLE IF NOT EXISTS u (a)")),),
         }
-        # There is no snapshot of a node whose members changed later than its data.
+        # A node refuses to snapshot if its last change was a membership change.
         use(connect(guarded.url, user="all", password=PASSWORD))
         for permission, uses in calls.items():
             for call in uses:
@@ -273,7 +273,8 @@ class TestTLS:
         self, secure: RqlitedNode, connect: Connect, transport: dict[str, Any]
     ) -> None:
         connection = connect(f"http://127.0.0.1:{secure.http_port}", **transport)
-        # The node closes the socket after its hint. If the reset comes first, the driver gives its own.
+        # The node sends a hint and closes the socket. If the reset arrives first, the driver adds a
+        # hint.
         with pytest.raises(Error, match=r"HTTPS|reset by peer.*http or https"):
             connection.execute("SELECT 1")
 
@@ -290,7 +291,7 @@ class TestTLS:
             connection.execute("CREATE TABLE never (a)")
         if (
             "session" not in transport
-        ):  # which does not tell a failed handshake from a broken answer
+        ):  # requests cannot tell a failed handshake from a broken response
             assert type(caught.value) is UnreachableError
 
     def test_client_certificate(

@@ -24,7 +24,7 @@ ONE = sqlalchemy.text("SELECT 1")
 
 
 class Vault:
-    """A node with users, and the function that tells their password."""
+    """A password function for a node, which can also change the node's password."""
 
     def __init__(self, node: RqlitedNode) -> None:
         self.node, self.password, self.calls = node, "first", 0
@@ -90,7 +90,7 @@ def test_missing_permission_does_not_loop(vault: Vault, connect: Connect) -> Non
 
 
 def test_wrong_password_does_not_hide_the_schema(vault: Vault, connect: Connect) -> None:
-    """The program has the new password before the node."""
+    """The application gets the new password before the node does."""
     new = f"{vault.password}+"
     one = connect(vault.node.url, user="app", password=new)
     with pytest.raises(AccessDeniedError):

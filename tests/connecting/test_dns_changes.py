@@ -26,7 +26,7 @@ INSERT = "INSERT INTO sale(n) VALUES (?)"
 
 
 class Dns:
-    """The resolver and the clock. It gives ports too, so that all nodes can be on one machine."""
+    """A fake resolver and clock. It also resolves ports, so that all nodes can share a machine."""
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
         self.is_responding = threading.Event()
@@ -166,7 +166,7 @@ def test_a_connected_process_survives_a_dns_outage(dns: Dns, blue: str, hangs: b
     run(URL, "INSERT INTO sale(n) VALUES (1)")
     if hangs:
         dns.is_responding.clear()
-    dns.point_to()  # and the sockets are too old now
+    dns.point_to()  # also expires the pooled sockets
     assert sales(URL, deadline=4) == [1]
 
 

@@ -33,14 +33,14 @@ CannedResponse = tuple[int, dict[str, str], bytes]
 
 
 def write(connection: Connection) -> None:
-    """Send a write, and nothing else."""
+    """Send a single write request."""
     connection._run(
         send_statements(connection._session, EXECUTE, ["DELETE FROM t"], 3.0, RequestKind.WRITE)
     )
 
 
 class FakeNode:
-    """An HTTP server that answers what a test wants, and keeps what it was asked."""
+    """An HTTP server that returns canned responses and records the requests it receives."""
 
     def __init__(self, respond: Callable[[str], CannedResponse]) -> None:
         self.received: list[tuple[str, dict[str, str]]] = []
@@ -77,7 +77,7 @@ class FakeNode:
             do_GET = do_POST
 
             def log_message(self, format: str, *args: object) -> None:
-                """Say nothing."""
+                """Suppress the access log."""
 
         return Handler
 
@@ -106,7 +106,7 @@ class TestRedirects:
             for n in range(length)
         ]
         urls += [f"http://{each.address}/" for each in fake_nodes]
-        # A deadline might end during a request, whose outcome is unknown then.
+        # A deadline could expire during a request and make its outcome unknown.
         connection = connect(urls[0], retry=tenacity.Retrying(stop=tenacity.stop_after_attempt(5)))
         with pytest.raises(OperationalError, match="nothing was applied"):
             write(connection)
@@ -165,7 +165,7 @@ class TestRedirects:
 
 
 class TestListsOfNodes:
-    """A leader that lists strange nodes."""
+    """The leader returns an invalid node list."""
 
     def leader(self, fake_node: Lying, listed: Any) -> FakeNode:
         store = {
@@ -228,7 +228,7 @@ class TestListsOfNodes:
 
 
 class TestNames:
-    """A name with several addresses, the first of which nobody listens on."""
+    """A host name with several addresses, the first of which is unreachable."""
 
     @pytest.fixture(autouse=True)
     def name(self, monkeypatch: pytest.MonkeyPatch) -> None:

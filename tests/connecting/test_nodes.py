@@ -24,7 +24,7 @@ from tests.support.write_queue import write_by_queue
 
 
 class TestSuspendedNode:
-    """A node that is stopped: its ports are open, and nothing answers."""
+    """A suspended node keeps its ports open but never responds."""
 
     def test_reads(
         self, rqlited_factory: NodeFactory, connect: Connect, transport: dict[str, Any]
@@ -49,7 +49,7 @@ class TestSuspendedNode:
         node = rqlited_factory()
         connection = connect(node.url, **transport, exactly_once=False)
         connection.execute("CREATE TABLE t (a)")
-        connection.executemany("INSERT INTO t VALUES (?)", [(0,)])  # asks whatever it has to know
+        connection.executemany("INSERT INTO t VALUES (?)", [(0,)])  # warm the caches
         node.suspend()
         with pytest.raises(OutcomeUnknownError, match=r"may have been applied") as caught:
             connection.execute("INSERT INTO t VALUES (1)", timeout=0.3)
@@ -60,7 +60,7 @@ class TestSuspendedNode:
         connection.execute("INSERT INTO t VALUES (9)")
         counts = dict(connection.execute("SELECT a, count(*) FROM t GROUP BY a").fetchall())
         assert counts.pop(0) == counts.pop(9) == 1
-        # What was given up may come yet, or not; but never in part, and never twice.
+        # An abandoned write may still be applied, but never partially or twice.
         assert counts.get(1, 1) == 1
         assert counts.get(2, 2) == 2
 
@@ -296,7 +296,7 @@ class TestForeignKeys:
     ) -> None:
         node = rqlited_factory(NodeOptions(foreign_keys=True))
         connection = connect(node.url)
-        connection.execute("PRAGMA foreign_keys = ON")  # is so already
+        connection.execute("PRAGMA foreign_keys = ON")  # already on
         connection.executescript(self.SCRIPT)
         connection.execute("INSERT INTO child VALUES (1, 1)")
         for sql in (

@@ -47,7 +47,7 @@ BAD = "SELECT * FROM missing"
 
 
 def shown(error: BaseException | None) -> Iterator[str]:
-    """Yield where a report has the password, but for the frames of the caller and of its framework."""
+    """Yield each place where an error exposes the password, ignoring the caller's own frames."""
     if error is None:
         return
     if any(form in repr(error) for form in FORMS):

@@ -22,7 +22,7 @@ LOGIN: dict[str, Any] = {"user": "app", "password": "secret"}
 
 
 class ForeignServer(HTTPServer):
-    """Notes each request, and answers it with the status of a real node; with 401 if it is locked."""
+    """Records requests, and responds with a real node's status, or with HTTP 401 if `is_locked`."""
 
     def __init__(self, status: bytes) -> None:
         super().__init__(("127.0.0.1", 0), Handler)

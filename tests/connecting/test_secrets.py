@@ -90,7 +90,7 @@ def _in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def listener() -> Iterator[tuple[str, list[bytes]]]:
-    """An address, and the first bytes of each connection to it."""
+    """A listening address, and the first bytes received on each connection."""
     received: list[bytes] = []
 
     class Handler(socketserver.BaseRequestHandler):

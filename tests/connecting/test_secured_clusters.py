@@ -43,7 +43,7 @@ USERS = (
 def secured(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory, files: Files
 ) -> Iterator[RqlitedCluster]:
-    """TLS and certificates on both sides, between the nodes too."""
+    """A cluster with mutual TLS for both client and inter-node connections."""
     between = ("-node-cert", files.cert, "-node-key", files.key, "-node-ca-cert", files.ca)
     options = NodeOptions(
         users=USERS,
@@ -101,7 +101,7 @@ class TestSecured:
         file = tmp_path / "copy"
         keeper = connect(follower.url, **transport, **options_of(files, "keeper")).admin
         keeper.backup(file)
-        # Before the load: a follower has no file for a moment when it applies that.
+        # Do this first: a follower briefly has no database file while it applies a load.
         keeper.backup(tmp_path / "own", node=follower.url)
         keeper.load(file)
         copy = sqlite3.connect(file)

@@ -43,7 +43,7 @@ class Writer:
         )
 
     def wait_for(self, count: int) -> None:
-        """Wait until so many more writes were acknowledged."""
+        """Wait until the given number of additional writes have been acknowledged."""
         assert self.process.stdout is not None
         for _ in range(count):
             line = self.process.stdout.readline()
@@ -124,7 +124,7 @@ def test_the_workers_of_a_web_server_share_a_file(tmp_path: Path) -> None:
         return seen
 
     def add(number: int) -> bool:
-        """Return whether it was acknowledged: the client of a worker that is killed gets no answer."""
+        """Return whether the write was acknowledged. A killed worker sends no response."""
         try:
             return bool(call_api("POST", "/todos", b'{"texts": ["%d"]}' % number)["added"])
         except (OSError, HTTPException):
@@ -223,7 +223,7 @@ print("acknowledged", flush=True)
 os.kill(os.getpid(), signal.SIGKILL)
 """
     path = tmp_path / "kept"
-    # SQLite removes the write-ahead log after the last program that seems to use it.
+    # SQLite deletes the WAL when it believes that the last connection has closed.
     reader = f"import sqlite3; sqlite3.connect({str(path)!r}).execute('SELECT * FROM t').fetchall()"
     finished = subprocess.run(
         [sys.executable, "-c", script, f"file:{path}", reader],

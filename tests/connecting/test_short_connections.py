@@ -52,7 +52,7 @@ def tls_url(files: Files) -> Iterator[str]:
 
 @pytest.fixture
 def sockets(monkeypatch: pytest.MonkeyPatch) -> list[socket.socket]:
-    """Those that the test connects. The list of nodes is not updated meanwhile."""
+    """The sockets that the test connects. Node list updates are disabled."""
     opened, connect = [], socket.socket.connect
 
     def record(sock: socket.socket, address: Any) -> None:
@@ -65,7 +65,7 @@ def sockets(monkeypatch: pytest.MonkeyPatch) -> list[socket.socket]:
 
 
 def cost(work: Callable[[], object], sockets: list[socket.socket]) -> tuple[int, int, int]:
-    """Return the requests, Raft entries and new sockets of ten runs, after two others."""
+    """Count the requests, Raft entries and new sockets in ten runs, after two warm-up runs."""
     for _ in range(2):
         work()
     sockets.clear()
@@ -99,7 +99,7 @@ def test_connecting_takes_few_function_calls(url: str) -> None:
 def test_new_event_loop_per_request(
     tls_url: str, files: Files, sockets: list[socket.socket], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each needs a socket and compares the schema, but needs no TLS context and no entry."""
+    """Each loop needs a socket and a schema check, but no new TLS context or Raft entry."""
 
     async def work() -> None:
         async with aio.connect(tls_url, ca_cert=files.ca, autocommit=True) as connection:

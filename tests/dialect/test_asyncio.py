@@ -33,7 +33,7 @@ Run = Callable[[Use], None]
 
 
 class Base(DeclarativeBase):
-    """The tables of this module."""
+    """The declarative base for the models below."""
 
 
 class Owner(Base):
@@ -52,7 +52,7 @@ class Account(Base):
 
 @pytest.fixture
 def run(server: RunningServer) -> Run:
-    """Runs something with an engine on a server with empty tables."""
+    """A function that runs a callable with an engine on empty tables."""
 
     async def main(use: Use) -> None:
         engine = create_async_engine(dialect_url(server.url, "aiopyrqlite"))

@@ -15,7 +15,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from tests.support.busy_writer import busy_writer
 
 Run = Callable[[Callable[[Connection], None]], None]
-# Longer than the name that Alembic gives to the copy.
+# Longer than Alembic's name for the temporary table.
 TABLE = "customer_subscription_billing_agreements"
 PARENT = f"""
 CREATE TABLE {TABLE} (id INTEGER PRIMARY KEY, code TEXT, up INT, old INT, UNIQUE (id, code));
@@ -108,7 +108,7 @@ VIOLATIONS: dict[str, Callable[[Any], object]] = {
 
 def test_constraint_violations_abort_the_rebuild(run: Run) -> None:
     def work(connection: Connection) -> None:
-        if connection.engine.url.drivername == "sqlite+rqlite":  # as in `sqlite3`, keys start off
+        if connection.engine.url.drivername == "sqlite+rqlite":  # foreign keys default to off
             execute(connection, "PRAGMA foreign_keys = ON")
         execute(connection, with_child("CASCADE"))
         connection.commit()
@@ -146,7 +146,7 @@ def test_table_is_copied_once_with_a_concurrent_writer(
             execute(connection, "UPDATE version SET v = 'b' WHERE v = 'a'")
             connection.commit()
         assert traffic.count("INSERT INTO _alembic_tmp_") == 2
-        # With the interface of `sqlite3`, each transaction that writes has the lock.
+        # With the `sqlite3` interface, every write transaction holds the lock.
         assert not traffic.locks or connection.engine.url.drivername == "sqlite+rqlite"
         found = contents(connection)
         assert (len(found[TABLE]), found["order"]) == (2 + traffic.inserts, [(1, "a")])

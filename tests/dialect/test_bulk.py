@@ -20,7 +20,7 @@ MANY = 10_000
 def filled(engine: Engine) -> Engine:
     Base.metadata.create_all(engine)
     with engine.begin() as connection:
-        # Without a key, so that the driver has made its tables before requests are counted.
+        # Insert without a key, so that the driver creates its tables before requests are counted.
         connection.execute(insert(Author).values(name="ann"))
     return engine
 

@@ -209,7 +209,7 @@ class TestConcurrency:
             for _ in range(50):
                 try:
                     return run_transaction(sessions, work)
-                except IntegrityError:  # both made the same author
+                except IntegrityError:  # two threads created the same author
                     continue
             raise AssertionError("never got through")
 

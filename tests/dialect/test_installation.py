@@ -10,7 +10,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def run(directory: Path, script: str) -> str:
-    """What a script says in a fresh Python that looks into `directory` first."""
+    """Run a script in a new interpreter with `directory` first on its path. Return its output."""
     finished = subprocess.run(
         [sys.executable, "-c", f"import sys; sys.path[:0] = [{str(directory)!r}]\n{script}"],
         cwd=ROOT,

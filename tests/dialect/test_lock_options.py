@@ -21,7 +21,7 @@ ALIAS = aliased(Book)
 
 @pytest.fixture(params=["blocking", "asyncio"])
 def run(request: pytest.FixtureRequest, engine: Engine) -> Run:
-    """Calls a function with two sessions. There are two books of one author."""
+    """Calls a function with two sessions, on a database with one author and two books."""
     Base.metadata.create_all(engine)
     with Session(engine) as session, session.begin():
         session.add(Author(name="ann", books=[Book(id=1, title="a"), Book(id=2, title="b")]))

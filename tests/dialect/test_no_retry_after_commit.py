@@ -41,7 +41,7 @@ def sqlite(tmp_path: Path) -> Iterator[Engine]:
 
 
 def increment(bind: Any, engine: Engine) -> None:
-    """Add one. The first attempt has a conflict."""
+    """Increment the counter, with a conflict on the first attempt."""
     seen = bind.scalar(text("SELECT n FROM counter"))
     as_another_client(run, engine, "UPDATE counter SET n = 10")
     bind.execute(text("UPDATE counter SET n = :n"), {"n": seen + 1})
@@ -80,10 +80,10 @@ def test_reads_and_undone_writes_do_not_count(engine: Engine, sqlite: Engine) ->
     assert run(engine, "SELECT n FROM counter") == 11
 
 
-# SQLAlchemy warns if it rolls back a session of which one bind has committed.
+# SQLAlchemy warns if it rolls back a session after one of its binds has committed.
 @pytest.mark.filterwarnings("ignore:transaction already deassociated")
 def test_session_with_two_binds(engine: Engine, sqlite: Engine) -> None:
-    """SQLAlchemy commits them in any order."""
+    """SQLAlchemy commits the binds in arbitrary order."""
 
     def function(session: Session) -> None:
         session.execute(LOG, bind_arguments={"bind": sqlite})

@@ -27,7 +27,7 @@ class TestReadLevels:
     def filled(self, engine: Engine) -> Engine:
         Base.metadata.create_all(engine)
         with engine.connect() as connection:
-            connection.execute(select(Author.name))  # the schema is known then
+            connection.execute(select(Author.name))  # load the schema cache
         return engine
 
     def test_set_per_statement(self, filled: Engine) -> None:

@@ -25,11 +25,11 @@ READ = text("SELECT n FROM t")
 
 
 class TimeLimit(Exception):
-    """What the signal handler of a task queue raises."""
+    """The exception that a task queue raises from its signal handler."""
 
 
 class Limited:
-    """A transport that is interrupted when a write has been applied."""
+    """A transport that raises `TimeLimit` after a write has been applied."""
 
     def __init__(self, inner: Any) -> None:
         self._inner, self.close = inner, inner.close
@@ -44,7 +44,7 @@ class Limited:
 
 @contextmanager
 def time_limit(connection: Any) -> Iterator[None]:
-    """Interrupt the next UPDATE that this connection of the driver sends."""
+    """Interrupt the next UPDATE that this driver connection sends."""
     replace_transport(connection, Limited)
     with pytest.raises(TimeLimit):
         yield
@@ -149,11 +149,11 @@ def test_reads_after_a_conflict(
             for number in range(3):
                 connection.execute(text(f"SELECT n + {number} FROM t"))
 
-    for _ in range(2):  # the first time, the driver makes its tables
+    for _ in range(2):  # the first run creates the driver's tables
         conflict()
         first, second = measure(page), measure(page)
     engine.dispose()
-    # The first page cannot be told from another attempt of the transaction.
+    # The driver cannot distinguish the first page view from a retry of the transaction.
     assert sum("level=strong" in each.target for each in first.requests) == entries
     assert second.entries == 0
     assert all(query[1:] in each.target for each in second.requests)

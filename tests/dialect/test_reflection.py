@@ -34,7 +34,7 @@ CREATE TABLE keys (
 );
 CREATE INDEX ix_expression ON keys (lower(y), x DESC)
 """
-# As over SQLite itself.
+# The SQLite dialect behaves the same way.
 pytestmark = pytest.mark.filterwarnings("ignore:Skipped unsupported reflection of expression")
 
 
@@ -168,17 +168,17 @@ SINGLE_TABLE_METHODS = [
 
 
 def outcome(method: Callable[..., object], *arguments: object, **options: object) -> str:
-    """What is answered, or the kind of the error."""
+    """Return the normalized repr of a call's result or error."""
     try:
         return re.sub("0x[0-9a-f]+", "", repr(method(*arguments, **options)))
     except sa.exc.DBAPIError:
         return "DBAPIError"
     except (sa.exc.SQLAlchemyError, NotImplementedError) as error:
-        return repr(error)  # SQLAlchemy 2.0 learned table options for SQLite late
+        return repr(error)  # early SQLAlchemy 2.0 releases lack SQLite table options
 
 
 def outcomes(connection: Connection) -> dict[object, str]:
-    """All answers, each by an inspector that knows nothing yet."""
+    """Return the outcome of every reflection method, each called on a new inspector."""
     return {
         **{
             (method, name, schema): outcome(
@@ -249,9 +249,7 @@ def test_requests_for_a_schema_of_many_tables(engine: Engine) -> None:
     metadata.create_all(engine)
     with requests(engine) as sent:
         MetaData().reflect(engine)
-    assert len(sent) <= 3  # the driver may look at the schema too
+    assert len(sent) <= 3  # the driver may also load the schema
     with requests(engine) as sent:
         Table("t7", MetaData(), autoload_with=engine)
-    assert (
-        len([path for path in sent if path.startswith("/db/")]) == 1
-    )  # not those that look for the leader
+    assert len([path for path in sent if path.startswith("/db/")]) == 1  # ignore leader probes

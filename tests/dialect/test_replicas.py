@@ -15,11 +15,11 @@ from tests.support.servers import fresh
 
 
 class Base(DeclarativeBase):
-    """The tables of this test."""
+    """The declarative base for the models below."""
 
 
 class Stamped(Base):
-    """With everything that nodes could fill in by themselves."""
+    """A model with every kind of non-deterministic column default."""
 
     __tablename__ = "stamped"
     id: Mapped[int] = mapped_column(primary_key=True)

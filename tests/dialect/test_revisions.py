@@ -59,7 +59,7 @@ def writer(monkeypatch: pytest.MonkeyPatch, server: RunningServer) -> Writer:
 
 
 def project(folder: Path, connection: Connection, steps: str) -> Config:
-    """Return a project whose first revision is applied. The second has these steps."""
+    """Return a project with its first revision applied. The second revision runs the given steps."""
     (folder / "env.py").write_text(ENV)
     (folder / "versions").mkdir()
     body = "\n    ".join(STEPS[step] for step in steps.split())
@@ -101,7 +101,7 @@ def test_inspection_and_rebuilds_take_no_extra_lock(
         with pytest.raises(CommandError, match="New upgrade operations"):
             command.check(config)
         connection.commit()
-    # With the interface of `sqlite3`, each transaction that writes has the lock.
+    # With the `sqlite3` interface, every write transaction holds the lock.
     locks = connection.engine.url.drivername == "sqlite+rqlite"
     assert (traffic.locks, traffic.count("INSERT INTO _alembic_tmp_")) == (locks, 1)
 

@@ -76,7 +76,7 @@ def test_connections_use_the_sqlite3_interface(engine: Engine) -> None:
 
 
 def test_begin_immediate_by_events(engine: Engine) -> None:
-    """SQLAlchemy's documentation shows this way to SQLite's own transactions."""
+    """SQLAlchemy's documentation recommends this recipe for SQLite transactions."""
 
     @event.listens_for(engine, "connect")
     def use_own_begin(connection: Any, record: object) -> None:

@@ -20,7 +20,7 @@ from tests.transactions.clients import as_another_client
 
 @pytest.fixture
 def filled(engine: Engine) -> Engine:
-    """With an author, and a counter."""
+    """An engine whose database has an author and a counter."""
     Base.metadata.create_all(engine)
     with engine.begin() as connection:
         connection.execute(insert(Author).values(id=1, name="ann"))
@@ -125,7 +125,7 @@ class TestSavepoints:
 class TestRecipes:
     @pytest.fixture
     def outside(self, filled: Engine) -> Iterator[Connection]:
-        """The transaction of a test, which is rolled back at its end."""
+        """An external transaction that is rolled back after the test."""
         with filled.connect() as connection:
             transaction = connection.begin()
             yield connection

@@ -21,8 +21,6 @@ from tests.dialect.models import Author, Base, Book
 
 
 class Colour(enum.Enum):
-    """For the Enum type."""
-
     RED = "r"
     GREEN = "g"
 
@@ -191,7 +189,7 @@ class TestKeys:
         tag = Table("tag", metadata, key, Column("name", sa.Text, unique=True))
         metadata.create_all(engine)
         add_tag = upsert(tag).on_conflict_do_update(index_elements=["name"], set_={"name": "z"})
-        with engine.begin() as first, engine.begin() as second:  # neither is a conflict
+        with engine.begin() as first, engine.begin() as second:  # neither transaction conflicts
             for number, connection in enumerate((first, second), 10):
                 result = connection.execute(insert(big).values(id=number))
                 assert result.inserted_primary_key_rows == [(number,)]

@@ -58,7 +58,7 @@ def test_schemes(scheme: str) -> None:
                 "scheme": "https",
             },
         ),
-        (  # what the sqlalchemy-rqlite releases knew
+        (  # options from earlier sqlalchemy-rqlite releases
             "rqlite+pyrqlite://db:4001/?detect_types=0&connect_timeout=3.0&max_redirects=5&timeout=none",
             {
                 "host": "db",
@@ -150,7 +150,7 @@ class TestInMemory:
         engine = create_engine(
             "rqlite:///:memory:", connect_args={"embedded": {"fk": True}} if enforced else {}
         )
-        if enforced:  # as many do, and where it has to be so already
+        if enforced:  # a common recipe, which works only if foreign keys are already on
 
             @event.listens_for(engine, "connect")
             def wish(connection: Any, _: object) -> None:

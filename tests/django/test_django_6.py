@@ -28,7 +28,7 @@ pytestmark = pytest.mark.skipif(django.VERSION < (6, 1), reason="needs Django 6.
     ]
 )
 def database(request: pytest.FixtureRequest) -> Iterator[Any]:
-    """An empty database on servers with and without -fk."""
+    """An empty database, on servers with and without -fk."""
     url = request.getfixturevalue(request.param).url
     fresh(url)
     made = use("default", url)

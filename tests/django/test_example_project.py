@@ -22,7 +22,7 @@ PROJECT = ROOT / "examples" / "django_project"
 
 
 class Site:
-    """The running project, and a browser that keeps cookies."""
+    """An HTTP client for the running project that keeps cookies."""
 
     def __init__(self, address: str) -> None:
         self.address = address
@@ -34,7 +34,7 @@ class Site:
         return response.text
 
     def post_form(self, path: str, **fields: str) -> str:
-        """Fill in the form of a page, and send it."""
+        """Fill in and submit a page's form."""
         found = re.search(r'name="csrfmiddlewaretoken" value="(\w+)"', self.get(path))
         assert found is not None
         response = self.browser.post(

@@ -75,14 +75,14 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
 
 @pytest.fixture(scope="module")
 def extensions(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with an extension that has regexp() and sin(), and functions with other meanings."""
+    """A directory with an extension that has regexp(), sin() and some incompatible functions."""
     folder = tmp_path_factory.mktemp("extensions")
     return build_extension(SOURCE, folder)
 
 
 @pytest.fixture
 def extended(rqlited_binary: Path, extensions: Path, tmp_path: Path) -> Iterator[Any]:
-    """The shop on a node that has loaded it."""
+    """The `shop` tables on a node that has loaded the extension."""
     options = NodeOptions(foreign_keys=True, extra=("-extensions-path", str(extensions)))
     with running_node(rqlited_binary, tmp_path, options) as node:
         connection = use("default", node.url)

@@ -43,7 +43,7 @@ def evaluator() -> Iterator[Evaluator]:
 
 
 def call(evaluator: Evaluator, name: str, *arguments: object) -> Any:
-    """The function of plain SQL: of parameters, and of columns."""
+    """Evaluate a function's SQL replacement, and assert that parameters and columns agree."""
     template = template_of(name, EXTENSIONS if name in ("MD5", "SHA256", "COT") else ())
     marks = ",".join(["%s"] * len(arguments))
     of_parameters = evaluator.value(template % {"expressions": marks, "distinct": ""}, arguments)
@@ -54,7 +54,7 @@ def call(evaluator: Evaluator, name: str, *arguments: object) -> Any:
 
 
 def call_in_schema(evaluator: Evaluator, template: str, *arguments: object) -> Any:
-    """What a template gives without any subquery."""
+    """Evaluate a template in its schema form, which must have no subquery."""
     marks = ",".join(["%s"] * len(arguments))
     sql, params = inline(template % {"expressions": marks}, arguments, Place.SCHEMA)
     assert "SELECT" not in sql
@@ -110,7 +110,7 @@ def test_remainder_without_a_loop(
     evaluator: Evaluator, quotient: float, y: float, step: int
 ) -> None:
     template = template_of("MOD", (), loops=False)
-    # Beside a multiple of y, the quotient may be rounded up.
+    # Near a multiple of y, the quotient may be rounded up.
     for x in (quotient * y, math.nextafter(int(quotient) * y, step * math.inf if step else 0)):
         assert call_in_schema(evaluator, template, x, y) == math.fmod(x, y)
         assert call_in_schema(evaluator, template, x, -y) == math.fmod(x, -y)

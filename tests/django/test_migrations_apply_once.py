@@ -22,7 +22,7 @@ from tests.support.rqlited import wait_until
 from tests.support.servers import fresh
 
 ROOT = Path(__file__).parents[2]
-# Each migration says that it has begun, and goes on when its standard input is closed.
+# Each migration prints "begun", then blocks until its standard input is closed.
 MIGRATION = """
 import sys
 from django.db import migrations
@@ -140,7 +140,7 @@ def test_the_lock_ends_with_the_command(shop: Any, url: str) -> None:
 
 @pytest.mark.slow
 def test_two_migrations_may_replace_the_same_one(start: Any, tmp_path: Path) -> None:
-    """Django then records the old name twice, which is no sign of another process."""
+    """Django records the old name twice, which must not be mistaken for a concurrent run."""
     for name, before in (("0001_fill", []), ("0002_more", [("app", "0001_fill")])):
         (tmp_path / f"app/migrations/{name}.py").write_text(
             "from django.db import migrations\n"

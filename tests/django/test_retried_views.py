@@ -53,14 +53,14 @@ def client(shop: Any) -> Iterator[Client]:
 
 
 def take() -> None:
-    """Take one from the balance. The first attempt has a conflict."""
+    """Decrement the balance, with a conflict on the first attempt."""
     balance = Customer.objects.get().balance
     in_a_thread(lambda: Customer.objects.update(balance=50))
     Customer.objects.update(balance=balance - 1)
 
 
 def twice(look: Callable[[Any], Any], seen: list[Any]) -> Callable[..., Any]:
-    """Return a view that has one conflict, and adds what `look` returns to `seen`."""
+    """Return a view that conflicts once. Each attempt appends the result of `look` to `seen`."""
 
     @retry_on_conflict
     def view(request: Any) -> HttpResponse:
@@ -72,7 +72,7 @@ def twice(look: Callable[[Any], Any], seen: list[Any]) -> Callable[..., Any]:
 
 
 def with_user(make: Callable[[Any], Any]) -> Callable[[Any], Any]:
-    """Return a decorator that sets the user, as a middleware of another package does."""
+    """Return a decorator that sets the user, as third-party middleware does."""
 
     def decorate(view: Any) -> Any:
         def outer(request: Any) -> Any:

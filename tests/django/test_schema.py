@@ -28,7 +28,7 @@ SERVERS = ["embedded_with_everything", "rqlited_with_keys", "embedded_server", "
     ]
 )
 def tables(request: pytest.FixtureRequest) -> Iterator[Any]:
-    """The shop on servers with and without -fk."""
+    """The `shop` tables, on servers with and without -fk."""
     server: Server = request.getfixturevalue(request.param)
     fresh(server.url)
     made = use("default", server.url)
@@ -183,7 +183,7 @@ class TestRebuild:
 
 
 class Node(models.Model):
-    """A tree whose branches go with what they hang on."""
+    """A self-referencing model. The tests add ON DELETE actions in raw SQL."""
 
     name = models.CharField(max_length=10)
     parent = models.ForeignKey("self", models.DO_NOTHING, null=True)
@@ -222,7 +222,7 @@ OTHERS = ("twig", "leaf", "nest", "bird", "moss", "bark", "noted", "sqlite_seque
 
 
 def preserved_state() -> list[Any]:
-    """All that a rebuild of the nodes has to leave alone."""
+    """Return the rows and schema objects that a rebuild of `node` must preserve."""
     with connection.cursor() as cursor:
         cursor.execute("SELECT id, name, parent_id FROM node")
         found = [cursor.fetchall()]
@@ -234,7 +234,7 @@ def preserved_state() -> list[Any]:
 
 
 class TestActions:
-    """Foreign keys with actions, which DROP TABLE sets off."""
+    """Foreign key actions, which DROP TABLE would trigger."""
 
     @pytest.fixture(autouse=True)
     def _tree(self, tables: Any) -> None:

@@ -38,7 +38,7 @@ BOTH = ("default", "stock")
     ],
 )
 def ours(request: pytest.FixtureRequest) -> Iterator[Any]:
-    """The default database on servers without extensions, and beside it Django's own as `stock`."""
+    """The default database on a server without extensions, plus Django's SQLite as `stock`."""
     url = request.getfixturevalue(request.param).url
     fresh(url)
     made = use("default", url)
@@ -54,7 +54,7 @@ def ours(request: pytest.FixtureRequest) -> Iterator[Any]:
 
 
 def model(meta: dict[str, Any] | None = None, **fields: Any) -> Any:
-    """Return a model of the table `sample`, with a field of each type and those that are given."""
+    """Return a model for the `sample` table, with a field of each type plus the given fields."""
     options = {"app_label": "a", "apps": Apps(), "db_table": "sample", **(meta or {})}
     usual = {
         "n": models.BigIntegerField(null=True),
@@ -155,7 +155,7 @@ EXPRESSIONS: dict[str, list[Any]] = {
 
 
 class Untyped(models.Field):
-    """A column that converts no value."""
+    """A column without type affinity."""
 
     def db_type(self, connection: Any) -> str:
         return "blob"
@@ -266,7 +266,7 @@ def test_writes_need_no_dry_run(kind: str) -> None:
                 sample.objects.create(pk=key, **values)
             sample.objects.filter(pk=first).update(start=F("start") + DAY, x=f.Floor("x"))
 
-    write(1)  # the driver makes its own tables
+    write(1)  # the driver creates its own tables
     assert measure(lambda: write(10)).entries == 1
 
 

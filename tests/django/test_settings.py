@@ -226,7 +226,7 @@ class TestConnections:
 
     @pytest.mark.parametrize("age", [0, None])
     def test_cleanup_after_a_failed_request_sends_nothing(self, age: int | None) -> None:
-        """Without a leader, a ping would keep the worker for as long as the page has waited."""
+        """Without a leader, a ping would block the worker for a second timeout."""
         other = DatabaseWrapper({**connection.settings_dict, "CONN_MAX_AGE": age}, "default")
         with pytest.raises(OperationalError), other.cursor() as cursor:
             cursor.execute("SELECT abs(-9223372036854775807 - 1)")

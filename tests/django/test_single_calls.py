@@ -64,14 +64,14 @@ def receiving(signal: Any, sender: Any, receiver: Callable[..., None]) -> Iterat
 
 
 def count_up(**_: Any) -> None:
-    """A handler that reads and writes the same row as that of each other client."""
+    """A signal handler that increments a row shared by all clients."""
     counter = Customer.objects.get(name="counter")
     counter.balance += 1
     counter.save()
 
 
 def click(url: str, barrier: Any, rounds: int) -> Counter[str]:
-    """Make each call together with the other clients, and return what they have told."""
+    """Make each ORM call concurrently with the other clients, and tally the results."""
     connections["default"].settings_dict["NAME"] = url
     counts = Counter[str]()
     groups = User.objects.get().groups

@@ -29,7 +29,7 @@ def seconds(year: int) -> int:
 
 @pytest.fixture(autouse=True)
 def slim_zone(tmp_path: Path) -> Iterator[None]:
-    """A zone that goes from UTC to UTC+1 in 2000, and has summer time only since 2010."""
+    """A zone that changes from UTC to UTC+1 in 2000, and starts observing DST in 2010."""
     head = struct.Struct(">4sc15x6l")
     (tmp_path / KEY).write_bytes(
         head.pack(b"TZif", b"2", 0, 0, 0, 0, 1, 1)

@@ -26,10 +26,10 @@ PARTS = [
 DATES = ["year", "quarter", "month", "week", "day"]
 TIMES = ["hour", "minute", "second"]
 
-# Away from the ends of time, where Python raises OverflowError and SQLite gives NULL.
+# Avoid the date range limits, where Python raises OverflowError and SQLite returns NULL.
 moments = st.datetimes(datetime.datetime(2, 1, 1), datetime.datetime(9998, 12, 31))
 keys = st.sampled_from(ZONES)
-# Years in which zones have changed their rules, and those in which rules must be worked out.
+# Years with historical transitions, and future years that are computed from DST rules.
 recent = st.datetimes(datetime.datetime(1880, 1, 1), datetime.datetime(2120, 1, 1))
 instants = st.one_of(moments, recent)
 durations = st.timedeltas(datetime.timedelta(-100_000), datetime.timedelta(100_000))
@@ -203,7 +203,7 @@ def test_invalid_date_returns_null(evaluator: Evaluator) -> None:
 
 
 def moments_of(key: str) -> list[str]:
-    """The moments at which a zone's clocks turn, with their neighbours; years far ahead too."""
+    """Return timestamps at and around a zone's transitions, including some far in the future."""
     found = zone(key)
     turns = list(found.moments)
     rule = found.rule

@@ -30,7 +30,7 @@ pytestmark = pytest.mark.usefixtures("shop")
 
 
 def in_a_thread(function: Callable[[], Any]) -> Any:
-    """Run it on connections of its own, as another client."""
+    """Run a function in another thread, so that it uses separate connections."""
     outcome: list[Any] = []
 
     def run() -> None:
@@ -354,7 +354,7 @@ class TestSelectForUpdate:
 
     @pytest.mark.parametrize("mode", ["immediate", "EXCLUSIVE"])
     def test_transaction_mode(self, mode: str, url: str) -> None:
-        """Then all transactions wait for each other, and the rows need no lock."""
+        """In this mode transactions run one at a time, so no row lock is needed."""
         assert use("default", url, transaction_mode=mode).transaction_mode is None
         Customer.objects.create(name="ann", balance=100)
         assert connection.transaction_mode == mode.upper()

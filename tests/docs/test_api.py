@@ -17,7 +17,7 @@ from pyrqlite import aio
 PAGE = (Path(__file__).parents[2] / "docs/api.md").read_text()
 DOCUMENTED = re.findall(r"^(?:\.\. \w+::| +) (pyrqlite\.[\w.]+)$", PAGE, re.MULTILINE)
 WITH_MEMBERS = re.findall(r"autoclass:: (\S+)\n +:members:", PAGE)
-# The interfaces of `sqlite3` and of version 2 have pages of their own.
+# The `sqlite3` and version 2 interfaces are documented on separate pages.
 KEPT = {"sqlite3", "dbapi2", "connections", "cursors", "constants", "exceptions", "extensions"}
 # These import the package of the same name.
 OPTIONAL = {"harlequin", "opentelemetry"}
@@ -45,7 +45,7 @@ def test_page_lists_all_module_exports(module: str) -> None:
 
 @pytest.mark.parametrize("name", WITH_MEMBERS)
 def test_methods_have_docstrings(name: str) -> None:
-    """The page leaves out those that have none."""
+    """The reference omits methods without a docstring."""
     members = inspect.getmembers(
         resolve_name(name), lambda each: inspect.isfunction(each) or isinstance(each, property)
     )

@@ -36,7 +36,7 @@ def systemd_nodes() -> list[str]:
 
 
 def encrypted_nodes() -> list[str]:
-    """The same, with the certificate, users and options of the page about TLS."""
+    """The node commands with the certificate, users and options from the TLS guide."""
     make_certificate, start = files("tls-and-users.md", "sh")
     subprocess.run(["bash", "-ec", make_certificate.replace("10.0.0.", "127.0.0.")], check=True)
     [users] = files("tls-and-users.md", "json")
@@ -48,7 +48,7 @@ def encrypted_nodes() -> list[str]:
 def compose_nodes() -> list[str]:
     [text] = files("docker-compose.md", "yaml")
     services = yaml.safe_load(text)["services"]
-    # What the image adds to the command.
+    # The arguments that the Docker image adds.
     return [
         f"-node-id {name} -http-addr {name}:4001 -raft-addr {name}:4002 "
         + " ".join([*service["command"], "data"])
@@ -65,7 +65,7 @@ def test_nodes_find_each_other(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Each node has an address of its own on this machine: 127.0.0.1, 127.0.0.2, 127.0.0.3."""
+    """Each node uses its own loopback address: 127.0.0.1, 127.0.0.2 or 127.0.0.3."""
     monkeypatch.chdir(tmp_path)
     ports = {"4001": str(free_port()), "4002": str(free_port())}
     with ExitStack() as stack:

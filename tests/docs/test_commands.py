@@ -24,7 +24,7 @@ from tests.support.rqlited import RqlitedError, wait_until
 
 ALL_PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 
-# How a command begins, and why no test runs it.
+# Command prefix -> why no test runs it.
 NOT_RUN = {
     "docker compose ": "needs Docker; test_cluster_pages.py starts the nodes of the file",
     "kubectl ": "needs Kubernetes; test_cluster_pages.py checks the file",
@@ -40,7 +40,7 @@ NOT_RUN = {
     "make test ": "would run this test suite recursively",
     "export PATH=": "needs the download of rqlite",
 }
-# How a command begins, and what runs it.
+# Command prefix -> the test that runs it.
 RUN_ELSEWHERE = {
     "pyrqlite cluster": "tests/admin/test_local_cluster.py",
     "make demo ": "tests/docs/test_installation.py",
@@ -61,7 +61,7 @@ RUN_ELSEWHERE = {
     "python manage.py db_worker": "tests/programs",
     "pyrqlite run --database stars.db=": "tests/programs",
 }
-# Each block that is not shell, Python or compared output: its page, its language, and what is done with it.
+# (page, language, how it is covered) for blocks other than shell, Python or expected output.
 OTHER_BLOCKS = [
     ("README.md", "py", "not run: needs a cluster; local-reads.md has the same for one node"),
     ("README.md", "text", "not compared: the demo's timings vary; test_demo.py runs it"),
@@ -111,7 +111,7 @@ def test_every_code_block_is_covered() -> None:
         assert [fence for fence in fences if not fence.startswith(directives)] == languages, page
         if page in PAGES:
             assert len(blocks(page)) == languages.count("python"), page
-        elif page in TASKS and page not in CLUSTER_TASKS:  # it is followed only up to such a step
+        elif page in TASKS and page not in CLUSTER_TASKS:  # testing would stop at such a step
             assert not any(step.needs_rqlited for step in steps(page)), page
         for before, language in zip(["", *languages], languages, strict=False):
             is_compared = page not in PAGES and (before, language) == ("sh", "text")
@@ -143,7 +143,7 @@ def test_extras_exist() -> None:
 
 @pytest.fixture
 def follower(tmp_path: Path) -> Iterator[Reader]:
-    """A reader at a terminal, who confirms the first question."""
+    """A simulated user at a terminal, who answers the first prompt with "y"."""
     if sys.platform == "win32":
         pytest.skip("the pages' commands are for a POSIX shell")
     with reader(tmp_path) as follower:
@@ -163,7 +163,7 @@ def start_cluster(follower: Reader, size: int) -> LocalCluster:
 
 
 def run(follower: Reader, command: str) -> None:
-    """Run a command, with this machine in place of the first node's."""
+    """Run a command, replacing the first node's address with 127.0.0.1."""
     if shutil.which("less") is None:
         command = command.replace("| less", "| cat")
     follower.follow(Step("", "sh", re.sub(r"\b(10\.0\.0\.1|host1)\b", "127.0.0.1", command)))
@@ -175,9 +175,9 @@ def run(follower: Reader, command: str) -> None:
     "page", [page for page in ALL_PAGES if unlisted_commands(page)], ids=lambda page: page.name
 )
 def test_commands_run(page: Path, follower: Reader) -> None:
-    """A command that is in none of the lists has to succeed."""
+    """Every command that is not in NOT_RUN or RUN_ELSEWHERE must succeed."""
     lines = unlisted_commands(page)
-    if not any("-http-addr" in line for line in lines):  # else the page starts its own server
+    if not any("-http-addr" in line for line in lines):  # otherwise the page starts its own server
         start_cluster(follower, 3)
     for line in lines:
         run(follower, line)
@@ -230,7 +230,7 @@ def test_harlequin(follower: Reader, tmp_path: Path) -> None:
         )
     follower.stack.callback(process.wait)
     follower.stack.callback(process.kill)
-    # Its first start compiles hundreds of modules. On a busy machine that alone takes half a minute.
+    # The first start compiles hundreds of modules, which can take 30 s on a busy machine.
     with suppress(RqlitedError):  # the assertion shows the screen
         wait_until(
             lambda: process.poll() is not None or b"account" in screen.read_bytes(),

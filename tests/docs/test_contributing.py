@@ -13,7 +13,7 @@ FILES = [*ROOT.glob("tests/*/test_*.py"), *ROOT.glob("tests/conformance/*/test_*
 FOLDERS = sorted(
     {"tests/transactions", *(file.parent.relative_to(ROOT).as_posix() for file in FILES)}
 )
-# They bring a pytest plugin, or tests of others: a call of their own.
+# These need a separate run, because they use their own pytest plugin or third-party tests.
 SUITES = {"tests/conformance/sqlalchemy_suite", "tests/conformance/sqlite3_suite"}
 
 

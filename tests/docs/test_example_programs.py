@@ -31,7 +31,7 @@ def load(name: str) -> ModuleType:
     assert spec is not None
     assert spec.loader is not None
     module = importlib.util.module_from_spec(spec)
-    sys.modules[spec.name] = module  # where SQLAlchemy looks annotations up
+    sys.modules[spec.name] = module  # SQLAlchemy resolves annotations here
     spec.loader.exec_module(module)
     return module
 
@@ -81,7 +81,7 @@ def test_transfer(server: RunningServer, capsys: pytest.CaptureFixture[str]) -> 
 
 
 class Served(uvicorn.Server):
-    """A uvicorn in a thread of its own."""
+    """A uvicorn server in a background thread."""
 
     def __init__(self, app: Starlette, loop: Literal["asyncio", "uvloop"]) -> None:
         self.socket = socket.create_server(("127.0.0.1", 0))

@@ -16,7 +16,7 @@ from tests.docs.pages import reader, steps
 
 ROOT = Path(__file__).parents[2]
 NEEDS_NODES = ROOT / "docs" / "local-reads.md"
-PROGRAMS = ROOT / "docs" / "programs.md"  # tests/programs follows it
+PROGRAMS = ROOT / "docs" / "programs.md"  # covered by tests/programs
 PAGES = sorted({ROOT / "README.md", *(ROOT / "docs").glob("*.md")} - {NEEDS_NODES, PROGRAMS})
 TASKS = sorted([NEEDS_NODES, *(ROOT / "docs").glob("*/*.md")])
 CLUSTER_TASKS = [page for page in TASKS if "localhost:4001" in page.read_text()]
@@ -44,7 +44,7 @@ def test_examples_run(page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 def test_examples_with_extra_requirements(
     page: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Blocks of the language `py` do not run everywhere."""
+    """Blocks marked `py` have extra requirements, so the ordinary run skips them."""
     monkeypatch.chdir(tmp_path)
     text = (ROOT / "docs" / page).read_text(encoding="utf-8")
     Path(page).write_text(text.replace("```py\n", "```python\n"), encoding="utf-8")
@@ -55,7 +55,7 @@ def test_examples_with_extra_requirements(
 @pytest.mark.skipif(sys.platform == "win32", reason="the pages' commands are for a POSIX shell")
 @pytest.mark.parametrize(
     "page",
-    # With rqlited, test_all_steps follows the others.
+    # If rqlited is installed, test_all_steps covers the cluster pages.
     [page for page in TASKS if page not in CLUSTER_TASKS or find_rqlited() is None],
     ids=lambda page: f"{page.parent.name}-{page.stem}",
 )
@@ -79,7 +79,7 @@ def test_all_steps(page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.chdir(tmp_path)
     with reader(tmp_path) as follower:
         blocks_of_page = steps(page)
-        if not any(step.starts_rqlited for step in blocks_of_page):  # its reader has a cluster
+        if not any(step.starts_rqlited for step in blocks_of_page):  # it assumes a cluster
             follower.start_cluster(3 if "localhost:4003" in page.read_text() else 1)
         for step in blocks_of_page:
             follower.follow(step)

@@ -23,12 +23,12 @@ pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs a POSIX s
 
 
 def block(part: str) -> str:
-    """Return the first block of the README that contains a text."""
+    """Return the first README code block that contains the given string."""
     return next(step.text for step in steps(ROOT / "README.md") if part in step.text)
 
 
 def shell(commands: str, folder: Path) -> str:
-    """Run commands, and return what they print. They do not see the packages of the tests."""
+    """Run commands without access to the test environment's packages, and return their output."""
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
     environment |= PROXY_VARIABLES
     python = Path(sys.base_prefix, "bin")
@@ -50,7 +50,7 @@ def shell(commands: str, folder: Path) -> str:
 
 @pytest.fixture(scope="module")
 def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A copy of the repository, after the README's installation."""
+    """A copy of the repository, installed as the README describes."""
     folder = tmp_path_factory.mktemp("clone")
     for name in project_files(ROOT):
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
@@ -97,7 +97,7 @@ def test_ctrl_c_is_not_a_failure(clone: Path, target: str, started: str) -> None
 
 
 def test_nothing_sends_users_to_the_older_package() -> None:
-    """Our name on PyPI and on GitHub is another project's. Only a pinned version means that one on purpose."""
+    """The PyPI and GitHub names belong to the older project, so only pinned installs may use them."""
     older = re.compile(
         r"""pip install (-\S+ )*["']?pyrqlite(?![=\w-])|github\.com/rqlite/pyrqlite"""
     )

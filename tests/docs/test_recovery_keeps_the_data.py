@@ -82,7 +82,7 @@ def test_one_node_is_left(has_restarted: bool, rqlited_binary: Path, tmp_path: P
         operator.follow(Step("", "sh", here(save)))
         start(1)
         wait_until(lambda: has_data(1), what="the data on the second node", seconds=60)
-        # Its exit code tells that the third node is still missing.
+        # The exit code reports that the third node is still missing.
         operator.follow(Step("", "sh", f"{here(list_nodes).strip()} || true"))
         assert "  leader  " in str(operator.printed)
         start(2)

@@ -30,7 +30,7 @@ class Reply:
 
     @property
     def values(self) -> Any:
-        """The rows of the only result."""
+        """The rows of a response that has a single result."""
         (result,) = self.results
         return result["values"]
 

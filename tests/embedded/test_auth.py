@@ -88,7 +88,7 @@ def test_invalid_credentials_are_rejected(api: ApiClient) -> None:
         assert reply.refusal == (401, "")
         assert reply.headers["www-authenticate"] == 'Basic realm="rqlite"'
         assert reply.headers["access-control-allow-credentials"] == "true"
-        # What everybody may do, a wrong password does not take away.
+        # A wrong password does not revoke the permissions that all users have.
         assert api("GET", "/readyz", headers=headers).status == 200
 
 
@@ -129,5 +129,5 @@ def test_unauthenticated_body_is_not_kept(tmp_path: Path) -> None:
         )
         for _ in range(20):
             client.sendall(b"10000\r\n" + b"x" * 0x10000 + b"\r\n")
-        # The body has no end yet.
+        # The body is still incomplete.
         assert client.recv(100).startswith(b"HTTP/1.1 401 ")

@@ -135,7 +135,7 @@ def test_replacing_the_database(
         replace(api, path.read_bytes())
         assert api.column("SELECT a FROM n") == [7]
         assert api.query("SELECT * FROM t").results == [{"error": "no such table: t"}]
-        # Connections start afresh.
+        # The server's connections are reset.
         assert api.execute("SELECT 1", "PRAGMA foreign_keys").results
         assert api("GET", "/status?key=store.sqlite3.pragmas.rw.foreign_keys").json == "0"
         assert api.execute("INSERT INTO n VALUES (8)", q="transaction").results

@@ -20,7 +20,7 @@ PING = b"GET /readyz?noleader HTTP/1.1\r\n" + HOST + b"\r\n"
 
 
 class Wire:
-    """A connection, byte by byte."""
+    """A raw socket connection to the server."""
 
     def __init__(self, port: int) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port), timeout=10)
@@ -40,7 +40,7 @@ class Wire:
         return data
 
     def read_all(self) -> bytes:
-        """What comes until the server closes."""
+        """Read until the server closes the connection."""
         data = b""
         while received := self.socket.recv(65536):
             data += received
@@ -269,7 +269,7 @@ def test_stalled_clients_do_not_block_shutdown(served: EmbeddedServer) -> None:
     assert send_once(served.url, "GET", "/readyz").status == 200
     served.stop()
     for wire in idle:
-        # Whoever is sending a request just now learns that it will not be run.
+        # A client with a partial request is told that the request will not run.
         assert wire.read_all().endswith(b"\r\n\r\nleader not found\n")
         wire.socket.close()
     with pytest.raises(OSError, match="refused"):

@@ -28,7 +28,7 @@ from tests.support.plain_http import PlainClient
 
 ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x FROM c) SELECT count(*) FROM c"
 SOON = "db_timeout=20ms"
-LATER = "db_timeout=600ms"  # time enough for a short statement before
+LATER = "db_timeout=600ms"  # long enough for a short statement to run first
 
 
 def test_a_query_that_takes_too_long(api: ApiClient) -> None:
@@ -117,7 +117,7 @@ def test_statements_have_a_time_limit() -> None:
     ):
         api = over_http(client)
         assert api.query(ENDLESS).results == [{"error": "query timeout"}]
-        slow = ENDLESS.replace("count(*)", "count(hex(zeroblob(16000000)))")  # few steps, long ones
+        slow = ENDLESS.replace("count(*)", "count(hex(zeroblob(16000000)))")  # few, slow steps
         assert api.query(slow).results == [{"error": "query timeout"}]
         assert api.execute(f"CREATE TABLE u AS {ENDLESS}").results == [{"error": "execute timeout"}]
         assert api.execute("CREATE TABLE t (a)").results == [{}]
@@ -182,7 +182,7 @@ def test_fts3_tokenizer_is_not_authorized(api: ApiClient) -> None:
 
 @pytest.mark.parametrize("bad_sql", ["BEGIN", "PRAGMA synchronous=0", f"INSERT INTO t {ENDLESS}"])
 def test_a_bad_queued_request_does_not_affect_the_next(bad_sql: str) -> None:
-    # A short limit can end the next request too, on a busy machine.
+    # On a busy machine, a short limit could also abort the next request.
     limit = 0.5 if ENDLESS in bad_sql else 60
     options = Options(time_limit=limit, queue=Settings(batch_size=2, timeout=60))
     with EmbeddedServer(None, options) as server, PlainClient(server.url) as client:

@@ -51,7 +51,7 @@ def test_log_index_increases_across_restarts(tmp_path: Path) -> None:
 
 
 def test_signal_during_startup_exits_cleanly(tmp_path: Path) -> None:
-    """A supervisor may send one as soon as the port answers."""
+    """A supervisor may send a signal as soon as the port accepts connections."""
     program = """
 import signal, sys
 from rqlite_embedded import EmbeddedServer, cli
@@ -108,12 +108,12 @@ def test_sigterm_ends_a_busy_server(tmp_path: Path) -> None:
             wait_until(lambda: "queries" in client.send("GET", "/debug/vars").json["http"])
         server.send_signal(signal.SIGTERM)
         assert server.wait(20) == 0
-        with pytest.raises(RemoteDisconnected):  # an error would seem to be one of the statement
+        with pytest.raises(RemoteDisconnected):  # a response would suggest a SQL error
             long.result(20)
     assert not (tmp_path / "db.sqlite-wal").exists()
 
 
-# SQLite does not look for an interrupt inside of a function; this one takes many minutes.
+# SQLite does not check for interrupts inside a function, and this call takes many minutes.
 STUCK = "SELECT instr(zeroblob(30000000), CAST(zeroblob(1000000) || x'01' AS BLOB))"
 
 
@@ -138,7 +138,7 @@ def test_a_signal_ends_a_server_that_cannot_be_interrupted(
                 assert reply.json["results"][0]["values"] == [[1]]
             server.send_signal(number)
             assert server.wait(10) == 0
-            with pytest.raises(ConnectionError):  # the statement has run until the end
+            with pytest.raises(ConnectionError):  # the statement was still running at exit
                 stuck.getresponse()
     with process(tmp_path) as (_, url):
         reply = send_once(url, "POST", "/db/query", count)

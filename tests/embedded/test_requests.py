@@ -28,7 +28,7 @@ NO_BLOB = "unsupported type: a BLOB is a list of numbers from 0 to 255"
     ],
 )
 def test_query_strings_that_are_refused(api: ApiClient, query: str, message: str) -> None:
-    # Before the route, the permission and the method are looked at.
+    # The query string is validated before the route, permission and method.
     for method, path in (("GET", "/db/query"), ("PUT", "/nope")):
         reply = api(method, f"{path}?{query}")
         assert reply.refusal == (400, message + "\n")

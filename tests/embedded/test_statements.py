@@ -196,13 +196,13 @@ def test_several_statements_in_one_string(table: ApiClient) -> None:
     assert table.execute("INSERT INTO t VALUES (1,1); INSERT INTO t VALUES (2,2)").results == [
         {"last_insert_id": 2, "rows_affected": 1}
     ]
-    # Arguments are taken from left to right; a comment at the end makes the result empty.
+    # Parameters are bound from left to right. A trailing comment makes the result empty.
     table.execute(["INSERT INTO t VALUES (3,?); INSERT INTO t VALUES (4,?)", "a", "b"])
     assert table.execute("INSERT INTO t VALUES (5,5); -- done").results == [{}]
     assert table.column("SELECT a FROM t") == [1, 2, "a", "b", 5]
     assert table.query("SELECT 1; SELECT 2").values == [[2]]
     assert table.query("SELECT 1; SELEC").results == [{"error": 'near "SELEC": syntax error'}]
-    # The part before an error stays.
+    # Statements before an error are not rolled back.
     table.execute("DELETE FROM t; INSERT INTO t VALUES (6,6); INSERT INTO nope VALUES (1)")
     assert table.column("SELECT a FROM t") == [6]
 
@@ -267,7 +267,7 @@ def test_disallowed_pragmas_refuse_the_whole_call(table: ApiClient) -> None:
 
 
 def test_column_names_follow_schema_changes(table: ApiClient) -> None:
-    """A reader that has seen the old schema answers with the new one, rows or none."""
+    """A read connection reports the new columns after DDL, even for an empty result."""
     assert table.query("SELECT * FROM t").results == [
         {"columns": ["id", "a"], "types": ["integer", ""]}
     ]

@@ -12,7 +12,7 @@ from tests.embedded.api_client import ApiClient
 
 
 def raw_value(api: ApiClient, *statement: Any, q: str = "") -> str:
-    """The only value of a query, as it stands in the response."""
+    """Return a query's single value as it appears in the response body."""
     body = api.query(list(statement), q=q).body.decode()
     return body.partition('"values":[[')[2].removesuffix("]]}]}")
 
@@ -139,7 +139,7 @@ def test_types_are_inferred_from_the_first_row(local: ApiClient) -> None:
 
 
 def test_text_that_is_not_utf8(local: ApiClient) -> None:
-    """One mark for each byte, in queries of any kind that can be told again."""
+    """Each invalid byte becomes U+FFFD in a query. A write with RETURNING fails instead."""
     sql = "SELECT CAST(x'ff41e282' AS TEXT) AS t, 1 -- the end"
     reply = local.query(sql, "WITH c(x) AS (VALUES (CAST(x'fe' AS TEXT))) SELECT x FROM c;")
     assert rb'"values":[["\ufffdA\ufffd\ufffd",1]]' in reply.body
@@ -153,7 +153,7 @@ def test_text_that_is_not_utf8(local: ApiClient) -> None:
 
 
 def test_many_rows(local: ApiClient) -> None:
-    """Long results take another way through the encoder."""
+    """Large results take a different code path in the encoder."""
     rows = [[i, f"<{i}>", None] for i in range(100)]
     texts = local.query(
         ["SELECT value->>0, value->>1, value->>2 FROM json_each(?)", json.dumps(rows)]

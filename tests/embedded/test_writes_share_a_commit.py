@@ -27,7 +27,7 @@ from tests.embedded.processes import wait_until
 
 
 class Crowd:
-    """Sends requests that are sure to meet in the writer's queue."""
+    """Sends requests while blocking the writer, so that they are all queued together."""
 
     def __init__(self, database: EmbeddedDatabase) -> None:
         self.database = database
@@ -35,7 +35,7 @@ class Crowd:
         self.commits = 0
 
     def send(self, *requests: tuple[str, list[Any]]) -> list[Reply]:
-        """The replies to ``requests``, (endpoint, statements) each, in order of arrival."""
+        """Queue each (endpoint, statements) request in order, and return the replies."""
         with ThreadPoolExecutor(len(requests)) as pool:
             with self._held_up():
                 futures = []
@@ -166,7 +166,7 @@ def test_open_transaction_does_not_capture_other_requests(crowd: Crowd) -> None:
 
 
 def test_commit_failure_is_reported_to_every_request(crowd: Crowd) -> None:
-    """A commit hook that refuses stands for a full disk: nothing is acknowledged."""
+    """A failing commit hook simulates a full disk. No write may be acknowledged."""
 
     def refuse(session: SqliteSession) -> None:
         session.connection.set_commit_hook(lambda: True)
@@ -190,7 +190,7 @@ def test_writer_is_usable_after_an_interrupt(crowd: Crowd) -> None:
         with pytest.raises(KeyboardInterrupt):
             crowd.run(job)
         assert job.finished
-        # An error of SQLite would tell the driver that nothing was applied.
+        # A SQLite error would wrongly tell the driver that nothing was applied.
         assert not is_sqlite_error(job.error)
         assert job.error == "stopped by a signal: the write may have been committed"
         assert errors(crowd.send(insert(number), insert(number))) == [

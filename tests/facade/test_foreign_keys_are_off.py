@@ -134,7 +134,7 @@ def test_foreign_keys_pragma_matches_sqlite(fk_server: str) -> None:
 
 @pytest.fixture
 def url() -> Iterator[str]:
-    """A server with -fk and these tables."""
+    """A server with -fk and this module's tables."""
     with EmbeddedServer(None, Options(fk=True)) as server:
         with closing(sqlite3.connect(server.url)) as connection:
             connection.executescript(FEEDS)
@@ -239,7 +239,7 @@ def test_sqlalchemy(url: str, is_async: bool, scheme: str, pragma: bool, left: i
 
 
 def test_write_timestamp_is_found_with_foreign_keys_off() -> None:
-    # By this time a later read finds out whether its node has the write.
+    # A later read uses this timestamp to check whether its node has applied the write.
     bump = version_table.check_and_record(frozenset(), {}, 7, None)
     wire_statements, index = KEYS_OFF.wire_statements([[bump]]), len(KEYS_OFF.before)
     done, failed = (WireResult(None, [], [], None, 0, error) for error in (None, "failed"))

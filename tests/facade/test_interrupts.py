@@ -13,7 +13,7 @@ from tests.facade.conftest import Compare
 from tests.support.servers import RunningServer
 from tests.transactions.clients import counting
 
-# It takes a minute or so.
+# This query takes about a minute.
 SLOW = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3e8) SELECT {}(max(i)) FROM n"
 
 
@@ -52,7 +52,7 @@ def test_a_server_in_this_process_is_interrupted_too() -> None:
 
 def test_another_thread_ends_a_query(connection: sqlite3.Connection) -> None:
     interrupt_until_it_ends(connection, SLOW.format("abs"))
-    connection.interrupt()  # nothing runs, so it does not count for the next statement
+    connection.interrupt()  # nothing is running, so the next statement is unaffected
     assert connection.execute("SELECT count(*) FROM log").fetchall() == [(3,)]
 
 
@@ -64,7 +64,7 @@ def test_the_wait_for_a_lock_ends(connection: sqlite3.Connection, server: Runnin
 
 
 def test_an_interrupted_write_ends_its_transaction(compare: Compare) -> None:
-    # This caches the statement. A newer SQLite would stop while it compiles, and keep the transaction.
+    # Cache the statement. Newer SQLite would stop during compilation and keep the transaction.
     compare(lambda each: each.execute("DELETE FROM log WHERE what > ''").rowcount)
     compare(lambda each: each.execute("INSERT INTO empty VALUES (1)"))
     compare(lambda each: each.set_progress_handler(lambda: True, 1))

@@ -28,7 +28,7 @@ WIDE = [
     "log JOIN (customer JOIN sale ON customer = id) AS j ON j.id = what WHERE j.number = 1",
     "log JOIN (customer c JOIN customer d USING (id)) ON what = id WHERE id <> '9d'",
     "(log AS l) AS m WHERE m.what = '9d'",
-    # Inside of the parentheses, a name is that of their own table.
+    # Inside the parentheses, names resolve to the parenthesized table.
     "customer c JOIN (customer d JOIN sale ON id = customer) WHERE c.id = '9d'",
     "customer c JOIN (customer d JOIN log ON EXISTS (SELECT 1 FROM sale WHERE customer = id)) "
     "WHERE c.id = '9d'",

@@ -41,7 +41,7 @@ def after_deletion(make: Callable[[], object]) -> None:
 
 @pytest.fixture
 def filled(server: RunningServer) -> RunningServer:
-    """A cluster with a table, and its placeholder of an earlier day."""
+    """A cluster with one table, and a placeholder file from an earlier run."""
     with redirect(FILE, server.url):
         execute("CREATE TABLE t AS SELECT 1 AS a")
     os.utime(FILE, (1e9, 1e9))
@@ -87,7 +87,7 @@ def test_a_modified_placeholder_is_refused(
     with redirect(FILE, filled.url):
         execute()
         shutil.copy2(FILE, "backup.db")
-        os.utime(FILE, (1e9, 1e9))  # the clock of files is coarse
+        os.utime(FILE, (1e9, 1e9))  # file timestamps are coarse
         change()
         for _ in range(2):
             with pytest.raises(sqlite3.NotSupportedError, match=advice):

@@ -228,7 +228,7 @@ def test_all_paths_to_the_file_are_redirected(
 ) -> None:
     path, before = Path("a b.db").resolve(), (sqlite3.connect, sqlite3.Connection, {**os.environ})
     alias = b"A B.DB"
-    if sys.platform != "win32":  # there a link needs a privilege
+    if sys.platform != "win32":  # symbolic links need a privilege on Windows
         os.symlink(path, alias := b"link.db")
     with redirect("a b.db", server.url):
         with closing(sqlite3.dbapi2.connect(path, 1.0)) as connection:

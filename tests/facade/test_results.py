@@ -22,7 +22,7 @@ def test_type_codes_are_none(compare: Compare) -> None:
 
 
 def test_a_declared_type_is_not_a_str(server: RunningServer) -> None:
-    # polars converts a column to the type that a str names.
+    # If a type code is a str, polars converts the column to that type.
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.execute("CREATE TABLE t (day DATE)")
         [(_, code, *_)] = connection.execute("SELECT day FROM t").description or ()
@@ -128,7 +128,7 @@ def test_text_factory_with_converters_streams_and_conflicts(server: RunningServe
             assert list(connection.cursor().stream(query, size=1)) == expected
         finally:
             del pyrqlite.converters["LATIN"]
-        other.execute("UPDATE t SET n = 1")  # the commit has to repeat the reads
+        other.execute("UPDATE t SET n = 1")  # the commit must revalidate the reads
         connection.execute("INSERT INTO t VALUES ('new', '', 0)")
         connection.commit()
 
@@ -141,7 +141,7 @@ def test_a_connection_names_its_module(module: Any) -> None:
 
 
 def test_fetch_without_a_result_set_has_the_conventional_message() -> None:
-    # JupySQL fetches after every statement, and forgives only this.
+    # JupySQL fetches after every statement, and ignores only this error.
     with closing(pyrqlite.connect(":memory:", autocommit=True)) as connection:
         cursor = connection.execute("CREATE TABLE t (a)")
         with pytest.raises(pyrqlite.ProgrammingError, match="no results to fetch"):

@@ -25,7 +25,7 @@ def connection(server: RunningServer) -> Iterator[sqlite3.Connection]:
 
 @pytest.mark.filterwarnings("ignore:The default date converter:DeprecationWarning")
 def test_typical_sqlite3_usage(server: RunningServer) -> None:
-    """It uses what `sqlite3` has, and catches the errors of the standard library."""
+    """The application uses common `sqlite3` features and catches the standard exceptions."""
     connection = sqlite3.connect(
         server.url, 10.0, sqlite3.PARSE_DECLTYPES, check_same_thread=False, cached_statements=9
     )

@@ -17,12 +17,13 @@ smoke = pytest.importorskip("aiosqlite.tests.smoke")
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.slow,
-    # Some close without a commit. Some leave a connection open, of which `sqlite3` warns too since Python 3.13.
+    # Some tests close without committing. Others leak a connection, which `sqlite3` also warns
+    # about since Python 3.13.
     pytest.mark.filterwarnings("ignore::pyrqlite.UncommittedWarning"),
     pytest.mark.filterwarnings("ignore:unclosed database:ResourceWarning"),
 ]
 
-# Those that cannot pass, and the error that says why.
+# Known failures and their expected errors.
 KNOWN = {
     # Each node would have to call the function for the index.
     "test_create_function_deterministic": "the server cannot call one_arg",
@@ -53,8 +54,9 @@ def test_aiosqlite(name: str, url: str, monkeypatch: pytest.MonkeyPatch) -> None
         return connect(case.db if database == ":memory:" else database, **options)
 
     def stop_in_time(connection: Any) -> Any:
-        # One test does not await `stop()`. If its loop closes before the connection does, the thread of aiosqlite
-        # raises RuntimeError. So it does with `sqlite3`, if `close()` takes some milliseconds.
+        # One test does not await `stop()`. If its loop closes before the connection, aiosqlite's
+        # thread raises RuntimeError. The same happens with `sqlite3` if `close()` takes a few
+        # milliseconds.
         case.addCleanup(connection._thread.join)
         return stop(connection)
 

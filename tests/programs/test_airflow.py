@@ -15,7 +15,7 @@ from tests.support.servers import ClusterFactory
 
 pytestmark = [
     pytest.mark.cluster,
-    # To import it would write a configuration into the home folder.
+    # Importing Airflow would write a configuration file to the home directory.
     pytest.mark.skipif(find_spec("airflow") is None, reason="Airflow is not installed"),
 ]
 FILE = "airflow.db"
@@ -28,7 +28,7 @@ RESULTS = [
     "SELECT dag_id, is_paused FROM dag ORDER BY 1",
     "SELECT key FROM variable",
     "SELECT * FROM alembic_version",
-    # Its downgrade leaves orphans, also in a file.
+    # Airflow's downgrade leaves orphan rows, even on a SQLite file.
     'SELECT "table", parent FROM pragma_foreign_key_check ORDER BY 1, 2',
 ]
 SCHEMA = "SELECT type, name, sql FROM sqlite_master WHERE sql NOT NULL ORDER BY 1, 2"
@@ -44,7 +44,7 @@ def command(site: ScenarioSite) -> str:
         "API__HOST": "127.0.0.1",
         "API__PORT": port,
         "DAG_PROCESSOR__REFRESH_INTERVAL": 5,
-        # On a busy machine the first answer of its server takes minutes.
+        # On a busy machine, the server's first response can take minutes.
         "WORKERS__EXECUTION_API_TIMEOUT": SECONDS,
         "SCHEDULER__TASK_INSTANCE_HEARTBEAT_TIMEOUT": SECONDS,
         "LOGGING__WORKER_LOG_SERVER_PORT": free_port(),
@@ -55,7 +55,7 @@ def command(site: ScenarioSite) -> str:
 
 
 def contents(site: ScenarioSite) -> list[object]:
-    # The order in which Alembic writes the constraints of a table differs from run to run.
+    # Alembic writes a table's constraints in a different order on each run.
     objects = site.query(SCHEMA).splitlines()
     schema = [sorted(line.strip(", ") for line in each.split(r"\n")) for each in objects]
     return [*map(site.query, RESULTS), *schema]

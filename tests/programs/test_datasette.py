@@ -17,7 +17,7 @@ pytestmark = pytest.mark.cluster
 
 SEARCH = "/library/book.json?_search=garden+night&_sort_desc=price&_shape=array"
 LISTS = ["/library", "/library.json"]
-# Lists leave out a count that takes 10 ms. They also tell the size of the file.
+# Index pages omit counts that take over 10 ms. They also show the file size.
 COUNTS = r'(Many|[\d,]+) rows?|"(count|size)": \w+'
 PAGES = [
     *LISTS,
@@ -45,7 +45,7 @@ PAGES = [
 SLOW = "/library.json?_timelimit=50&sql=" + quote(
     "select count(*) from book a, book b, book c, stock"
 )
-# Its other limits are 50 and 200 ms, which a busy machine passes.
+# The other default limits are 50 and 200 ms, which a busy machine exceeds.
 LIMITS = ["sql_time_limit_ms", "facet_time_limit_ms", "facet_suggest_time_limit_ms"]
 
 

@@ -20,7 +20,7 @@ from tests.programs.faults import (
 )
 from tests.support.rqlited import RqlitedCluster, wait_until
 
-# If the whole module were skipped, pytest would fail for lack of tests, and `make programs` with it.
+# If the whole module were skipped, pytest would find no tests and `make programs` would fail.
 IS_OLD = sys.version_info < (3, 12)
 pytestmark = pytest.mark.skipif(IS_OLD, reason="Django 6, which has tasks, needs Python 3.12")
 if not IS_OLD:
@@ -61,7 +61,7 @@ def test_tasks(program: Program) -> None:
 
         states = wait_until(end, what="no task is left", seconds=TIMEOUT)
     assert sum(states.values()) == 51
-    assert states["SUCCESSFUL"] >= 50  # the worker may have been killed in the middle of one
+    assert states["SUCCESSFUL"] >= 50  # the worker may have been killed during a task
     assert "FAILED" not in states
 
     def reported() -> list[str] | None:
@@ -91,11 +91,11 @@ def test_each_task_is_claimed_once(three_nodes: RqlitedCluster, tmp_path: Path) 
         jobs = work_through_faults(
             three_nodes, workers, lambda numbers: site.start(add % numbers), f"{count} != 'READY'"
         )
-        # django-tasks-db does not repeat the task of the worker that was killed.
+        # django-tasks-db does not retry the killed worker's task.
         wait_for_count(three_nodes, f"{count} = 'SUCCESSFUL'", len(jobs) - 1)
     states = dict(rows_of_all_nodes(three_nodes, STATES))
     assert states["SUCCESSFUL"] + states.get("RUNNING", 0) == sum(states.values()) == len(jobs)
     runs = re.findall(r"running job (\d+)", "".join(worker.output for worker in workers))
     assert len(runs) == len({*runs}) >= states["SUCCESSFUL"]
-    for worker in workers[2:]:  # the frozen one may have lost its lock, and so its commit
+    for worker in workers[2:]:  # the suspended worker may have lost its lock and failed to commit
         assert "Traceback" not in worker.output, worker.output

@@ -25,7 +25,7 @@ def test_agent(program: Program) -> None:
 
 
 def test_asyncio(program: Program) -> None:
-    """A redirected file remembers what a graph has done."""
+    """Checkpoints persist through a redirected file."""
     from langgraph.checkpoint.sqlite.aio import AsyncSqliteSaver
     from langgraph.graph import StateGraph
 

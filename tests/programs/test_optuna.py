@@ -22,6 +22,6 @@ def test_trials(program: Program) -> None:
     study = optuna.load_study(storage=f"sqlite+rqlite://{program.url[7:]}/", study_name="curve")
     states = [trial.state.name for trial in study.trials]
     assert states.count("COMPLETE") >= 32
-    assert states.count("RUNNING") <= 1  # that of the worker which was killed
+    assert states.count("RUNNING") <= 1  # the killed worker's trial
     assert len(states) == states.count("COMPLETE") + states.count("RUNNING")
     assert [trial.number for trial in study.trials] == list(range(len(states)))

@@ -19,7 +19,7 @@ DELIVERED = "SELECT number FROM delivery JOIN message ON message.id = message_id
 
 @pytest.fixture
 def start(three_nodes: RqlitedCluster, tmp_path: Path) -> Iterator[Start]:
-    """Starts a command of the outbox, whose tables exist."""
+    """Create the outbox tables, and return a function that starts an outbox command."""
     program = f"python {SCENARIOS / 'outbox.py'} 'rqlite://[{hosts(three_nodes)}]/'"
     with closing(ScenarioSite(tmp_path, "")) as site:
         site.run(f"{program} create")
@@ -37,7 +37,7 @@ def test_all_workers_hold_a_job_at_once(three_nodes: RqlitedCluster, start: Star
 def test_each_job_is_committed_once(
     three_nodes: RqlitedCluster, start: Start, tmp_path: Path
 ) -> None:
-    # The other faults come at any moment. These two hit workers that hold a lock.
+    # The other faults occur at arbitrary times. These two hit workers that hold a lock.
     (tmp_path / "50.SIGSTOP").touch()
     (tmp_path / "140.SIGKILL").touch()
     workers = [start("relay") for _ in range(WORKERS)]

@@ -20,7 +20,7 @@ def test_an_upgrade(compare: ScenarioComparison, foreign_keys: bool) -> None:
         def admin(command: str) -> str:
             return site.run(f"{PYTHON} trac-admin project {command}")
 
-        (site.folder / "project/db").rmdir()  # Trac wants an empty folder
+        (site.folder / "project/db").rmdir()  # Trac requires an empty directory
         admin("initenv Garden sqlite:db/trac.db")
         site.run(f"{TICKETS} make")
         site.kill_leader()

@@ -18,7 +18,7 @@ from tests.support.rqlited import NodeOptions, TLSFiles
 
 
 class Connect(Protocol):
-    """The type of the fixture `connect`."""
+    """The type of the `connect` fixture."""
 
     def __call__(
         self, target: str | None = None, *, io_mode: IOMode = SYNC, **options: Any

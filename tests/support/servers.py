@@ -62,13 +62,13 @@ def fresh(url: str) -> None:
 
 
 class NodeFactory(Protocol):
-    """The type of the fixture `rqlited_factory`."""
+    """The type of the `rqlited_factory` fixture."""
 
     def __call__(self, options: NodeOptions | None = None) -> RqlitedNode: ...
 
 
 class ClusterFactory(Protocol):
-    """The type of the fixture `cluster_factory`."""
+    """The type of the `cluster_factory` fixture."""
 
     def __call__(
         self, size: int = 3, options: NodeOptions | None = None, *, bootstrap_expect: bool = False

@@ -18,7 +18,7 @@ from tests.unit.nodes import attempts
 
 
 class LocalTransport:
-    """Every node is a local one."""
+    """A transport that sends all requests to a local node."""
 
     def __init__(self, local: LocalNode) -> None:
         self.local = local
@@ -30,7 +30,7 @@ class LocalTransport:
         return Response(reply.status, reply.headers, reply.body, node)
 
     def close(self) -> None:
-        """Nothing is open."""
+        """This transport holds no resources."""
 
 
 @pytest.fixture
@@ -265,7 +265,7 @@ class TestEntryPoints:
     @pytest.mark.parametrize("io_mode", [SYNC])
     def test_cursor_factory(self, connection: Connection) -> None:
         class Own(Cursor):
-            """A cursor of one's own."""
+            """An application-defined cursor class."""
 
         made = connection.cursor(Own)
         assert type(made) is Own

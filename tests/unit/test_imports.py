@@ -24,7 +24,7 @@ DRIVER = {
     "typing_extensions",
 }
 EMBEDDED = {"rqlite_embedded", "apsw", "filelock", "httptools", "regex", "pytest"}
-# Modules that are imported only by those who use these packages.
+# Modules that are imported only by applications that use these packages.
 OPTIONAL = {
     "pytest_plugin.py": {"pytest"},
     "opentelemetry.py": {"opentelemetry"},
@@ -32,13 +32,13 @@ OPTIONAL = {
     "_arrow.py": {"pyarrow", "nanoarrow"},
     "harlequin.py": {"harlequin", "pyarrow"},
 }
-# The one place where the driver starts the server of its own process.
+# The only place where the driver starts the in-process server.
 BRIDGE = Path("pyrqlite/_transport/embedded.py")
 
 
 @cache
 def imports(file: Path) -> list[tuple[str, bool]]:
-    """The modules that a file imports, and whether it does so when it is imported itself."""
+    """Return (module, is imported eagerly) for each import in a file."""
     tree = ast.parse(file.read_text())
     lazy = {
         id(inner)
@@ -89,21 +89,21 @@ TEXT_METHODS = {
     *("split", "rsplit", "splitlines", "find", "rfind", "index", "count", "replace"),
 }
 PATTERN_METHODS = {"search", "match", "fullmatch", "findall", "finditer", "sub", "subn", "split"}
-# The code for a text that is SQL, also in `fold(...)`, `str(...)` or before `.lower()` and the like.
+# Matches an expression that holds SQL, including in `fold(...)`, `str(...)` or `.lower()`.
 SQL_TEXT = re.compile(
     r"(\w+\()*([\w.]*[._])?(sql|operation|(statement|original)\.text|_text\(\w+\))\)*"
     r"(\.\w+\(\))*"
 )
-# The code for a piece of SQL that is looked for. A keyword alone is a member of a set in a tree.
+# Matches a SQL fragment used as a search string. Single keywords are allowed, for use on trees.
 SQL_FRAGMENT = re.compile(r"""f?['"](--.|.*\b[A-Z]{4,}( [A-Z]{2}|\(| ['"]$).*)""")
-# A regular expression with a verb of SQL.
+# Matches a regular expression that contains a SQL verb.
 SQL_PATTERN = re.compile(
     r"SELECT|INSERT|UPDATE|DELETE|REPLACE|CREATE|ALTER|DROP|PRAGMA|BEGIN|COMMIT"
 )
 
 
 def _names_of_sql(module: ast.Module) -> set[ast.expr]:
-    """The uses of a text in functions that take it with a connection, a cursor or a statement."""
+    """Return the uses of string parameters in functions that take a connection, cursor or statement."""
     found: set[ast.expr] = set()
     for function in ast.walk(module):
         if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
@@ -120,7 +120,7 @@ def _names_of_sql(module: ast.Module) -> set[ast.expr]:
 
 
 def searches_of_sql(code: str) -> list[str]:
-    """The expressions that look for something in SQL, or for SQL in something."""
+    """Return the expressions that search within SQL, or search for a SQL fragment."""
     found, module = [], ast.parse(code)
     sql_names = _names_of_sql(module)
     for node in ast.walk(module):
@@ -175,17 +175,17 @@ def test_string_passed_with_a_connection_counts_as_sql(code: str) -> None:
 
 # The searches that remain. The list must be exact, so it cannot hide a new one.
 KNOWN_SEARCHES = {
-    # The driver's own first statement, which no text of a program can begin with.
+    # Detects the driver's own first statement, which cannot begin an application's SQL.
     "pyrqlite/_database/delivery/dry_run.py": 1,
-    # Django hands its backend compiled texts, not expressions. They are no statements yet, and have no tree.
+    # Django passes compiled fragments to its backend. They are not statements and have no tree.
     "django_rqlite/let_expressions.py": 5,
-    # So are these. They only choose whether to lock: after a wrong guess the commit is validated all the same.
+    # Also fragments. They only decide whether to lock, and the commit is validated either way.
     "django_rqlite/internal_atomics.py": 3,
-    # The one fixed text with which Django records a migration.
+    # The fixed SQL with which Django records a migration.
     "django_rqlite/migrate_command.py": 1,
-    # Settings of `init_command` without an effect. One that is not recognized only costs a request.
+    # `init_command` settings that have no effect. An unrecognized setting only costs a request.
     "django_rqlite/base.py": 1,
-    # Django's introspection parses definitions itself, and needs them shorter.
+    # Django's introspection parses DDL itself, and needs it shortened.
     "django_rqlite/introspection.py": 1,
     # SQLAlchemy returns a column definition as a string, which is not a complete statement.
     "sqlalchemy_rqlite/base.py": 1,
@@ -257,7 +257,8 @@ def test_pytest_belongs_to_the_plugin_alone() -> None:
     assert set(users) <= {"pytest_plugin.py"}
 
 
-# Modules that all packages may import, and what else each private package may. Whoever is not here may import all.
+# Modules that any package may import, then extra imports per private package. Unlisted packages are
+# unrestricted.
 SHARED = {
     "_cache",
     "errors",

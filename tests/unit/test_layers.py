@@ -14,7 +14,7 @@ from tests.support.layers import CORE, DRIVER, OPTIONAL_FEATURES, imports_of, la
 
 RANK = {layer: rank for rank, layer in enumerate(CORE | OPTIONAL_FEATURES)}
 PACKAGES = [DRIVER, DRIVER.with_name("django_rqlite"), DRIVER.with_name("sqlalchemy_rqlite")]
-# The only imports of a leaf by the core. Each is inside a function, or only for types.
+# The only imports of optional features by the core. Each is inside a function or only for types.
 LAZY_FEATURE_IMPORTS = {
     ("__init__", "feed"),
     ("aio/__init__", "aio/feed"),
@@ -27,7 +27,7 @@ LAZY_FEATURE_IMPORTS = {
     ("_connection_base", "_replica/__init__"),
     ("_connection_base", "_client_objects/__init__"),
 }
-# A connection makes these objects, and each has it as a public attribute, whose type it names.
+# A connection creates these objects. Each refers back to it in an annotated public attribute.
 BACK_REFERENCES = {
     ("_cursor_base", "_connection_base"),
     ("cursor", "connection"),
@@ -53,7 +53,7 @@ def test_no_module_import_cycles(package: Path) -> None:
         if not is_back_reference and (source, target) not in LAZY_FEATURE_IMPORTS:
             graph[source].add(target)
     assert graph
-    graphlib.TopologicalSorter(graph).prepare()  # its error names the circle
+    graphlib.TopologicalSorter(graph).prepare()  # its error names the cycle
 
 
 def test_no_import_cycles_between_sibling_packages() -> None:

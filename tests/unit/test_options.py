@@ -194,7 +194,7 @@ class TestCredentials:
 
 
 def header_of(**keywords: Any) -> str | None:
-    """The Authorization header that goes out."""
+    """Return the Authorization header that is sent."""
     seen: list[str | None] = []
 
     class Session(requests.Session):
@@ -343,7 +343,7 @@ class TestChecks:
 
     @pytest.mark.parametrize("value", [1, 0.5, 1.5, 0.0004, 1e-6, 86400])
     def test_durations_in_seconds(self, value: float) -> None:
-        """Never 0: the server takes that for no bound."""
+        """The server would treat 0 as no limit."""
         number, unit = re.fullmatch(r"([0-9.]+)(ns|us|ms|s)", duration(value)).groups()  # type: ignore[union-attr]
         assert float(number) * {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1}[unit] == pytest.approx(
             value
@@ -400,7 +400,7 @@ class TestChecks:
 
 
 class TestSecrets:
-    """Passwords stay out of everything that is printed."""
+    """Passwords never appear in reprs, errors or logs."""
 
     @pytest.mark.parametrize(
         "url",
@@ -425,7 +425,7 @@ class TestSecrets:
         ],
     )
     def test_url_errors_hide_secrets(self, url: str) -> None:
-        """Some of these can be read as the user meant them; the others are refused without a quotation."""
+        """Each URL is either parsed as intended, or refused without being quoted in the error."""
         try:
             found = options(url)
             found.nodes()

@@ -29,7 +29,7 @@ def test_the_plugins_import_only_themselves() -> None:
         "print(*sys.modules.keys() - before)"
     )
     packages = {plugin.partition(".")[0] for plugin in plugins}
-    # It keeps a fork out of the lazy imports, so it cannot be one of them.
+    # This module guards lazy imports against forks, so it cannot be lazy itself.
     assert set(loaded) == plugins | packages | {"pyrqlite._fork_safety"}
 
 

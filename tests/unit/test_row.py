@@ -16,7 +16,7 @@ from pyrqlite import Row
 
 @dataclass
 class Cursor:
-    """What a row needs of a cursor."""
+    """The part of a cursor that `Row` uses."""
 
     column_names: tuple[str, ...]
 

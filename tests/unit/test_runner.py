@@ -50,8 +50,6 @@ def send_to_all(seconds: float, wanted: int) -> Flow[list[SendResult]]:
 
 
 class TestConcurrentRequests:
-    """Requests that are sent at once."""
-
     def test_requests_run_concurrently(self) -> None:
         barrier = threading.Barrier(3)
 
@@ -125,7 +123,7 @@ class Clock:
 
 
 class Slow(Nodes):
-    """Nodes whose every answer and failure takes a second."""
+    """Nodes that take one second for each response or failure."""
 
     def __init__(self, clock: Clock, *replies: CannedReply) -> None:
         super().__init__(*replies)

@@ -1,4 +1,4 @@
-"""PEP 249's constructors and type objects, adapters, converters."""
+"""PEP 249 constructors and type objects, plus adapters and converters."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ class TestAdapt:
 
     @pytest.mark.parametrize("kind", [int, float, str, bytes, bool])
     def test_adapters_for_builtin_types(self, kind: type) -> None:
-        """As in sqlite3, where an adapter for a basic type switches its short cut off."""
+        """As in sqlite3, registering an adapter for a basic type disables the fast path."""
         pyrqlite.register_adapter(kind, lambda value: "adapted")
         local = LocalNode()
         connection = pyrqlite.connect(host="192.0.2.1", autocommit=True, retry=attempts(1))
@@ -163,7 +163,7 @@ class LocalTransport:
         return Response(reply.status, reply.headers, reply.body, node)
 
     def close(self) -> None:
-        """Nothing is open."""
+        """This transport holds no resources."""
 
 
 class TestConverters:

@@ -14,7 +14,7 @@ from tests.support.servers import RunningServer
 
 @pytest.fixture(params=["pyarrow", "nanoarrow"])
 def package(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
-    """Each package alone."""
+    """Run the test with only one Arrow package available at a time."""
     name: str = request.param
     pytest.importorskip(name)
     if name == "nanoarrow":
@@ -94,5 +94,5 @@ def test_without_a_package(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def inner(cursor: Any) -> Any:
-    """Return the cursor behind the facade that makes asyncio block."""
+    """Return the asyncio cursor behind a blocking proxy."""
     return getattr(cursor, "inner", cursor)

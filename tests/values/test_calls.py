@@ -18,7 +18,7 @@ each_call = pytest.mark.parametrize("call", CALLS, ids=[call.name for call in CA
 def by_sqlite3(call: Call) -> Observed:
     connection = sqlite3.connect(":memory:", isolation_level=None)
     try:
-        # Django, for one, registers an adapter for Decimal.
+        # Django, for example, registers an adapter for Decimal.
         with mock.patch.dict(sqlite3.adapters):
             sqlite3.adapters.pop((Decimal, sqlite3.PrepareProtocol), None)
             return call.script(sqlite3, connection)

@@ -32,10 +32,10 @@ def connection(
     connect: Connect,
     monkeypatch: pytest.MonkeyPatch,
 ) -> Connection:
-    """New servers get the forms for old ones too, during an upgrade."""
+    """A connection, optionally using the SQL for old servers, as during a rolling upgrade."""
     made = connect(server.url)
     if request.param == "taken for old":
-        # Other connections of the process share the database, also those of later tests.
+        # The database object is shared with other connections, including those in later tests.
         monkeypatch.setattr(
             made._session.database,
             "capabilities",
@@ -118,7 +118,7 @@ def test_commit_sees_the_last_digit_change(
 
 @pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
 def own_url(request: pytest.FixtureRequest) -> Iterator[str]:
-    """A server for this test alone: a database keeps its encoding."""
+    """A private server, because a database's encoding cannot be changed."""
     if request.param == "rqlited":
         yield request.getfixturevalue("rqlited_factory")().url
     else:
@@ -138,7 +138,7 @@ def test_utf16(own_url: str, connect: Connect, encoding: str) -> None:
     connection.executemany("INSERT INTO t(v) VALUES (?)", rows[:11])
     with connection.transaction():
         assert connection.execute("SELECT v FROM t").fetchall() == rows + rows[:11]
-        connect(own_url).execute("UPDATE t SET v = v")  # the commit has to read again
+        connect(own_url).execute("UPDATE t SET v = v")  # the commit must revalidate the reads
         connection.execute("INSERT INTO t(v) VALUES ('b')")
     with connection.transaction():
         connection.execute("CREATE TABLE u (v)")

@@ -168,7 +168,7 @@ def test_threads_with_connections_of_their_own(
 def test_threads_with_one_connection(
     server: RunningServer, connect: Connect, transport: dict[str, Any]
 ) -> None:
-    """No answer goes to the wrong cursor."""
+    """No result is delivered to the wrong cursor."""
     connection = connect(server.url, **transport)
     connection.execute("CREATE TABLE t (who, number)")
     start = threading.Barrier(THREADS)
@@ -190,7 +190,7 @@ def test_threads_with_one_connection(
 def test_threads_with_one_transaction(
     server: RunningServer, connect: Connect, transport: dict[str, Any]
 ) -> None:
-    """It is theirs together: each sees what the others have written, and one commit applies it all."""
+    """The threads share the transaction: they see each other's writes, and one commit applies all."""
     connection = connect(server.url, **transport)
     connection.execute("CREATE TABLE t (who, number)")
     connection.isolation_level = "SERIALIZABLE"
@@ -215,7 +215,7 @@ def test_threads_with_one_transaction(
 def test_threads_that_commit_and_roll_back(
     server: RunningServer, connect: Connect, transport: dict[str, Any]
 ) -> None:
-    """Statements between which another thread ends the transaction begin the next one; none is applied twice."""
+    """If another thread commits, the next statement begins a new transaction. None is applied twice."""
     connection = connect(server.url, **transport)
     connection.execute("CREATE TABLE t (number)")
     connection.isolation_level = "SERIALIZABLE"
@@ -235,7 +235,7 @@ def test_threads_that_commit_and_roll_back(
 
 
 def test_other_clients_change_the_schema(server: RunningServer, connect: Connect) -> None:
-    """Whatever is remembered of tables must not outlive them."""
+    """Cached table metadata must not outlive the table."""
     mine, other = connect(server.url), connect(server.url, user="other")
     assert mine._session.cluster is not other._session.cluster
     sql = "SELECT * FROM t"
@@ -272,7 +272,7 @@ def test_returning_follows_the_schema(server: RunningServer, connect: Connect) -
 
 
 def test_insert_follows_the_schema(server: RunningServer, connect: Connect) -> None:
-    """Columns whose defaults read a clock are given values, as long as they are there."""
+    """The driver stops supplying a timestamp default once another client drops that column."""
     mine, other = connect(server.url), connect(server.url, user="other")
     other.execute("CREATE TABLE t (a, made TEXT DEFAULT CURRENT_TIMESTAMP)")
     mine.execute("INSERT INTO t(a) VALUES (1)")

@@ -47,7 +47,7 @@ def test_queries(choose: Chooser, url: str) -> None:
         for _ in range(QUERIES):
             generated = query(made, choose)
             expected = reference.result_of(generated)
-            for attempt in range(2):  # the second time in the form that the first has chosen
+            for attempt in range(2):  # the second run uses the query form that the first selected
                 actual = run_on_driver(connection, generated)
                 if generated.ordered:
                     assert actual == expected, (attempt, generated, made.statements)

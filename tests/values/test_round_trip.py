@@ -23,7 +23,7 @@ NULLABLE = sorted({declared.replace(" NOT NULL DEFAULT 'd'", "") for declared in
 
 
 def expected(declared: str, values: Sequence[Value]) -> list[tuple[str, ...]]:
-    """What SQLite itself gives back."""
+    """Return the rows that SQLite itself returns."""
     reference = Reference()
     reference.run(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
     for each in values:
@@ -49,7 +49,7 @@ def put(connection: Connection, way: str, values: Sequence[Value]) -> None:
 
 
 def read_back(connection: Connection) -> list[list[tuple[str, ...]]]:
-    """The rows as several queries show them, each asked three times, since the form of an answer is learnt."""
+    """Read the rows with several queries. Each runs three times, as the driver adapts its form."""
     queries = [
         "SELECT v, typeof(v) FROM t ORDER BY id",
         "SELECT s.v, typeof(s.v) FROM (SELECT v, id FROM t) AS s ORDER BY id",
@@ -79,7 +79,7 @@ def test_every_value(connection: Connection, declared: str, way: str) -> None:
 def test_values_whose_storage_class_depends_on_the_release(
     connection: Connection, declared: str, way: str
 ) -> None:
-    """Only the server itself can tell which class it is."""
+    """The expected storage class comes from the server's typeof()."""
     connection.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
     put(connection, way, STORED_ANEW)
     for found in read_back(connection):
@@ -90,7 +90,7 @@ def test_values_whose_storage_class_depends_on_the_release(
 @pytest.mark.parametrize("declared", ["", "TEXT", "DATE", "BOOLEAN", "REAL"])
 @pytest.mark.slow
 def test_every_value_read_individually(connection: Connection, declared: str) -> None:
-    """One row, one value: where answers take their plain forms."""
+    """Single-row reads use the unpacked query forms."""
     connection.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
     put(connection, "single", EVERY)
     wanted = expected(declared, EVERY)
@@ -147,7 +147,7 @@ def test_every_parameter_of_a_query(connection: Connection, items: str) -> None:
     for each in EVERY:
         values = [each] * items.count("?")
         if "json_array" in items and isinstance(each, bytes):
-            continue  # SQLite takes some blobs for its binary JSON
+            continue  # SQLite interprets some blobs as JSONB
         wanted = [shown(row) for row in reference.run(sql, values)]
         for _ in range(2):
             found = [shown(row) for row in connection.execute(sql, values)]

@@ -24,7 +24,7 @@ both_modes = pytest.mark.parametrize(
 
 @pytest.fixture
 def pair(server: RunningServer) -> Iterator[list[Any]]:
-    """SQLite and the driver. A converter shows whether a column has the declared type `tag`."""
+    """A SQLite and a driver connection. A converter reveals columns with the declared type `tag`."""
     modules: list[Any] = [sqlite3, pyrqlite.sqlite3]
     options: dict[str, Any] = {"detect_types": sqlite3.PARSE_DECLTYPES, "isolation_level": None}
     for module in modules:
@@ -50,7 +50,7 @@ def compare(pair: list[Any], statements: Iterable[str]) -> None:
 
 
 def run_elsewhere(server: RunningServer, sql: str) -> None:
-    """Run a statement as another program does: the driver learns nothing of it."""
+    """Run a statement as another client, without the driver's knowledge."""
     with urlopen(f"{server.url}/db/execute", json.dumps([sql]).encode()) as response:
         assert b"error" not in response.read()
 
@@ -75,7 +75,7 @@ SHAPES = [
     "DELETE FROM t RETURNING K || '' AS K",
 ]
 NAMES = [
-    # Alone, the three that are left out read the clock.
+    # The three omitted keywords read the clock when used alone.
     *sorted(word.lower() for word in apsw.keywords if not word.startswith("CURRENT_")),
     *("true", "false", "is_returning", "credit_limit", "union_id", "on_conflict", "autoincrement_id"),
     *("current_timestamp_utc", "check_in", "to_explain", '"returning "', "[order by]", "`limit`"),
@@ -134,7 +134,7 @@ def test_returning(pair: list[Any], begin: str) -> None:
 @pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
 @pytest.mark.parametrize("first", ["UPDATE t SET b = 1", "UPDATE t SET b = 1 RETURNING b"])
 def test_server_rewrites_nothing(pair: list[Any], begin: str, first: str) -> None:
-    """If rqlite replaces a call, it writes the whole statement anew. Each of these then means something else."""
+    """If rqlite replaced a call, it would regenerate the SQL and change these statements' meaning."""
     day = "date('2026-01-02')"
     statements = [
         f"UPDATE t SET b = {day} RETURNING b",

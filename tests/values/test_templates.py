@@ -23,7 +23,7 @@ from tests.unit.sql.test_template import Interpolation, name, t
 def test_unknown_identifier_is_not_a_string_literal(
     server: RunningServer, autocommit: bool, verb: str, end: str
 ) -> None:
-    """Else whoever chooses the column and the value can make a condition true for all rows."""
+    """Otherwise a user who controls the column and the value could match all rows."""
     start = f"{verb} FROM t WHERE "
     with closing(pyrqlite.connect(server.url, autocommit=autocommit)) as connection:
         connection.execute(t("CREATE TABLE t (", name("a b"), ")"))

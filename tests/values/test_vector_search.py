@@ -69,7 +69,7 @@ def running(
 
 @pytest.fixture
 def url(running: str) -> Iterator[str]:
-    """A server with the extension. After the test, all its nodes have to be equal."""
+    """A server with the extension. All its nodes must have identical data after the test."""
     with closing(pyrqlite.connect(running, autocommit=True)) as connection:
         connection.executescript(
             "DROP TABLE IF EXISTS v; DROP TABLE IF EXISTS note; DROP TABLE IF EXISTS note_vector"
@@ -119,7 +119,7 @@ def test_results_match_sqlite(level: str, url: str) -> None:
 
 @pytest.mark.parametrize("level", ["AUTOCOMMIT", "SERIALIZABLE"])
 def test_a_refused_insert_leaves_no_row(level: str, url: str) -> None:
-    """In a transaction on a file, sqlite-vec keeps half of it."""
+    """In a transaction on a plain SQLite file, sqlite-vec keeps part of the failed row."""
     with closing(pyrqlite.connect(url, isolation_level=level)) as connection:
         connection.executescript(CREATE)
         connection.execute(f"{INSERT} (1, '[1, 0]', 1, 2020, 'a')")

@@ -29,7 +29,7 @@ CELLS = [
         "'x'",
         "NULL",
         "x'00ff'",
-        "-? < 1",  # -0.0 alone is stored as the release of SQLite has it
+        "-? < 1",  # how -0.0 is stored depends on the SQLite version
         "? || 'y'",
         "? + 1",
         "abs(?)",
@@ -93,7 +93,7 @@ CONSTRAINTS = [
 
 @dataclass
 class Work:
-    """Tables, and an INSERT with the rows that it is to be given."""
+    """A schema, an INSERT and its parameter rows."""
 
     schema: list[str] = field(default_factory=list)
     sql: str = ""
@@ -197,7 +197,7 @@ def stored_by(connection: Connection) -> Stored:
 
 
 def one_by_one(made: Work) -> tuple[Stored, int | None]:
-    """What SQLite stores of the rows, all or nothing; the count is None where a row fails."""
+    """Insert the rows one by one in SQLite, atomically. The count is None if a row fails."""
     reference = Reference()
     for sql in made.schema:
         reference.run(sql)
@@ -238,7 +238,7 @@ def test_executemany(choose: Chooser, url: str) -> None:
 @examples(40)
 @given(choose=choosers())
 def test_execute(choose: Chooser, url: str) -> None:
-    """Single statements, each applied for itself."""
+    """Each statement is committed separately."""
     made = work(choose)
     reference = Reference()
     fresh(url)

@@ -21,7 +21,7 @@ from tests.version_2 import calls
 
 CALLS = Path(calls.__file__)
 RECORDED = json.loads(CALLS.with_name("recorded.json").read_text())
-# Our results where they are not those of 2.2.3. docs/upgrade-from-2.md explains them.
+# Results that differ from pyrqlite 2.2.3. docs/upgrade-from-2.md explains them.
 DIFFERENCES = json.loads(CALLS.with_name("differences.json").read_text())
 
 
@@ -48,7 +48,7 @@ def test_calls_have_the_results_of_version_2(server: RunningServer) -> None:
 def test_version_2_has_the_recorded_results(
     rqlited_factory: Callable[[], RqlitedNode], tmp_path: Path
 ) -> None:
-    node = rqlited_factory()  # not the shared one: the PRAGMA of version 2 stays on the server
+    node = rqlited_factory()  # a private server, because version 2's PRAGMA persists
     python = [str(tmp_path / "bin" / "python"), "-I"]
     subprocess.run([sys.executable, "-m", "venv", tmp_path], check=True)
     subprocess.run([*python, "-m", "pip", "install", "pyrqlite==2.2.3"], check=True)
@@ -208,7 +208,7 @@ def test_errors_subclass_the_sqlite3_exceptions(connection: Any) -> None:
 
 
 def test_values_that_2x_wrote_into_the_sql(connection: Any) -> None:
-    """It had to quote them, and did not always."""
+    """Version 2 interpolated parameters into the SQL, and did not always quote them correctly."""
     connection.execute("CREATE TABLE t (a, b)")
     nasty = {"x": "see :y", "y": "'); DROP TABLE t; --"}
     connection.execute("INSERT INTO t VALUES (:x, :y)", nasty)

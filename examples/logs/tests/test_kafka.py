@@ -21,7 +21,7 @@ def test_lines_arrive_in_order_across_a_restart(
 ) -> None:
     from logs.kafka import Kafka
 
-    monkeypatch.setattr("logs.spool.STOP_SECONDS", 120.0)  # however busy the machine is
+    monkeypatch.setattr("logs.spool.STOP_SECONDS", 120.0)  # generous, for busy machines
     mock = confluent_kafka.Producer({"test.mock.num.brokers": 1})
     (broker,) = mock.list_topics(timeout=20).brokers.values()
     address = f"{broker.host}:{broker.port}"
@@ -37,7 +37,7 @@ def test_lines_arrive_in_order_across_a_restart(
         async with Store(f":memory:{tmp_path}") as store:
             with monkeypatch.context() as patch:
                 patch.setattr("logs.spool.STOP_SECONDS", 0.5)
-                await send(store, "127.0.0.1:1", range(3))  # nobody listens there
+                await send(store, "127.0.0.1:1", range(3))  # a closed port
             await send(store, address, range(3, 5))
             assert len(await store.search(Query())) == 5
 

@@ -39,7 +39,7 @@ EXAMPLES = Path(__file__).parents[2]
 
 @pytest.fixture(autouse=True)
 def long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let a spool store all its lines before it stops, however busy the machine is."""
+    """Give the spool enough time to store all its lines at shutdown, even on a busy machine."""
     monkeypatch.setattr("logs.spool.STOP_SECONDS", 120.0)
 
 
@@ -176,7 +176,7 @@ def test_no_lines_are_lost_when_the_leader_dies(
                 if number % 100 == 0:
                     await asyncio.sleep(0)
                 if number in (10_000, 20_000):
-                    async with asyncio.timeout(120):  # the last election may still run
+                    async with asyncio.timeout(120):  # the previous election may still be running
                         leader = None
                         while leader is None:
                             leader = await asyncio.to_thread(lambda: rqlite_cluster.leader)
@@ -310,7 +310,7 @@ def test_tls(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_full_spool(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """TCP senders wait until there is room. UDP senders cannot, so their lines are counted."""
+    """TCP senders wait for free space. UDP senders cannot wait, so dropped lines are counted."""
     line = b"x" * 99 + b"\n"
 
     async def main() -> None:
@@ -330,7 +330,7 @@ def test_full_spool(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
                     await asyncio.sleep(0.01)
                 assert spool.counters["received"] < 40_000
                 assert "cannot write to the spool" in caplog.text
-                spool._max_bytes = 1 << 30  # somebody has made room
+                spool._max_bytes = 1 << 30  # space has been freed
                 await writer.drain()
                 writer.close()
                 while spool.counters["received"] < 60_000:

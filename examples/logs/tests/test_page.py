@@ -1,4 +1,4 @@
-"""The page in a real browser, used with the keyboard."""
+"""The web interface in a real browser, operated with the keyboard."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ TAB, ENTER, LEFT = "\ue004", "\ue007", "\ue012"
 
 
 class Browser:
-    """A small client of WebDriver."""
+    """A minimal WebDriver client."""
 
     def __init__(self, url: str) -> None:
         self._url = url

@@ -56,7 +56,7 @@ def test_examples_of_rfc_5424(
     [
         (
             "<34>Oct 11 22:14:15 mymachine su: 'su root' failed for lonvick on /dev/pts/8",
-            "2025-10-11T22:14:15",  # in January, the last October is meant
+            "2025-10-11T22:14:15",  # in January, this means the previous October
             (4, "mymachine", "su", "", "", "", "'su root' failed for lonvick on /dev/pts/8"),
         ),
         (
@@ -65,12 +65,12 @@ def test_examples_of_rfc_5424(
             (1, "10.0.0.99", "", "", "", "", "Use the BFG!"),
         ),
         (
-            "<30>Jan  2 03:04:05 systemd[1]: Started it.",  # as programs write to /dev/log
+            "<30>Jan  2 03:04:05 systemd[1]: Started it.",  # the format that applications write to /dev/log
             "2026-01-02T03:04:05",
             (3, "10.0.0.1", "systemd", "1", "", "", "Started it."),
         ),
         (
-            "<30>2026-01-02T03:04:05.5+00:00 web postfix/smtpd[12]: connect\n",  # rsyslog forwards so
+            "<30>2026-01-02T03:04:05.5+00:00 web postfix/smtpd[12]: connect\n",  # rsyslog's forwarding format
             "2026-01-02T03:04:05.5+00:00",
             (3, "web", "postfix/smtpd", "12", "", "", "connect"),
         ),

@@ -99,7 +99,7 @@ def failed(diagnosis: Diagnosis) -> list[str]:
 
 
 def state(url: str) -> list[Any]:
-    """Return the schema and the settings, as the connection for writes has them. Fail if it is in a transaction."""
+    """Return the write connection's schema and settings. Fail if it has an open transaction."""
     queries = [
         "DROP VIEW IF EXISTS nothing_at_all",
         "SELECT name FROM sqlite_schema",
@@ -122,7 +122,7 @@ def test_unexpected_behaviour_is_an_error(stage: Stage, name: str, fault: Fault)
 def test_transaction_left_open_by_a_probe_is_committed(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The embedded server ends it by itself. On rqlited it would take in the writes of other clients."""
+    """On rqlited, an open transaction would capture other clients' writes."""
     sent: list[str] = []
     with_calls(lambda call: sent.extend(each.sql for each in call.statements))(monkeypatch)
     keeps_second_transaction(monkeypatch)
@@ -142,7 +142,7 @@ def test_each_probe_has_a_fault_and_passes_without_it(three: Stage) -> None:
 
 
 def test_probes_commit_nothing(fk_server: str) -> None:
-    """Even DDL that is undone later would make every client load the schema again."""
+    """Even reverted DDL would make every client reload the schema."""
     version = ["PRAGMA schema_version"]
     before = state(fk_server), post(fk_server, "/db/query", version)
     diagnosis = check(fk_server)

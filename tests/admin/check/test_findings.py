@@ -18,7 +18,7 @@ from rqlite_embedded import EmbeddedServer, Options
 from tests.admin.check.staged import Stage, kinds, post
 from tests.support.rqlited import free_port
 
-# For tests in which the time runs out. Nodes that answer must do so within it.
+# For tests that reach the timeout. Healthy nodes must still respond within it.
 SHORT = 0.7
 
 

@@ -38,7 +38,7 @@ NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE 
 
 
 def differing(report: Report) -> dict[str, dict[str, dict[str, int]]]:
-    """The counts of rows that differ, by table and node."""
+    """Return the number of differing rows, by table and node."""
     return {
         table.name: {node: dict(counts) for node, counts in table.nodes.items()}
         for table in report.tables
@@ -47,7 +47,7 @@ def differing(report: Report) -> dict[str, dict[str, dict[str, int]]]:
 
 
 def rejoin(cluster: RqlitedCluster, node: RqlitedNode, capsys: pytest.CaptureFixture[str]) -> None:
-    """Do what `verify` prints for a node that differs."""
+    """Follow the repair instructions that `verify` prints for a diverged node."""
     capsys.readouterr()
     assert main(["verify", cluster.leader().url, "--watch", "0"]) == 1
     lines = capsys.readouterr().out.splitlines()
@@ -128,7 +128,7 @@ def test_a_file_changed_by_hand(
 def test_timestamp_defaults_diverge_after_a_restart(
     empty_cluster: RqlitedCluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Each node filled in its own clock; one that executes its log again fills in another time."""
+    """A node that replays its Raft log evaluates CURRENT_TIMESTAMP again, at a later time."""
     leader, follower = empty_cluster.leader(), empty_cluster.followers()[0]
     snapshot(follower)
     execute(
@@ -154,7 +154,7 @@ def test_timestamp_defaults_diverge_after_a_restart(
     assert counts["event"].columns == {"at": 2000}
     assert counts["log"].nodes[follower.raft_address] == {"changed": 50}
 
-    # Nothing is new after this, but the log is still there.
+    # Snapshot the leader, so that a rejoining node copies its data instead of replaying the log.
     snapshot(leader)
     for node in empty_cluster.followers():
         if node.raft_address in verify(leader.url).differing_nodes:
@@ -202,7 +202,7 @@ def test_file_changed_while_the_node_is_stopped(empty_cluster: RqlitedCluster) -
 
 @contextmanager
 def writers(cluster: RqlitedCluster, count: int) -> Iterator[list[int]]:
-    """Clients that count up rows as fast as they can; gives how many times each has done so."""
+    """Run clients that increment rows in a loop, and yield each client's write count."""
     done = [0] * count
     stop = threading.Event()
 
@@ -228,7 +228,7 @@ def writers(cluster: RqlitedCluster, count: int) -> Iterator[list[int]]:
 def test_verify_and_repair_during_writes(
     empty_cluster: RqlitedCluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The node joins anew while others write, and misses nothing."""
+    """The node rejoins during concurrent writes and misses none of them."""
     leader, follower = empty_cluster.leader(), empty_cluster.followers()[0]
     execute(
         leader,
@@ -238,7 +238,7 @@ def test_verify_and_repair_during_writes(
     with writers(empty_cluster, 2) as done:
         wait_until(lambda: min(done) > 20, what="the writers write")
         quiet = verify(leader.url)
-        # Rows that are counted up, and others.
+        # Change both rows that the writers update and rows that they do not.
         change_file(follower, "UPDATE t SET at = 'now' WHERE id % 20 = 0")
         found = verify(leader.url, max_rows=1000)
         rejoin(empty_cluster, follower, capsys)

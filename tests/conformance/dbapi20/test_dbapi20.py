@@ -11,30 +11,27 @@ from tests.support import io_modes
 from tests.support.rqlited import RqlitedNode
 from tests.support.servers import Server, fresh
 
-# The suite closes connections without a commit, as a program that does not care for its writes.
+# The suite closes connections without committing.
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.UncommittedWarning")
 
 
 class Compliance(dbapi20.DatabaseAPI20Test):  # type: ignore[misc]  # it has no annotations
-    """The suite with the three tests that it leaves to the driver, or to taste."""
+    """The suite, with overrides for its three driver-specific tests."""
 
     __test__ = False
 
     def tearDown(self) -> None:
-        """Each test finds an empty server."""
+        """Reset the server for the next test."""
 
     def test_non_idempotent_close(self) -> None:
-        """The suite wants an error from the second close(), and says itself that opinions differ.
-
-        PEP 249 does not ask for it; `sqlite3` and most drivers take it, and so does this one.
-        """
+        """Allow a second close(), as `sqlite3` does. The suite expects an error, but PEP 249 does not."""
         connection = self._connect()
         connection.close()
         connection.close()
         assert connection.closed
 
     def test_nextset(self) -> None:
-        """Abstract in the suite, which has stored procedures in mind: a statement has one result."""
+        """The suite leaves this test abstract. Without stored procedures, there is one result set."""
         connection = self._connect()
         cursor = connection.cursor()
         self.executeDDL1(cursor)
@@ -45,7 +42,7 @@ class Compliance(dbapi20.DatabaseAPI20Test):  # type: ignore[misc]  # it has no 
         connection.close()
 
     def test_setoutputsize(self) -> None:
-        """Abstract in the suite: it has no effect here, and long values arrive whole."""
+        """The suite leaves this test abstract. The call has no effect, and values are not truncated."""
         connection = self._connect()
         cursor = connection.cursor()
         cursor.setoutputsize(1)
@@ -72,7 +69,7 @@ class OnRqlited(Compliance):
 
 
 class Version2(Compliance):
-    """As in pyrqlite 2, it is no error to fetch without a result, or to go on after close()."""
+    """As in pyrqlite 2, fetching without a result or using a closed connection is not an error."""
 
     driver = dbapi2
 

@@ -54,7 +54,7 @@ def flat(suite: Iterable[Any]) -> Iterator[unittest.TestCase]:
 
 
 def parameter(test: unittest.TestCase) -> Any:
-    """Return a test, with a mark if it is on a list."""
+    """Return a test as a pytest parameter, marked if it is listed in known.py."""
     name = ".".join(test.id().split(".")[-2:])
     not_run = known.reason(name, known.NOT_RUN)
     if not_run is not None:
@@ -65,7 +65,7 @@ def parameter(test: unittest.TestCase) -> Any:
 
 
 def skipped(name: str, reason: str) -> Any:
-    """Return what stands for tests that do not run."""
+    """Return a placeholder parameter for tests that are skipped."""
     return pytest.param(None, id=name, marks=pytest.mark.skip(reason=reason))
 
 
@@ -79,7 +79,7 @@ def test_cpython_suite(
     unittest.TestSuite([test]).run(result)
     problems = "\n".join(text for _, text in (*result.errors, *result.failures))
     if problems:
-        # Names of files in it need not be Unicode, but what pytest-xdist sends has to be.
+        # The output may contain undecodable file names, which pytest-xdist cannot send.
         pytest.fail(problems.encode(errors="backslashreplace").decode(), pytrace=False)
     if result.skipped:
         pytest.skip(result.skipped[0][1])

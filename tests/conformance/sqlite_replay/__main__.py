@@ -38,7 +38,7 @@ def _arguments() -> argparse.Namespace:
 
 
 def _nodes(binary: Path) -> Generator[RqlitedNode]:
-    """Yield the node for each next file."""
+    """Yield a node for each test file."""
     while True:
         with (
             TemporaryDirectory() as folder,

@@ -1,4 +1,4 @@
-"""Compare the driver's result of a statement with SQLite's."""
+"""Compare the driver's result for a statement with SQLite's result."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def typed(rows: Iterable[Any]) -> list[str]:
 
 
 def without_random_suffix(names: object) -> str:
-    """Remove the random number that SQLite appends to a much repeated column name."""
+    """Remove the random number that SQLite appends to a frequently repeated column name."""
     return re.sub(r":\d{4,}", ":", str(names))
 
 

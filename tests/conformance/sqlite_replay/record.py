@@ -43,7 +43,7 @@ _MAX_SAMPLED_QUERIES = 120
 class Event(NamedTuple):
     """One action of a test file."""
 
-    kind: str  # "sql"; "fill" for a much repeated INSERT; "reset" for a new database; "reopen"
+    kind: str  # "sql"; "fill" for a repeated INSERT; "reset" for a new database; "reopen"
     test: str = ""
     block: int = 0  # the same for all statements of one Tcl call
     sql: str = ""

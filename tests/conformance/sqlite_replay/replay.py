@@ -263,7 +263,7 @@ class Replay:
         return tables, not (writes and any(verb in event.sql.upper() for verb in DML))
 
     def _touch(self, table: str) -> None:
-        """Update a row to itself, so that the sandbox has to answer queries on its table."""
+        """Run a no-op UPDATE, so that later queries on the table run in the sandbox."""
         self._touched.add(table)
         columns = self._on_oracle(
             "SELECT name FROM pragma_table_info(?1) WHERE ?1 NOT GLOB 'sqlite_*'"

@@ -22,7 +22,7 @@ from tests.support.servers import NodeFactory
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
 
 NOW = 1_700_000_000
-# The driver leaves gaps between automatic keys. They all follow this one, and are not compared.
+# Automatic keys are all greater than this key. They are not compared, as the driver leaves gaps.
 LAST_KEY = 50
 TABLES = {
     "plain": "(id INTEGER PRIMARY KEY, a, b TEXT, c)",
@@ -109,7 +109,7 @@ CLOCK = FixedClock("fixed clock", "")
 
 
 class Call(NamedTuple):
-    """A call of the driver, and the same as statements without placeholders."""
+    """A driver call, and the equivalent statements without placeholders."""
 
     method: str
     arguments: tuple[Any, ...]
@@ -133,7 +133,7 @@ def draw_statement(draw: random.Random, table: str) -> str:
             text += draw.choice(UPSERTS)
     else:
         text = draw.choice(CHANGES if kind < 0.85 else READS)
-    # SQLite may take such a write to a view that has no trigger for it.
+    # With RETURNING, SQLite may accept a write to a view that has no matching trigger.
     if kind < (0.55 if table == "shown" else 0.85) and draw.random() < 0.25:
         text += f"\nRETURNING {draw.choice(RETURNING)}"
     if kind < 0.85 and draw.random() < 0.1:
@@ -152,7 +152,7 @@ def draw_call(draw: random.Random, table: str, *, allows_script: bool) -> Call:
             places[places.index(max(places))] = 0
     keys = {place for place, kind in zip(places, kinds, strict=True) if kind == "K"}
     is_many = not text.startswith("SELECT") and draw.random() < 0.4
-    # For packed rows SQLite checks foreign keys after the last one.
+    # For packed rows, SQLite checks foreign keys only after the last row.
     rows: list[Any] = [
         [draw.choice(KEYS if place in keys else VALUES) for place in range(len({*places}))]
         for _ in range(draw.randint(1, 3) if is_many and table != "child" else 1)
@@ -194,7 +194,7 @@ def compare_call(
 ) -> None:
     local.execute("SAVEPOINT call")
     expected = in_sqlite(local, call)
-    # These two modes show neither results nor errors.
+    # These two modes report neither results nor errors.
     is_blind = mode in ("queue", "pipeline") and not (
         isinstance(expected, str) or call.plain[0].startswith("SELECT")
     )

@@ -17,12 +17,12 @@ from tests.embedded.differential.responses import NormalizedResponse
 
 
 def subject_of(case: Case) -> str:
-    """The area and the first word behind it, such as "results/insert"."""
+    """Return the case's area and the next word of its ID, such as "results/insert"."""
     area, _, rest = case.id.partition("/")
     return f"{area}/{rest.lstrip('/').replace('/', ' ').split(' ')[0]}"
 
 
-# The cases of one subject make one test: thousands of tests would cost more than the requests.
+# Run one test per subject. With thousands of tests, pytest's overhead would dominate.
 SUBJECTS: dict[str, list[Case]] = {}
 for case in CASES:
     SUBJECTS.setdefault(subject_of(case), []).append(case)
@@ -59,7 +59,7 @@ def explain(
 def perform(
     subject: str, targets: Targets, recording: Recording
 ) -> Iterator[tuple[Case, int, NormalizedResponse, NormalizedResponse]]:
-    """Each answer to the cases of a subject: case, number, as recorded, as it came."""
+    """Run a subject's cases, and yield (case, index, recorded, actual) for each response."""
     for case in SUBJECTS[subject]:
         responses = targets[case.profile].perform(case)
         pairs = zip(recording.responses[case.id], responses, strict=True)

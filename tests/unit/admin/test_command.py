@@ -21,7 +21,7 @@ class Terminal(io.StringIO):
 
 
 class Bytes:
-    """A standard stream that has only its bytes."""
+    """A standard stream that supports only binary I/O."""
 
     def __init__(self, data: bytes = b"") -> None:
         self.buffer = io.BytesIO(data)

@@ -33,7 +33,7 @@ def names(folder: Path) -> list[str]:
 
 
 class Stream(io.RawIOBase):
-    """A binary file that cannot be sought, as a pipe is."""
+    """An unseekable binary file, like a pipe."""
 
     def __init__(self) -> None:
         self.taken = b""

@@ -145,7 +145,7 @@ class TestOneNode:
         )
         assert ready
         assert ready.checks == ("[+]a", "[+]b")
-        of_rqlite = {"x-rqlite-version": "v10.2.7"}  # without it, a 503 is that of a gateway
+        of_rqlite = {"x-rqlite-version": "v10.2.7"}  # without it, a 503 comes from a gateway
         not_ready = Reply(503, b"[+]node ok\n[+]leader does not exist", of_rqlite)
         found = play(_node_operations.ready, session(), None, False, 1, None, replies=[not_ready])
         assert not found
@@ -248,7 +248,7 @@ PAGE = b"SQLite format 3\0" + b"\x02\0" + bytes(10) + b"\0\0\0\x01" + bytes(480)
 
 
 def sending(body: bytes) -> Callable[[Node, Request], Reply]:
-    """A node that streams this, as a transport hands it on."""
+    """Return a responder that streams `body` into the request's download."""
 
     def reply(node: Node, request: Request) -> Reply:
         assert request.download is not None
@@ -293,7 +293,7 @@ class TestBackup:
 
     @pytest.mark.parametrize("at", [None, "http://c:1"])
     def test_interrupted_download_raises(self, at: str | None) -> None:
-        tries = 1 if at else 2  # the first may have gone by an old connection
+        tries = 1 if at else 2  # the first attempt may have used a stale connection
         error = failure(self.flow(session(), io.BytesIO(), at), *[cut(PAGE)] * tries)
         assert isinstance(error, OperationalError)
         assert "reset" in str(error)
@@ -319,7 +319,7 @@ class TestBackup:
 def loading(
     tmp_path: Path, content: bytes, *replies: CannedReply, boot: bool = False
 ) -> Error | None:
-    """How loading this ends."""
+    """Load `content`, and return the error or None."""
     file = tmp_path / "given"
     file.write_bytes(content)
     with open_source(file, check=False) as source:
@@ -340,7 +340,7 @@ SCRIPT = b"BEGIN; CREATE TABLE t (a); COMMIT;"
 EMPTY_RESULT = results({})
 
 
-UNREADABLE = Reply(401)  # for who asks for the schema
+UNREADABLE = Reply(401)  # the response to the schema query
 
 
 class TestLoad:

@@ -35,7 +35,7 @@ def send_to_all(seconds: float, wanted: int) -> Flow[list[SendResult]]:
 
 
 class Slow:
-    """Nodes that answer once they are told to, b at once; those that are given up are noted."""
+    """Node b responds at once, and the others wait for `release`. Records cancelled requests."""
 
     def __init__(self) -> None:
         self.release = asyncio.Event()

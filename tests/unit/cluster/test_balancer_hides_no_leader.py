@@ -29,7 +29,7 @@ ORDERS = [
 
 
 class Balancer:
-    """Gives each request to the next node."""
+    """A round-robin load balancer."""
 
     def __init__(self, order: Sequence[str]) -> None:
         self._roles = cycle(order)

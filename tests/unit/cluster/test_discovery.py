@@ -33,7 +33,7 @@ class TestLeader:
     def test_latest_term_wins(self) -> None:
         old, new = NodeState(leads=True, term=2), NodeState(leads=True, term=3, seconds=0.1)
         probe = search(FakeCluster({"a": old, "b": NodeState(term=2), "c": new}), made())
-        # The first two have a majority, and neither knows of the third.
+        # The first two nodes form a majority, and neither has seen the new term.
         assert probe.leader is not None
         fake_cluster = FakeCluster({"a": old, "b": NodeState(term=3), "c": new})
         probe = search(fake_cluster, made())
@@ -42,7 +42,7 @@ class TestLeader:
 
     @pytest.mark.parametrize("seconds", [0.0, 0.1, 1.0])
     def test_leader_of_another_cluster_is_ignored(self, seconds: float) -> None:
-        """A node that has lost its data, and leads itself; or the address is another cluster's by now."""
+        """The node has lost its data and elected itself, or its address belongs to another cluster."""
         for foreign_node in (
             NodeState(leads=True, term=9, members=("a",), seconds=seconds),
             NodeState(leads=True, term=9, members=("x", "y"), seconds=seconds),
@@ -64,7 +64,7 @@ class TestLeader:
             assert "a" not in {node.host for node in probe.followers}
 
     def test_latest_term_decides_between_two_nodes(self) -> None:
-        """A node that has lost its data, and one that has not: there is no third to ask."""
+        """One of two nodes has lost its data, and there is no third node to break the tie."""
         fake_cluster = FakeCluster(
             {"a": NodeState(leads=True, term=2, members=("a",)), "b": NodeState(term=5)}
         )
@@ -154,7 +154,7 @@ class TestNodeDiscovery:
         assert self.look(fake_cluster, made("a")) == ["a", "c"]
 
     def test_address_with_the_wrong_node_id_is_ignored(self) -> None:
-        """Behind NAT an advertised address may be anybody's."""
+        """Behind NAT, an advertised address may belong to an unrelated machine."""
         nodes = {
             "a": NodeState(leads=True, nodes=listed("a", "b")),
             "b": NodeState(id="someone else"),
@@ -188,7 +188,7 @@ class TestNodeDiscovery:
         fake_cluster.states["d"] = NodeState(members=leader.members)
         assert self.look(fake_cluster, known) == ["a", "b", "d"]
         leader.nodes, leader.members = listed("a", "d"), ("a", "d")
-        assert self.look(fake_cluster, known) == ["a", "d", "b"]  # to be looked at, not asked
+        assert self.look(fake_cluster, known) == ["a", "d", "b"]  # b is probed but gets no requests
         assert [node.host for node in known.nodes.others(())] == ["a", "d"]
         leader.nodes, leader.members = listed("a", "b"), ("a", "b")
         assert self.look(fake_cluster, known) == ["a", "b"]
@@ -263,7 +263,7 @@ class TestNodeDiscovery:
 
 
 class TestUpdateSchedule:
-    """Looking around costs short-lived connections nothing."""
+    """Short-lived connections do not pay for node discovery."""
 
     def test_update_is_not_due_initially(self) -> None:
         assert not made().is_update_due(RequestKind.WRITE)

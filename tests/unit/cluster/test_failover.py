@@ -318,7 +318,7 @@ class TestStatuses:
 
     @pytest.mark.parametrize("status", [502, 503, 504])
     def test_gateways_and_reads(self, status: int) -> None:
-        """The only address may be a load balancer's, so it is asked once more."""
+        """The only address may be a load balancer, so the read is retried there once."""
         assert Nodes(Reply(status, b""), OK).play(send_request(cluster(), READ)).status == 200
         error = failure_of(Nodes(*[Reply(status, b"")] * 2), READ)
         assert type(error) is (OperationalError if status == 504 else UnreachableError)
@@ -337,7 +337,7 @@ class TestStatuses:
 def outcome_of(
     text: str, *, repeatable: bool, then: CannedReply | None = None, **options: Any
 ) -> str:
-    """The name of the class that a 200 with this error raises, or "answered"."""
+    """Return the exception name for an HTTP 200 response with this error, or "answered"."""
     nodes = Nodes(failed_request(text), *([then] * 9 if then else []))
     flow = send_statements(
         session(**options),
@@ -366,7 +366,7 @@ AMBIGUOUS = [
 
 
 class TestFailedCalls:
-    """A 200 whose JSON says that the call failed."""
+    """HTTP 200 responses with a top-level error."""
 
     @pytest.mark.parametrize("text", AMBIGUOUS)
     def test_ambiguous_for_a_write(self, text: str) -> None:
@@ -456,7 +456,7 @@ def test_possibly_delivered_write_is_never_resent(
     try:
         nodes.run(send_request(cluster(host=hosts, retry=attempts(4)), WRITE))
     except OutcomeUnknownError:
-        # Only what happened last can have left it open.
+        # Only the last attempt can have an unknown outcome.
         assert len(nodes.sent) == len(before) + 1
         assert last in FATAL[:4]
     except DatabaseError:

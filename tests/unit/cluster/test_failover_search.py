@@ -38,17 +38,17 @@ from tests.unit.nodes import CannedReply, Nodes, Reply, redirect
 
 
 class TestWrites:
-    """Writes around the loss of a leader."""
+    """Writes during and after a leader failure."""
 
     def lost(self, known: Cluster, fake_cluster: FakeCluster) -> None:
-        """Have the driver know a leader, and lose it."""
+        """Give the driver a known leader, then time out a write to it."""
         known.nodes.set_leader(known.nodes.seeds[0])
         nodes = Nodes(ResponseLost("silence", timed_out=True), together=fake_cluster.together)
         with pytest.raises(OutcomeUnknownError):
             nodes.play(send_request(known, WRITE))
 
     def test_write_is_not_sent_until_a_leader_is_found(self) -> None:
-        """A follower whose leader is stopped would keep the write for a minute."""
+        """A follower of a frozen leader would hold the write for a minute."""
         known = made()
         fake_cluster = FakeCluster(
             {
@@ -120,7 +120,7 @@ class TestWrites:
         b = known.nodes.seeds[0]
 
         def in_contact(io_operation: SendAll) -> list[SendResult]:
-            # Just now, so later than the leader was lost.
+            # The follower has heard from the leader since the driver lost contact.
             fake_cluster.states["b"] = NodeState(contact=0, seconds=0)
             return fake_cluster.together(io_operation)
 
@@ -130,12 +130,12 @@ class TestWrites:
         assert nodes.run(send_request(known, WRITE)).node == b
         assert nodes.hosts == ["b", "b", "b"]
         assert not nodes.sent[-1].request.wants_redirect
-        # From now on at once, without a redirect.
+        # Later writes are forwarded immediately, without a redirect.
         nodes.play(send_request(known, WRITE))
         assert nodes.hosts[3:] == ["b"]
 
     def test_nodes_that_share_an_address(self) -> None:
-        """A load balancer's, which all of them advertise: there is nowhere else to go."""
+        """All nodes advertise the load balancer's address, so a redirect leads back to it."""
         known = made(host="a")
         here = redirect("http://a:4001/")
         _, nodes = play(FakeCluster(), send_request(known, WRITE), here, here, OK)
@@ -231,7 +231,7 @@ class TestRedirectToNewAddress:
 
 
 class TestFirstRequest:
-    """Nobody knows yet who leads."""
+    """The leader is not known yet."""
 
     def test_goes_to_the_leader(self) -> None:
         fake_cluster = FakeCluster({"a": NodeState(), "b": NodeState(leads=True), "c": NodeState()})
@@ -252,7 +252,7 @@ class TestFirstRequest:
         assert nodes.hosts == ["c"]
 
     def test_waits_for_election_despite_recent_leader_contact(self) -> None:
-        """They do not know yet that it is stopped, and would not say a word of it."""
+        """The followers have not yet noticed that the leader is frozen."""
         in_contact = NodeState(contact=0, seconds=0)
         fake_cluster = FakeCluster({"a": in_contact, "b": NodeState(silent=True), "c": in_contact})
 
@@ -275,7 +275,7 @@ class TestFirstRequest:
         assert not nodes.sent[-1].request.wants_redirect
         assert (
             len(nodes.looks) > 1
-        )  # only what is heard behind the first is proof that the leader is alive
+        )  # only contact after the first probe proves that the leader is alive
 
     def test_single_seed_finds_the_leader_by_redirect(self) -> None:
         fake_cluster = FakeCluster({"a": NodeState(), "b": NodeState(leads=True)})
@@ -291,7 +291,7 @@ class TestFirstRequest:
 
 
 def silent(times: int = 3) -> Callable[[Node, Request], Reply]:
-    """A node that answers only when it was waited for so often, unless it is given up."""
+    """Return a responder that replies after `times` watch calls, unless it is abandoned."""
 
     def reply(node: Node, request: Request) -> Reply:
         assert request.watch is not None
@@ -304,7 +304,7 @@ def silent(times: int = 3) -> Callable[[Node, Request], Reply]:
 
 
 class TestNoResponse:
-    """The leader that is known does not answer a request."""
+    """The known leader does not respond to a request."""
 
     def hosts_tried(
         self, fake_cluster: FakeCluster, request: Request, *replies: CannedReply
@@ -347,7 +347,7 @@ class TestNoResponse:
             assert self.hosts_tried(fake_cluster, request, silent()) == ["a"]
 
     def test_only_reads_leave_a_healthy_former_leader(self) -> None:
-        """It may still be at the write, and say so; a read is quicker elsewhere."""
+        """The former leader may still finish the write, but a read is faster on the new leader."""
         fake_cluster = FakeCluster(
             {"a": NodeState(term=3), "b": NodeState(term=3), "c": NodeState(leads=True, term=3)}
         )
@@ -366,7 +366,7 @@ class TestNoResponse:
             self.hosts_tried(fake_cluster, WRITE, silent(60))
 
     def test_read_is_resent_to_a_newly_elected_node(self) -> None:
-        """A follower was asked that pointed to no leader, and has become the next one meanwhile."""
+        """The read went to a follower, which was elected leader while the read was waiting."""
         fake_cluster = FakeCluster(
             {
                 "a": NodeState(silent=True),
@@ -381,7 +381,7 @@ class TestNoResponse:
         assert nodes.hosts == ["b", "b"]
 
     def test_unsent_write_moves_to_the_new_leader(self) -> None:
-        """It was never sent, and says nothing new of the node."""
+        """The write was never sent, so the skipped node is not marked as failed."""
         known = made()
         first, *_, last = known.nodes.seeds
         known.nodes.set_leader(first)
@@ -427,7 +427,7 @@ class TestReads:
         assert nodes.hosts == ["a", "b"]
 
     def test_timed_out_read_is_not_retried(self) -> None:
-        """The leader is well: it has only this to do for longer than was allowed."""
+        """The leader is healthy, and the query simply exceeds its timeout."""
         known = made()
         fake_cluster = FakeCluster(
             {
@@ -441,7 +441,7 @@ class TestReads:
         with pytest.raises(OperationalError, match=r"silence.*increase `timeout`"):
             nodes.run(send_request(known, READ))
         assert nodes.hosts == ["a", "a"]
-        nodes.play(send_request(known, READ))  # others are not kept waiting
+        nodes.play(send_request(known, READ))  # later reads are not delayed
 
     def test_read_is_retried_after_a_connection_reset(self) -> None:
         known = made()
@@ -454,7 +454,7 @@ class TestReads:
     @pytest.mark.parametrize("found", ["a", "b"])
     def test_another_thread_finds_the_leader_before_this_one_has_searched(self, found: str) -> None:
         class Racing(NodePool):
-            """Another thread has a result as soon as this one has decided to search."""
+            """Simulates another thread that finds the leader just as this thread starts a search."""
 
             @property
             def known(self) -> list[Node]:

@@ -26,7 +26,7 @@ A, B, C, D = (Node("http", name, 4001) for name in "abcd")
 
 
 class Clock:
-    """Time that passes when a test says so."""
+    """A manually advanced clock."""
 
     def __init__(self) -> None:
         self.now = 1000.0
@@ -91,7 +91,7 @@ class TestBackoff:
 
     def test_failure_during_selection_affects_the_next_read(self, clock: Clock) -> None:
         class Learning:
-            """Another thread's failure comes when the clock is looked at for the last time."""
+            """A clock that reports another thread's failure during the last clock read."""
 
             looks = 0
 

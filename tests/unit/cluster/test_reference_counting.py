@@ -27,7 +27,7 @@ def test_last_release_closes_the_resource() -> None:
 
 
 def test_reopening_waits_for_close_to_finish() -> None:
-    """Not while it is: both might want the same file."""
+    """Otherwise the old and the new resource could compete for the same file."""
     closing, close = threading.Event(), threading.Event()
     order: list[str] = []
 
@@ -62,7 +62,7 @@ def test_failed_close_does_not_prevent_reopening() -> None:
 
 
 def test_threads_open_and_close_the_same_file(tmp_path: Path) -> None:
-    """None of them is told that another process had it open."""
+    """No thread gets an error saying that another process has the file open."""
 
     def work(_: int) -> None:
         for _ in range(15):

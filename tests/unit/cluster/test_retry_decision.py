@@ -31,7 +31,7 @@ from tests.unit.nodes import (
     session,
 )
 
-# For each failure, answers that are of its kind.
+# Sample responses for each kind of failure.
 FAILURES: dict[Failure, list[CannedReply]] = {
     Failure.NOT_SENT: [NotSent("refused")],
     Failure.LOST: [ResponseLost("reset"), ResponseLost("silent", timed_out=True)],
@@ -52,7 +52,7 @@ FAILURES: dict[Failure, list[CannedReply]] = {
     Failure.UNSURE: [
         failed_request("index 12: timeout waiting for fsm"),
         failed_request("context canceled"),
-        # Neither begins with a known text nor is one: not decided by a part of it.
+        # A known message in the middle of a string does not count as a match.
         failed_request("no leadership transfer in progress, store not open"),
     ],
     Failure.GATEWAY: [
@@ -75,7 +75,7 @@ FAILURES: dict[Failure, list[CannedReply]] = {
         failed_request("timed out enqueuing operation"),
     ],
 }
-# What each kind of request does, in the words of the documentation.
+# The documented action for each request kind.
 F, W, E, X, U = (
     RetryAction.FOLLOW,
     RetryAction.WAIT,
@@ -114,7 +114,7 @@ def test_table_is_complete() -> None:
         }
 
 
-Sent = RequestKind | None  # None is a write with an idempotency key
+Sent = RequestKind | None  # None means a write with an idempotency key
 CELLS = [
     pytest.param(kind, failure, response, id=f"{kind and kind.name}-{failure.name}-{number}")
     for kind, failure in itertools.product([*RequestKind, None], Failure)
@@ -124,7 +124,7 @@ CELLS = [
 
 @dataclass
 class Outcome:
-    """What the caller heard, and what was sent."""
+    """A request's result, and the nodes that recorded its attempts."""
 
     succeeded: bool
     error: DatabaseError | None
@@ -132,7 +132,7 @@ class Outcome:
 
 
 def outcome_of(kind: Sent, *responses: CannedReply, host: str = "a,b") -> Outcome:
-    """A request of this kind, by the flow that sends such, whose answers are these, and success behind them."""
+    """Send a request of this kind against `responses`, followed by successful responses."""
     nodes = Nodes(*responses, *[OK] * 8)
     made = session(host=host, retry=attempts(3), exactly_once=True, exactly_once_retry=attempts(3))
     made.database.idempotency_keys.set_generation(1)
@@ -234,7 +234,7 @@ UNREACHABLE = [redirect("http://leader:4001/"), NotSent("no route")]
 
 
 class TestForwarded:
-    """Where the leader cannot be reached, a node passes the request on: what it says then proves nothing."""
+    """A follower forwards the request to an unreachable leader, so its errors are inconclusive."""
 
     def outcome_of(self, kind: RequestKind, *responses: CannedReply) -> Outcome:
         nodes = Nodes(*responses, *[OK] * 3)

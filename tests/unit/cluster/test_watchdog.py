@@ -30,16 +30,16 @@ START = 1000.0
 
 @dataclass
 class Network(FakeCluster):
-    """Three nodes and a clock. The host `lb` hands each request to the next node of `rotation`."""
+    """Three nodes and a clock. The host `lb` routes each request to the next node in `rotation`."""
 
     now: float = START
     rotation: str = "abc"
     is_writing: bool = False
-    jitter: float = 0.5  # each random pause is this share of the longest
+    jitter: float = 0.5  # each backoff, as a fraction of its maximum
     turns: itertools.count[int] = field(default_factory=itertools.count)
 
     def begin(self, hosts: str, mute: bool = False) -> Cluster:
-        """Return a client that has had an answer from the leader `a`."""
+        """Return a client that has received a response from the leader `a`."""
         self.states = {
             host: NodeState(leads=host == "a", mute=mute, contact=0, seconds=0) for host in "abc"
         }
@@ -87,7 +87,7 @@ class Network(FakeCluster):
         return found
 
     def slow(self, node: Node, request: Request) -> Reply:
-        """Answer after 50 seconds, unless the request is given up."""
+        """Respond after 50 seconds, unless the request is abandoned."""
         assert request.watch is not None
         end, called = self.now + 50, self.now
         while self.now < end:
@@ -106,7 +106,7 @@ def network(monkeypatch: pytest.MonkeyPatch) -> Network:
 
 
 def expect_end(network: Network, cluster: Cluster, request: Request, *then: CannedReply) -> None:
-    """Within 10 seconds a read has had the replies `then`, and a write, sent once, its error."""
+    """Assert that within 10 seconds a read is retried against `then`, or a write fails unretried."""
     if request is READ:
         play(network, send_request(cluster, READ), network.slow, *then)
     else:
@@ -127,7 +127,7 @@ class TestFaults:
         replies = [OK] if request_ is READ else [moved, OK]
         _, nodes = play(network, send_request(cluster, WRITE), *replies)
         assert set(nodes.hosts) == {"b"}
-        # Else the follower would repeat a write that takes more than 30 seconds.
+        # Otherwise the follower would resend a write that takes more than 30 seconds.
         assert nodes.sent[-1].request.target == "/db/execute?timeout=24h"
 
     def test_frozen_leader(self, network: Network, mute: bool, request_: Request) -> None:
@@ -185,7 +185,7 @@ def test_every_attempt_through_a_proxy_hangs(network: Network) -> None:
 def test_first_read_of_a_process_behind_a_proxy(
     network: Network, mute: bool, rotation: str
 ) -> None:
-    """A follower goes on waiting for its old leader, even if it is elected itself."""
+    """A follower keeps waiting for its old leader, even after it is elected itself."""
     network.begin("lb", mute)
     network.elect(is_frozen=True)
     network.rotation = rotation
@@ -206,7 +206,7 @@ def test_search_that_meets_the_frozen_node_behind_a_proxy(network: Network) -> N
 
 
 def run_on_the_clock(network: Network, cluster: Cluster, *replies: CannedReply) -> None:
-    """Send a read with the default policy, whose pauses move the clock. The last reply is repeated."""
+    """Send a read with the default policy. Backoffs advance the clock, and the last reply repeats."""
 
     def sleep(seconds: float) -> None:
         network.now += seconds
@@ -224,7 +224,7 @@ def run_on_the_clock(network: Network, cluster: Cluster, *replies: CannedReply) 
 @any_user
 @pytest.mark.parametrize("jitter", [0.2, 0.6, 1.0])
 def test_late_election_behind_a_proxy(network: Network, mute: bool, jitter: float) -> None:
-    """A search has met only the frozen node. The new leader's own address cannot be reached from here."""
+    """The leader search reaches only the frozen node, and the new leader's address is unreachable."""
     cluster, network.jitter = network.begin("lb", mute), jitter
     cluster.discovery = True
     network.elect(is_frozen=True)

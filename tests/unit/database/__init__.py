@@ -1,1 +1,1 @@
-"""Reads, writes and versions outside of transactions."""
+"""Tests for autocommit reads and writes, and for the version table."""

@@ -50,7 +50,7 @@ def wrote(
     made: EngineSession | None = None,
     **options: Any,
 ) -> tuple[CursorResult, Nodes]:
-    """The outcome of one statement, and what was sent for it."""
+    """Execute one statement, and return its result and the recorded requests."""
     made = made or started()
     nodes = Nodes(*(replies or (DONE,)))
     return nodes.play(execute(made, sql, values, options_of(made, **options))), nodes
@@ -171,7 +171,7 @@ class TestValues:
         assert (found, type(found)) == (sent, type(sent))
 
     def test_whole_reals_keep_their_decimal_point(self) -> None:
-        """An integer in the JSON would be stored as one."""
+        """A JSON integer would be stored as an INTEGER."""
         for value in (1.0, -2.0, 1e15, 1e22, 0.0, -0.0, 2.0**63):
             _, nodes = wrote("INSERT INTO t(a) VALUES (?)", (value,))
             text = (nodes.sent[0].request.body or b"").decode()

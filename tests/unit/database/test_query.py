@@ -19,7 +19,7 @@ from tests.unit.nodes import Nodes, options_of, results, session
 
 
 class QueryRunner:
-    """Asks one local node, always by the same session."""
+    """Runs queries against a local node, in a single session."""
 
     def __init__(self, local: LocalNode) -> None:
         self.local = local
@@ -42,7 +42,7 @@ class QueryRunner:
 
     @property
     def statements(self) -> list[int]:
-        """How many statements each request of the last question had."""
+        """The number of statements in each request of the last query."""
         return [len(request) for request in self.local.requests]
 
 
@@ -103,7 +103,7 @@ def test_tables_created_by_other_clients_need_one_statement() -> None:
     runner = QueryRunner(LocalNode())
     runner.local.database.execute("CREATE TABLE t (a INTEGER); INSERT INTO t VALUES (1)")
     assert runner.rows("SELECT a FROM t") == [(1,)]
-    runner.session.database.schema_cache.expire()  # as it does after a minute
+    runner.session.database.schema_cache.expire()  # normally expires after a minute
     for _ in range(2):
         assert runner.rows("SELECT a FROM t") == [(1,)]
     assert runner.statements == [1]
@@ -356,7 +356,7 @@ class TestOptions:
         runner = QueryRunner(LocalNode(create(VERSIONS), "CREATE TABLE t (a)"))
         runner.local.database.execute(f"INSERT INTO {VERSIONS} VALUES ('', 5)")
         for at_least, levels in ((5, ["none"]), (6, ["none", "linearizable"])):
-            with suppress(DatabaseError):  # of the leader too
+            with suppress(DatabaseError):  # the leader's response may be an error too
                 runner.cursor_result(sql, (), level="none", freshness="2s", at_least=at_least)
             requested = [re.findall("level=([a-z]+)", target)[0] for target in runner.targets]
             assert requested[:2] == levels
@@ -387,7 +387,7 @@ def test_empty_statement_sends_no_request() -> None:
 
 
 def test_names_in_a_long_query() -> None:
-    """A query with more columns than SQLite's functions take arguments."""
+    """The query has more columns than a SQLite function accepts arguments."""
     width = 250
     columns = ", ".join(
         f"c{number} {'BLOB' if number % 7 == 0 else 'TEXT'}" for number in range(width)
@@ -400,7 +400,7 @@ def test_names_in_a_long_query() -> None:
 
 
 def test_names_show_the_statement_as_written() -> None:
-    """Some values need another form of their placeholder, which nobody wants to see."""
+    """Placeholders are rewritten for some values, but column names must not show the rewrite."""
     runner = QueryRunner(LocalNode("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)"))
     for value in ("x'6869'", float("inf"), "plain", 5):
         for sql, names in (

@@ -27,7 +27,7 @@ def new() -> EngineSession:
 
 
 def read(by: EngineSession, version: str, level: str = "weak") -> list[Sent]:
-    """Return the requests of one read from a node of this version."""
+    """Return the requests sent for one read from a node of this version."""
 
     def respond(node: Node, request: Request) -> Reply:
         return replace(LocalNode()(node, request), headers={"x-rqlite-version": version})

@@ -1,4 +1,4 @@
-"""The version table, on the standard library's SQLite."""
+"""The version table's SQL, run on the standard library's SQLite."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_only_newer_versions_conflict(database: Database) -> None:
         ("a:1", 5)
     ]
     assert database.fetch(changed_ranges(5, [ConflictRange("a*")])) == []
-    # A node that has missed writes has older times, and lets the transaction pass.
+    # A node that has missed writes has older versions, so it reports no conflict.
     database.fetch(
         check_and_record(
             {ConflictRange("b*")},

@@ -77,7 +77,7 @@ def test_flow_must_not_continue_after_an_interrupt() -> None:
 
 
 class Stopping:
-    """A transport in which Ctrl-C is pressed after a request of this path; nobody may read the schema."""
+    """A transport that raises KeyboardInterrupt for requests to `path`, and denies schema reads."""
 
     def __init__(self, path: str) -> None:
         self.path = path
@@ -94,7 +94,7 @@ class Stopping:
         return Response(reply.status, reply.headers, reply.body, node)
 
     def close(self) -> None:
-        """Nothing is open."""
+        """This transport holds no resources."""
 
 
 def connection(transport: Stopping, **options: Any) -> pyrqlite.Connection:
@@ -125,7 +125,7 @@ def test_interrupted_read_is_not_reported() -> None:
 
 
 def test_foreign_exception_counts_as_an_interruption() -> None:
-    """As those are that handlers of signals raise."""
+    """Signal handlers can raise arbitrary exceptions."""
 
     class TimeLimit(Exception):
         pass

@@ -38,7 +38,7 @@ from tests.unit.nodes import (
     session,
 )
 
-pytestmark = pytest.mark.usefixtures("fake_clock")  # an old transaction would read again
+pytestmark = pytest.mark.usefixtures("fake_clock")  # an old transaction would be revalidated
 
 SCHEMA = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)").schema()
 ABORT = {"error": "bad JSON path: 'pyrqlite:abort'"}
@@ -49,7 +49,7 @@ KEYED = (KEY, WROTE, KEY)
 UPDATE = "UPDATE t SET a = a + 1 WHERE id = 1"
 SECOND = "UPDATE t SET a = a * 2 WHERE id = 2"
 TRIED = applied(WROTE, ABORT)
-# The version table has a later time for something that the transaction has read.
+# The version table has a newer version for a range in the transaction's read set.
 NEWER = results(*KEYED, {"error": "bad JSON path: 'pyrqlite:t!'"})
 LOCKED = results(*KEYED, {"error": "bad JSON path: 'pyrqlite:='"})
 ROW = results(
@@ -61,21 +61,21 @@ WAITING, NOBODY_WAITS = {"rows_affected": 1}, {"rows_affected": 0}
 
 
 def grant_ticket(node: Node, request: Request) -> Reply:
-    """The answer to a request that takes a ticket."""
+    """Respond to a ticket request as if no other client were waiting."""
     *changes, query = json.loads(request.body or b"")
     own = {"columns": ["ticket", "beats"], "types": ["", ""], "values": [[query[1], 0]]}
     return results(*[WROTE] * len(changes), own)
 
 
 def newer_when_granted(node: Node, request: Request) -> Reply:
-    """NEWER for a commit that has a ticket for the database."""
+    """Respond with a version conflict to a commit that holds the database lock."""
     earlier = [WROTE] * (len(json.loads(request.body or b"")) - 1)
     return results(*earlier, {"error": "bad JSON path: 'pyrqlite:t!'"})
 
 
 @pytest.fixture
 def made(without_sandbox: None, fake_clock: FakeClock) -> EngineSession:
-    """A session with an open transaction. It asks for the clock, since automatic fixtures run before marks."""
+    """A session with an open transaction. Requests `fake_clock`, as autouse fixtures precede marks."""
     found = session(SCHEMA)
     found.begin()
     return found
@@ -255,12 +255,12 @@ class TestCommit:
 
 
 class TestLockFairness:
-    """A client that never conflicts would commit again and again before those who have to wait for a lock."""
+    """A client that never conflicts must not starve clients that are waiting for a lock."""
 
     @pytest.fixture
     def made(self, without_sandbox: None) -> EngineSession:
         schema = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)", create(QUEUE)).schema()
-        found = session(replace(schema, version=SCHEMA.version))  # that of the canned answers
+        found = session(replace(schema, version=SCHEMA.version))  # match the canned responses
         found.begin()
         do(found, UPDATE, TRIED)
         return found

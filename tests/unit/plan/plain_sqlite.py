@@ -19,7 +19,7 @@ from tests.model.statements import Statements
 
 
 class Sql(NamedTuple):
-    """A statement and its values."""
+    """A statement and its parameters."""
 
     text: str
     values: tuple[Value, ...] = ()

@@ -12,7 +12,7 @@ import pyrqlite
 from pyrqlite import errors
 from pyrqlite._protocol.error_mapping import http_error, statement_error
 
-# text, class, SQLite's name of the error
+# (message, exception class, SQLite error name)
 TEXTS = [
     ("UNIQUE constraint failed: t.a", "IntegrityError", "SQLITE_CONSTRAINT_UNIQUE"),
     ("UNIQUE constraint failed: t.a, t.b", "IntegrityError", "SQLITE_CONSTRAINT_UNIQUE"),
@@ -104,7 +104,7 @@ def test_statements(text: str, kind: str, name: str) -> None:
     error = statement_error(text)
     assert type(error) is getattr(errors, kind)
     assert error.sqlite_errorname == name
-    # SQLite's own names of its codes; they came to the module with Python 3.11.
+    # The `sqlite3` module has exposed SQLite's error names since Python 3.11.
     expected = getattr(sqlite3, name, error.sqlite_errorcode)
     assert error.sqlite_errorcode == expected
     assert text in str(error)

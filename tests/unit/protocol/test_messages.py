@@ -17,7 +17,7 @@ import pyrqlite._protocol.messages as fast
 
 
 def _standard() -> ModuleType:
-    """The same module as it is where there is no orjson."""
+    """Load a copy of the module as if orjson were not installed."""
     spec = importlib.util.find_spec("pyrqlite._protocol.messages")
     assert spec is not None
     assert spec.loader is not None

@@ -23,7 +23,7 @@ from pyrqlite._sql.parameters import bind
 from pyrqlite._sql.statement import ParameterizedStatement, parse
 from pyrqlite.types import adapt
 
-KNOWN = 5, 10  # the number of the database, and the time
+KNOWN = 5, 10  # the database ID and the logical time
 BY_KEY = "SELECT id, name FROM t WHERE id = ?"
 
 
@@ -55,7 +55,7 @@ def writer(tmp_path: Path) -> Iterator[sqlite3.Connection]:
 def file(
     writer: sqlite3.Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[ReplicaReader]:
-    """The same file, as an application reads it. A busy machine does not end a read."""
+    """A reader for the replica file, with a time limit long enough for a busy machine."""
     monkeypatch.setattr(replica_reader, "_MAX_SECONDS", 1e6)
     opened = replica_reader.acquire(str(tmp_path / "db.sqlite"))
     yield opened
@@ -98,7 +98,7 @@ def test_closed_database_gets_no_wal_files(
 def test_files_of_a_killed_writer_stay_as_they_are(
     writer: sqlite3.Connection, tmp_path: Path
 ) -> None:
-    """The last connection that may write would empty the WAL, and remove it."""
+    """Closing the last read-write connection would checkpoint and delete the WAL."""
     killed = tmp_path / "killed"
     killed.mkdir()
     for name in ("db.sqlite", "db.sqlite-wal", "db.sqlite-shm"):
@@ -306,7 +306,7 @@ def test_time_limit_is_shorter_in_an_event_loop(
 
 
 def test_a_long_count_is_not_repeated(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing can interrupt it."""
+    """SQLite cannot interrupt a plain count(*)."""
     monkeypatch.setattr(replica_reader, "_MAX_SECONDS", -1)
     assert [rows(file, "SELECT count(*) FROM u") for _ in range(2)] == [[(3,)], None]
 
@@ -346,7 +346,7 @@ def test_a_long_read_is_not_tried_again_at_once(
 
 
 def test_ctrl_c_during_a_read_is_not_lost(file: ReplicaReader) -> None:
-    """The handlers of signals run where SQLite calls Python."""
+    """Signal handlers run when SQLite calls back into Python."""
 
     def interrupt() -> bool:
         raise KeyboardInterrupt
@@ -366,7 +366,7 @@ def test_a_link_to_the_file(writer: sqlite3.Connection, tmp_path: Path) -> None:
 
 
 def test_two_threads_fork_at_once(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each gives back the lock that it has taken. This one lets both in, so that the order is certain."""
+    """Each thread releases the lock it took. A semaphore admits both, to make the order fixed."""
     with monkeypatch.context() as patch, ThreadPoolExecutor(1) as other:
         lock = threading.Semaphore(3)
         patch.setattr(file, "_lock", lock)

@@ -40,7 +40,7 @@ def database() -> Iterator[apsw.Connection]:
         yield opened
 
 
-# The shape of a tree: how the nodes that both parsers have are nested. The order of neighbours is left out.
+# A tree's shape is the nesting of the nodes common to both parsers, ignoring sibling order.
 
 Shape = list[tuple[str, "Shape"]]
 THEIR_TYPES = {
@@ -95,7 +95,7 @@ def our_shape(node: tree.AstNode) -> Shape:
 
 
 def check_spans(statement: Statement) -> None:
-    """Spans are nested and in order, and the text of a name is that name."""
+    """Assert that spans are nested and ordered, and that each name's span contains that name."""
     assert statement.text_of(statement.tree) == statement.text
     for node in statement.tree.walk(tree.AstNode):
         inner = [place for child in node.children() for place in (child.start, child.stop)]
@@ -111,7 +111,7 @@ def compare(sql: str, oracle: Syntaqlite) -> bool:
         return False
     statement = parse_once(sql)
     if statement.verb == "CREATE" and not theirs[0]["type"].startswith("Create"):
-        return False  # after an error in a trigger, syntaqlite goes on at the next semicolon
+        return False  # after an error in a trigger, syntaqlite resumes at the next semicolon
     assert not isinstance(statement.tree, tree.Unknown), sql
     assert our_shape(statement.tree) == their_shape(theirs), sql
     check_spans(statement)
@@ -135,7 +135,7 @@ def test_statements_with_one_token_changed(oracle: Syntaqlite) -> None:
         for _ in range(5):
             sql = " ".join(mutated(words, random))
             for text in split(sql):
-                check_spans(parse_once(text))  # also of a wrong one: the parser never raises
+                check_spans(parse_once(text))  # the parser never raises, even on invalid SQL
             valid += compare(sql, oracle)
     assert valid > COUNT / 2
 
@@ -265,7 +265,7 @@ def test_deep_nesting_is_unknown_and_keeps_its_names() -> None:
 
 
 def statements_in(path: Path) -> Iterator[str]:
-    """Yield what looks like SQL in the texts of a module."""
+    """Yield the string literals in a module that look like SQL."""
     for node in ast.walk(ast.parse(path.read_bytes())):
         match node:
             case ast.Constant(str(text)) if re.match(r"\s*[A-Z]{3,} ", text):
@@ -278,5 +278,5 @@ def statements_in(path: Path) -> Iterator[str]:
 def test_all_sql_in_the_test_suite(oracle: Syntaqlite) -> None:
     own = (path for path in files_under(Path(__file__).parents[2]) if path.suffix == ".py")
     found = {sql for path in own for sql in statements_in(path)}
-    # Some PRAGMAs change the whole process as soon as SQLite reads them.
+    # Some PRAGMAs affect the whole process as soon as SQLite parses them.
     assert sum(compare(sql, oracle) for sql in sorted(found) if "PRAGMA" not in sql) > 2000

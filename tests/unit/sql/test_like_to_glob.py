@@ -18,7 +18,7 @@ TEXTS = st.text(alphabet="aAé%_*?[]^-\\", max_size=6)
 
 @pytest.fixture(scope="module")
 def databases() -> Iterator[list[sqlite3.Connection]]:
-    """One with the PRAGMA, and one without."""
+    """Two databases, with and without the PRAGMA."""
     opened = [sqlite3.connect(":memory:") for _ in range(2)]
     opened[0].execute("PRAGMA case_sensitive_like = 1")
     for database in opened:

@@ -19,7 +19,7 @@ from pyrqlite.types import adapt
 
 
 def arranged(sql: str, parameters: Any) -> list[Any]:
-    """The values in the order in which SQLite numbers them."""
+    """Return the values in SQLite's placeholder order."""
     return list(parse(sql).placeholders.arrange(parameters))
 
 
@@ -29,7 +29,7 @@ class Pair(NamedTuple):
 
 
 class OwnSequence:
-    """The least that can be asked for its items."""
+    """A minimal sequence."""
 
     def __len__(self) -> int:
         return 2
@@ -39,7 +39,7 @@ class OwnSequence:
 
 
 class OwnMapping(Mapping[str, int]):
-    """The least that can be asked by name."""
+    """A minimal mapping."""
 
     def __getitem__(self, key: str) -> int:
         return {"a": 1, "b": 2}[key]

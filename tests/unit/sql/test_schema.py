@@ -69,7 +69,7 @@ def _rowid_column(table: Table) -> str | None:
 def test_lookup_ignores_ascii_case(schema: Schema) -> None:
     assert _table(schema, "PLAIN").name == "plain"
     assert schema.table("tábla") is not None
-    assert schema.table("TÁBLA") is None  # SQLite knows the cases of ASCII only
+    assert schema.table("TÁBLA") is None  # SQLite folds only ASCII case
     assert schema.view("SEEN") is not None
     assert schema.table("seen") is None
     assert schema.table("nothing") is None
@@ -208,7 +208,7 @@ def test_the_standard_librarys_sqlite_gives_the_same_schema() -> None:
 
 
 def steps_to_read(tables: int) -> int:
-    """Return how many hundred instructions SQLite runs to read a schema of so many tables."""
+    """Return the VM steps, in hundreds, needed to load a schema with the given number of tables."""
     connection = apsw.Connection(":memory:")
     for number in range(tables):
         connection.execute(
@@ -225,7 +225,7 @@ def test_the_work_grows_linearly_with_the_tables() -> None:
     assert steps_to_read(500) < 12 * steps_to_read(50)
 
 
-# The texts themselves.
+# Parsing DDL.
 
 
 def test_reading_a_create_table() -> None:

@@ -28,7 +28,7 @@ CHANGES = {
     "dropped index": "DROP INDEX by_n",
     "dropped virtual table": "DROP TABLE search",
     "view for table": "DROP TABLE part; CREATE VIEW part AS SELECT 1",
-    # These keep all lengths, and the rowids in sqlite_schema.
+    # These changes preserve all DDL lengths and the rowids in sqlite_schema.
     "column": "ALTER TABLE doc RENAME COLUMN id TO di",
     "letter": 'ALTER TABLE doc RENAME COLUMN "größe" TO "grüße"',
     "case": "ALTER TABLE doc RENAME COLUMN n TO N",
@@ -40,7 +40,7 @@ CHANGES = {
 
 
 def load(database: apsw.Connection, known: Schema | None) -> tuple[Schema, str]:
-    """Return the schema, and the text that has come for it."""
+    """Return the schema and the string that was transferred to load it."""
     changes = SchemaDiffQuery(known)
     text, *values = changes.wire_statement
     row: Any = database.execute(text, values).get

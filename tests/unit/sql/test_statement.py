@@ -111,8 +111,8 @@ def test_placeholders_in_any_mixture(parameters: list[str]) -> None:
 
 
 CHANGING = {StatementKind.WRITE, StatementKind.DDL}
-# What SQLite calls read-only here changes nothing because there is nothing to change, and BEGIN IMMEDIATE
-# takes a lock.
+# SQLite reports these statements as read-only because they have nothing to change.
+# BEGIN IMMEDIATE takes a lock.
 NOTHING_TO_DO = {"DROP TABLE IF EXISTS nowhere", "REINDEX"}
 
 

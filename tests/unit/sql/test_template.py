@@ -31,7 +31,7 @@ class Template:
 
 
 def t(*parts: str | Interpolation) -> Template:
-    """Return a template of texts and interpolations in turn, which begins and ends with a text."""
+    """Build a template from alternating strings and interpolations, with a string at each end."""
     strings = tuple(part for part in parts if isinstance(part, str))
     return Template(strings, tuple(part for part in parts if isinstance(part, Interpolation)))
 
@@ -84,7 +84,7 @@ def test_invalid_templates(template: Template) -> None:
 
 @given(st.text(alphabet="ab'\"`[]-/*?;\n ", max_size=8), st.text(alphabet="a'\"`[]-/*?;\n "))
 def test_identifiers_cannot_inject_sql(before: str, written: str) -> None:
-    """Whatever stands before it, a name is refused, or is one token; so the text after it stays what it is."""
+    """After any prefix, an identifier is either refused or a single token."""
     from pyrqlite._sql.tokenizer import significant
 
     try:

@@ -47,7 +47,7 @@ def test_joined_tokens_are_the_text(sql: str) -> None:
 
 
 def _split(sql: str, tokens: Sequence[Token]) -> list[str] | None:
-    """The arguments as SQLite would cut these tokens; None where parentheses do not match."""
+    """Split tokens into arguments as SQLite would. Return None for unbalanced parentheses."""
     arguments: list[str] = []
     current: list[Token] = []
     depth = 0
@@ -63,14 +63,14 @@ def _split(sql: str, tokens: Sequence[Token]) -> list[str] | None:
     if depth:
         return None
     arguments.append(_text(sql, current))
-    return [argument for argument in arguments if argument]  # SQLite drops empty ones
+    return [argument for argument in arguments if argument]  # SQLite drops empty arguments
 
 
 def _text(sql: str, tokens: Sequence[Token]) -> str:
     return sql[tokens[0].start : tokens[-1].end] if tokens else ""
 
 
-# SQLite complains about misplaced underscores in numbers when it parses, not when it cuts tokens.
+# SQLite rejects misplaced underscores in numbers during parsing, not during tokenization.
 _UNDERSCORES = re.compile(r"\d_(?!\d)|\d__|\d\._\d")
 
 
@@ -85,7 +85,7 @@ def test_tokens_end_where_they_end_in_sqlite(sql: str) -> None:
     wanted = _split(sql, tokens)
     assume(wanted is not None and not _UNDERSCORES.search(sql))
     found = module_arguments(sql)
-    # An open comment or quote at the end would swallow the parenthesis behind the arguments.
+    # An unterminated comment or quote would swallow the closing parenthesis.
     assume(found != "incomplete input")
     if any(token.kind is TokenKind.ILLEGAL for token in tokens):
         assert isinstance(found, str)

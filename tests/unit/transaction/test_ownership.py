@@ -17,7 +17,7 @@ FIELD = re.compile(r"\b_?(transaction|log|lock)\.\w")
 
 
 def changed_fields(source: str) -> Iterator[str]:
-    """The fields that the code changes from outside: their own class reaches them by `self`."""
+    """Return the fields that the code assigns other than through `self`."""
     for node in ast.walk(ast.parse(source)):
         match node:
             case ast.Attribute(ctx=ast.Store() | ast.Del()):

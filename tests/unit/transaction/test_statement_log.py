@@ -52,7 +52,7 @@ def opened(*entries: LoggedStatement) -> StatementLog:
 
 
 def possibly_stale_after(log: StatementLog, time: int, *newer: list[Any]) -> list[LoggedStatement]:
-    """Return the steps in doubt after a probe at this time has found these regions and versions."""
+    """Return the possibly stale entries after a probe at `time` finds these (range, version) pairs."""
     log.read_set.advance(log.read_set.probe(), result(*newer), time)
     return log.read_set.possibly_stale(Dependency.OBSERVED)
 
@@ -69,7 +69,7 @@ def test_all_conflict_ranges_have_the_earliest_time_until_a_probe_moves_it() -> 
 def test_probe_does_not_advance_later_reads() -> None:
     log = opened(read("SELECT * FROM t WHERE id = 1", 5))
     probe = log.read_set.probe()
-    log.add_read(read("SELECT * FROM u", 6))  # of another task
+    log.add_read(read("SELECT * FROM u", 6))  # from another task
     log.read_set.advance(probe, result(), 9)
     assert log.asserted()[ConflictRange("u*")] <= 6
 

@@ -94,7 +94,7 @@ def lock(connection: Connection) -> None:
 
 @pytest.fixture(params=[False, True], ids=["once", "exactly_once"])
 def connection(request: pytest.FixtureRequest) -> Iterator[Connection]:
-    """A database of its own, with a transaction open or about to be."""
+    """A connection to a private database, in or about to begin a transaction."""
     options: dict[str, Any] = {"exactly_once": request.param, "autocommit": False}
     with closing(pyrqlite.connect(":memory:", **options)) as connection:
         connection.executescript(SCHEMA)
@@ -108,7 +108,7 @@ def expect_writes_first(carried: Counting) -> None:
     for request in sent:
         first = json.loads(request.body or b"")[0]
         text = first if isinstance(first, str) else first[0]
-        # What follows a COMMIT in the same item has the lock from its start.
+        # SQL after a COMMIT in the same wire statement holds the lock from the start.
         statements = split(text.removesuffix("COMMIT; BEGIN IMMEDIATE"))
         assert statements
         assert all(parse(each).verb in WRITES for each in statements), request.target

@@ -16,7 +16,7 @@ from pyrqlite.node import Node
 
 
 def received(*chunks: bytes) -> Response:
-    """What is read of a connection on which so much comes before it ends."""
+    """Return the response read from a connection that delivers this data and then closes."""
     ours, theirs = socket.socketpair()
     with ours, theirs:
         for chunk in chunks:

@@ -30,7 +30,7 @@ def run(main: Coroutine[Any, Any, None]) -> None:
 async def waiting(
     limit: ConnectionLimit, count: int, until: float | None = None
 ) -> list[asyncio.Task[None]]:
-    """So many that want a place, of which there is none."""
+    """Start `count` tasks that wait for a slot, and assert that none gets one."""
     tasks = [asyncio.create_task(limit.acquire(until)) for _ in range(count)]
     await asyncio.sleep(0)
     assert not any(task.done() for task in tasks)
@@ -58,7 +58,7 @@ def test_slots_are_granted_in_order() -> None:
 
 @pytest.mark.parametrize("given", [False, True])
 def test_cancellation_does_not_leak_a_slot(given: bool) -> None:
-    """Nor where both come at once."""
+    """This also holds if a slot is granted at the moment of cancellation."""
 
     async def main() -> None:
         limit = ConnectionLimit(1)
@@ -114,7 +114,7 @@ def test_fail_waiting_skips_all_waiters() -> None:
 
 
 def test_waiters_skip_an_unresponsive_node() -> None:
-    """Of more requests than it has places, those that were never sent go elsewhere at once."""
+    """Requests that are still waiting for a slot fail immediately, so they can use another node."""
 
     async def main() -> None:
         transport = AsyncioTransport(TransportOptions({}, 10.0))

@@ -44,7 +44,7 @@ async def turns(count: int = 5) -> None:
 
 @contextmanager
 def hasty_node() -> Iterator[tuple[Node, list[socket.socket]]]:
-    """A node that answers as soon as it has a request's head, and reads no more of it."""
+    """A node that responds after the request headers and never reads the body."""
     accepted: list[socket.socket] = []
 
     def serve() -> None:
@@ -70,7 +70,7 @@ def hasty_node() -> Iterator[tuple[Node, list[socket.socket]]]:
 
 
 def test_connection_is_not_reused_after_a_partial_request() -> None:
-    """Nor is its end waited for, when all is closed."""
+    """Closing the transport does not wait for that connection either."""
 
     async def main() -> None:
         transport = AsyncioTransport(TransportOptions({}, SECONDS))
@@ -100,7 +100,7 @@ def test_closed_while_it_connects() -> None:
 
 @pytest.mark.parametrize("library", ["asyncio", "uvloop"])
 def test_cancelled_while_it_connects(library: str) -> None:
-    """At whichever turn of the loop: a loop may then never say that the connection is gone."""
+    """Cancel at each loop iteration, because the loop may never report the connection as lost."""
 
     async def main() -> None:
         for count in range(12):
@@ -117,7 +117,7 @@ def test_cancelled_while_it_connects(library: str) -> None:
 
 
 def test_connection_that_ends_before_it_is_used() -> None:
-    """The node has closed it, and nobody will say so once more."""
+    """The node has already closed the connection, so no further callback will report it."""
 
     async def main(listener: socket.socket) -> None:
         transport = AsyncioTransport(TransportOptions({}, SECONDS))
@@ -135,7 +135,7 @@ def test_connection_that_ends_before_it_is_used() -> None:
 
 
 def test_kernel_connection_timeout() -> None:
-    """With a time-out of its own, which is not the silence that is looked into."""
+    """A TCP timeout from the kernel is a lost response, and does not call the watch callback."""
 
     async def watch() -> bool:
         raise AssertionError("nothing is to be waited for any longer")
@@ -177,19 +177,19 @@ def test_cancelled_close_still_closes_connections() -> None:
 
 
 class Endless:
-    """An upload that does not end while a test lasts."""
+    """An upload that never finishes."""
 
     size = left = 1 << 50
 
     def begin(self) -> None:
-        """There is nothing to go back to."""
+        """There is nothing to rewind."""
 
     def read(self, maximum: int = 1 << 16) -> bytes:
         return bytes(maximum)
 
 
 class Nowhere:
-    """A download that is thrown away, and tells when it begins."""
+    """A download that discards its data and signals when it begins."""
 
     def __init__(self) -> None:
         self.begun = threading.Event()
@@ -198,7 +198,7 @@ class Nowhere:
         self.begun.set()
 
     def write(self, chunk: bytes) -> None:
-        """Nobody wants it."""
+        """Discard the data."""
 
 
 def test_cancelled_upload_was_not_sent() -> None:
@@ -221,7 +221,7 @@ def test_cancelled_upload_was_not_sent() -> None:
 
 @pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
 def test_cancelled_download(certificates: Certificates, tls: bool) -> None:
-    """Its node has gone silent in the middle, and nobody waits for the rest until the time is over."""
+    """The node stalls in mid-response, and cancellation does not wait for the rest."""
 
     async def main() -> None:
         transport = AsyncioTransport(TransportOptions({}, SECONDS, ca_cert=str(certificates.ca)))
@@ -260,7 +260,7 @@ def test_upload_that_is_cancelled_while_it_connects() -> None:
 
 
 class Slow:
-    """A transport whose calls end when they are told to."""
+    """A transport whose calls block until `end` is set."""
 
     def __init__(self) -> None:
         self.end = threading.Event()
@@ -272,11 +272,11 @@ class Slow:
         return Response(200, {}, b"", node)
 
     def close(self) -> None:
-        """Nothing is open."""
+        """This transport holds no resources."""
 
 
 def test_database_is_released_after_its_last_call() -> None:
-    """Even if nobody waits for that: a loop that cancels again and again."""
+    """This holds even if the release itself is cancelled."""
 
     async def main() -> None:
         slow, let_go = Slow(), threading.Event()
@@ -302,7 +302,7 @@ def test_database_is_released_after_its_last_call() -> None:
 
 
 def test_close_waits_for_running_calls() -> None:
-    """Even if the last of them never began."""
+    """This holds even if the last call was cancelled before it started."""
 
     async def main() -> None:
         slow = Slow()

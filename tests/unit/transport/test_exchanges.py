@@ -41,7 +41,7 @@ def node(server: SocketServer, scheme: str = "http") -> Node:
 
 
 def fill(stack: ExitStack, listener: socket.socket) -> None:
-    """Fill the queue of those that wait to be accepted."""
+    """Fill the listener's accept backlog."""
     for _ in range(3):
         waiting = stack.enter_context(socket.socket())
         waiting.setblocking(False)
@@ -144,7 +144,7 @@ class TestResponses:
 
     @pytest.mark.parametrize("status", ["103 Early Hints", "102 Processing"])
     def test_interim_responses_are_not_final(self, make: MakeTransport, status: str) -> None:
-        """Some libraries take them for the answer, which would then be taken for that to the next request."""
+        """Some libraries treat a 1xx response as final, and give the real one to the next request."""
         interim = raw(f"HTTP/1.1 {status}\r\nLink: </x>\r\n\r\n".encode())
         script = [together(interim, respond(b"first")), respond(b"second")]
         with SocketServer(script, [respond(b"second")]) as server:
@@ -156,7 +156,7 @@ class TestResponses:
     @pytest.mark.skipif(sys.platform == "win32", reason="Windows drops what came before a reset")
     @pytest.mark.parametrize("name", ["urllib3", "loop"])
     def test_refusal_that_ends_with_a_reset(self, make: MakeTransport) -> None:
-        """As a port for HTTPS answers HTTP. Any other answer that is cut so is lost."""
+        """An HTTPS port rejects plain HTTP this way. Any other response ended by a reset is lost."""
         refused, cut = (raw(f"HTTP/1.0 {status} X\r\n\r\nno".encode()) for status in (400, 200))
         with SocketServer([together(refused, reset)], [together(cut, reset)]) as server:
             transport = make()
@@ -167,7 +167,7 @@ class TestResponses:
 
     @pytest.mark.parametrize("name", ["urllib3", "loop"])
     def test_early_response(self, make: MakeTransport) -> None:
-        """A node refuses without having read a large body, and then ends the connection."""
+        """The node rejects a request without reading its large body, then closes the connection."""
         with socket.create_server(("127.0.0.1", 0)) as listener:
             hasty = Node("http", "127.0.0.1", listener.getsockname()[1])
 
@@ -213,7 +213,7 @@ class TestKeptConnections:
     def test_lost_response_on_a_reused_connection_is_not_retried(
         self, make: MakeTransport, end: Act
     ) -> None:
-        """The node may have taken it: it must not be sent again, by whatever layer."""
+        """The node may have received the request, so no layer may resend it."""
         with SocketServer([respond(), end], [respond()], [respond()]) as server:
             transport = make()
             post(transport, server, b"first")
@@ -285,7 +285,7 @@ class TestLostResponses:
         "data", [b"HTTP/1.1 200 OK\r\n", b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n"]
     )
     def test_truncated_headers(self, make: MakeTransport, data: bytes) -> None:
-        """Some libraries take that for an answer without a body, which is no answer of rqlite's."""
+        """Some libraries treat this as a response with an empty body, which rqlite never sends."""
         with SocketServer([raw(data)]) as server, contextlib.suppress(ResponseLost):
             assert post(make(), server).body == b""
         assert len(server.received) == 1
@@ -303,7 +303,7 @@ class TestLostResponses:
         assert not caught.value.timed_out
 
     def test_node_that_reads_nothing(self, make: MakeTransport) -> None:
-        """A body that is larger than all buffers on the way."""
+        """The body is larger than all socket buffers combined."""
         body = b"x" * (1 << 25)
         with socket.create_server(("127.0.0.1", 0)) as listener:
             silent = Node("http", "127.0.0.1", listener.getsockname()[1])
@@ -320,7 +320,7 @@ class TestLostResponses:
         def drip(server: SocketServer, connection: socket.socket, received: Received) -> None:
             connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\n")
             for number in range(6):
-                server.released.wait(0.6)  # the time itself is what is tested
+                server.released.wait(0.6)  # this test is about the timeout itself
                 connection.sendall(b"%d" % number)
 
         with SocketServer([drip]) as server:
@@ -330,9 +330,9 @@ class TestLostResponses:
         with SocketServer([respond()]) as server:
             assert post(make(connect_timeout=None), server, timeout=None).status == 200
 
-    @pytest.mark.parametrize("name", ["urllib3", "loop"])  # those of a session are out of reach
+    @pytest.mark.parametrize("name", ["urllib3", "loop"])  # a Session's sockets are not accessible
     def test_abandoned_request_resets_the_connection(self, make: MakeTransport) -> None:
-        """So that the kernel does not go on sending it: the node sees a reset, not an orderly end."""
+        """A reset, unlike an orderly close, stops the kernel from sending the rest of the request."""
         ended = threading.Event()
         seen: list[object] = []
 
@@ -381,7 +381,7 @@ class TestNotSent:
     def test_host_with_several_addresses(
         self, make: MakeTransport, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """Of which the first leads nowhere, and says nothing of it."""
+        """The first address silently drops connection attempts."""
 
         def found(host: object, port: object, *rest: object, **more: object) -> list[object]:
             assert host in ("two.example", b"two.example"), host
@@ -434,7 +434,7 @@ connection.execute("REINDEX parent")
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="Windows does not fork")
 def test_forked_process_does_not_use_its_parents_sockets() -> None:
-    served = respond(b'{"results":[{},{},{},{},{}]}')  # all but one are the driver's own
+    served = respond(b'{"results":[{},{},{},{},{}]}')  # all but one are for the driver's statements
     with SocketServer(*[[served] * 20] * 6) as server:
         url = f"http://127.0.0.1:{server.port}"
         script = [sys.executable, "-W", "error", "-c", FORK, url]
@@ -462,7 +462,7 @@ def test_netrc_does_not_replace_the_users_credentials(
     assert server.received[0].header("Authorization") == sent
 
 
-@pytest.mark.parametrize("name", ["urllib3", "loop"])  # a session has its own mind
+@pytest.mark.parametrize("name", ["urllib3", "loop"])  # a Session has its own proxy settings
 @pytest.mark.parametrize("variable", ["HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"])
 def test_proxy_environment_variables_are_ignored(
     make: MakeTransport, monkeypatch: pytest.MonkeyPatch, variable: str

@@ -20,7 +20,7 @@ CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
 
 def arrived(chunks: Sequence[bytes]) -> Response:
-    """What is made of these pieces, before the connection ends."""
+    """Parse a response from these chunks, followed by the end of the connection."""
     arriving = ResponseParser(EMBEDDED)
     for chunk in chunks:
         response = arriving.feed(chunk)
@@ -113,8 +113,8 @@ PLACES = st.lists(st.integers(0, 200), max_size=6)
 def test_parser_matches_http_client(
     first: bytes, headers: Sequence[bytes], body: bytes, places: Sequence[int]
 ) -> None:
-    """Where it takes something for an answer that leaves doubt, we may see none."""
-    if first[9:12] in (b"204", b"304"):  # which has no body; the library would wait for chunks
+    """Our parser may reject an ambiguous response that http.client accepts."""
+    if first[9:12] in (b"204", b"304"):  # no body, but http.client would wait for chunks
         headers = [header for header in headers if not header.startswith(b"Transfer-Encoding")]
     data = b"\r\n".join([first, *headers, b"", body])
     ours = by_us(cut(data, places))
@@ -136,7 +136,7 @@ def test_chunks(chunks: Sequence[bytes], places: Sequence[int]) -> None:
 def test_one_parser_reads_all_responses_of_a_connection() -> None:
     parser = ResponseParser(EMBEDDED)
     assert parser.feed(b"HTTP/1.1 503 No\r\nX-A: 1\r\nContent-Length: 1\r\n\r\na")
-    for _ in range(3000):  # their headers do not add up to the limit
+    for _ in range(3000):  # the header size limit applies to each response separately
         response = parser.feed(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
         assert response is not None
         assert (response.status, response.body, response.headers.get("x-a", "")) == (200, b"", "")

@@ -28,7 +28,7 @@ SIZE = 3_000_000
 
 
 class Source:
-    """An upload; `fail` is raised at the second piece."""
+    """An upload that raises `fail` at the second chunk."""
 
     def __init__(self, data: bytes, fail: BaseException | None = None) -> None:
         self.size = self.left = len(data)
@@ -48,7 +48,7 @@ class Source:
 
 
 class Sink:
-    """A download; `fail` is raised at the first piece."""
+    """A download that raises `fail` at the first chunk."""
 
     def __init__(self, fail: BaseException | None = None) -> None:
         self.taken = bytearray()
@@ -82,7 +82,7 @@ def fetch(transport: Transport, server: SocketServer, sink: Sink) -> Response:
 
 
 class Local(LocalFailure):
-    """A failure with a cause, as those have that files raise."""
+    """A local failure with an OSError as its cause, like a real file error."""
 
     def __init__(self) -> None:
         super().__init__("local")
@@ -90,7 +90,7 @@ class Local(LocalFailure):
 
 
 class Stop(BaseException):
-    """As a KeyboardInterrupt, which an event loop would not survive."""
+    """Stands in for KeyboardInterrupt, which would stop the event loop."""
 
 
 class TestUploads:
@@ -120,7 +120,7 @@ class TestUploads:
         assert server.bodies == [b"again"]
 
     def test_partial_upload_counts_as_not_sent(self, make: MakeTransport) -> None:
-        """A node that goes away in the middle; it must not look as if it might have been applied."""
+        """If the node disconnects during the upload, the request cannot have been applied."""
         with HalfReader(lambda connection: None) as server, pytest.raises(NotSent):
             load(make(), server, Source(os.urandom(5 * SIZE)))
 
@@ -130,7 +130,7 @@ class TestUploads:
 
     @pytest.mark.parametrize("status", ["401 Unauthorized", "503 Service Unavailable"])
     def test_early_response(self, make: MakeTransport, status: str) -> None:
-        """A node that refuses does not read on; some time later it closes."""
+        """A node that rejects an upload stops reading, and closes the connection later."""
 
         def refuse(connection: socket.socket) -> None:
             connection.sendall(
@@ -142,12 +142,12 @@ class TestUploads:
             try:
                 response = load(make(), server, Source(os.urandom(5 * SIZE)))
             except NotSent:
-                return  # not what was said, but true: nothing was applied
+                return  # the response is lost, but it is true that nothing was applied
         assert (response.status, response.body) == (int(status[:3]), b"no\n")
 
 
 class HalfReader(SocketServer):
-    """Reads the head and some of the body, does something, and closes with a reset."""
+    """Reads the headers and part of the body, runs a callback, and resets the connection."""
 
     def __init__(self, act: Callable[[socket.socket], None]) -> None:
         super().__init__([])
@@ -271,7 +271,7 @@ def test_own_tls_context_and_no_proxy(
 
 
 class Counter(Sink):
-    """Takes everything, and keeps nothing."""
+    """A download that counts bytes and discards them."""
 
     count = 0
 
@@ -280,7 +280,7 @@ class Counter(Sink):
 
 
 class Zeros(Source):
-    """Many bytes that nobody holds."""
+    """A large upload of null bytes, generated on demand."""
 
     def __init__(self, size: int) -> None:
         super().__init__(b"")

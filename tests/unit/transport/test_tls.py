@@ -104,7 +104,7 @@ def test_missing_files_are_named(
 
 
 def test_garbage_after_a_response(make: MakeTransport, certificates: Certificates) -> None:
-    """Where it comes in one record with the answer's end, the system knows of nothing more to read."""
+    """If the garbage shares a TLS record with the response, the socket does not appear readable."""
     rest = b"first" + b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nbad"
     head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n")
     script = [together(head, raw(rest)), respond(b"second")]
@@ -119,7 +119,7 @@ def test_garbage_after_a_response(make: MakeTransport, certificates: Certificate
 def test_failure_after_sending_is_a_lost_response(
     make: MakeTransport, certificates: Certificates, end: object, earlier: int
 ) -> None:
-    """The node has the whole request: whatever breaks now must not count as never sent."""
+    """The node has received the whole request, so a later failure must not count as unsent."""
     script = [*[respond()] * earlier, end]
     with SocketServer(script, [respond()], tls=certificates.server) as server:  # type: ignore[arg-type]
         transport = make(ca_cert=str(certificates.ca))

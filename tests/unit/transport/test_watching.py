@@ -44,12 +44,12 @@ def name(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture(autouse=True)
 def soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The first look comes at once, almost."""
+    """Shorten the delay before the first watch call."""
     monkeypatch.setattr(_transport, "PROBE_INTERVAL", 0.01)
 
 
 class Watch:
-    """Says what it is told to, and counts how often it was asked; `each` is called before."""
+    """A watch callback that counts its calls, runs `each`, and returns a fixed result."""
 
     def __init__(self, name: str, verdict: bool, each: Callable[[], object] = lambda: None) -> None:
         self.calls = 0
@@ -69,12 +69,12 @@ class Watch:
         return self._look()
 
     def seen(self, server: SocketServer, connection: socket.socket, received: Received) -> None:
-        """The node says nothing until the watch was called."""
+        """Keep the node silent until the watch has been called."""
         assert self.called.wait(SECONDS)
 
 
 def pause(server: SocketServer, connection: socket.socket, received: Received) -> None:
-    """The node says nothing for a while."""
+    """Keep the node silent for a while."""
     threading.Event().wait(5 * _transport.PROBE_INTERVAL)
 
 
@@ -138,7 +138,7 @@ def test_half_a_request_is_watched_too(make: MakeTransport, name: str) -> None:
 
 @pytest.mark.parametrize("why", ["idle", "heartbeat"])
 def test_new_socket(make: MakeTransport, why: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A firewall may have forgotten the old one."""
+    """A firewall may have dropped the old connection."""
     request, clock = Request("GET", "/", None, RequestKind.ADMIN, SECONDS), time.monotonic
     with SocketServer([respond(b"old"), respond(b"old")], [respond(b"new")]) as server:
         transport, node = make(), Node("http", "127.0.0.1", server.port)

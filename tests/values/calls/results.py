@@ -1,4 +1,4 @@
-"""Rows, counts, rowids, descriptions."""
+"""Calls that check rows, row counts, rowids and descriptions."""
 
 from __future__ import annotations
 

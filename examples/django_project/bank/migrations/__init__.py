@@ -1,1 +1,1 @@
-"""Migrations of the bank."""
+"""Migrations for the `bank` app."""

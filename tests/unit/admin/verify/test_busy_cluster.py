@@ -17,7 +17,7 @@ When = Callable[[FakeNode, Request], bool]
 
 
 def is_read(node: FakeNode, request: Request) -> bool:
-    """Whether this reads rows of the table t from one node."""
+    """Return whether the request reads rows of table `t` from one node."""
     return "level=none" in request.target and b'FROM \\"t\\"' in (request.body or b"")
 
 
@@ -51,7 +51,7 @@ def once(cluster: FakeCluster, when: When, do: Callable[[], object]) -> None:
 
 
 def fall_behind(cluster: FakeCluster, node: FakeNode, *writes: str) -> None:
-    """Write before the next read of the table; the node applies that when its copy is asked for the fourth time."""
+    """Write before the next table read. `node` lags until the fourth request for its copy."""
 
     def write() -> None:
         node.slow = True

@@ -24,7 +24,7 @@ CHANGE = (
 
 @pytest.fixture
 def cluster() -> Iterator[FakeCluster]:
-    """A cluster at URL whose second node differs."""
+    """A cluster at URL whose second node has diverged."""
     fake = FakeCluster(TABLE)
     fake[2].script(CHANGE)
     with fake.connected():

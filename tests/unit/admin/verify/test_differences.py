@@ -25,7 +25,7 @@ def test_only_differing_chunks_go_through_the_raft_log() -> None:
     cluster[2].script("UPDATE t SET a = 0 WHERE id = 8999")
     assert found(cluster.verify(), "t") == {"(8999,)": "n2 changed a"}
     copies = [items for items in cluster.log if "CREATE TABLE" in str(items)]
-    assert len(copies) == 2  # the schema's, and that of one piece
+    assert len(copies) == 2  # one for the schema, and one for the differing chunk
 
 
 @pytest.mark.parametrize(

@@ -166,20 +166,20 @@ def test_finder_is_garbage_collected() -> None:
     assert gone() is None
 
 
-# Against SQLite
+# Randomized comparison with SQLite
 
 
 TABLES = ("account", "orders", "item", "counter", "audit", "search")
 
 
 def changed(database: Database, before: Database) -> set[str]:
-    """The tables that have other rows than before."""
+    """Return the tables whose rows have changed."""
     queries = {name: Sql(f"SELECT * FROM {name}") for name in TABLES}
     return {name for name, sql in queries.items() if database.show(sql) != before.show(sql)}
 
 
 def check_random(seed: int) -> bool:
-    """Each table that a write changes is written, and each that changes what a query shows is read."""
+    """Check that the predicted tables cover every table that changes or affects a query's result."""
     made = RandomSql(seed)
     database = made.database
     find, before = UsedTablesFinder(database.schema).find, Database()

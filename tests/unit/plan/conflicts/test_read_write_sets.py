@@ -147,11 +147,11 @@ def test_executemany_combines_the_ranges_of_all_rows() -> None:
     assert found.read_set == {"orders!", "orders:1", "orders:2"}
 
 
-# Against SQLite
+# Randomized comparison with SQLite
 
 
 def read_names(database: Database, sql: Sql) -> frozenset[str]:
-    """The names of all that a statement reads now."""
+    """Return a statement's read set for the current data."""
     found = rw_sets_of(parse(sql.text), [sql.values], database.schema)
     if found.keys is None:
         return found.read_set
@@ -159,7 +159,7 @@ def read_names(database: Database, sql: Sql) -> frozenset[str]:
 
 
 def check(database: Database, reads: list[Sql], writes: list[Sql]) -> int:
-    """Whenever a write changes what a read shows, their names must meet. How often that was so."""
+    """Assert that the sets overlap whenever a write changes a read. Return the number of changes."""
     seen = [(read, read_names(database, read), database.show(read)) for read in reads]
     changes = 0
     for write in writes:
@@ -175,14 +175,14 @@ def check(database: Database, reads: list[Sql], writes: list[Sql]) -> int:
             for read, names_read, before in seen:
                 if database.show(read) != before:
                     changes += 1
-                    # Whatever has a name is checked for changes of everything too.
+                    # Every non-empty read set is also checked against WRITES_ALL.
                     met = names_read and not written.isdisjoint(names_read | {WRITES_ALL})
                     assert met or READS_ALL in names_read, (read, names_read, write, written)
     return changes
 
 
 def check_random(seed: int) -> bool:
-    """Random reads and writes of a random database."""
+    """Check random reads and writes on a random database."""
     made = RandomSql(seed)
     check(made.database, [made.read() for _ in range(16)], [made.write() for _ in range(12)])
     return True
@@ -198,7 +198,7 @@ def _exact_bucket(value: Value) -> int | None:
     return value & 1023 if isinstance(value, int) else zlib.crc32(str(value).encode()) & 1023
 
 
-# What the rules must not leave out.
+# Mutation tests: each rule is necessary.
 MUTATIONS: dict[str, tuple[object, str, object]] = {
     "the keys after a column's value": (
         ReadWriteSets,
@@ -218,7 +218,7 @@ def test_mutations_are_detected(left_out: str, monkeypatch: pytest.MonkeyPatch) 
 
 
 def check_joins(seed: int) -> bool:
-    """Random joins and writes of a random database."""
+    """Check random joins and writes on a random database."""
     made = RandomSql(seed)
     joins = [made.read("<join>") for _ in range(16)]
     check(made.database, joins, [made.write() for _ in range(24)])

@@ -66,7 +66,7 @@ def prepared(sql: str, *values: Value, now: datetime = NOON) -> Frozen:
 
 
 def outcome(milliseconds: int, sql: str, values: Sequence[Value]) -> object:
-    """What comes back at this time, and what is stored then."""
+    """Run a statement at the given time, and return its result and the table contents."""
     connection = database()
     CLOCK.milliseconds = milliseconds
     try:

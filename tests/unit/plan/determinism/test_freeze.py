@@ -33,7 +33,7 @@ NOON = time_at(1_795_435_200_123)  # 2026-11-23 12:00:00.123
 
 @pytest.fixture(scope="module", autouse=True)
 def far_from_greenwich() -> Iterator[None]:
-    """A local time that differs from UTC, for the modifiers that know it."""
+    """Use a time zone other than UTC, to exercise the `localtime` and `utc` modifiers."""
     before = os.environ.get("TZ")
     os.environ["TZ"] = "Asia/Kolkata"
     time.tzset()
@@ -75,7 +75,7 @@ class Evaluation(NamedTuple):
 def evaluate(
     connection: apsw.Connection, milliseconds: int, sql: str, values: Sequence[Value]
 ) -> Evaluation | str:
-    """The result, or the complaint, at this time."""
+    """Run a statement at the given time, and return its result or the name of its error."""
     CLOCK.milliseconds = milliseconds
     try:
         cursor = connection.execute(sql, tuple(values))
@@ -83,7 +83,7 @@ def evaluate(
         return type(error).__name__
     try:
         names = [column[0] for column in cursor.get_description()]
-    except apsw.ExecutionCompleteError:  # no rows, as of most writes
+    except apsw.ExecutionCompleteError:  # no rows, as for most writes
         names = []
     return Evaluation(names, list(cursor))
 
@@ -168,7 +168,7 @@ def _plain(sql: str) -> Fragment:
 
 @st.composite
 def calls(draw: st.DrawFn, modifiers: st.SearchStrategy[str] = MODIFIERS) -> Fragment:
-    """A call of a date function."""
+    """Generate a date function call."""
     name = draw(
         st.sampled_from(
             [
@@ -213,7 +213,7 @@ STATE = st.sampled_from(["1", "'CURRENT_TIMESTAMP'", "b", "'now'", "?"]).map(
 
 @st.composite
 def items(draw: st.DrawFn, impure: st.SearchStrategy[Fragment]) -> Fragment:
-    """An entry of a SELECT list."""
+    """Generate a select list item."""
     fragment = draw(impure)
     shape = draw(
         st.sampled_from(
@@ -265,7 +265,7 @@ QUERIES = [
 
 @st.composite
 def queries(draw: st.DrawFn) -> Fragment:
-    """A query with such expressions at its places."""
+    """Generate a query that contains these expressions."""
     shape = draw(st.sampled_from(QUERIES))
     sql = ""
     values: tuple[Value, ...] = ()
@@ -304,7 +304,7 @@ def test_freezing_again_changes_nothing(query: Fragment, milliseconds: int) -> N
 
 
 def _kept(sql: str) -> list[str]:
-    """The tokens that freezing must keep, comments and strings among them."""
+    """Return the tokens that freezing must preserve, including comments and strings."""
     return [
         token.text
         for token in tokenize(sql)
@@ -345,7 +345,7 @@ WRITES = [
 
 @st.composite
 def writes(draw: st.DrawFn) -> Fragment:
-    """A write with such expressions at its places."""
+    """Generate a write that contains these expressions."""
     sql = ""
     values: tuple[Value, ...] = ()
     for part in re.split(r"(\{\})", draw(st.sampled_from(WRITES))):
@@ -358,7 +358,7 @@ def writes(draw: st.DrawFn) -> Fragment:
 def _after(
     milliseconds: int, sql: str, values: Sequence[Value]
 ) -> tuple[Evaluation | str, list[tuple[object, Evaluation | str]]]:
-    """The answer to a write at this time, and what the tables hold then."""
+    """Run a write at the given time, and return its result and the table contents."""
     connection = database()
     connection.execute(
         "CREATE TABLE u(x, y); CREATE TABLE k(x PRIMARY KEY, y); INSERT INTO k VALUES (1, 2)"
@@ -417,11 +417,11 @@ T = "2026-11-23 12:00:00.123Z"
 @pytest.mark.parametrize(
     ("sql", "values", "text", "bound"),
     [
-        # One placeholder, only a time: its value is replaced.
+        # A placeholder used only as a time value: the parameter is replaced.
         ("SELECT datetime(?)", ["now"], "SELECT datetime(?)", [T]),
         ("SELECT datetime(:a), date(:a)", [b"NOW"], "SELECT datetime(:a), date(:a)", [T]),
         ("SELECT datetime(?)", ["2020-01-01"], "SELECT datetime(?)", ["2020-01-01"]),
-        # And elsewhere too: the place is replaced, and the numbers stay.
+        # A placeholder also used elsewhere: this occurrence is replaced, and the numbering is kept.
         (
             "DELETE FROM t WHERE a > date(?1) OR b = ?1",
             ["now"],
@@ -434,7 +434,7 @@ T = "2026-11-23 12:00:00.123Z"
             f"DELETE FROM t WHERE a > date(coalesce('{T}', :t)) OR b = ? OR c = :t OR d = ?",
             ["now", 1, 2],
         ),
-        # 'subsec' as a time is now with milliseconds.
+        # As a time value, 'subsec' means the current time with milliseconds.
         (
             "SELECT julianday(a, ?), unixepoch(?, 'auto') FROM t",
             ["x", "subsec"],
@@ -442,7 +442,7 @@ T = "2026-11-23 12:00:00.123Z"
             ["x", T],
         ),
         ("SELECT datetime('Subsec') AS x", [], f"SELECT datetime('{T}', 'subsec') AS x", []),
-        # Tokens never grow together.
+        # Adjacent tokens are never merged.
         ('INSERT INTO t SELECT"random"()', [], None, []),
         ("SELECT CURRENT_DATE'x'", [], "SELECT '2026-11-23' 'x'", []),
         ("SELECT 1,CURRENT_TIME FROM t", [], "SELECT 1,'12:00:00' AS \"CURRENT_TIME\" FROM t", []),
@@ -472,7 +472,7 @@ def test_each_call_of_random_gets_a_number_of_its_own() -> None:
     ]
     assert len(set(stored)) == 4
     assert all(isinstance(value, int) for value in stored)
-    assert result.text == frozen(sql).text  # the same source gives the same numbers
+    assert result.text == frozen(sql).text  # the same random source produces the same numbers
     assert not calls_in(parse(result.text)).all
 
 
@@ -546,7 +546,7 @@ def test_queries_stay_random(sql: str) -> None:
     assert "random" in frozen(sql).text
 
 
-# What is refused.
+# Refused statements.
 
 
 @pytest.mark.parametrize(
@@ -639,7 +639,7 @@ def test_double_quoted_now_is_refused_if_it_may_be_a_column() -> None:
             freeze(parse(sql), [()], known)
 
 
-# The connection's state.
+# Connection state.
 
 
 def test_connection_functions_use_driver_state() -> None:

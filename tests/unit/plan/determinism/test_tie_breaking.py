@@ -43,14 +43,14 @@ SET = "UPDATE sink SET a = ({})"
 
 
 def planned(sql: str) -> tuple[str, list[tuple[str, ...]]]:
-    """Return the text that is sent, without quotes, and the causes of warnings."""
+    """Return the rewritten SQL without quotes, and the causes of any warnings."""
     constants = plan_constants(parse(sql), SCHEMA)
     DATABASE.execute(f"EXPLAIN {constants.statement.text}", [0] * sql.count("?")).fetchall()
     return constants.statement.text.replace('"', ""), [cause.key for cause in constants.causes]
 
 
 def check(marked: str) -> None:
-    """The driver adds what is in brackets, and does not warn."""
+    """Assert that the driver adds the bracketed part of the SQL and does not warn."""
     parts = marked.replace("]", "[").split("[")
     assert planned("".join(parts[::2])) == ("".join(parts), [])
 

@@ -37,7 +37,7 @@ def causes(sql: str) -> list[tuple[str, ...]]:
 @pytest.mark.parametrize(
     ("sql", "keys"),
     [
-        # Nothing to say.
+        # No warning.
         ("INSERT INTO t VALUES (1, 2, 3)", []),
         ("INSERT INTO stamped(a) VALUES (?)", []),  # completed
         (
@@ -55,7 +55,7 @@ def causes(sql: str) -> list[tuple[str, ...]]:
         ("INSERT INTO t(a) SELECT a FROM t ORDER BY id LIMIT 5", []),
         ("INSERT INTO t(a) SELECT ? WHERE NOT EXISTS (SELECT 1 FROM t)", []),
         ("SELECT * FROM ages", []),
-        # The schema.
+        # Causes in the schema.
         ("UPDATE watched SET a = 1", [("trigger", "touch")]),
         ("DELETE FROM outer_one", [("trigger", "touch")]),
         ("INSERT INTO outer_one(a) VALUES (1)", [("trigger", "outer_d")]),
@@ -75,7 +75,7 @@ def causes(sql: str) -> list[tuple[str, ...]]:
         ("INSERT INTO keyless SELECT rowid, a FROM t", []),
         ("INSERT INTO keyless VALUES (1, 2) RETURNING rowid", []),
         ("UPDATE t SET a = 1 WHERE rowid = 5", []),
-        # The order of rows.
+        # Row order.
         ("INSERT INTO t(a) SELECT a FROM t", [("order", "t")]),
         ("INSERT INTO t(a) SELECT a FROM (SELECT a FROM t ORDER BY id)", [("order", "t")]),
         ("INSERT INTO t(a) SELECT a FROM t UNION SELECT b FROM t ORDER BY 1", []),
@@ -91,7 +91,7 @@ def causes(sql: str) -> list[tuple[str, ...]]:
             "WITH n AS (SELECT id FROM t LIMIT 1) UPDATE t SET a = a + t.b FROM n WHERE t.id = n.id",
             [],
         ),
-        ("DELETE FROM t WHERE id IN (SELECT id FROM t LIMIT 5)", []),  # it gets an order
+        ("DELETE FROM t WHERE id IN (SELECT id FROM t LIMIT 5)", []),  # the driver adds an ORDER BY
         ("DELETE FROM t WHERE id IN (SELECT DISTINCT a FROM t LIMIT 5)", [("ties", "t")]),
         ("DELETE FROM t WHERE id IN (SELECT id FROM t ORDER BY id LIMIT 5)", []),
         (
@@ -101,7 +101,7 @@ def causes(sql: str) -> list[tuple[str, ...]]:
         ("DELETE FROM t WHERE EXISTS (SELECT 1 FROM keyless WHERE b = t.b LIMIT 1)", []),
         ("UPDATE t SET a = 1 ORDER BY id LIMIT 1", []),
         ("INSERT INTO keyless SELECT a, b FROM t LIMIT 5", []),
-        # Rows that are in each other's way.
+        # Rows that can conflict with each other.
         ("UPDATE t SET id = id + 1", [("steps", "t")]),
         ("UPDATE t SET id = id + 1 WHERE a = 3", [("steps", "t")]),
         ("UPDATE t SET id = id + 1 WHERE t.id = 3", []),
@@ -112,7 +112,7 @@ def causes(sql: str) -> list[tuple[str, ...]]:
             [("steps", "place")],
         ),
         ("UPDATE place SET (list, number) = (5, -number) WHERE id = ?", []),
-        # Definitions.
+        # DDL.
         ("CREATE TABLE x(a DEFAULT CURRENT_TIMESTAMP, CHECK (a <> ''))", []),
         ("CREATE TABLE IF NOT EXISTS x(a CHECK (a < CURRENT_DATE))", [("check", "x")]),
         (

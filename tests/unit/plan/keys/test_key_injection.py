@@ -30,7 +30,7 @@ T = "CREATE TABLE t(id INTEGER PRIMARY KEY, x DEFAULT 7, y TEXT DEFAULT 'y')"
 
 
 def rows_of(sql: str, values: Sequence[object] | Mapping[str, object]) -> list[tuple[object, ...]]:
-    """What the table holds after an INSERT into it, and the rows of its RETURNING."""
+    """Run an INSERT, and return the table contents and the RETURNING rows."""
     with closing(sqlite3.connect(":memory:")) as connection:
         connection.execute(T)
         returned = connection.execute(sql, values).fetchall()
@@ -38,7 +38,7 @@ def rows_of(sql: str, values: Sequence[object] | Mapping[str, object]) -> list[t
 
 
 def check_same_rows(sql: str, parameters: Sequence[Value] | Mapping[str, Value]) -> None:
-    """The INSERT with keys must insert the rows of the original; SQLite begins with the key 1, too."""
+    """Assert that injecting keys from 1, as SQLite assigns them, does not change the rows."""
     statement = parse(sql)
     insert = unkeyed_insert(statement, Database(T).schema)
     assert insert is not None, sql

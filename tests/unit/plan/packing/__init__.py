@@ -1,1 +1,1 @@
-"""Tests of the packed forms of queries and inserts, against SQLite itself."""
+"""Tests for packed queries and inserts, with SQLite as the oracle."""
