@@ -48,7 +48,7 @@ class Handler(BaseHTTPRequestHandler):
 def foreign_server(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[ForeignServer]:
-    with running_node(rqlited_binary, tmp_path_factory.mktemp("stranger")) as node:
+    with running_node(rqlited_binary, tmp_path_factory.mktemp("foreign")) as node:
         status = requests.get(f"{node.url}/status?key=store", timeout=10).content
     with ForeignServer(status) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()

@@ -83,7 +83,7 @@ def site(url: str, tmp_path: Path) -> Iterator[Site]:
         )
         running = Site(f"http://127.0.0.1:{port}")
         try:
-            wait_until(lambda: _responds(running), what="the project answers", seconds=120)
+            wait_until(lambda: _responds(running), what="the project responds", seconds=120)
             yield running
         finally:
             running.close()

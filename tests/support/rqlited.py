@@ -259,7 +259,7 @@ class RqlitedNode:
 
     def wait_answering(self, seconds: float = READY_SECONDS) -> None:
         """Wait until the HTTP API responds with any status."""
-        wait_until(lambda: self._probe() is not None, what=f"{self} answers", seconds=seconds)
+        wait_until(lambda: self._probe() is not None, what=f"{self} responds", seconds=seconds)
 
     def wait_ready(self, seconds: float = READY_SECONDS) -> None:
         """Wait until the node knows a leader and serves requests."""

@@ -130,7 +130,7 @@ class FlakyStore(Store):
             raise pyrqlite.InternalError("the response is not JSON")
         await super().add(rows)
         if failure == "after":
-            raise pyrqlite.OutcomeUnknownError("no answer")
+            raise pyrqlite.OutcomeUnknownError("no response")
 
 
 @pytest.fixture(autouse=True)

@@ -8,12 +8,10 @@ from __future__ import annotations
 import re
 
 _ATTACH = "ATTACH is refused: rqlite has one database"
-_NO_KEY = "an INSERT that did nothing has no key here; sqlite3 shows that of an older INSERT"
+_NO_KEY = "an INSERT that inserted nothing has no key; sqlite3 reports the previous rowid"
 _PAGES = "a page of insertmanyvalues has 10,000 rows, since each page is a request"
-_GAPS = "the keys of new rows may have gaps, since the driver reserves them: it passes now and then"
-_CONFLICT = (
-    "a row that another client has changed meanwhile is a SerializationError, not a StaleDataError"
-)
+_GAPS = "the driver reserves keys, which can leave gaps, so the test passes intermittently"
+_CONFLICT = "a concurrently changed row raises SerializationError instead of StaleDataError"
 
 # Skipped because they fail intermittently, or fail during setup and leave tables behind.
 SKIPPED = {
@@ -47,12 +45,12 @@ FAILING = {
 ALEMBIC = {
     **dict.fromkeys(
         ("test_fk_points_to_me_sqlite_refinteg", "test_selfref_fk_sqlite_refinteg"),
-        "PRAGMA foreign_keys is refused: whether they are enforced is for rqlited's flag -fk to say",
+        "PRAGMA foreign_keys is refused: rqlited's -fk flag controls enforcement",
     ),
     "(BatchRoundTripTest and test_change_type and not boolean)": (
         "it expects the string 'd1' to become the integer 0; here the migration fails, as on PostgreSQL"
     ),
-    "test_run_compare": "it wants the 60 or 95 statements of SQLite's dialect: here there are 2 or 36",
+    "test_run_compare": "it expects 60 or 95 statements as with SQLite; this dialect sends 2 or 36",
 }
 
 

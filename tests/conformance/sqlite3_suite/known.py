@@ -14,51 +14,51 @@ NEWEST = (3, 13)
 
 # These tests start processes, or change state that later tests depend on.
 NOT_RUN = {
-    "the driver has a command line of its own": "test_cli",
+    "the driver has its own command-line interface": "test_cli",
     "it starts a program that uses the standard library's sqlite3": """
         MultiprocessTests.* *.test_autocommit_disabled_implicit_shutdown""",
-    "it tests sqlite3.adapt() and the keys of sqlite3.adapters, which no program needs": """
+    "it tests sqlite3.adapt() and the keys of sqlite3.adapters, which applications do not need": """
         ObjectAdaptationTests.*""",
 }
 
 # Expected failures. Remove a test from this list when it starts to pass.
 FAILING = {
-    "the error of a callback is the cause of the statement's error, and is not printed": """
+    "a callback's exception is chained to the statement's error instead of being printed": """
         *.test_error_in_progress_handler* *.test_aggr_exception_* *.test_aggr_no_step
         AuthorizerRaiseExceptionTests.test_*_access *.test_func_exception *.test_func_memory_error
         *.test_func_overflow_error *.test_func_return_text_with_surrogates
         *.test_func_return_too_large_int *.test_return_non_contiguous_blob
         *.test_win_exception_in_* *.test_win_missing_* *.test_trace_bad_handler""",
-    "an index cannot call a function of the program": "*.test_func_deterministic",
+    "an index cannot call an application-defined function": "*.test_func_deterministic",
     "a buffer need not be contiguous": "*.test_non_contiguous_blob",
     "a blob is read and written as a whole": "BlobTests.*",
-    "limits and settings of SQLite are the server's": """
+    "the server controls SQLite's limits and settings": """
         *.test_connection_limits *.test_connection_config *.test_execute_too_many_params
         *.test_cursor_executescript_too_large_script *.test_large_sql
         *.test_trace_too_much_expanded_sql *.test_pragma *.test_func_too_many_args""",
     "threads may share a connection": "ThreadTests.test_check_* *.test_thread_safety",
-    "a trace shows what the program executes, without values and without BEGIN and COMMIT": """
+    "a trace shows the application's SQL, without parameter values, BEGIN or COMMIT": """
         IsolationLevel*.test_isolation_level_[bdei]* *.test_autocommit_compat_*
         *.test_trace_expanded_sql""",
     "with autocommit=False, a transaction begins with the first statement": """
         *.test_autocommit_disabled* *.test_autocommit_enabled_then_disabled""",
-    "OR FAIL keeps a part of what a statement does: refused in transactions": """
+    "OR FAIL keeps partial changes, so it is refused in transactions": """
         *.test_last_row_id_insert_o_r *.test_on_conflict_fail""",
-    "a result arrives complete: its rows are counted, and need no connection or cursor": """
+    "results are buffered: their rows are counted, and they outlive the connection and cursor": """
         *.test_rowcount_select *.test_use_after_close RecursiveUseOfCursors.*
         *.test_recursive_cursor_use""",
-    "a dump has other statements, so that a cluster can load it and keeps its other tables": """
+    "a dump uses different statements, so that a cluster can load it and keep its other tables": """
         *.test_dump_autoincrement *.test_dump_virtual_tables""",
-    "a copy has only what is committed": "*.test_table_dump *.test_table_dump_filter",
-    "a copy is complete before the callback of backup() is called, and has free pages": """
+    "a dump contains only committed data": "*.test_table_dump *.test_table_dump_filter",
+    "a backup is complete before its progress callback is called, and includes free pages": """
         BackupTests.test_modifying_progress BackupTests.test_progress""",
-    "names of files have to be Unicode": "*.test_open_*undecodable*",
-    "a connection that is called, as in connection('SELECT 1'), makes a statement of the C code": """
+    "file names must be valid Unicode": "*.test_open_*undecodable*",
+    "calling a connection, as in connection('SELECT 1'), creates a C-level statement object": """
         *.test_closed_call *.test_disallow_instantiation
         *.test_surrogates *.test_connection_call *.test_function_destructor_via_gc""",
-    "the C code looks whether __init__ was called": """
+    "the C implementation checks whether __init__ was called": """
         *.test_uninit_operations *.test_cursor_constructor_call_check *.test_connection_bad_reinit""",
-    "the error for a wrong argument has another class, text or code": """
+    "an invalid argument raises an error with a different class, message or code": """
         *.test_bad_target_in_transaction *.test_bad_target_same_connection
         *.test_database_source_name
         *.test_connection_init_bad_isolation_level *.test_invalid_isolation_level_type
@@ -66,7 +66,7 @@ FAILING = {
         *.test_fake_cursor_class *.test_execute_non_iterable *.test_error_code_on_exception
         *.test_cursor_executescript_with_null_characters
         *.test_error_in_conform *.test_deserialize_corrupt_database *.test_deserialize_wrong_args""",
-    "SQLite, and so the driver, does not take '/*' at the very end for a comment": """
+    "like SQLite, the driver does not treat a trailing '/*' as a comment": """
         *.test_execute_with_appended_comments""",
     "an adapter that empties the list of parameters causes a ProgrammingError, not an IndexError": """
         RegressionTests.test_bind_mutating_list""",
@@ -83,7 +83,7 @@ _WARNINGS = {
         *.test_connection_factories *.test_connection_factory_as_positional_arg
         *_keyword_args""",
 }
-FAILING["the warnings of sqlite3 about a program are not repeated"] = " ".join(
+FAILING["the driver does not emit sqlite3's warnings"] = " ".join(
     names for version, names in _WARNINGS.items() if sys.version_info >= version
 )
 

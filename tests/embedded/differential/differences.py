@@ -33,44 +33,38 @@ class SQLiteChange:
 STORED_ANEW = (-0.0, -(2.0**63))
 STORAGE_CLASSES = SQLiteChange(
     (3, 55),
-    "a column for numbers keeps -0.0 as a REAL and makes an INTEGER of -(2.0**63); before, it was the other "
-    "way round",
+    "a numeric column keeps -0.0 as a REAL and stores -(2.0**63) as an INTEGER; earlier, the reverse",
 )
 
 NO_REWRITING = (
-    "the embedded server runs, and shows, each statement as it was sent: one node needs no literals "
-    "in place of clocks and random numbers, and nothing is lost on the way"
+    "the embedded server does not rewrite SQL: one node needs no frozen times or random values"
 )
-FRESH_SCHEMA = "a reader of the embedded server never answers with a schema that has been changed"
+FRESH_SCHEMA = "the embedded server's read connections never use a stale schema"
 NO_OPEN_READERS = "the embedded server ends a transaction that a read has left open"
 NO_OPEN_TRANSACTIONS = (
-    "the embedded server rolls back a transaction that a request has left open, and says so: it would "
-    "take in, and lose, the writes of others"
+    "the embedded server rolls back and reports an open transaction, "
+    "which would capture other clients' writes"
 )
 AUTHORIZED = (
-    "a client of the embedded server cannot attach files, and has no TEMP tables, which would hide the "
-    "tables of others"
+    "the embedded server refuses ATTACH, and TEMP tables that could shadow other clients' tables"
 )
-FEWER_DETAILS = "the embedded server's status has only what clients use"
+FEWER_DETAILS = "the embedded server's status has only the fields that clients use"
 STICKING_PRAGMA = (
-    "this PRAGMA would change what LIKE means for some other clients of the embedded server"
+    "this PRAGMA would change the meaning of LIKE for the embedded server's other clients"
 )
 OTHER_SITES = (
-    "the embedded server refuses pages of other sites, which could write into the database on a "
-    "developer's machine"
+    "the embedded server rejects cross-origin requests, which could write to a developer's database"
 )
 OWN_SQLITE = "the embedded server's SQLite is built with other options"
-OWN_STORAGE = "the embedded server writes its file in its own way, and keeps its journal mode"
+OWN_STORAGE = "the embedded server has its own storage layout and keeps its journal mode"
 EVERY_STATEMENT = (
-    "of a text with RETURNING a real server runs the last statement only; the embedded one runs all"
+    "rqlited runs only the last statement in a string with RETURNING; the embedded server runs all"
 )
-URL_BYTES = (
-    "a byte in a URL that is no UTF-8 becomes U+FFFD at once, not when the answer is written"
-)
+URL_BYTES = "invalid UTF-8 in a URL becomes U+FFFD during parsing, not when the response is written"
 EXPLAINED_TO_THE_END = (
     "SQLite has counted no changes after the last row of EXPLAIN; a real server takes one"
 )
-GO_TEXT = "the words are those of Go's JSON decoder, or tell how far it has read"
+GO_TEXT = "the message comes from Go's JSON decoder, or includes its read position"
 
 # "case name #response number" -> reason. `*` is a wildcard.
 REASONS: dict[str, str | SQLiteChange] = {

@@ -79,7 +79,7 @@ class Target:
             response = self._client.send(step.method, step.target, step.body, headers)
             return response if step.until.encode() in response.body else None
 
-        return wait_until(found, what=f"{step.until!r} in the answer to {step.target}", seconds=5)
+        return wait_until(found, what=f"{step.until!r} in the response to {step.target}", seconds=5)
 
 
 def expect_success(step: Step, response: PlainResponse) -> None:

@@ -141,7 +141,7 @@ class TestSources:
                 assert read_all(upload) == database.read_bytes()
             assert source.file.name == str(database)
         assert reports[0] == (0, upload.size)
-        assert all(done < upload.size for done, _ in reports), "the last piece has not left yet"
+        assert all(done < upload.size for done, _ in reports), "the last chunk is still unsent"
 
     @pytest.mark.parametrize("how", ["gzip", "stream", "gzip stream", "pipe", "gzip by name"])
     def test_streams_pipes_and_gzip_files_are_copied(

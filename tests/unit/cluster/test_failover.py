@@ -337,7 +337,7 @@ class TestStatuses:
 def outcome_of(
     text: str, *, repeatable: bool, then: CannedReply | None = None, **options: Any
 ) -> str:
-    """Return the exception name for an HTTP 200 response with this error, or "answered"."""
+    """Return the exception name for an HTTP 200 response with this error, or "succeeded"."""
     nodes = Nodes(failed_request(text), *([then] * 9 if then else []))
     flow = send_statements(
         session(**options),
@@ -350,7 +350,7 @@ def outcome_of(
         nodes.run(flow)
     except Error as error:
         return type(error).__name__
-    return "answered"
+    return "succeeded"
 
 
 AMBIGUOUS = [
@@ -374,7 +374,7 @@ class TestFailedCalls:
 
     @pytest.mark.parametrize("text", AMBIGUOUS[:-2])
     def test_read_is_retried_after_an_internode_error(self, text: str) -> None:
-        assert outcome_of(text, repeatable=True, then=results({})) == "answered"
+        assert outcome_of(text, repeatable=True, then=results({})) == "succeeded"
 
     @pytest.mark.parametrize("text", AMBIGUOUS[-2:])
     def test_other_failures_of_a_read(self, text: str) -> None:
@@ -383,11 +383,11 @@ class TestFailedCalls:
     @pytest.mark.parametrize("repeatable", [False, True])
     def test_step_down_is_waited_out(self, repeatable: bool) -> None:
         text = "leadership transfer in progress"
-        assert outcome_of(text, repeatable=repeatable, then=results({})) == "answered"
+        assert outcome_of(text, repeatable=repeatable, then=results({})) == "succeeded"
 
     @pytest.mark.parametrize("repeatable", [False, True])
     def test_node_that_starts_is_waited_for(self, repeatable: bool) -> None:
-        assert outcome_of("store not open", repeatable=repeatable, then=results({})) == "answered"
+        assert outcome_of("store not open", repeatable=repeatable, then=results({})) == "succeeded"
 
     @pytest.mark.parametrize("repeatable", [False, True])
     def test_database_errors_keep_their_class(self, repeatable: bool) -> None:

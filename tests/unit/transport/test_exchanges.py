@@ -419,7 +419,7 @@ class TestNotSent:
 FORK = """
 import os, sys
 import pyrqlite
-url = sys.argv[1] + "?exactly_once=false"  # the server has the same answer to all requests
+url = sys.argv[1] + "?exactly_once=false"  # every request gets the same response
 connection = pyrqlite.connect(url, autocommit=True)
 connection.execute("REINDEX parent")
 child = os.fork()

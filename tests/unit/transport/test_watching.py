@@ -151,7 +151,7 @@ def test_new_socket(make: MakeTransport, why: str, monkeypatch: pytest.MonkeyPat
         transport.close()
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="the options are those of Linux")
+@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket options")
 def test_tcp_keepalive_is_enabled(make: MakeTransport, name: str) -> None:
     with mock.patch.object(socket.socket, "setsockopt") as spy:
         send_watched(make, Watch(name, True), respond(b""))

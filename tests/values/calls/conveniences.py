@@ -77,7 +77,7 @@ def scripts(module: Any, connection: Any) -> Observed:
 
 @call(
     differs(
-        "a script is all or nothing: one request, one transaction; sqlite3 keeps what was before the failure",
+        "a script is atomic; sqlite3 keeps the statements before the failure",
         _0=[],
     )
 )

@@ -59,7 +59,7 @@ SELECT x'0'
 
 @call(
     differs(
-        "the collation is looked for, and parameters are counted, before SQLite reads the rest",
+        "collations and parameter counts are checked before SQLite parses the statement",
         _23="OperationalError",
         _27="ProgrammingError",
         _34="ProgrammingError",
@@ -133,7 +133,7 @@ def failures_at_run_time(module: Any, connection: Any) -> Observed:
     return errors_of(connection, statements)
 
 
-@call(differs("an empty statement behind the one is no second one", _6="no error"))
+@call(differs("a trailing empty statement does not count as a second statement", _6="no error"))
 def misuse(module: Any, connection: Any) -> Observed:
     cursor = connection.cursor()
     seen = [
@@ -177,7 +177,7 @@ def closed_connection(module: Any, connection: Any) -> Observed:
     ]
 
 
-@call(differs("rows that have arrived stay there when the connection is closed", _0="no error"))
+@call(differs("buffered rows remain available after the connection is closed", _0="no error"))
 def fetching_behind_a_closed_connection(module: Any, connection: Any) -> Observed:
     cursor = connection.execute("SELECT 1")
     connection.close()

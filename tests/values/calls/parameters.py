@@ -45,7 +45,7 @@ def parameters(module: Any, connection: Any) -> Observed:
 
 @call(
     differs(
-        "a text is hardly ever meant as a sequence of parameters",
+        "a string is rarely intended as a sequence of parameters",
         _0="ProgrammingError",
         _1="ProgrammingError",
         _2="ProgrammingError",
@@ -62,7 +62,7 @@ def texts_as_parameters(module: Any, connection: Any) -> Observed:
 
 @call(
     differs(
-        "`:1` is PEP 249's style numeric, which takes a sequence; sqlite3 sees a name in it, and binds by place",
+        "`:1` is PEP 249's numeric style; sqlite3 treats it as a name and binds by position",
         _0=[("b", "a")],
     )
 )
@@ -75,7 +75,7 @@ def numeric_style(module: Any, connection: Any) -> Observed:
 
 @call(
     differs(
-        "names want a mapping; sqlite3 binds them by place, and has deprecated that",
+        "named placeholders need a mapping; sqlite3 binds them by position, which is deprecated",
         _0="ProgrammingError",
     )
 )
@@ -127,7 +127,7 @@ def adapted_parameters(module: Any, connection: Any) -> Observed:
 
 @call(
     differs(
-        "adapters are there for Decimal, time and UUID as well, as users of sqlite3 write them",
+        "the driver also has adapters for Decimal, time and UUID",
         _0=("1.50", "text"),
     )
 )

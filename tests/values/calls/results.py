@@ -174,7 +174,7 @@ def many(module: Any, connection: Any) -> Observed:
 
 @call(
     differs(
-        "executemany is all or nothing: one request; sqlite3 keeps the rows before the failing one",
+        "executemany is atomic; sqlite3 keeps the rows before the failing row",
         _1=[(1,)],
     )
 )
