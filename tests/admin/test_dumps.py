@@ -64,7 +64,7 @@ QUERIES = (
 
 
 def given(connection: Connection, script: str) -> apsw.Connection:
-    """Give the server the database that the script makes, and return it as the oracle."""
+    """Build a database from `script`, load it into the server, and return it as the oracle."""
     oracle = apsw.Connection(":memory:")
     oracle.execute(script)
     connection.admin.load(io.BytesIO(oracle.serialize("main")))
@@ -126,7 +126,7 @@ def test_reals_are_exact(server: RunningServer, connect: Connect, tmp_path: Path
         assert [*map(repr, copy.execute("SELECT a FROM t").get)] == [*map(repr, values)]
 
 
-def test_some_tables(connect: Connect) -> None:
+def test_dump_of_selected_tables(connect: Connect) -> None:
     connection, copy = connect(":memory:"), apsw.Connection(":memory:")
     given(connection, SCHEMA)
     connection.admin.track("posts")
@@ -138,7 +138,7 @@ def test_some_tables(connect: Connect) -> None:
         dumped(connection, "posts", "nope")
 
 
-def test_rows_that_would_not_restore(
+def test_dump_that_cannot_be_restored_is_refused(
     rqlited_factory: NodeFactory, connect: Connect, tmp_path: Path
 ) -> None:
     connection = connect(rqlited_factory().url)
@@ -184,7 +184,7 @@ CREATE TABLE parent (id INTEGER PRIMARY KEY); INSERT INTO parent VALUES (1), (2)
 
 
 def load_twice(connection: Connection) -> None:
-    """Delete a parent after a load that succeeds, and one after a load that fails."""
+    """Delete one parent row after a successful load, and another after a failed load."""
     load(connection, f"{FAMILY} PRAGMA main.'foreign_keys'(1); -- {'€' * 50_000}")
     connection.execute("DELETE FROM parent WHERE id = 1")
     with pytest.raises(ProgrammingError, match=r"already exists.*nothing was applied"):
@@ -201,7 +201,7 @@ def test_foreign_keys_stay_as_they_were(connect: Connect, io_mode: IOMode, fk: b
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fk", [False, True])
-def test_on_all_nodes_and_after_a_restart(
+def test_nodes_agree_after_a_load_and_a_restart(
     cluster_factory: ClusterFactory, connect: Connect, fk: bool
 ) -> None:
     cluster = cluster_factory(3, NodeOptions(foreign_keys=fk))

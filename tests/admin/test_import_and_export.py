@@ -47,7 +47,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def write(script: str, name: str = "app.db") -> str:
-    """Run a script on a file, as a program with a function, a collation and a tokenizer of its own."""
+    """Run a script on a file, with an application-defined function, collation and tokenizer."""
     with closing(apsw.Connection(name)) as database, database:
         database.create_scalar_function("slug", lambda *values: values[0], deterministic=True)
         database.create_collation("backwards", lambda a, b: (a < b) - (a > b))
@@ -82,7 +82,7 @@ def test_load_and_export_round_trip(
 
 
 @pytest.mark.parametrize(
-    ("schema", "said", "code"),
+    ("schema", "message", "code"),
     [
         (
             "CREATE TRIGGER g AFTER INSERT ON t BEGIN UPDATE t SET a = datetime(); END",
@@ -117,11 +117,11 @@ def test_load_and_export_round_trip(
     ],
 )
 def test_load_reports_preflight_issues(
-    server: RunningServer, connect: Connect, capsys: Output, schema: str, said: str, code: int
+    server: RunningServer, connect: Connect, capsys: Output, schema: str, message: str, code: int
 ) -> None:
     file = write(f"CREATE TABLE t (a PRIMARY KEY); INSERT INTO t VALUES ('x'), ('y'); {schema}")
     assert main(["load", server.url, file, "--yes" if code else "--dry-run"]) == code
-    assert said in "".join(capsys.readouterr())
+    assert message in "".join(capsys.readouterr())
     assert (
         not connect(server.url).execute("SELECT 1 FROM sqlite_schema WHERE name = 't'").fetchall()
     )
@@ -133,7 +133,7 @@ def test_missing_function_is_accepted(server: RunningServer) -> None:
     )
 
 
-def test_wal(server: RunningServer, connect: Connect, capsys: Output) -> None:
+def test_file_in_use_in_wal_mode(server: RunningServer, connect: Connect, capsys: Output) -> None:
     with closing(apsw.Connection("app.db")) as program:
         program.pragma("journal_mode", "wal")
         program.execute("CREATE TABLE t (a); INSERT INTO t VALUES (1); BEGIN; DELETE FROM t")
@@ -156,7 +156,9 @@ def test_wal(server: RunningServer, connect: Connect, capsys: Output) -> None:
         ("DROP TABLE stock", ["sqlite_schema", "stock"]),
     ],
 )
-def test_differences(server: RunningServer, capsys: Output, change: str, tables: list[str]) -> None:
+def test_compare_lists_the_tables_that_differ(
+    server: RunningServer, capsys: Output, change: str, tables: list[str]
+) -> None:
     assert main(["load", server.url, write(SHOP)]) == 0
     assert main(["compare", server.url, write(change)]) == 1
     lines = capsys.readouterr().out.splitlines()
@@ -184,7 +186,7 @@ def test_bad_files_leave_the_old_data(server: RunningServer) -> None:
 
 @pytest.mark.parametrize("command", ["load", "boot"])
 @pytest.mark.parametrize(
-    ("owner", "method", "said", "kept"),
+    ("owner", "method", "message", "kept"),
     [
         (FileUpload, "read", "Nothing was changed", "old.db"),
         (FileUpload, "finish", "all of the old data or all of the new", "app.db"),
@@ -197,13 +199,13 @@ def test_ctrl_c(
     command: str,
     owner: type,
     method: str,
-    said: str,
+    message: str,
     kept: str,
 ) -> None:
     original = getattr(owner, method)
 
     def interrupt(self: FileUpload, *arguments: object, **_: object) -> object:
-        if method == "read" and self.left == self.size:  # the first piece is sent
+        if method == "read" and self.left == self.size:  # let the first chunk through
             return original(self, *arguments)
         raise KeyboardInterrupt
 
@@ -211,12 +213,12 @@ def test_ctrl_c(
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(owner, method, interrupt)
         assert main([command, server.url, write(SHOP), "--yes"]) == 130
-    assert said in capsys.readouterr().err
+    assert message in capsys.readouterr().err
     assert main(["compare", server.url, kept]) == 0
 
 
 @pytest.mark.parametrize(
-    ("said", "is_applied", "uploads", "code"),
+    ("message", "is_applied", "uploads", "code"),
     [
         ("store not ready", False, 2, 0),
         ("leadership lost while committing log", True, 1, 0),
@@ -226,7 +228,7 @@ def test_ctrl_c(
 def test_election_during_the_load(
     server: RunningServer,
     monkeypatch: pytest.MonkeyPatch,
-    said: str,
+    message: str,
     is_applied: bool,
     uploads: int,
     code: int,
@@ -244,7 +246,7 @@ def test_election_during_the_load(
         response = send(
             self, node, request if is_applied else request._replace(upload=None, body=b"--")
         )
-        return response._replace(status=500, body=said.encode())
+        return response._replace(status=500, body=message.encode())
 
     monkeypatch.setattr(Transfer, "send", fail_once)
     assert main(["load", server.url, write(SHOP)]) == code
@@ -261,7 +263,7 @@ def test_load_survives_one_truncated_backup(
     assert main(["load", server.url, write(SHOP)]) == 0
 
 
-def test_bar_on_a_terminal(
+def test_progress_bar_on_a_terminal(
     server: RunningServer, capsys: Output, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)

@@ -22,7 +22,7 @@ LOGIN: dict[str, Any] = {"user": "app", "password": "secret"}
 
 
 class ForeignServer(HTTPServer):
-    """Notes each request, and answers it with the status of a real node; with 401 if it is locked."""
+    """Records requests, and responds with a real node's status, or with HTTP 401 if `is_locked`."""
 
     def __init__(self, status: bytes) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
@@ -48,7 +48,7 @@ class Handler(BaseHTTPRequestHandler):
 def foreign_server(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[ForeignServer]:
-    with running_node(rqlited_binary, tmp_path_factory.mktemp("stranger")) as node:
+    with running_node(rqlited_binary, tmp_path_factory.mktemp("foreign")) as node:
         status = requests.get(f"{node.url}/status?key=store", timeout=10).content
     with ForeignServer(status) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()

@@ -43,7 +43,7 @@ USERS = (
 def secured(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory, files: Files
 ) -> Iterator[RqlitedCluster]:
-    """TLS and certificates on both sides, between the nodes too."""
+    """A cluster with mutual TLS for both client and inter-node connections."""
     between = ("-node-cert", files.cert, "-node-key", files.key, "-node-ca-cert", files.ca)
     options = NodeOptions(
         users=USERS,
@@ -101,7 +101,7 @@ class TestSecured:
         file = tmp_path / "copy"
         keeper = connect(follower.url, **transport, **options_of(files, "keeper")).admin
         keeper.backup(file)
-        # Before the load: a follower has no file for a moment when it applies that.
+        # Do this first: a follower briefly has no database file while it applies a load.
         keeper.backup(tmp_path / "own", node=follower.url)
         keeper.load(file)
         copy = sqlite3.connect(file)
@@ -145,7 +145,7 @@ class TestSecured:
         place = secured.followers()[0].http_address
         url = f"https://keeper:{quote(PASSWORD, safe='')}@{place}/?ca_cert={files.ca}"
         connection = connect(url, client_cert=files.client, log_values=True, **transport)
-        said = [repr(connection.options), repr(connection._session.cluster.transport)]
+        outputs = [repr(connection.options), repr(connection._session.cluster.transport)]
         for call in (
             lambda: connection.execute("CREATE TABLE never (a)"),
             connection.admin.leader,
@@ -155,11 +155,11 @@ class TestSecured:
             try:
                 call()
             except (OperationalError, OSError) as error:
-                said += [repr(error), str(error), repr(vars(error))]
-        said.append(caplog.text)
+                outputs += [repr(error), str(error), repr(vars(error))]
+        outputs.append(caplog.text)
         credentials = base64.b64encode(f"keeper:{PASSWORD}".encode()).decode()
         for secret in (PASSWORD, quote(PASSWORD, safe=""), credentials):
-            assert secret not in "\n".join(said)
+            assert secret not in "\n".join(outputs)
 
 
 @pytest.mark.rqlited

@@ -43,7 +43,7 @@ class Writer:
         )
 
     def wait_for(self, count: int) -> None:
-        """Wait until so many more writes were acknowledged."""
+        """Wait until the given number of additional writes have been acknowledged."""
         assert self.process.stdout is not None
         for _ in range(count):
             line = self.process.stdout.readline()
@@ -107,7 +107,7 @@ def test_the_workers_of_a_web_server_share_a_file(tmp_path: Path) -> None:
         [*command, "--log-level", "warning"], env={**os.environ, "PYTHONPATH": paths}
     )
 
-    def ask(method: str, path: str, body: bytes | None = None) -> Any:
+    def call_api(method: str, path: str, body: bytes | None = None) -> Any:
         response = send_once(f"http://127.0.0.1:{port}", method, path, body)
         assert response.status == 200, response
         return response.json
@@ -117,16 +117,16 @@ def test_the_workers_of_a_web_server_share_a_file(tmp_path: Path) -> None:
 
         def look() -> bool:
             with suppress(OSError):
-                seen.add(ask("GET", "/pid"))
+                seen.add(call_api("GET", "/pid"))
             return len(seen) == count
 
         wait_until(look)
         return seen
 
     def add(number: int) -> bool:
-        """Return whether it was acknowledged: the client of a worker that is killed gets no answer."""
+        """Return whether the write was acknowledged. A killed worker sends no response."""
         try:
-            return bool(ask("POST", "/todos", b'{"texts": ["%d"]}' % number)["added"])
+            return bool(call_api("POST", "/todos", b'{"texts": ["%d"]}' % number)["added"])
         except (OSError, HTTPException):
             return False
 
@@ -137,7 +137,7 @@ def test_the_workers_of_a_web_server_share_a_file(tmp_path: Path) -> None:
             assert next(added)
             os.kill(min(first), signal.SIGKILL)
             acknowledged = [0, *(number for number, done in enumerate(added, 1) if done)]
-        stored = [int(todo["text"]) for todo in ask("GET", "/todos")]
+        stored = [int(todo["text"]) for todo in call_api("GET", "/todos")]
         assert set(stored) >= set(acknowledged)
         assert len(stored) == len(set(stored))
         assert len(acknowledged) > 100
@@ -223,7 +223,7 @@ print("acknowledged", flush=True)
 os.kill(os.getpid(), signal.SIGKILL)
 """
     path = tmp_path / "kept"
-    # SQLite removes the write-ahead log after the last program that seems to use it.
+    # SQLite deletes the WAL when it believes that the last connection has closed.
     reader = f"import sqlite3; sqlite3.connect({str(path)!r}).execute('SELECT * FROM t').fetchall()"
     finished = subprocess.run(
         [sys.executable, "-c", script, f"file:{path}", reader],
@@ -236,6 +236,6 @@ os.kill(os.getpid(), signal.SIGKILL)
         assert connection.execute("SELECT number FROM t").fetchall() == [(1,), (2,)]
 
 
-def test_only_the_user_reads_the_password(tmp_path: Path) -> None:
+def test_only_the_owner_can_read_the_lock_file(tmp_path: Path) -> None:
     with pyrqlite.connect(f"file:{tmp_path / 'kept'}"):
         assert os.stat(tmp_path / "kept-lock").st_mode & 0o077 == 0

@@ -52,20 +52,20 @@ def tls_url(files: Files) -> Iterator[str]:
 
 @pytest.fixture
 def sockets(monkeypatch: pytest.MonkeyPatch) -> list[socket.socket]:
-    """Those that the test connects. The list of nodes is not updated meanwhile."""
+    """The sockets that the test connects. Node list updates are disabled."""
     opened, connect = [], socket.socket.connect
 
-    def note(sock: socket.socket, address: Any) -> None:
+    def record(sock: socket.socket, address: Any) -> None:
         opened.append(sock)
         connect(sock, address)
 
-    monkeypatch.setattr(socket.socket, "connect", note)
+    monkeypatch.setattr(socket.socket, "connect", record)
     monkeypatch.setattr("pyrqlite._cluster.cluster.Cluster.is_update_due", lambda *_: False)
     return opened
 
 
 def cost(work: Callable[[], object], sockets: list[socket.socket]) -> tuple[int, int, int]:
-    """Return the requests, Raft entries and new sockets of ten runs, after two others."""
+    """Count the requests, Raft entries and new sockets in ten runs, after two warm-up runs."""
     for _ in range(2):
         work()
     sockets.clear()
@@ -92,14 +92,14 @@ def test_null_pool(url: str, sockets: list[socket.socket]) -> None:
     assert cost(work, sockets) == (10, 0, 0)
 
 
-def test_connecting_takes_few_calls(url: str) -> None:
+def test_connecting_takes_few_function_calls(url: str) -> None:
     assert measure(lambda: pyrqlite.connect(url, autocommit=True).close()).calls < 50
 
 
-def test_a_loop_for_each_request(
+def test_new_event_loop_per_request(
     tls_url: str, files: Files, sockets: list[socket.socket], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Each needs a socket and compares the schema, but needs no TLS context and no entry."""
+    """Each loop needs a socket and a schema check, but no new TLS context or Raft entry."""
 
     async def work() -> None:
         async with aio.connect(tls_url, ca_cert=files.ca, autocommit=True) as connection:
@@ -120,7 +120,7 @@ def test_a_renewed_certificate(tls_url: str, files: Files, io_mode: IOMode, tmp_
         assert connection.execute("SELECT 1").fetchall() == [(1,)]
 
 
-def test_other_credentials(io_mode: IOMode, tmp_path: Path) -> None:
+def test_wrong_password_does_not_reuse_a_cached_login(io_mode: IOMode, tmp_path: Path) -> None:
     users = write_users([User("ann", "right", ("all",))], tmp_path)
     with EmbeddedServer(None, Options(auth=str(users))) as server:
         page(server.url, TABLE, io_mode, user="ann", password="right")

@@ -20,7 +20,7 @@ from tests.transactions.clients import as_another_client
 
 @pytest.fixture
 def filled(engine: Engine) -> Engine:
-    """With an author, and a counter."""
+    """An engine whose database has an author and a counter."""
     Base.metadata.create_all(engine)
     with engine.begin() as connection:
         connection.execute(insert(Author).values(id=1, name="ann"))
@@ -125,7 +125,7 @@ class TestSavepoints:
 class TestRecipes:
     @pytest.fixture
     def outside(self, filled: Engine) -> Iterator[Connection]:
-        """The transaction of a test, which is rolled back at its end."""
+        """An external transaction that is rolled back after the test."""
         with filled.connect() as connection:
             transaction = connection.begin()
             yield connection
@@ -183,12 +183,12 @@ class TestRunTransaction:
             return connection.scalar(select(Book.price))
 
     def test_threads(self, counted: Engine) -> None:
-        patient = tenacity.Retrying(
+        policy = tenacity.Retrying(
             stop=tenacity.stop_after_attempt(500), wait=tenacity.wait_random(0, 0.05)
         )
         with ThreadPoolExecutor(4) as pool:
             futures = [
-                pool.submit(run_transaction, counted, self.increment, patient) for _ in range(20)
+                pool.submit(run_transaction, counted, self.increment, policy) for _ in range(20)
             ]
             assert sorted(future.result() for future in futures) == list(range(1, 21))
         assert self.price(counted) == 20
@@ -219,7 +219,7 @@ class TestRunTransaction:
         assert attempts == [0, 10]
         assert self.price(counted) == 11
 
-    def test_gives_up(self, counted: Engine) -> None:
+    def test_raises_after_the_last_attempt(self, counted: Engine) -> None:
         def interfere() -> None:
             with counted.begin() as other:
                 self.increment(other)

@@ -21,8 +21,6 @@ from tests.dialect.models import Author, Base, Book
 
 
 class Colour(enum.Enum):
-    """For the Enum type."""
-
     RED = "r"
     GREEN = "g"
 
@@ -96,7 +94,7 @@ def test_dates_written_in_iso_format_are_parsed(engine: Engine) -> None:
 
 
 @pytest.mark.parametrize("query", ["?detect_types=3", "?detect_types=1"])
-def test_dates_of_the_driver(make_engine: MakeEngine, query: str) -> None:
+def test_dates_round_trip_with_driver_converters(make_engine: MakeEngine, query: str) -> None:
     engine = make_engine(query)
     table = Table(
         "t", MetaData(), Column("d", sa.Date), Column("t", sa.TIMESTAMP), Column("dt", sa.DateTime)
@@ -191,18 +189,18 @@ class TestKeys:
         tag = Table("tag", metadata, key, Column("name", sa.Text, unique=True))
         metadata.create_all(engine)
         add_tag = upsert(tag).on_conflict_do_update(index_elements=["name"], set_={"name": "z"})
-        with engine.begin() as first, engine.begin() as second:  # neither is a conflict
+        with engine.begin() as first, engine.begin() as second:  # neither transaction conflicts
             for number, connection in enumerate((first, second), 10):
                 result = connection.execute(insert(big).values(id=number))
                 assert result.inserted_primary_key_rows == [(number,)]
                 connection.execute(add_tag.values(name=str(number)))
         with engine.begin() as connection:
-            told = connection.execute(add_tag.values(name="new"))
+            upserted = connection.execute(add_tag.values(name="new"))
         with engine.connect() as connection:
             stored = connection.execute(select(key).where(tag.c.name == "new")).one()
-        assert told.inserted_primary_key == stored
+        assert upserted.inserted_primary_key == stored
 
-    def test_autoincrement_never_gives_a_key_twice(self, engine: Engine) -> None:
+    def test_autoincrement_never_reuses_a_key(self, engine: Engine) -> None:
         table = Table(
             "t", MetaData(), Column("id", sa.Integer, primary_key=True), sqlite_autoincrement=True
         )
@@ -256,7 +254,7 @@ class TestFunctions:
         with engine.connect() as connection:
             assert connection.execute(select(*quotients)).one() == (-2.0, 5e29, -5e29, "3.0", "3")
 
-    def test_floor_division_does_not_look_at_its_operands_text(self) -> None:
+    def test_floor_division_keeps_an_explicit_floor_call(self) -> None:
         quotient = func.FLOOR(sa.column("x"), type_=sa.Integer) // sa.column("y", sa.Integer)
         assert str(quotient.compile(dialect=sa.URL.create("rqlite").get_dialect()())) == (
             "FLOOR(x) / y"

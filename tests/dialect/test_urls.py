@@ -58,7 +58,7 @@ def test_schemes(scheme: str) -> None:
                 "scheme": "https",
             },
         ),
-        (  # what the sqlalchemy-rqlite releases knew
+        (  # options from earlier sqlalchemy-rqlite releases
             "rqlite+pyrqlite://db:4001/?detect_types=0&connect_timeout=3.0&max_redirects=5&timeout=none",
             {
                 "host": "db",
@@ -75,7 +75,7 @@ def test_server_urls(url: str, options: dict[str, Any]) -> None:
     assert arguments(url) == (None, options)
 
 
-def test_several_hosts_survive_as_text() -> None:
+def test_multiple_hosts_round_trip_through_a_url_string() -> None:
     url = URL.create("rqlite", host="a:4001,b:4003", query={"level": "none"})
     assert make_url(str(url)) == url
     assert arguments(str(url))[1] == {"host": "a:4001,b:4003", "level": "none"}
@@ -150,7 +150,7 @@ class TestInMemory:
         engine = create_engine(
             "rqlite:///:memory:", connect_args={"embedded": {"fk": True}} if enforced else {}
         )
-        if enforced:  # as many do, and where it has to be so already
+        if enforced:  # a common recipe, which works only if foreign keys are already on
 
             @event.listens_for(engine, "connect")
             def wish(connection: Any, _: object) -> None:

@@ -28,7 +28,7 @@ SERVERS = ["embedded_with_everything", "rqlited_with_keys", "embedded_server", "
     ]
 )
 def tables(request: pytest.FixtureRequest) -> Iterator[Any]:
-    """The shop on servers with and without -fk."""
+    """The `shop` tables, on servers with and without -fk."""
     server: Server = request.getfixturevalue(request.param)
     fresh(server.url)
     made = use("default", server.url)
@@ -104,7 +104,7 @@ class TestRebuild:
             Customer.objects.create(name="ann")
 
     @pytest.mark.parametrize("autocommit", [True, False])
-    def test_copies_once_beside_a_writer(
+    def test_table_is_copied_once_with_a_concurrent_writer(
         self, tables: Any, monkeypatch: pytest.MonkeyPatch, autocommit: bool
     ) -> None:
         recorder = MigrationRecorder(connection)
@@ -183,7 +183,7 @@ class TestRebuild:
 
 
 class Node(models.Model):
-    """A tree whose branches go with what they hang on."""
+    """A self-referencing model. The tests add ON DELETE actions in raw SQL."""
 
     name = models.CharField(max_length=10)
     parent = models.ForeignKey("self", models.DO_NOTHING, null=True)
@@ -221,8 +221,8 @@ DELETE FROM noted;
 OTHERS = ("twig", "leaf", "nest", "bird", "moss", "bark", "noted", "sqlite_sequence")
 
 
-def grown() -> list[Any]:
-    """All that a rebuild of the nodes has to leave alone."""
+def preserved_state() -> list[Any]:
+    """Return the rows and schema objects that a rebuild of `node` must preserve."""
     with connection.cursor() as cursor:
         cursor.execute("SELECT id, name, parent_id FROM node")
         found = [cursor.fetchall()]
@@ -234,7 +234,7 @@ def grown() -> list[Any]:
 
 
 class TestActions:
-    """Foreign keys with actions, which DROP TABLE sets off."""
+    """Foreign key actions, which DROP TABLE would trigger."""
 
     @pytest.fixture(autouse=True)
     def _tree(self, tables: Any) -> None:
@@ -243,26 +243,26 @@ class TestActions:
 
     @pytest.mark.parametrize("atomic", [True, False])
     def test_rebuild_triggers_no_actions(self, atomic: bool) -> None:
-        before = grown()
+        before = preserved_state()
         new = changed(models.CharField(max_length=90, null=True), "name")
         with connection.schema_editor(atomic=atomic) as editor:
             editor.alter_field(Node, Node._meta.get_field("name"), new)
-        assert grown() == before
+        assert preserved_state() == before
 
     def test_failed_rebuild_triggers_no_actions(self) -> None:
-        before = grown()
+        before = preserved_state()
         with connection.cursor() as cursor:
             cursor.execute("UPDATE node SET name = 'b'")
         new = changed(models.CharField(max_length=90, unique=True), "name")
         with pytest.raises(IntegrityError, match="UNIQUE"), connection.schema_editor() as editor:
             editor.alter_field(Node, Node._meta.get_field("name"), new)
-        assert grown()[1:] == before[1:]
+        assert preserved_state()[1:] == before[1:]
 
     def test_table_with_referencing_rows_cannot_be_dropped(self, tables: Any) -> None:
-        before = grown()
+        before = preserved_state()
         with pytest.raises(IntegrityError), connection.schema_editor() as editor:
             editor.delete_model(Node)
-        assert grown() == before
+        assert preserved_state() == before
 
     def test_table_without_referencing_rows_can_be_dropped(self, tables: Any) -> None:
         with connection.cursor() as cursor:
@@ -303,7 +303,7 @@ def test_check_warns_of_foreign_keys(tables: Any) -> None:
     assert all("-fk" in warning.hint for warning in found)
 
 
-def test_an_added_foreign_key_has_its_references(tables: Any) -> None:
+def test_an_added_foreign_key_gets_a_references_clause(tables: Any) -> None:
     was_enforced = tables.features.supports_foreign_keys
     key = changed(models.ForeignKey(Order, models.DO_NOTHING, null=True, related_name="+"), "last")
     key.remote_field.field_name = "id"

@@ -38,7 +38,7 @@ BOTH = ("default", "stock")
     ],
 )
 def ours(request: pytest.FixtureRequest) -> Iterator[Any]:
-    """The default database on servers without extensions, and beside it Django's own as `stock`."""
+    """The default database on a server without extensions, plus Django's SQLite as `stock`."""
     url = request.getfixturevalue(request.param).url
     fresh(url)
     made = use("default", url)
@@ -54,7 +54,7 @@ def ours(request: pytest.FixtureRequest) -> Iterator[Any]:
 
 
 def model(meta: dict[str, Any] | None = None, **fields: Any) -> Any:
-    """Return a model of the table `sample`, with a field of each type and those that are given."""
+    """Return a model for the `sample` table, with a field of each type plus the given fields."""
     options = {"app_label": "a", "apps": Apps(), "db_table": "sample", **(meta or {})}
     usual = {
         "n": models.BigIntegerField(null=True),
@@ -155,7 +155,7 @@ EXPRESSIONS: dict[str, list[Any]] = {
 
 
 class Untyped(models.Field):
-    """A column that converts no value."""
+    """A column without type affinity."""
 
     def db_type(self, connection: Any) -> str:
         return "blob"
@@ -177,14 +177,14 @@ def fill(sample: Any) -> None:
             sample.objects.using(alias).bulk_create(sample(**each) for each in ROWS)
 
 
-def ask(alias: str, sql: str) -> list[tuple[Any, ...]]:
+def fetch_all(alias: str, sql: str) -> list[tuple[Any, ...]]:
     with connections[alias].cursor() as cursor:
         return [tuple(each) for each in cursor.execute(sql).fetchall()]
 
 
 def assert_same(sql: str) -> None:
     """Assert that both databases give equal values of equal types."""
-    found, expected = ([[(v, type(v)) for v in each] for each in ask(db, sql)] for db in BOTH)
+    found, expected = ([[(v, type(v)) for v in each] for each in fetch_all(db, sql)] for db in BOTH)
     assert found == expected
 
 
@@ -266,7 +266,7 @@ def test_writes_need_no_dry_run(kind: str) -> None:
                 sample.objects.create(pk=key, **values)
             sample.objects.filter(pk=first).update(start=F("start") + DAY, x=f.Floor("x"))
 
-    write(1)  # the driver makes its own tables
+    write(1)  # the driver creates its own tables
     assert measure(lambda: write(10)).entries == 1
 
 
@@ -317,10 +317,10 @@ def test_unsupported_expression_leaves_the_schema_unchanged(
 ) -> None:
     sample = model()
     create(sample, "default")
-    before = ask("default", "SELECT sql FROM sqlite_master WHERE name LIKE '%sample'")
+    before = fetch_all("default", "SELECT sql FROM sqlite_master WHERE name LIKE '%sample'")
     with pytest.raises(NotSupportedError, match=message), ours.schema_editor() as editor:
         editor.add_field(sample, model(extra=field.clone())._meta.get_field("extra"))
-    assert ask("default", "SELECT sql FROM sqlite_master WHERE name LIKE '%sample'") == before
+    assert fetch_all("default", "SELECT sql FROM sqlite_master WHERE name LIKE '%sample'") == before
 
 
 @pytest.mark.parametrize("values", [{"name": "x" * 200}, {"x": 1e300}])
@@ -334,7 +334,7 @@ def test_a_value_beyond_the_limits_is_refused(values: dict[str, Any]) -> None:
     assert not sample.objects.exists()
 
 
-def test_functions_of_windows_and_counts() -> None:
+def test_functions_applied_to_windows_and_aggregates() -> None:
     sample = model()
     create(sample)
     fill(sample)

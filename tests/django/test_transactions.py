@@ -30,7 +30,7 @@ pytestmark = pytest.mark.usefixtures("shop")
 
 
 def in_a_thread(function: Callable[[], Any]) -> Any:
-    """Run it on connections of its own, as another client."""
+    """Run a function in another thread, so that it uses separate connections."""
     outcome: list[Any] = []
 
     def run() -> None:
@@ -182,16 +182,16 @@ class TestConflicts:
         def call(amount: int) -> int:
             return view(RequestFactory().post("/"), amount).status_code
 
-        answers: list[int] = []
+        statuses: list[int] = []
         threads = [
-            threading.Thread(target=lambda n=amount: answers.append(in_a_thread(lambda: call(n))))
+            threading.Thread(target=lambda n=amount: statuses.append(in_a_thread(lambda: call(n))))
             for amount in (10, 20)
         ]
         for thread in threads:
             thread.start()
         for thread in threads:
             thread.join()
-        assert answers == [200, 200]
+        assert statuses == [200, 200]
         assert len(attempts) == 3
         assert Customer.objects.get().balance == 70
 
@@ -201,7 +201,7 @@ class TestConflicts:
             in_a_thread(lambda: self.take(20))
         assert Customer.objects.get().balance == 70
 
-    def test_row_that_another_inserted_first_is_an_integrity_error(self) -> None:
+    def test_concurrent_duplicate_is_an_integrity_error(self) -> None:
         with pytest.raises(UniqueConflictError) as raised, transaction.atomic():
             Customer.objects.create(name="bob")
             in_a_thread(lambda: Customer.objects.create(name="bob"))
@@ -213,7 +213,7 @@ class TestConflicts:
             in_a_thread(lambda: Customer.objects.create(name="bob"))
             Customer.objects.create(name="cy")
 
-    def test_get_or_create_finds_what_another_created(
+    def test_get_or_create_finds_a_concurrently_created_row(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         ours = Customer.objects.all()
@@ -249,9 +249,9 @@ class TestRetrying:
 
         with ThreadPoolExecutor(clients) as pool:
             for name in ("ann", "bob", "cy"):
-                told = sorted(pool.map(race, [name] * clients))
+                results = sorted(pool.map(race, [name] * clients))
                 key = Customer.objects.get(name=name).pk
-                assert told == [(key, False)] * (clients - 1) + [(key, True)]
+                assert results == [(key, False)] * (clients - 1) + [(key, True)]
 
     @pytest.mark.parametrize("reaction", ["wrap", "continue", "return"])
     @pytest.mark.parametrize("statement", ["read", "write"])
@@ -294,7 +294,7 @@ class TestRetrying:
         assert attempts == [1]
         assert names() == []
 
-    def test_takes_a_view_out_of_atomic_requests(self) -> None:
+    def test_exempts_a_view_from_atomic_requests(self) -> None:
         view = retry_on_conflict(lambda request: HttpResponse())
         assert view._non_atomic_requests == {"default"}  # type: ignore[attr-defined]
 
@@ -336,7 +336,7 @@ class TestSelectForUpdate:
             assert in_a_thread(transaction.atomic(pay)) is None
         assert not unpaid.exists()
 
-    def test_others_wait(self) -> None:
+    def test_concurrent_transactions_wait_for_the_lock(self) -> None:
         Customer.objects.create(name="ann", balance=100)
 
         def take() -> None:
@@ -354,7 +354,7 @@ class TestSelectForUpdate:
 
     @pytest.mark.parametrize("mode", ["immediate", "EXCLUSIVE"])
     def test_transaction_mode(self, mode: str, url: str) -> None:
-        """Then all transactions wait for each other, and the rows need no lock."""
+        """In this mode transactions run one at a time, so no row lock is needed."""
         assert use("default", url, transaction_mode=mode).transaction_mode is None
         Customer.objects.create(name="ann", balance=100)
         assert connection.transaction_mode == mode.upper()

@@ -17,7 +17,7 @@ from pyrqlite import aio
 PAGE = (Path(__file__).parents[2] / "docs/api.md").read_text()
 DOCUMENTED = re.findall(r"^(?:\.\. \w+::| +) (pyrqlite\.[\w.]+)$", PAGE, re.MULTILINE)
 WITH_MEMBERS = re.findall(r"autoclass:: (\S+)\n +:members:", PAGE)
-# The interfaces of `sqlite3` and of version 2 have pages of their own.
+# The `sqlite3` and version 2 interfaces are documented on separate pages.
 KEPT = {"sqlite3", "dbapi2", "connections", "cursors", "constants", "exceptions", "extensions"}
 # These import the package of the same name.
 OPTIONAL = {"harlequin", "opentelemetry"}
@@ -29,7 +29,7 @@ MODULES = [
 
 
 @pytest.mark.parametrize("module", ["pyrqlite", *MODULES])
-def test_the_page_has_what_a_module_exports(module: str) -> None:
+def test_page_lists_all_module_exports(module: str) -> None:
     package, _, last = module.rpartition(".")
     if last in OPTIONAL:
         pytest.importorskip(last)
@@ -45,7 +45,7 @@ def test_the_page_has_what_a_module_exports(module: str) -> None:
 
 @pytest.mark.parametrize("name", WITH_MEMBERS)
 def test_methods_have_docstrings(name: str) -> None:
-    """The page leaves out those that have none."""
+    """The reference omits methods without a docstring."""
     members = inspect.getmembers(
         resolve_name(name), lambda each: inspect.isfunction(each) or isinstance(each, property)
     )
@@ -53,7 +53,7 @@ def test_methods_have_docstrings(name: str) -> None:
 
 
 @pytest.mark.parametrize("framework", ["django", "sqlalchemy"])
-def test_the_page_has_the_names_for_a_framework(framework: str) -> None:
+def test_page_lists_all_framework_exports(framework: str) -> None:
     pytest.importorskip(framework)
     package = f"{framework}_rqlite"
     module = import_module(package)

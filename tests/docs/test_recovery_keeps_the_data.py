@@ -73,14 +73,16 @@ def test_one_node_is_left(has_restarted: bool, rqlited_binary: Path, tmp_path: P
 
         title = (GUIDES / "recover.md").read_text().rpartition("\n## ")[2].splitlines()[0]
         wait_until(lambda: title in diagnosis(), what="the advice to read the guide")
-        said = diagnosis()
-        assert f"No node responds at {addresses[1]}, {addresses[2]}" in said.replace("http://", "")
-        assert "pyrqlite remove" not in said
+        output = diagnosis()
+        assert f"No node responds at {addresses[1]}, {addresses[2]}" in output.replace(
+            "http://", ""
+        )
+        assert "pyrqlite remove" not in output
 
         operator.follow(Step("", "sh", here(save)))
         start(1)
         wait_until(lambda: has_data(1), what="the data on the second node", seconds=60)
-        # Its exit code tells that the third node is still missing.
+        # The exit code reports that the third node is still missing.
         operator.follow(Step("", "sh", f"{here(list_nodes).strip()} || true"))
         assert "  leader  " in str(operator.printed)
         start(2)

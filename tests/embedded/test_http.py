@@ -10,17 +10,17 @@ from unittest.mock import Mock
 import pytest
 
 from rqlite_embedded import EmbeddedServer, Options, http
-from tests.embedded.asking import Ask
+from tests.embedded.api_client import ApiClient
 from tests.support.plain_http import send_once
 
 HOST = b"Host: x\r\n"
 SELECT = b'["SELECT 1"]'
-ANSWER = b'{"results":[{"columns":["1"],"types":["integer"],"values":[[1]]}]}'
+RESPONSE_BODY = b'{"results":[{"columns":["1"],"types":["integer"],"values":[[1]]}]}'
 PING = b"GET /readyz?noleader HTTP/1.1\r\n" + HOST + b"\r\n"
 
 
 class Wire:
-    """A connection, byte by byte."""
+    """A raw socket connection to the server."""
 
     def __init__(self, port: int) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port), timeout=10)
@@ -40,7 +40,7 @@ class Wire:
         return data
 
     def read_all(self) -> bytes:
-        """What comes until the server closes."""
+        """Read until the server closes the connection."""
         data = b""
         while received := self.socket.recv(65536):
             data += received
@@ -73,20 +73,20 @@ def test_requests_in_one_packet(wire: Wire) -> None:
 def test_a_request_byte_by_byte(wire: Wire) -> None:
     for byte in post(SELECT):
         wire.send(bytes([byte]))
-    assert wire.read_until(ANSWER).startswith(b"HTTP/1.1 200 OK\r\n")
+    assert wire.read_until(RESPONSE_BODY).startswith(b"HTTP/1.1 200 OK\r\n")
 
 
-def test_chunks(wire: Wire) -> None:
+def test_chunked_request_body(wire: Wire) -> None:
     chunked = b"Transfer-Encoding: chunked"
     for chunks in (
         b'5\r\n["sel\r\n7;x=y\r\nect 1"]\r\n0\r\nX: y\r\n\r\n',
         b'C\r\n["select 1"]\r\n0\r\n\r\n',
     ):
         wire.send(post(chunks, chunked))
-        assert wire.read_until(ANSWER).startswith(b"HTTP/1.1 200 OK\r\n")
+        assert wire.read_until(RESPONSE_BODY).startswith(b"HTTP/1.1 200 OK\r\n")
     for byte in post(b'c\r\n["select 1"]\r\n0\r\n\r\n', chunked):
         wire.send(bytes([byte]))
-    wire.read_until(ANSWER)
+    wire.read_until(RESPONSE_BODY)
 
 
 def test_continue(wire: Wire) -> None:
@@ -94,10 +94,10 @@ def test_continue(wire: Wire) -> None:
     wire.send(head)
     assert wire.read_until(b"\r\n\r\n") == b"HTTP/1.1 100 Continue\r\n\r\n"
     wire.send(SELECT)
-    wire.read_until(ANSWER)
+    wire.read_until(RESPONSE_BODY)
 
 
-def test_old_clients(wire: Wire) -> None:
+def test_http_1_0_clients(wire: Wire) -> None:
     wire.send(b"GET /readyz?noleader HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
     reply = wire.read_until(b"[+]node ok")
     assert reply.startswith(b"HTTP/1.0 200 OK\r\n")
@@ -131,7 +131,7 @@ def test_malformed_requests(wire: Wire, request_: bytes, status: int) -> None:
 
 def test_upgrade_header_is_ignored(wire: Wire) -> None:
     wire.send(post(SELECT, b"Connection: Upgrade, HTTP2-Settings", b"Upgrade: h2c"))
-    wire.read_until(ANSWER)
+    wire.read_until(RESPONSE_BODY)
 
 
 def test_absolute_form_request_target(wire: Wire) -> None:
@@ -139,7 +139,7 @@ def test_absolute_form_request_target(wire: Wire) -> None:
     wire.read_until(b"[+]node ok")
 
 
-def test_long_header_whitespace_does_not_block_the_server(wire: Wire, remote: Ask) -> None:
+def test_long_header_whitespace_does_not_block_the_server(wire: Wire, remote: ApiClient) -> None:
     wire.send(b"GET /readyz?noleader HTTP/1.1\r\nA:" + b" " * 60_000 + b"x\r\n")
     assert remote.query("SELECT 1").values == [[1]]
     wire.send(b"\r\n")
@@ -155,7 +155,7 @@ def test_partial_request_times_out(
     assert wire.read_all() == b""
 
 
-def test_silent_clients_lock_nobody_out(
+def test_idle_clients_are_evicted_at_the_connection_limit(
     monkeypatch: pytest.MonkeyPatch, served: EmbeddedServer
 ) -> None:
     monkeypatch.setattr(http, "_MAX_CONNECTIONS", 5)
@@ -217,7 +217,7 @@ def test_allowed_origin() -> None:
     with EmbeddedServer(None, Options(allow_origin="http://example.org")) as server:
         wire = Wire(server.port)
         wire.send(post(SELECT, PAGE, b"Connection: close"))
-        assert wire.read_all().endswith(ANSWER)
+        assert wire.read_all().endswith(RESPONSE_BODY)
         wire.socket.close()
 
 
@@ -227,14 +227,14 @@ def test_truncated_headers_get_no_response(wire: Wire) -> None:
     assert wire.read_all() == b""
 
 
-def test_the_last_request_of_a_client_is_answered(wire: Wire) -> None:
+def test_half_closed_client_gets_all_responses(wire: Wire) -> None:
     wire.send(post(b'["CREATE TABLE t (a)"]', path=b"/db/execute") + PING)
     wire.end()
     reply = wire.read_all()
     assert reply.count(b"HTTP/1.1 200 OK") == 2
 
 
-def test_large_heads_and_bodies(remote: Ask) -> None:
+def test_large_headers_and_bodies(remote: ApiClient) -> None:
     sql = "SELECT length('" + "x" * 60_000 + "')"
     assert remote("GET", "/db/query?q=" + sql.replace(" ", "%20")).values == [[60_000]]
     text = "é" * 3_000_000
@@ -245,7 +245,7 @@ def test_large_heads_and_bodies(remote: Ask) -> None:
     ]
 
 
-def test_slow_and_silent_clients_harm_nobody(served: EmbeddedServer, remote: Ask) -> None:
+def test_stalled_clients_do_not_block_others(served: EmbeddedServer, remote: ApiClient) -> None:
     wires = [Wire(served.port) for _ in range(50)]
     try:
         for number, wire in enumerate(wires):
@@ -262,14 +262,14 @@ def test_slow_and_silent_clients_harm_nobody(served: EmbeddedServer, remote: Ask
     assert remote.query("SELECT 1").values == [[1]]
 
 
-def test_a_server_stops_in_spite_of_silent_clients(served: EmbeddedServer) -> None:
+def test_stalled_clients_do_not_block_shutdown(served: EmbeddedServer) -> None:
     idle = [Wire(served.port) for _ in range(3)]
     idle[0].send(PING[:10])
     idle[1].send(post(SELECT)[:-3])
     assert send_once(served.url, "GET", "/readyz").status == 200
     served.stop()
     for wire in idle:
-        # Whoever is sending a request just now learns that it will not be run.
+        # A client with a partial request is told that the request will not run.
         assert wire.read_all().endswith(b"\r\n\r\nleader not found\n")
         wire.socket.close()
     with pytest.raises(OSError, match="refused"):
@@ -283,7 +283,7 @@ def test_trailers_have_a_limit(wire: Wire, chunk: bytes) -> None:
     assert wire.read_all().startswith(b"HTTP/1.1 431 ")
 
 
-def test_clients_that_do_not_read_their_refusals_lock_nobody_out(
+def test_unread_error_response_does_not_block_others(
     monkeypatch: pytest.MonkeyPatch, served: EmbeddedServer, wire: Wire
 ) -> None:
     send, blocked = http.ClientConnection._send, threading.Event()

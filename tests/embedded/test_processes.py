@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from rqlite_embedded import DatabaseInUse, EmbeddedServer, open_database
-from tests.embedded.asking import in_process
+from tests.embedded.api_client import in_process
 from tests.embedded.kills import end_under_load, stored
 from tests.embedded.processes import process, wait_until
 from tests.support.plain_http import PlainClient, send_once
@@ -51,7 +51,7 @@ def test_log_index_increases_across_restarts(tmp_path: Path) -> None:
 
 
 def test_signal_during_startup_exits_cleanly(tmp_path: Path) -> None:
-    """A supervisor may send one as soon as the port answers."""
+    """A supervisor may send a signal as soon as the port accepts connections."""
     program = """
 import signal, sys
 from rqlite_embedded import EmbeddedServer, cli
@@ -108,12 +108,12 @@ def test_sigterm_ends_a_busy_server(tmp_path: Path) -> None:
             wait_until(lambda: "queries" in client.send("GET", "/debug/vars").json["http"])
         server.send_signal(signal.SIGTERM)
         assert server.wait(20) == 0
-        with pytest.raises(RemoteDisconnected):  # an error would seem to be one of the statement
+        with pytest.raises(RemoteDisconnected):  # a response would suggest a SQL error
             long.result(20)
     assert not (tmp_path / "db.sqlite-wal").exists()
 
 
-# SQLite does not look for an interrupt inside of a function; this one takes many minutes.
+# SQLite does not check for interrupts inside a function, and this call takes many minutes.
 STUCK = "SELECT instr(zeroblob(30000000), CAST(zeroblob(1000000) || x'01' AS BLOB))"
 
 
@@ -138,14 +138,14 @@ def test_a_signal_ends_a_server_that_cannot_be_interrupted(
                 assert reply.json["results"][0]["values"] == [[1]]
             server.send_signal(number)
             assert server.wait(10) == 0
-            with pytest.raises(ConnectionError):  # the statement has run until the end
+            with pytest.raises(ConnectionError):  # the statement was still running at exit
                 stuck.getresponse()
     with process(tmp_path) as (_, url):
         reply = send_once(url, "POST", "/db/query", count)
         assert reply.json["results"][0]["values"] == [[1]]
 
 
-def test_a_directory_and_a_file(tmp_path: Path) -> None:
+def test_data_directory_can_be_reopened_as_a_file(tmp_path: Path) -> None:
     directory = tmp_path / "deep" / "data"
     for _ in range(2):
         with EmbeddedServer(directory) as server:

@@ -122,19 +122,19 @@ def test_writes_without_fk(server: RunningServer) -> None:
     compare(server.url, ["PRAGMA foreign_keys", "BEGIN", "PRAGMA foreign_keys = 1", "END", *WRITES])
 
 
-def test_the_pragma(fk_server: str) -> None:
-    ask = ["PRAGMA foreign_keys", "SELECT * FROM pragma_foreign_keys"]
+def test_foreign_keys_pragma_matches_sqlite(fk_server: str) -> None:
+    show = ["PRAGMA foreign_keys", "SELECT * FROM pragma_foreign_keys"]
     on, off = "PRAGMA foreign_keys = ON", "PRAGMA foreign_keys = OFF"
     delete = "DELETE FROM feed WHERE url = '{}'".format
-    steps = [*ask, "BEGIN", on, *ask, delete("a"), "COMMIT", *ask]
-    steps += [on, *ask, delete("b"), "BEGIN", off, *ask, delete("c"), "COMMIT", off, *ask]
-    steps += [f"{delete('d')}; {on}; {delete('e')}; BEGIN; {off}; {delete('f')}; COMMIT", *ask]
+    steps = [*show, "BEGIN", on, *show, delete("a"), "COMMIT", *show]
+    steps += [on, *show, delete("b"), "BEGIN", off, *show, delete("c"), "COMMIT", off, *show]
+    steps += [f"{delete('d')}; {on}; {delete('e')}; BEGIN; {off}; {delete('f')}; COMMIT", *show]
     compare(fk_server, steps)
 
 
 @pytest.fixture
 def url() -> Iterator[str]:
-    """A server with -fk and these tables."""
+    """A server with -fk and this module's tables."""
     with EmbeddedServer(None, Options(fk=True)) as server:
         with closing(sqlite3.connect(server.url)) as connection:
             connection.executescript(FEEDS)
@@ -160,7 +160,7 @@ def test_autocommit_false_is_always_in_a_transaction(url: str) -> None:
 
 
 @pytest.mark.parametrize("way", ["autocommit", "returning", "script", "transaction"])
-def test_a_key_that_another_program_has_just_added(url: str, way: str) -> None:
+def test_foreign_key_just_added_by_another_client(url: str, way: str) -> None:
     with closing(sqlite3.connect(url, isolation_level=None, exactly_once=False)) as connection:
         connection.execute("CREATE TABLE late (id INTEGER PRIMARY KEY)")
         connection.execute("INSERT INTO late VALUES (1)")
@@ -186,7 +186,9 @@ def test_a_key_that_another_program_has_just_added(url: str, way: str) -> None:
 
 @pytest.mark.parametrize("isolation_level", [None, ""])
 @pytest.mark.usefixtures("fake_clock")
-def test_a_write_that_no_key_touches_costs_no_more(url: str, isolation_level: str | None) -> None:
+def test_writes_unaffected_by_foreign_keys_cost_no_extra(
+    url: str, isolation_level: str | None
+) -> None:
     def cost(pragma: str, number: int) -> tuple[int, int]:
         calls: list[events.Call] = []
         with closing(sqlite3.connect(url, isolation_level=isolation_level)) as connection:
@@ -237,13 +239,13 @@ def test_sqlalchemy(url: str, is_async: bool, scheme: str, pragma: bool, left: i
 
 
 def test_write_timestamp_is_found_with_foreign_keys_off() -> None:
-    # By this time a later read finds out whether its node has the write.
-    note = version_table.check_and_record(frozenset(), {}, 7, None)
-    wire_statements, index = KEYS_OFF.wire_statements([[note]]), len(KEYS_OFF.before)
+    # A later read uses this timestamp to check whether its node has applied the write.
+    bump = version_table.check_and_record(frozenset(), {}, 7, None)
+    wire_statements, index = KEYS_OFF.wire_statements([[bump]]), len(KEYS_OFF.before)
     done, failed = (WireResult(None, [], [], None, 0, error) for error in (None, "failed"))
-    assert version_table.written_time(note, index, [done] * len(wire_statements)) == 7
+    assert version_table.written_time(bump, index, [done] * len(wire_statements)) == 7
     assert (
-        version_table.written_time(note, index, [failed] * (len(wire_statements) - 1) + [done]) == 0
+        version_table.written_time(bump, index, [failed] * (len(wire_statements) - 1) + [done]) == 0
     )
 
 

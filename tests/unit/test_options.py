@@ -131,7 +131,7 @@ class TestAddresses:
     @pytest.mark.parametrize(
         "url", ["http://h:4001/database", "http://h/db/query", "http://h/#part"]
     )
-    def test_a_path_would_be_lost(self, url: str) -> None:
+    def test_url_with_a_path_is_refused(self, url: str) -> None:
         with pytest.raises(InterfaceError):
             nodes(url)
 
@@ -188,13 +188,13 @@ class TestCredentials:
         with pytest.raises(InterfaceError):
             header_of(user="a:b", password="c")
 
-    def test_password_without_user_is_an_oversight(self) -> None:
+    def test_password_without_user_is_refused(self) -> None:
         with pytest.raises(InterfaceError):
             header_of(password="c")
 
 
 def header_of(**keywords: Any) -> str | None:
-    """The Authorization header that goes out."""
+    """Return the Authorization header that is sent."""
     seen: list[str | None] = []
 
     class Session(requests.Session):
@@ -289,7 +289,7 @@ class TestUrlOptions:
             "max_request_bytes=-5",
         ],
     )
-    def test_bad_ones(self, query: str) -> None:
+    def test_invalid_url_options(self, query: str) -> None:
         with pytest.raises(InterfaceError):
             pyrqlite.connect(f"http://h/?{query}")
 
@@ -343,7 +343,7 @@ class TestChecks:
 
     @pytest.mark.parametrize("value", [1, 0.5, 1.5, 0.0004, 1e-6, 86400])
     def test_durations_in_seconds(self, value: float) -> None:
-        """Never 0: the server takes that for no bound."""
+        """The server would treat 0 as no limit."""
         number, unit = re.fullmatch(r"([0-9.]+)(ns|us|ms|s)", duration(value)).groups()  # type: ignore[union-attr]
         assert float(number) * {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1}[unit] == pytest.approx(
             value
@@ -376,7 +376,7 @@ class TestChecks:
         }
 
     @pytest.mark.parametrize("name", ["retry", "exactly_once_retry"])
-    def test_policies_that_cannot_be_followed(self, name: str) -> None:
+    def test_invalid_retry_policies(self, name: str) -> None:
         awaited: dict[str, Any] = {name: tenacity.AsyncRetrying()}
         with pytest.raises(InterfaceError, match=f"{name} .* also works with asyncio"):
             options(**awaited)
@@ -400,7 +400,7 @@ class TestChecks:
 
 
 class TestSecrets:
-    """Passwords stay out of everything that is printed."""
+    """Passwords never appear in reprs, errors or logs."""
 
     @pytest.mark.parametrize(
         "url",
@@ -425,7 +425,7 @@ class TestSecrets:
         ],
     )
     def test_url_errors_hide_secrets(self, url: str) -> None:
-        """Some of these can be read as the user meant them; the others are refused without a quotation."""
+        """Each URL is either parsed as intended, or refused without being quoted in the error."""
         try:
             found = options(url)
             found.nodes()

@@ -33,7 +33,7 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.errors import NoLeaderError
 from pyrqlite.node import Node
-from tests.unit.nodes import Answering, Nodes, attempts, cluster, no_leader, results, session
+from tests.unit.nodes import CannedReply, Nodes, attempts, cluster, no_leader, results, session
 
 NODES = [Node("http", name, 4001) for name in "abc"]
 GET = Request("GET", "/status", None, RequestKind.ADMIN, 0.9)
@@ -41,7 +41,7 @@ WRITE = Request("POST", "/db/execute", b"[]", RequestKind.WRITE, 3.0, wants_redi
 OK = results({"rows_affected": 1})
 
 
-def ask_all(seconds: float, wanted: int) -> Flow[list[SendResult]]:
+def send_to_all(seconds: float, wanted: int) -> Flow[list[SendResult]]:
     def enough(arrivals: Sequence[SendResult]) -> bool:
         return len(arrivals) >= wanted
 
@@ -49,17 +49,15 @@ def ask_all(seconds: float, wanted: int) -> Flow[list[SendResult]]:
     return arrivals
 
 
-class TestTogether:
-    """Requests that are sent at once."""
-
-    def test_run_side_by_side(self) -> None:
+class TestConcurrentRequests:
+    def test_requests_run_concurrently(self) -> None:
         barrier = threading.Barrier(3)
 
         def send(node: Node, request: Request) -> Response:
             barrier.wait(10)
             return Response(200, {}, node.host.encode(), node)
 
-        arrivals = run(ask_all(10.0, 3), send)
+        arrivals = run(send_to_all(10.0, 3), send)
         assert sorted(arrival.node.host for arrival in arrivals) == ["a", "b", "c"]
         assert all(arrival.seconds >= 0 for arrival in arrivals)
 
@@ -71,7 +69,7 @@ class TestTogether:
                 release.wait(10)
             return Response(200, {}, b"", node)
 
-        arrivals = run(ask_all(10.0, 1), send)
+        arrivals = run(send_to_all(10.0, 1), send)
         release.set()
         assert [arrival.node.host for arrival in arrivals] == ["b"]
 
@@ -82,7 +80,7 @@ class TestTogether:
             release.wait(10)
             return Response(200, {}, b"", node)
 
-        arrivals = run(ask_all(0.05, 1), send)
+        arrivals = run(send_to_all(0.05, 1), send)
         release.set()
         assert arrivals == []
 
@@ -94,7 +92,7 @@ class TestTogether:
                 raise ZeroDivisionError("a fault of a hook, perhaps")
             return Response(200, {}, b"", node)
 
-        arrivals = run(ask_all(10.0, 3), send)
+        arrivals = run(send_to_all(10.0, 3), send)
         outcomes = {arrival.node.host: type(arrival.outcome) for arrival in arrivals}
         assert outcomes == {"a": ResponseLost, "b": NotSent, "c": Response}
 
@@ -125,9 +123,9 @@ class Clock:
 
 
 class Slow(Nodes):
-    """Nodes whose every answer and failure takes a second."""
+    """Nodes that take one second for each response or failure."""
 
-    def __init__(self, clock: Clock, *replies: Answering) -> None:
+    def __init__(self, clock: Clock, *replies: CannedReply) -> None:
         super().__init__(*replies)
         self._clock = clock
 
@@ -191,7 +189,7 @@ class TestDeadline:
 
         def flow() -> Flow[list[SendResult]]:
             yield Send(NODES[0], GET)
-            found = yield from ask_all(9.0, 1)
+            found = yield from send_to_all(9.0, 1)
             return found
 
         nodes = Slow(clock, OK)

@@ -1,4 +1,4 @@
-"""The page in a real browser, used with the keyboard."""
+"""The web interface in a real browser, operated with the keyboard."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ TAB, ENTER, LEFT = "\ue004", "\ue007", "\ue012"
 
 
 class Browser:
-    """A small client of WebDriver."""
+    """A minimal WebDriver client."""
 
     def __init__(self, url: str) -> None:
         self._url = url
@@ -61,7 +61,7 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.mark.slow
-def test_the_main_way(tmp_path: Path, browser: Browser) -> None:
+def test_search_and_browse_with_the_keyboard(tmp_path: Path, browser: Browser) -> None:
     with (
         running(tmp_path) as (_, port, page),
         socket.create_connection(("127.0.0.1", port)) as sender,

@@ -30,7 +30,7 @@ from pyrqlite.admin._backup import backup_and_load
 from pyrqlite.admin._backup.backup_and_load import BackupFormat
 from pyrqlite.admin._backup.backup_files import FileUpload, open_source
 from pyrqlite.node import Node
-from tests.unit.nodes import Answering, Nodes, Reply, no_leader, redirect, results, session
+from tests.unit.nodes import CannedReply, Nodes, Reply, no_leader, redirect, results, session
 
 OK = Reply(200, b"")
 LISTED = {
@@ -54,11 +54,11 @@ def listed() -> Reply:
     return Reply(200, json.dumps(LISTED).encode())
 
 
-def play(flow: Callable[..., Flow[Any]], *arguments: Any, replies: list[Answering]) -> Any:
+def play(flow: Callable[..., Flow[Any]], *arguments: Any, replies: list[CannedReply]) -> Any:
     return Nodes(*replies).play(flow(*arguments))
 
 
-def failure(flow: Flow[Any], *replies: Answering) -> Error:
+def failure(flow: Flow[Any], *replies: CannedReply) -> Error:
     nodes = Nodes(*replies)
     with pytest.raises(Error) as caught:
         nodes.play(flow)
@@ -145,7 +145,7 @@ class TestOneNode:
         )
         assert ready
         assert ready.checks == ("[+]a", "[+]b")
-        of_rqlite = {"x-rqlite-version": "v10.2.7"}  # without it, a 503 is that of a gateway
+        of_rqlite = {"x-rqlite-version": "v10.2.7"}  # without it, a 503 comes from a gateway
         not_ready = Reply(503, b"[+]node ok\n[+]leader does not exist", of_rqlite)
         found = play(_node_operations.ready, session(), None, False, 1, None, replies=[not_ready])
         assert not found
@@ -193,7 +193,7 @@ class TestStepDown:
         )
 
     @pytest.mark.parametrize(
-        ("said", "kind", "text"),
+        ("body", "kind", "text"),
         [
             (b"stepdown: node not found in cluster\n", ProgrammingError, "'x'"),
             (b"stepdown: cannot step down to the current Leader\n", ProgrammingError, "already"),
@@ -202,9 +202,9 @@ class TestStepDown:
             (b"stepdown: i/o timeout\n", OutcomeUnknownError, "i/o timeout"),
         ],
     )
-    def test_refusals(self, said: bytes, kind: type[Error], text: str) -> None:
+    def test_refusals(self, body: bytes, kind: type[Error], text: str) -> None:
         with pytest.raises(Error) as raised:
-            Nodes(self.MEMBERS, Reply(500, said)).play(
+            Nodes(self.MEMBERS, Reply(500, body)).play(
                 _node_operations.step_down(session(), "x", True, None)
             )
         error = raised.value
@@ -248,7 +248,7 @@ PAGE = b"SQLite format 3\0" + b"\x02\0" + bytes(10) + b"\0\0\0\x01" + bytes(480)
 
 
 def sending(body: bytes) -> Callable[[Node, Request], Reply]:
-    """A node that streams this, as a transport hands it on."""
+    """Return a responder that streams `body` into the request's download."""
 
     def reply(node: Node, request: Request) -> Reply:
         assert request.download is not None
@@ -293,7 +293,7 @@ class TestBackup:
 
     @pytest.mark.parametrize("at", [None, "http://c:1"])
     def test_interrupted_download_raises(self, at: str | None) -> None:
-        tries = 1 if at else 2  # the first may have gone by an old connection
+        tries = 1 if at else 2  # the first attempt may have used a stale connection
         error = failure(self.flow(session(), io.BytesIO(), at), *[cut(PAGE)] * tries)
         assert isinstance(error, OperationalError)
         assert "reset" in str(error)
@@ -317,9 +317,9 @@ class TestBackup:
 
 
 def loading(
-    tmp_path: Path, content: bytes, *replies: Answering, boot: bool = False
+    tmp_path: Path, content: bytes, *replies: CannedReply, boot: bool = False
 ) -> Error | None:
-    """How loading this ends."""
+    """Load `content`, and return the error or None."""
     file = tmp_path / "given"
     file.write_bytes(content)
     with open_source(file, check=False) as source:
@@ -337,10 +337,10 @@ def loading(
 
 
 SCRIPT = b"BEGIN; CREATE TABLE t (a); COMMIT;"
-SAID_NOTHING = results({})
+EMPTY_RESULT = results({})
 
 
-UNREADABLE = Reply(401)  # for who asks for the schema
+UNREADABLE = Reply(401)  # the response to the schema query
 
 
 class TestLoad:
@@ -351,7 +351,7 @@ class TestLoad:
         with open_source(file, check=False) as source:
             upload = FileUpload(source, None)
             found = redirect("http://b:1/db/load?redirect")
-            nodes = Nodes(found, SAID_NOTHING, results(), UNREADABLE)
+            nodes = Nodes(found, EMPTY_RESULT, results(), UNREADABLE)
             nodes.play(backup_and_load.load(made, upload, None))
         loading = nodes.sent[:3]
         assert [sent.node.host for sent in loading] == ["a", "b", "b"]
@@ -361,12 +361,12 @@ class TestLoad:
     def test_schema_is_reloaded(self, tmp_path: Path) -> None:
         made = session()
         assert made.database.schema_cache.is_fresh()
-        nodes = Nodes(SAID_NOTHING, SAID_NOTHING, UNREADABLE)
+        nodes = Nodes(EMPTY_RESULT, EMPTY_RESULT, UNREADABLE)
         with open_source(io.BytesIO(SCRIPT)) as source:
             nodes.play(backup_and_load.load(made, FileUpload(source, None), None))
         assert "sqlite_schema" in nodes.sent[-1].statements[0][0]
 
-    def test_refused_before_anything_large_left(self, tmp_path: Path) -> None:
+    def test_permission_is_checked_before_the_upload(self, tmp_path: Path) -> None:
         error = loading(tmp_path, PAGE, Reply(401))
         assert isinstance(error, AccessDeniedError)
         assert error.permission == "load"
@@ -388,9 +388,9 @@ class TestLoad:
         ],
     )
     def test_lost_responses(
-        self, tmp_path: Path, content: bytes, what: str, reply: Answering
+        self, tmp_path: Path, content: bytes, what: str, reply: CannedReply
     ) -> None:
-        error = loading(tmp_path, content, SAID_NOTHING, reply)
+        error = loading(tmp_path, content, EMPTY_RESULT, reply)
         assert type(error) is OutcomeUnknownError
         assert what in str(error)
 
@@ -398,8 +398,10 @@ class TestLoad:
         "reply",
         [Reply(500, b"store not ready\n"), results(error="timed out enqueuing operation")],
     )
-    def test_refusals_that_say_nothing_was_applied(self, tmp_path: Path, reply: Answering) -> None:
-        error = loading(tmp_path, PAGE, SAID_NOTHING, reply)
+    def test_refusals_that_say_nothing_was_applied(
+        self, tmp_path: Path, reply: CannedReply
+    ) -> None:
+        error = loading(tmp_path, PAGE, EMPTY_RESULT, reply)
         assert type(error) is OperationalError
 
     @pytest.mark.parametrize(
@@ -407,7 +409,7 @@ class TestLoad:
     )
     def test_statements_that_fail(self, tmp_path: Path, content: bytes, what: str) -> None:
         failed = results({"error": "table t already exists"})
-        error = loading(tmp_path, content, SAID_NOTHING, failed)
+        error = loading(tmp_path, content, EMPTY_RESULT, failed)
         assert type(error) is InvalidStatementError
         assert what in str(error)
 
@@ -439,7 +441,9 @@ class TestBoot:
             (Reply(401), AccessDeniedError, "load permission"),
         ],
     )
-    def test_refusals(self, tmp_path: Path, reply: Answering, kind: type[Error], text: str) -> None:
+    def test_refusals(
+        self, tmp_path: Path, reply: CannedReply, kind: type[Error], text: str
+    ) -> None:
         error = loading(tmp_path, PAGE, reply, boot=True)
         assert type(error) is kind
         assert text in str(error)

@@ -24,7 +24,7 @@ from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._transport.sans_io import NotSent, Request, RequestKind, Response, ResponseLost
 from pyrqlite.errors import Error, NoLeaderError, UnreachableError
 from tests.unit.nodes import (
-    Answering,
+    CannedReply,
     Nodes,
     Reply,
     attempts,
@@ -52,7 +52,7 @@ def failure_of(nodes: Nodes, request: Request = WRITE, **options: object) -> Dat
     return caught.value
 
 
-def test_first_response_is_the_response() -> None:
+def test_successful_request_is_sent_once() -> None:
     nodes = Nodes(OK)
     assert exchanged(nodes).body == OK.body
     assert [(sent.host, sent.request) for sent in nodes.sent] == [("a", WRITE)]
@@ -95,7 +95,7 @@ class TestRedirects:
     @pytest.mark.parametrize(
         "location", ["", "nonsense", "http://", "http://host:99999/", "http://host:x/", "ftp://b/"]
     )
-    def test_bad_locations_are_the_nodes_fault(self, location: str) -> None:
+    def test_invalid_location_error_names_the_node(self, location: str) -> None:
         error = failure_of(Nodes(redirect(location)))
         assert "a:4001" in str(error)
 
@@ -108,7 +108,7 @@ class TestRedirects:
             nodes.play(send_request(made, request_))
         assert nodes.hosts == ["a", "b"]
 
-    def test_missing_location_is_the_nodes_fault(self) -> None:
+    def test_missing_location_is_a_node_error(self) -> None:
         assert "a:4001" in str(failure_of(Nodes(Reply(301))))
 
     def test_leader_that_has_just_died_is_waited_for(self) -> None:
@@ -127,7 +127,7 @@ class TestNoLeader:
         exchanged(nodes, request_, retry=attempts(5))
         assert nodes.hosts == ["a"] * 3
 
-    def test_policy_says_how_long_to_wait(self) -> None:
+    def test_policy_controls_the_backoff(self) -> None:
         policy = tenacity.Retrying(
             stop=tenacity.stop_after_attempt(4), wait=tenacity.wait_incrementing(0.5, 0.25)
         )
@@ -135,7 +135,7 @@ class TestNoLeader:
         exchanged(nodes, retry=policy)
         assert nodes.slept == [0.5, 0.75, 1.0]
 
-    def test_policy_says_when_to_give_up(self) -> None:
+    def test_policy_controls_when_to_stop(self) -> None:
         error = failure_of(Nodes(*[no_leader()] * 4), retry=attempts(4))
         assert type(error) is NoLeaderError
         assert (error.http_status, error.body, error.node) == (
@@ -144,13 +144,13 @@ class TestNoLeader:
             "http://a:4001",
         )
 
-    def test_policy_is_not_used_up(self) -> None:
+    def test_policy_is_reusable(self) -> None:
         made = cluster(retry=attempts(2))
         for _ in range(3):
             nodes = Nodes(no_leader(), OK)
             nodes.play(send_request(made, WRITE))
 
-    def test_policy_may_ask_for_the_public_error(self) -> None:
+    def test_policy_can_match_the_public_exception(self) -> None:
         policy = attempts(3).copy(retry=tenacity.retry_if_exception_type(OperationalError))
         exchanged(Nodes(no_leader(), no_leader(), OK), retry=policy)
 
@@ -178,7 +178,7 @@ class TestNoLeader:
         assert len(nodes.slept) == 6
         assert all(0 <= seconds <= 1 for seconds in nodes.slept)
 
-    def test_other_nodes_are_asked(self) -> None:
+    def test_next_node_is_tried_without_backoff(self) -> None:
         nodes = Nodes(no_leader(), OK)
         exchanged(nodes, host="a,b,c")
         assert nodes.hosts == ["a", "b"]
@@ -234,10 +234,10 @@ class TestLostResponses:
         assert all(word in str(error) for word in ("a:4001", "gone", "b:4001", "slow"))
 
 
-class TestReadsThatTakeTooLong:
+class TestReadTimeouts:
     SLOW = ResponseLost("no response within 3.0 s", timed_out=True)
 
-    def test_error_says_what_to_do(self) -> None:
+    def test_error_suggests_a_longer_timeout(self) -> None:
         error = failure_of(Nodes(self.SLOW), READ)
         assert type(error) is OperationalError, "the node was reached"
         assert "http://a:4001: no response within 3.0 s" in str(error)
@@ -251,7 +251,7 @@ class TestReadsThatTakeTooLong:
         assert nodes.hosts == ["a", "b"]
 
 
-class TestNodesThatCannotBeReached:
+class TestUnreachableNodes:
     def test_unreachable_nodes_are_skipped(self) -> None:
         nodes = Nodes(NotSent("refused"), NotSent("refused"), OK)
         assert exchanged(nodes, host="a,b,c").node.host == "c"
@@ -318,7 +318,7 @@ class TestStatuses:
 
     @pytest.mark.parametrize("status", [502, 503, 504])
     def test_gateways_and_reads(self, status: int) -> None:
-        """The only address may be a load balancer's, so it is asked once more."""
+        """The only address may be a load balancer, so the read is retried there once."""
         assert Nodes(Reply(status, b""), OK).play(send_request(cluster(), READ)).status == 200
         error = failure_of(Nodes(*[Reply(status, b"")] * 2), READ)
         assert type(error) is (OperationalError if status == 504 else UnreachableError)
@@ -334,8 +334,10 @@ class TestStatuses:
         assert failure_of(Nodes(Reply(418, b"\xff\xfe"))).http_status == 418
 
 
-def asked(text: str, *, repeatable: bool, then: Answering | None = None, **options: Any) -> str:
-    """The name of the class that a 200 with this error raises, or "answered"."""
+def outcome_of(
+    text: str, *, repeatable: bool, then: CannedReply | None = None, **options: Any
+) -> str:
+    """Return the exception name for an HTTP 200 response with this error, or "succeeded"."""
     nodes = Nodes(failed_request(text), *([then] * 9 if then else []))
     flow = send_statements(
         session(**options),
@@ -348,7 +350,7 @@ def asked(text: str, *, repeatable: bool, then: Answering | None = None, **optio
         nodes.run(flow)
     except Error as error:
         return type(error).__name__
-    return "answered"
+    return "succeeded"
 
 
 AMBIGUOUS = [
@@ -364,33 +366,35 @@ AMBIGUOUS = [
 
 
 class TestFailedCalls:
-    """A 200 whose JSON says that the call failed."""
+    """HTTP 200 responses with a top-level error."""
 
     @pytest.mark.parametrize("text", AMBIGUOUS)
     def test_ambiguous_for_a_write(self, text: str) -> None:
-        assert asked(text, repeatable=False) == "OutcomeUnknownError"
+        assert outcome_of(text, repeatable=False) == "OutcomeUnknownError"
 
     @pytest.mark.parametrize("text", AMBIGUOUS[:-2])
     def test_read_is_retried_after_an_internode_error(self, text: str) -> None:
-        assert asked(text, repeatable=True, then=results({})) == "answered"
+        assert outcome_of(text, repeatable=True, then=results({})) == "succeeded"
 
     @pytest.mark.parametrize("text", AMBIGUOUS[-2:])
     def test_other_failures_of_a_read(self, text: str) -> None:
-        assert asked(text, repeatable=True) == "OperationalError"
+        assert outcome_of(text, repeatable=True) == "OperationalError"
 
     @pytest.mark.parametrize("repeatable", [False, True])
     def test_step_down_is_waited_out(self, repeatable: bool) -> None:
         text = "leadership transfer in progress"
-        assert asked(text, repeatable=repeatable, then=results({})) == "answered"
+        assert outcome_of(text, repeatable=repeatable, then=results({})) == "succeeded"
 
     @pytest.mark.parametrize("repeatable", [False, True])
     def test_node_that_starts_is_waited_for(self, repeatable: bool) -> None:
-        assert asked("store not open", repeatable=repeatable, then=results({})) == "answered"
+        assert outcome_of("store not open", repeatable=repeatable, then=results({})) == "succeeded"
 
     @pytest.mark.parametrize("repeatable", [False, True])
     def test_database_errors_keep_their_class(self, repeatable: bool) -> None:
-        assert asked("FOREIGN KEY constraint failed", repeatable=repeatable) == "IntegrityError"
-        assert asked("disallowed pragma", repeatable=repeatable) == "NotSupportedError"
+        assert (
+            outcome_of("FOREIGN KEY constraint failed", repeatable=repeatable) == "IntegrityError"
+        )
+        assert outcome_of("disallowed pragma", repeatable=repeatable) == "NotSupportedError"
 
 
 NOT_RQLITES = [b"", b"<html>", b"[]", b"null", b'{"results":null}', b'{"results":[1]}', b'"x"']
@@ -426,13 +430,13 @@ def test_values_are_logged_only_with_log_values(caplog: pytest.LogCaptureFixture
     assert "tell-tale" in caplog.text
 
 
-HARMLESS: list[Answering] = [
+HARMLESS: list[CannedReply] = [
     NotSent("refused"),
     no_leader(),
     no_leader(500),
     redirect("http://b:1/"),
 ]
-FATAL: list[Answering] = [
+FATAL: list[CannedReply] = [
     ResponseLost("gone"),
     Reply(502),
     Reply(504),
@@ -445,14 +449,14 @@ FATAL: list[Answering] = [
 
 @given(st.lists(st.sampled_from(HARMLESS), max_size=40), st.sampled_from(FATAL), st.integers(1, 4))
 def test_possibly_delivered_write_is_never_resent(
-    before: list[Answering], last: Answering, seeds: int
+    before: list[CannedReply], last: CannedReply, seeds: int
 ) -> None:
     nodes = Nodes(*before, last)
     hosts = ",".join("abcd"[:seeds])
     try:
         nodes.run(send_request(cluster(host=hosts, retry=attempts(4)), WRITE))
     except OutcomeUnknownError:
-        # Only what happened last can have left it open.
+        # Only the last attempt can have an unknown outcome.
         assert len(nodes.sent) == len(before) + 1
         assert last in FATAL[:4]
     except DatabaseError:

@@ -26,8 +26,8 @@ def test_last_release_closes_the_resource() -> None:
     assert shared.acquire("key", object) is not thing
 
 
-def test_the_next_is_made_when_the_last_is_closed() -> None:
-    """Not while it is: both might want the same file."""
+def test_reopening_waits_for_close_to_finish() -> None:
+    """Otherwise the old and the new resource could compete for the same file."""
     closing, close = threading.Event(), threading.Event()
     order: list[str] = []
 
@@ -62,7 +62,7 @@ def test_failed_close_does_not_prevent_reopening() -> None:
 
 
 def test_threads_open_and_close_the_same_file(tmp_path: Path) -> None:
-    """None of them is told that another process had it open."""
+    """No thread gets an error saying that another process has the file open."""
 
     def work(_: int) -> None:
         for _ in range(15):

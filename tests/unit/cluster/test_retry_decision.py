@@ -20,7 +20,7 @@ from pyrqlite._transport.sans_io import NotSent, RequestKind, ResponseLost
 from pyrqlite.errors import DatabaseError, NoLeaderError, UnreachableError
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.nodes import (
-    Answering,
+    CannedReply,
     Nodes,
     Reply,
     attempts,
@@ -31,8 +31,8 @@ from tests.unit.nodes import (
     session,
 )
 
-# For each failure, answers that are of its kind.
-FAILURES: dict[Failure, list[Answering]] = {
+# Sample responses for each kind of failure.
+FAILURES: dict[Failure, list[CannedReply]] = {
     Failure.NOT_SENT: [NotSent("refused")],
     Failure.LOST: [ResponseLost("reset"), ResponseLost("silent", timed_out=True)],
     Failure.REDIRECTED: [redirect("http://leader:4001/")],
@@ -52,7 +52,7 @@ FAILURES: dict[Failure, list[Answering]] = {
     Failure.UNSURE: [
         failed_request("index 12: timeout waiting for fsm"),
         failed_request("context canceled"),
-        # Neither begins with a known text nor is one: not decided by a part of it.
+        # A known message in the middle of a string does not count as a match.
         failed_request("no leadership transfer in progress, store not open"),
     ],
     Failure.GATEWAY: [
@@ -75,7 +75,7 @@ FAILURES: dict[Failure, list[Answering]] = {
         failed_request("timed out enqueuing operation"),
     ],
 }
-# What each kind of request does, in the words of the documentation.
+# The documented action for each request kind.
 F, W, E, X, U = (
     RetryAction.FOLLOW,
     RetryAction.WAIT,
@@ -114,7 +114,7 @@ def test_table_is_complete() -> None:
         }
 
 
-Sent = RequestKind | None  # None is a write with an idempotency key
+Sent = RequestKind | None  # None means a write with an idempotency key
 CELLS = [
     pytest.param(kind, failure, response, id=f"{kind and kind.name}-{failure.name}-{number}")
     for kind, failure in itertools.product([*RequestKind, None], Failure)
@@ -123,16 +123,16 @@ CELLS = [
 
 
 @dataclass
-class Told:
-    """What the caller heard, and what was sent."""
+class Outcome:
+    """A request's result, and the nodes that recorded its attempts."""
 
-    answered: bool
+    succeeded: bool
     error: DatabaseError | None
     nodes: Nodes
 
 
-def told(kind: Sent, *responses: Answering, host: str = "a,b") -> Told:
-    """A request of this kind, by the flow that sends such, whose answers are these, and success behind them."""
+def outcome_of(kind: Sent, *responses: CannedReply, host: str = "a,b") -> Outcome:
+    """Send a request of this kind against `responses`, followed by successful responses."""
     nodes = Nodes(*responses, *[OK] * 8)
     made = session(host=host, retry=attempts(3), exactly_once=True, exactly_once_retry=attempts(3))
     made.database.idempotency_keys.set_generation(1)
@@ -145,80 +145,82 @@ def told(kind: Sent, *responses: Answering, host: str = "a,b") -> Told:
     try:
         nodes.run(flow)
     except DatabaseError as error:
-        return Told(False, error, nodes)
-    return Told(True, None, nodes)
+        return Outcome(False, error, nodes)
+    return Outcome(True, None, nodes)
 
 
-def follows(kind: Sent, response: Answering) -> None:
-    seen = told(kind, response)
-    assert seen.answered
+def follows(kind: Sent, response: CannedReply) -> None:
+    seen = outcome_of(kind, response)
+    assert seen.succeeded
     assert seen.nodes.hosts == ["a", "leader"]
 
 
-def waits(kind: Sent, response: Answering) -> None:
-    seen = told(kind, response, response)
-    assert seen.answered
+def waits(kind: Sent, response: CannedReply) -> None:
+    seen = outcome_of(kind, response, response)
+    assert seen.succeeded
     assert (seen.nodes.hosts[:2], len(seen.nodes.sent), len(seen.nodes.slept)) == (["a", "b"], 3, 1)
-    exhausted = told(kind, *[response] * 9)
+    exhausted = outcome_of(kind, *[response] * 9)
     assert type(exhausted.error) is NoLeaderError
     assert len(exhausted.nodes.sent) == 6
 
 
-def asks_elsewhere(kind: Sent, response: Answering) -> None:
-    seen = told(kind, response)
-    assert seen.answered
+def tries_another_node(kind: Sent, response: CannedReply) -> None:
+    seen = outcome_of(kind, response)
+    assert seen.succeeded
     assert (seen.nodes.hosts, seen.nodes.slept) == (["a", "b"], [])
     maximum = 10 if response in FAILURES[Failure.STALE] else 4
-    exhausted = told(kind, *[response] * maximum)
+    exhausted = outcome_of(kind, *[response] * maximum)
     assert type(exhausted.error) in (OperationalError, UnreachableError)
     assert exhausted.nodes.slept == []
     assert 2 <= len(exhausted.nodes.sent) <= maximum
 
 
-def fails(kind: Sent, response: Answering) -> None:
-    seen = told(kind, response)
+def fails(kind: Sent, response: CannedReply) -> None:
+    seen = outcome_of(kind, response)
     assert seen.error is not None
     assert not isinstance(seen.error, (OutcomeUnknownError, NoLeaderError))
     assert len(seen.nodes.sent) == 1
 
 
-def is_unknown(kind: Sent, response: Answering) -> None:
+def is_unknown(kind: Sent, response: CannedReply) -> None:
     if kind is None:
         is_sent_again_with_its_key(response)
         return
-    seen = told(kind, response)
+    seen = outcome_of(kind, response)
     assert type(seen.error) is OutcomeUnknownError
     assert len(seen.nodes.sent) == 1
 
 
-def is_sent_again_with_its_key(response: Answering) -> None:
-    seen = told(None, response)
-    assert seen.answered
+def is_sent_again_with_its_key(response: CannedReply) -> None:
+    seen = outcome_of(None, response)
+    assert seen.succeeded
     first, second = (sent.statements for sent in seen.nodes.sent)
     assert first == second
     assert IDEMPOTENCY_KEYS in first[0][0]
-    exhausted = told(None, *[response] * 3)
+    exhausted = outcome_of(None, *[response] * 3)
     assert type(exhausted.error) is OutcomeUnknownError
     assert len(exhausted.nodes.sent) == len(exhausted.error.attempts) == 3
 
 
-PLAYS: dict[RetryAction, Callable[[Sent, Answering], None]] = {
+PLAYS: dict[RetryAction, Callable[[Sent, CannedReply], None]] = {
     RetryAction.FOLLOW: follows,
     RetryAction.WAIT: waits,
-    RetryAction.ELSEWHERE: asks_elsewhere,
+    RetryAction.ELSEWHERE: tries_another_node,
     RetryAction.FAIL: fails,
     RetryAction.UNKNOWN: is_unknown,
 }
 
 
 @pytest.mark.parametrize(("kind", "failure", "response"), CELLS)
-def test_action_matches_the_retry_table(kind: Sent, failure: Failure, response: Answering) -> None:
+def test_action_matches_the_retry_table(
+    kind: Sent, failure: Failure, response: CannedReply
+) -> None:
     PLAYS[action_after(failure, kind or RequestKind.WRITE)](kind, response)
 
 
 @pytest.mark.parametrize(("kind", "failure", "response"), CELLS)
-def test_error_has_its_attempts(kind: Sent, failure: Failure, response: Answering) -> None:
-    error = told(kind, *[response] * 50, host="a").error
+def test_error_lists_all_attempts(kind: Sent, failure: Failure, response: CannedReply) -> None:
+    error = outcome_of(kind, *[response] * 50, host="a").error
     assert error is not None
     assert error.attempts
     assert {attempt.node for attempt in error.attempts} <= {"http://a:4001", "http://leader:4001"}
@@ -232,20 +234,20 @@ UNREACHABLE = [redirect("http://leader:4001/"), NotSent("no route")]
 
 
 class TestForwarded:
-    """Where the leader cannot be reached, a node passes the request on: what it says then proves nothing."""
+    """A follower forwards the request to an unreachable leader, so its errors are inconclusive."""
 
-    def told(self, kind: RequestKind, *responses: Answering) -> Told:
+    def outcome_of(self, kind: RequestKind, *responses: CannedReply) -> Outcome:
         nodes = Nodes(*responses, *[OK] * 3)
         made = session(retry=attempts(3), translate_address=lambda url: None)
         try:
             nodes.run(send_statements(made, EXECUTE, ["INSERT"], 3.0, kind))
         except DatabaseError as error:
-            return Told(False, error, nodes)
-        return Told(True, None, nodes)
+            return Outcome(False, error, nodes)
+        return Outcome(True, None, nodes)
 
     def test_without_redirect(self) -> None:
-        seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"))
-        assert seen.answered
+        seen = self.outcome_of(RequestKind.WRITE, redirect("http://leader:4001/"))
+        assert seen.succeeded
         assert seen.nodes.hosts == ["a", "a"]
         assert [sent.request.wants_redirect for sent in seen.nodes.sent] == [True, False]
 
@@ -254,26 +256,32 @@ class TestForwarded:
     )
     def test_error_messages_leave_write_outcome_unknown(self, failure: Failure) -> None:
         for response in FAILURES[failure]:
-            seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"), response)
+            seen = self.outcome_of(RequestKind.WRITE, redirect("http://leader:4001/"), response)
             assert type(seen.error) is OutcomeUnknownError
             assert len(seen.nodes.sent) == 2
 
     def test_leadership_transfer_is_retried(self) -> None:
         [response] = FAILURES[Failure.TRANSFER]
-        assert self.told(RequestKind.WRITE, redirect("http://leader:4001/"), response).answered
+        assert self.outcome_of(
+            RequestKind.WRITE, redirect("http://leader:4001/"), response
+        ).succeeded
 
     def test_no_leader_status_is_retried(self) -> None:
-        assert self.told(RequestKind.WRITE, redirect("http://leader:4001/"), no_leader()).answered
+        assert self.outcome_of(
+            RequestKind.WRITE, redirect("http://leader:4001/"), no_leader()
+        ).succeeded
 
     def test_sqlite_errors_are_definitive(self) -> None:
         response = failed_request("FOREIGN KEY constraint failed")
-        seen = self.told(RequestKind.WRITE, redirect("http://leader:4001/"), response)
+        seen = self.outcome_of(RequestKind.WRITE, redirect("http://leader:4001/"), response)
         assert type(seen.error).__name__ == "IntegrityError"
 
     @pytest.mark.parametrize("failure", [Failure.STARTING, Failure.DISTURBED])
     def test_reads_are_retried(self, failure: Failure) -> None:
         for response in FAILURES[failure]:
-            assert self.told(RequestKind.READ, redirect("http://leader:4001/"), response).answered
+            assert self.outcome_of(
+                RequestKind.READ, redirect("http://leader:4001/"), response
+            ).succeeded
 
 
 @pytest.mark.parametrize("kind", [RequestKind.READ, RequestKind.WRITE])
@@ -286,8 +294,8 @@ class TestForwarded:
     ],
     ids=["no JSON", "SQLite's word", "long"],
 )
-def test_errors_found_while_parsing_the_response(kind: RequestKind, response: Answering) -> None:
-    error = told(kind, response).error
+def test_errors_found_while_parsing_the_response(kind: RequestKind, response: CannedReply) -> None:
+    error = outcome_of(kind, response).error
     assert error is not None
     unknown = kind is RequestKind.WRITE and "FOREIGN" not in str(error)
     assert isinstance(error, OutcomeUnknownError) is unknown

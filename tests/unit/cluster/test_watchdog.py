@@ -20,8 +20,8 @@ from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import NodeUnresponsive, Request, Response, SendAll, SendResult
 from pyrqlite.errors import NoLeaderError, UnreachableError
 from pyrqlite.node import Node
-from tests.unit.cluster.fake_cluster import OK, READ, WRITE, FakeCluster, Told, made, play
-from tests.unit.nodes import Answering, Nodes, Reply, redirect
+from tests.unit.cluster.fake_cluster import OK, READ, WRITE, FakeCluster, NodeState, made, play
+from tests.unit.nodes import CannedReply, Nodes, Reply, redirect
 
 any_user = pytest.mark.parametrize("mute", [False, True], ids=["status", "no-status"])
 any_request = pytest.mark.parametrize("request_", [READ, WRITE], ids=["read", "write"])
@@ -30,18 +30,18 @@ START = 1000.0
 
 @dataclass
 class Network(FakeCluster):
-    """Three nodes and a clock. The host `lb` hands each request to the next node of `rotation`."""
+    """Three nodes and a clock. The host `lb` routes each request to the next node in `rotation`."""
 
     now: float = START
     rotation: str = "abc"
     is_writing: bool = False
-    jitter: float = 0.5  # each random pause is this share of the longest
+    jitter: float = 0.5  # each backoff, as a fraction of its maximum
     turns: itertools.count[int] = field(default_factory=itertools.count)
 
     def begin(self, hosts: str, mute: bool = False) -> Cluster:
-        """Return a client that has had an answer from the leader `a`."""
-        self.told = {
-            host: Told(leads=host == "a", mute=mute, contact=0, seconds=0) for host in "abc"
+        """Return a client that has received a response from the leader `a`."""
+        self.states = {
+            host: NodeState(leads=host == "a", mute=mute, contact=0, seconds=0) for host in "abc"
         }
         cluster = made(hosts, discovery=False)
         cluster.nodes = NodePool(cluster.nodes.seeds, clock=lambda: self.now)
@@ -51,26 +51,32 @@ class Network(FakeCluster):
         return cluster
 
     def elect(self, *, is_frozen: bool) -> None:
-        self.told["a"].silent, self.told["a"].leads, self.told["c"].leads = is_frozen, False, True
+        self.states["a"].silent, self.states["a"].leads, self.states["c"].leads = (
+            is_frozen,
+            False,
+            True,
+        )
 
     def respond(self, node: Node, target: str) -> SendResult | None:
         host = (
             self.rotation[next(self.turns) % len(self.rotation)] if node.host == "lb" else node.host
         )
-        told = self.told[host]
+        state = self.states[host]
         if self.is_writing and target.startswith("/status"):
             return None
-        if told.silent or not target.startswith("/db/query"):
-            nodes = [{"id": name, "reachable": not each.silent} for name, each in self.told.items()]
-            told.nodes = json.dumps({"nodes": nodes}).encode()
+        if state.silent or not target.startswith("/db/query"):
+            nodes = [
+                {"id": name, "reachable": not each.silent} for name, each in self.states.items()
+            ]
+            state.nodes = json.dumps({"nodes": nodes}).encode()
             result = super().respond(Node("http", host, 4001), target)
             return result and result._replace(node=node)
-        leader = next(name for name, each in self.told.items() if each.leads)
-        if not told.leads and "redirect" in target:
+        leader = next(name for name, each in self.states.items() if each.leads)
+        if not state.leads and "redirect" in target:
             return SendResult(
                 node, Response(301, {"location": f"http://{leader}:4001/"}, b"", node), 0
             )
-        headers = {"x-rqlite-served-by": f"{leader}:{4001 if told.leads else 4002}"}
+        headers = {"x-rqlite-served-by": f"{leader}:{4001 if state.leads else 4002}"}
         return SendResult(node, Response(200, headers, b'{"results":[{"values":[[1]]}]}', node), 0)
 
     def together(self, io_operation: SendAll) -> list[SendResult]:
@@ -81,7 +87,7 @@ class Network(FakeCluster):
         return found
 
     def slow(self, node: Node, request: Request) -> Reply:
-        """Answer after 50 seconds, unless the request is given up."""
+        """Respond after 50 seconds, unless the request is abandoned."""
         assert request.watch is not None
         end, called = self.now + 50, self.now
         while self.now < end:
@@ -99,8 +105,8 @@ def network(monkeypatch: pytest.MonkeyPatch) -> Network:
     return network
 
 
-def expect_end(network: Network, cluster: Cluster, request: Request, *then: Answering) -> None:
-    """Within 10 seconds a read has had the replies `then`, and a write, sent once, its error."""
+def expect_end(network: Network, cluster: Cluster, request: Request, *then: CannedReply) -> None:
+    """Assert that within 10 seconds a read is retried against `then`, or a write fails unretried."""
     if request is READ:
         play(network, send_request(cluster, READ), network.slow, *then)
     else:
@@ -112,16 +118,16 @@ def expect_end(network: Network, cluster: Cluster, request: Request, *then: Answ
 @any_user
 @any_request
 class TestFaults:
-    def test_client_is_cut_from_the_leader(
+    def test_client_is_partitioned_from_the_leader(
         self, network: Network, mute: bool, request_: Request
     ) -> None:
         cluster, moved = network.begin("a,b,c", mute), redirect("http://a:4001/")
-        network.told["a"].silent = True
+        network.states["a"].silent = True
         expect_end(network, cluster, request_, moved, OK)
         replies = [OK] if request_ is READ else [moved, OK]
         _, nodes = play(network, send_request(cluster, WRITE), *replies)
         assert set(nodes.hosts) == {"b"}
-        # Else the follower would repeat a write that takes more than 30 seconds.
+        # Otherwise the follower would resend a write that takes more than 30 seconds.
         assert nodes.sent[-1].request.target == "/db/execute?timeout=24h"
 
     def test_frozen_leader(self, network: Network, mute: bool, request_: Request) -> None:
@@ -142,7 +148,7 @@ class TestFaults:
         self, network: Network, mute: bool, request_: Request
     ) -> None:
         cluster = network.begin("lb", mute)
-        network.told["b"].silent = True
+        network.states["b"].silent = True
         expect_end(network, cluster, request_, OK)
 
     @pytest.mark.parametrize("hosts", ["a", "a,b,c", "lb"])
@@ -151,7 +157,7 @@ class TestFaults:
         self, network: Network, mute: bool, request_: Request, hosts: str, rotation: str
     ) -> None:
         cluster, network.rotation = network.begin(hosts, mute), rotation
-        network.told["c"].silent, network.is_writing = "c" not in rotation, request_ is WRITE
+        network.states["c"].silent, network.is_writing = "c" not in rotation, request_ is WRITE
         _, nodes = play(network, send_request(cluster, request_), network.slow)
         assert len(nodes.sent) == 1
 
@@ -159,14 +165,14 @@ class TestFaults:
 @pytest.mark.parametrize("hosts", ["a", "a,b,c", "lb"])
 def test_all_nodes_unresponsive(network: Network, hosts: str) -> None:
     cluster = network.begin(hosts)
-    for told in network.told.values():
-        told.silent = True
+    for state in network.states.values():
+        state.silent = True
     with pytest.raises(UnreachableError, match="frozen or unreachable"):
         play(network, send_request(cluster, READ), network.slow)
     assert network.now - START < 10
 
 
-def test_proxy_that_swallows_each_attempt(network: Network) -> None:
+def test_every_attempt_through_a_proxy_hangs(network: Network) -> None:
     cluster = network.begin("lb")
     network.elect(is_frozen=True)
     with pytest.raises(UnreachableError, match="frozen or unreachable"):
@@ -179,7 +185,7 @@ def test_proxy_that_swallows_each_attempt(network: Network) -> None:
 def test_first_read_of_a_process_behind_a_proxy(
     network: Network, mute: bool, rotation: str
 ) -> None:
-    """A follower goes on waiting for its old leader, even if it is elected itself."""
+    """A follower keeps waiting for its old leader, even after it is elected itself."""
     network.begin("lb", mute)
     network.elect(is_frozen=True)
     network.rotation = rotation
@@ -199,8 +205,8 @@ def test_search_that_meets_the_frozen_node_behind_a_proxy(network: Network) -> N
     expect_end(network, cluster, READ, no_leader_yet, OK)
 
 
-def run_on_the_clock(network: Network, cluster: Cluster, *replies: Answering) -> None:
-    """Send a read with the default policy, whose pauses move the clock. The last reply is repeated."""
+def run_on_the_clock(network: Network, cluster: Cluster, *replies: CannedReply) -> None:
+    """Send a read with the default policy. Backoffs advance the clock, and the last reply repeats."""
 
     def sleep(seconds: float) -> None:
         network.now += seconds
@@ -218,11 +224,11 @@ def run_on_the_clock(network: Network, cluster: Cluster, *replies: Answering) ->
 @any_user
 @pytest.mark.parametrize("jitter", [0.2, 0.6, 1.0])
 def test_late_election_behind_a_proxy(network: Network, mute: bool, jitter: float) -> None:
-    """A search has met only the frozen node. The new leader's own address cannot be reached from here."""
+    """The leader search reaches only the frozen node, and the new leader's address is unreachable."""
     cluster, network.jitter = network.begin("lb", mute), jitter
     cluster.discovery = True
     network.elect(is_frozen=True)
-    network.told["hidden"] = Told(silent=True)
+    network.states["hidden"] = NodeState(silent=True)
 
     def reply(node: Node, request: Request) -> Reply:
         if network.now < START + 7:
@@ -236,10 +242,12 @@ def test_late_election_behind_a_proxy(network: Network, mute: bool, jitter: floa
 
 
 @pytest.mark.parametrize("hosts", ["a,b,c", "lb"])
-def test_the_time_to_notice_a_fault_is_part_of_the_wait(network: Network, hosts: str) -> None:
+def test_fault_detection_counts_toward_the_retry_time(network: Network, hosts: str) -> None:
     cluster = network.begin(hosts)
-    network.told = {host: Told(silent=host == "a", contact="1m", seconds=0) for host in "abc"}
-    network.told["a"].leads = True
+    network.states = {
+        host: NodeState(silent=host == "a", contact="1m", seconds=0) for host in "abc"
+    }
+    network.states["a"].leads = True
     with pytest.raises(NoLeaderError):
         run_on_the_clock(network, cluster, network.slow, Reply(503, b"leader not found"))
     assert 7.5 < network.now - START < 10
@@ -257,7 +265,7 @@ def test_a_slow_read_still_waits_for_an_election(network: Network) -> None:
     assert network.now >= START + 57
 
 
-def test_slow_read_begins_again_only_once(network: Network) -> None:
+def test_slow_read_is_restarted_only_once(network: Network) -> None:
     cluster, network.rotation = network.begin("lb"), "bc"
     network.elect(is_frozen=True)
     _, nodes = play(network, send_request(cluster, READ), network.slow, network.slow)
@@ -282,4 +290,4 @@ def test_requests_share_their_heartbeats(network: Network) -> None:
     for _ in range(100):
         watchdog = Watchdog(cluster, cluster.nodes.seeds[0], READ.kind, False, False)
         assert play(network, watchdog.is_worth_waiting())[0]
-    assert network.asked.count("a /readyz") == 4
+    assert network.received.count("a /readyz") == 4

@@ -27,7 +27,7 @@ from pyrqlite._plan.effects.change_counters import NO_ROWID
 from pyrqlite._transport.sans_io import ResponseLost
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.local_node import LocalNode
-from tests.unit.nodes import Answering, Nodes, applied, options_of, results, session
+from tests.unit.nodes import CannedReply, Nodes, applied, options_of, results, session
 
 LOCAL = LocalNode(
     "CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)",
@@ -46,18 +46,18 @@ def started(**options: Any) -> EngineSession:
 def wrote(
     sql: str,
     values: Any = None,
-    *replies: Answering,
+    *replies: CannedReply,
     made: EngineSession | None = None,
     **options: Any,
 ) -> tuple[CursorResult, Nodes]:
-    """The outcome of one statement, and what was sent for it."""
+    """Execute one statement, and return its result and the recorded requests."""
     made = made or started()
     nodes = Nodes(*(replies or (DONE,)))
     return nodes.play(execute(made, sql, values, options_of(made, **options))), nodes
 
 
 def wrote_many(
-    sql: str, rows: Any, *replies: Answering, made: EngineSession | None = None, **options: Any
+    sql: str, rows: Any, *replies: CannedReply, made: EngineSession | None = None, **options: Any
 ) -> tuple[CursorResult, Nodes]:
     made = made or started()
     nodes = Nodes(*(replies or (DONE,)))
@@ -78,7 +78,7 @@ class TestOneStatement:
         assert not sent.request.kind.repeatable
         assert sent.request.timeout == 7.5
 
-    def test_values_in_the_order_of_their_numbers(self) -> None:
+    def test_named_parameters_are_sent_in_placeholder_order(self) -> None:
         _, nodes = wrote("INSERT INTO t(a, b) VALUES (:b, :a)", {"a": 1, "b": 2})
         assert nodes.sent[0].own_statements[0][1:] == [2, 1]
 
@@ -129,11 +129,11 @@ class TestOneStatement:
         assert caught.value.sqlite_errorcode == 1555
 
     @pytest.mark.parametrize("count", [0, 2])
-    def test_other_numbers_of_results(self, count: int) -> None:
+    def test_wrong_result_count_is_an_internal_error(self, count: int) -> None:
         with pytest.raises(InternalError):
             wrote("INSERT INTO t(a) VALUES (1)", None, applied(*[{}] * count))
 
-    def test_schema_that_others_change_again_and_again(self) -> None:
+    def test_constantly_changing_schema(self) -> None:
         newer = results({}, {}, {}, {"error": "bad JSON path: 'pyrqlite:schema'"})
         wrote("INSERT INTO t(a) VALUES (1)", None, newer, LOCAL, newer, LOCAL, DONE)
 
@@ -170,8 +170,8 @@ class TestValues:
         assert sql == "INSERT INTO t(a) VALUES (?)"
         assert (found, type(found)) == (sent, type(sent))
 
-    def test_whole_reals_keep_their_point(self) -> None:
-        """An integer in the JSON would be stored as one."""
+    def test_whole_reals_keep_their_decimal_point(self) -> None:
+        """A JSON integer would be stored as an INTEGER."""
         for value in (1.0, -2.0, 1e15, 1e22, 0.0, -0.0, 2.0**63):
             _, nodes = wrote("INSERT INTO t(a) VALUES (?)", (value,))
             text = (nodes.sent[0].request.body or b"").decode()
@@ -265,7 +265,7 @@ class TestManyRows:
             [5, "e"],
         ]
 
-    def test_names(self) -> None:
+    def test_named_parameters(self) -> None:
         rows = [{"b": 1, "a": 2, "more": 3}, {"a": 4, "b": 5}]
         _, nodes = wrote_many(
             "INSERT INTO t(a, b) VALUES (:a, :b)", rows, applied({"rows_affected": 2})
@@ -313,7 +313,7 @@ class TestManyRows:
         assert "unhex(" in sql
         assert json.loads(text) == [["00ff", "x"], ["", ["79"]]]
 
-    def test_infinities_are_a_list(self) -> None:
+    def test_rows_with_infinities_are_sent_unpacked(self) -> None:
         _, nodes = wrote_many(self.SQL, iter([(math.inf, 1), (2, 3)]), applied({}, {}))
         assert len(nodes.sent[0].own_statements) == 2
 
@@ -489,8 +489,8 @@ def test_pragma_settings_are_checked_but_never_changed(
     nodes = Nodes(results(reloaded, {"columns": [setting], "types": [""], "values": [[now]]}))
     with contextlib.nullcontext() if passes else pytest.raises(NotSupportedError):
         nodes.play(execute(made, sql, None, options_of(made)))
-    [[_, asked]] = [sent.statements for sent in nodes.sent]
-    assert asked in (f"PRAGMA {setting}", f"SELECT * FROM pragma_{setting}")
+    [[_, sent_sql]] = [sent.statements for sent in nodes.sent]
+    assert sent_sql in (f"PRAGMA {setting}", f"SELECT * FROM pragma_{setting}")
 
 
 @pytest.mark.parametrize(

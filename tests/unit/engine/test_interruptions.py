@@ -28,11 +28,11 @@ from tests.unit.nodes import Reply, attempts, results
 SEND = Send(Node("http", "a", 1), Request("POST", "/", b"", RequestKind.WRITE, None))
 
 
-def flow(io_operation: Send | Sleep, noted: list[bool]) -> Flow[None]:
+def flow(io_operation: Send | Sleep, sent_flags: list[bool]) -> Flow[None]:
     try:
         yield io_operation
     except Interrupted as interrupted:
-        noted.append(interrupted.sent)
+        sent_flags.append(interrupted.sent)
         raise
 
 
@@ -48,22 +48,22 @@ def stopped(error: BaseException) -> Any:
 def test_flow_learns_whether_the_request_may_have_been_sent(
     io_operation: Send | Sleep, sent: bool, error: BaseException
 ) -> None:
-    noted: list[bool] = []
+    sent_flags: list[bool] = []
     with pytest.raises(type(error)) as caught:
-        run(flow(io_operation, noted), stopped(error), stopped(error))
-    assert (caught.value, noted) == (error, [sent])
+        run(flow(io_operation, sent_flags), stopped(error), stopped(error))
+    assert (caught.value, sent_flags) == (error, [sent])
 
 
 def test_interruption_before_sending() -> None:
-    noted: list[bool] = []
+    sent_flags: list[bool] = []
     error = KeyboardInterrupt()
     error.__cause__ = NotSent("not yet")
     with pytest.raises(KeyboardInterrupt):
-        run(flow(SEND, noted), stopped(error))
-    assert noted == [False]
+        run(flow(SEND, sent_flags), stopped(error))
+    assert sent_flags == [False]
 
 
-def test_flow_that_goes_on_is_a_bug() -> None:
+def test_flow_must_not_continue_after_an_interrupt() -> None:
     def stubborn() -> Flow[None]:
         try:
             yield SEND
@@ -77,7 +77,7 @@ def test_flow_that_goes_on_is_a_bug() -> None:
 
 
 class Stopping:
-    """A transport in which Ctrl-C is pressed after a request of this path; nobody may read the schema."""
+    """A transport that raises KeyboardInterrupt for requests to `path`, and denies schema reads."""
 
     def __init__(self, path: str) -> None:
         self.path = path
@@ -94,7 +94,7 @@ class Stopping:
         return Response(reply.status, reply.headers, reply.body, node)
 
     def close(self) -> None:
-        """Nothing is open."""
+        """This transport holds no resources."""
 
 
 def connection(transport: Stopping, **options: Any) -> pyrqlite.Connection:
@@ -125,7 +125,7 @@ def test_interrupted_read_is_not_reported() -> None:
 
 
 def test_foreign_exception_counts_as_an_interruption() -> None:
-    """As those are that handlers of signals raise."""
+    """Signal handlers can raise arbitrary exceptions."""
 
     class TimeLimit(Exception):
         pass

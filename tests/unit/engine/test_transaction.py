@@ -28,7 +28,7 @@ from pyrqlite.node import Node
 from tests.support.fake_clock import FakeClock
 from tests.unit.local_node import LocalNode
 from tests.unit.nodes import (
-    Answering,
+    CannedReply,
     Nodes,
     Reply,
     applied,
@@ -38,7 +38,7 @@ from tests.unit.nodes import (
     session,
 )
 
-pytestmark = pytest.mark.usefixtures("fake_clock")  # an old transaction would read again
+pytestmark = pytest.mark.usefixtures("fake_clock")  # an old transaction would be revalidated
 
 SCHEMA = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)").schema()
 ABORT = {"error": "bad JSON path: 'pyrqlite:abort'"}
@@ -49,7 +49,7 @@ KEYED = (KEY, WROTE, KEY)
 UPDATE = "UPDATE t SET a = a + 1 WHERE id = 1"
 SECOND = "UPDATE t SET a = a * 2 WHERE id = 2"
 TRIED = applied(WROTE, ABORT)
-# The version table has a later time for something that the transaction has read.
+# The version table has a newer version for a range in the transaction's read set.
 NEWER = results(*KEYED, {"error": "bad JSON path: 'pyrqlite:t!'"})
 LOCKED = results(*KEYED, {"error": "bad JSON path: 'pyrqlite:='"})
 ROW = results(
@@ -60,34 +60,34 @@ ROW = results(
 WAITING, NOBODY_WAITS = {"rows_affected": 1}, {"rows_affected": 0}
 
 
-def nobody_first(node: Node, request: Request) -> Reply:
-    """The answer to a request that takes a ticket."""
+def grant_ticket(node: Node, request: Request) -> Reply:
+    """Respond to a ticket request as if no other client were waiting."""
     *changes, query = json.loads(request.body or b"")
     own = {"columns": ["ticket", "beats"], "types": ["", ""], "values": [[query[1], 0]]}
     return results(*[WROTE] * len(changes), own)
 
 
 def newer_when_granted(node: Node, request: Request) -> Reply:
-    """NEWER for a commit that has a ticket for the database."""
+    """Respond with a version conflict to a commit that holds the database lock."""
     earlier = [WROTE] * (len(json.loads(request.body or b"")) - 1)
     return results(*earlier, {"error": "bad JSON path: 'pyrqlite:t!'"})
 
 
 @pytest.fixture
 def made(without_sandbox: None, fake_clock: FakeClock) -> EngineSession:
-    """A session with an open transaction. It asks for the clock, since automatic fixtures run before marks."""
+    """A session with an open transaction. Requests `fake_clock`, as autouse fixtures precede marks."""
     found = session(SCHEMA)
     found.begin()
     return found
 
 
-def do(made: EngineSession, sql: str, *replies: Answering) -> Nodes:
+def do(made: EngineSession, sql: str, *replies: CannedReply) -> Nodes:
     nodes = Nodes(*replies)
     nodes.play(execute(made, sql, None, options_of(made)))
     return nodes
 
 
-def failure(made: EngineSession, sql: str, *replies: Answering) -> Error:
+def failure(made: EngineSession, sql: str, *replies: CannedReply) -> Error:
     nodes = Nodes(*replies)
     with pytest.raises(Error) as caught:
         run(execute(made, sql, None, options_of(made)), nodes.send, nodes.slept.append)
@@ -95,7 +95,7 @@ def failure(made: EngineSession, sql: str, *replies: Answering) -> Error:
     return caught.value
 
 
-def commit_failure(made: EngineSession, *replies: Answering) -> Error:
+def commit_failure(made: EngineSession, *replies: CannedReply) -> Error:
     nodes = Nodes(*replies)
     with pytest.raises(Error) as caught:
         run(commit_open(made), nodes.send, nodes.slept.append)
@@ -106,7 +106,7 @@ def commit_failure(made: EngineSession, *replies: Answering) -> Error:
 
 
 class TestDryRun:
-    def test_holds_the_writes_so_far_and_ends_with_an_abort(self, made: EngineSession) -> None:
+    def test_replays_earlier_writes_and_ends_with_an_abort(self, made: EngineSession) -> None:
         do(made, UPDATE, TRIED)
         nodes = do(made, SECOND, applied(WROTE, WROTE, ABORT))
         (sent,) = nodes.sent
@@ -188,17 +188,17 @@ class TestCommit:
         assert error.statement == UPDATE
         assert made.retry_hints.has_conflicted
 
-    def test_names_that_are_newer_each_time(self, made: EngineSession) -> None:
-        freely: list[Answering] = [NEWER, ROW, TRIED]
-        while_others_wait: list[Answering] = [ROW, TRIED, newer_when_granted, applied()]
-        replies = [*(freely * 10)[:-2], nobody_first, *while_others_wait * 20, applied()]
+    def test_endless_version_conflicts_raise(self, made: EngineSession) -> None:
+        freely: list[CannedReply] = [NEWER, ROW, TRIED]
+        while_others_wait: list[CannedReply] = [ROW, TRIED, newer_when_granted, applied()]
+        replies = [*(freely * 10)[:-2], grant_ticket, *while_others_wait * 20, applied()]
         error = commit_failure(made, *replies)
         assert isinstance(error, SerializationError)
         assert "faster than" in str(error)
 
     def test_repeated_version_conflicts_take_the_lock(self, made: EngineSession) -> None:
-        freely: list[Answering] = [NEWER, ROW, TRIED]
-        nodes = Nodes(*(freely * 10)[:-2], nobody_first, ROW, TRIED, applied(WROTE))
+        freely: list[CannedReply] = [NEWER, ROW, TRIED]
+        nodes = Nodes(*(freely * 10)[:-2], grant_ticket, ROW, TRIED, applied(WROTE))
         nodes.play(commit_open(made))
         locked, *_, last = nodes.sent[28:]
         assert '["*"]' in locked.statements[0]
@@ -206,8 +206,8 @@ class TestCommit:
         assert '"=":' not in str(last.statements)
         assert not made.database.locks.tickets()
 
-    def test_waits_for_others(self, made: EngineSession) -> None:
-        nodes = Nodes(LOCKED, nobody_first, ROW, TRIED, applied(WROTE))
+    def test_waits_for_the_database_lock(self, made: EngineSession) -> None:
+        nodes = Nodes(LOCKED, grant_ticket, ROW, TRIED, applied(WROTE))
         nodes.play(commit_open(made))
         assert '["+"]' in nodes.sent[1].statements[0]
         assert nodes.sent[-1].own_statements == [UPDATE]
@@ -254,13 +254,13 @@ class TestCommit:
         assert isinstance(commit_failure(made, results(WROTE)), DatabaseError)
 
 
-class TestOthersWhoWait:
-    """A client that never conflicts would commit again and again before those who have to wait for a lock."""
+class TestLockFairness:
+    """A client that never conflicts must not starve clients that are waiting for a lock."""
 
     @pytest.fixture
     def made(self, without_sandbox: None) -> EngineSession:
         schema = LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a)", create(QUEUE)).schema()
-        found = session(replace(schema, version=SCHEMA.version))  # that of the canned answers
+        found = session(replace(schema, version=SCHEMA.version))  # match the canned responses
         found.begin()
         do(found, UPDATE, TRIED)
         return found
@@ -268,7 +268,7 @@ class TestOthersWhoWait:
     def test_in_another_process(self, made: EngineSession) -> None:
         Nodes(results(KEY, WROTE, WAITING, WROTE)).play(commit_open(made))
         made.begin()
-        nodes = do(made, UPDATE, nobody_first, TRIED)
+        nodes = do(made, UPDATE, grant_ticket, TRIED)
         assert "IGNORE INTO _pyrqlite_tickets" in nodes.sent[0].statements[0][0]
 
     def test_lock_of_the_application_comes_first(self, made: EngineSession) -> None:
@@ -279,7 +279,7 @@ class TestOthersWhoWait:
         cache = made.database.schema_cache
         assert cache.schema is not None
         cache.put(replace(cache.schema, version=rows.schema().version))
-        nodes = do(made, select, nobody_first, rows)
+        nodes = do(made, select, grant_ticket, rows)
         assert '"t:2 [2]"' in nodes.sent[0].statements[0][-1]
         assert not made.retry_hints.contended_names
 
@@ -298,11 +298,11 @@ class TestOthersWhoWait:
         self, times: int, waits: bool, made: EngineSession
     ) -> None:
         newer = results(KEY, WROTE, NOBODY_WAITS, {"error": "bad JSON path: 'pyrqlite:t!'"})
-        rounds: list[Answering] = [newer, ROW, TRIED] * times
+        rounds: list[CannedReply] = [newer, ROW, TRIED] * times
         Nodes(*rounds, results(KEY, WROTE, NOBODY_WAITS, WROTE)).play(commit_open(made))
         assert bool(made.retry_hints.contended_names) is waits
 
-    def test_queue_that_somebody_has_dropped(self, made: EngineSession) -> None:
+    def test_dropped_ticket_table_is_recreated(self, made: EngineSession) -> None:
         gone = {"error": "no such table: _pyrqlite_tickets"}
         created = applied()
         nodes = Nodes(results(KEY, WROTE, gone), created, results(KEY, WROTE, NOBODY_WAITS, WROTE))

@@ -12,7 +12,7 @@ import pyrqlite
 from pyrqlite import errors
 from pyrqlite._protocol.error_mapping import http_error, statement_error
 
-# text, class, SQLite's name of the error
+# (message, exception class, SQLite error name)
 TEXTS = [
     ("UNIQUE constraint failed: t.a", "IntegrityError", "SQLITE_CONSTRAINT_UNIQUE"),
     ("UNIQUE constraint failed: t.a, t.b", "IntegrityError", "SQLITE_CONSTRAINT_UNIQUE"),
@@ -104,7 +104,7 @@ def test_statements(text: str, kind: str, name: str) -> None:
     error = statement_error(text)
     assert type(error) is getattr(errors, kind)
     assert error.sqlite_errorname == name
-    # SQLite's own names of its codes; they came to the module with Python 3.11.
+    # The `sqlite3` module has exposed SQLite's error names since Python 3.11.
     expected = getattr(sqlite3, name, error.sqlite_errorcode)
     assert error.sqlite_errorcode == expected
     assert text in str(error)
@@ -187,7 +187,7 @@ def test_errors_can_be_sent_to_other_processes(again: object) -> None:
 
 
 @pytest.mark.parametrize("kind", ["OperationalError", "ProgrammingError"])
-def test_a_wrong_statement_is_caught_as_by_sqlite3_and_pep_249(kind: str) -> None:
+def test_sql_error_matches_sqlite3_and_pep_249_classes(kind: str) -> None:
     error = statement_error("duplicate column name: a")
     assert isinstance(error, getattr(sqlite3, kind))
     assert isinstance(error, getattr(pyrqlite, kind))
@@ -202,7 +202,7 @@ def test_serialization_error_looks_like_sqlite_busy() -> None:
 
 
 def test_http_in_place_of_https() -> None:
-    said = "Client sent an HTTP request to an HTTPS server.\n"
-    error = http_error(400, said, "http://h:1")
+    body = "Client sent an HTTP request to an HTTPS server.\n"
+    error = http_error(400, body, "http://h:1")
     assert type(error) is errors.OperationalError
     assert "use https://" in str(error)

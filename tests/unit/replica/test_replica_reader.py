@@ -23,7 +23,7 @@ from pyrqlite._sql.parameters import bind
 from pyrqlite._sql.statement import ParameterizedStatement, parse
 from pyrqlite.types import adapt
 
-KNOWN = 5, 10  # the number of the database, and the time
+KNOWN = 5, 10  # the database ID and the logical time
 BY_KEY = "SELECT id, name FROM t WHERE id = ?"
 
 
@@ -55,7 +55,7 @@ def writer(tmp_path: Path) -> Iterator[sqlite3.Connection]:
 def file(
     writer: sqlite3.Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[ReplicaReader]:
-    """The same file, as an application reads it. A busy machine does not end a read."""
+    """A reader for the replica file, with a time limit long enough for a busy machine."""
     monkeypatch.setattr(replica_reader, "_MAX_SECONDS", 1e6)
     opened = replica_reader.acquire(str(tmp_path / "db.sqlite"))
     yield opened
@@ -98,7 +98,7 @@ def test_closed_database_gets_no_wal_files(
 def test_files_of_a_killed_writer_stay_as_they_are(
     writer: sqlite3.Connection, tmp_path: Path
 ) -> None:
-    """The last connection that may write would empty the WAL, and remove it."""
+    """Closing the last read-write connection would checkpoint and delete the WAL."""
     killed = tmp_path / "killed"
     killed.mkdir()
     for name in ("db.sqlite", "db.sqlite-wal", "db.sqlite-shm"):
@@ -110,7 +110,7 @@ def test_files_of_a_killed_writer_stay_as_they_are(
     assert {found.name: found.stat().st_size for found in killed.iterdir()} == before
 
 
-def test_a_missing_file_is_not_made(file: ReplicaReader, tmp_path: Path) -> None:
+def test_a_missing_file_is_not_created(file: ReplicaReader, tmp_path: Path) -> None:
     (tmp_path / "db.sqlite-wal").unlink()
     assert rows(file, BY_KEY, 1) is None
     assert not (tmp_path / "db.sqlite-wal").exists()
@@ -128,7 +128,7 @@ def test_access_check(
         (owner + 1, False, True),
     ]:
         monkeypatch.setattr(os, "geteuid", lambda user=user: user)
-        monkeypatch.setattr(os, "access", lambda *_, answer=may_write: answer)
+        monkeypatch.setattr(os, "access", lambda *_, result=may_write: result)
         if is_allowed:
             replica_reader.check_access(path)
         else:
@@ -237,8 +237,8 @@ def test_values_that_only_the_server_understands(file: ReplicaReader) -> None:
 def test_a_schema_that_changes(file: ReplicaReader, writer: sqlite3.Connection) -> None:
     assert rows(file, "SELECT * FROM u WHERE id = ?", 1) == [(1, 1, "a")]
     writer.execute("ALTER TABLE u ADD COLUMN more DATE")
-    asked = query("SELECT * FROM u WHERE id = ?", 1)
-    planned = file.query_for(asked)
+    statement = query("SELECT * FROM u WHERE id = ?", 1)
+    planned = file.query_for(statement)
     assert planned is not None
     assert file.read(planned, [1], *KNOWN) is None
 
@@ -246,8 +246,8 @@ def test_a_schema_that_changes(file: ReplicaReader, writer: sqlite3.Connection) 
 def test_stale_plan_is_rejected_after_reopening(
     file: ReplicaReader, writer: sqlite3.Connection
 ) -> None:
-    asked = query("SELECT * FROM u WHERE id = ?", 1)
-    planned = file.query_for(asked)
+    statement = query("SELECT * FROM u WHERE id = ?", 1)
+    planned = file.query_for(statement)
     assert planned is not None
     writer.execute("ALTER TABLE u ADD COLUMN more DATE")
     file.close()
@@ -255,7 +255,7 @@ def test_stale_plan_is_rejected_after_reopening(
     assert file.read(planned, [1], *KNOWN) is None
 
 
-def test_a_long_read_ends(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_read_is_interrupted(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replica_reader, "_STEPS", 1)
     assert rows(file, BY_KEY, 1)
     monkeypatch.setattr(replica_reader, "_MAX_SECONDS", 0)
@@ -293,7 +293,9 @@ def test_backoff_after_an_error(
     assert rows(file, BY_KEY, 1)
 
 
-def test_an_event_loop_waits_less(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_time_limit_is_shorter_in_an_event_loop(
+    file: ReplicaReader, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def read() -> Any:
         return rows(file, BY_KEY, 1)
 
@@ -304,7 +306,7 @@ def test_an_event_loop_waits_less(file: ReplicaReader, monkeypatch: pytest.Monke
 
 
 def test_a_long_count_is_not_repeated(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing can interrupt it."""
+    """SQLite cannot interrupt a plain count(*)."""
     monkeypatch.setattr(replica_reader, "_MAX_SECONDS", -1)
     assert [rows(file, "SELECT count(*) FROM u") for _ in range(2)] == [[(3,)], None]
 
@@ -344,7 +346,7 @@ def test_a_long_read_is_not_tried_again_at_once(
 
 
 def test_ctrl_c_during_a_read_is_not_lost(file: ReplicaReader) -> None:
-    """The handlers of signals run where SQLite calls Python."""
+    """Signal handlers run when SQLite calls back into Python."""
 
     def interrupt() -> bool:
         raise KeyboardInterrupt
@@ -364,7 +366,7 @@ def test_a_link_to_the_file(writer: sqlite3.Connection, tmp_path: Path) -> None:
 
 
 def test_two_threads_fork_at_once(file: ReplicaReader, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each gives back the lock that it has taken. This one lets both in, so that the order is certain."""
+    """Each thread releases the lock it took. A semaphore admits both, to make the order fixed."""
     with monkeypatch.context() as patch, ThreadPoolExecutor(1) as other:
         lock = threading.Semaphore(3)
         patch.setattr(file, "_lock", lock)
@@ -383,16 +385,16 @@ def test_access_is_checked_on_open(file: ReplicaReader, monkeypatch: pytest.Monk
     assert rows(file, BY_KEY, 1) is None
 
 
-def test_rows_and_state_are_of_one_snapshot(
+def test_rows_and_state_come_from_one_snapshot(
     file: ReplicaReader, writer: sqlite3.Connection
 ) -> None:
     assert rows(file, BY_KEY, 1)
     clock = file.read_of(f"SELECT n FROM {VERSIONS} WHERE name = ''", ())
     for time in (10, 11, 11):
         writer.execute(f"UPDATE {VERSIONS} SET n = ? WHERE name = ''", (time,))
-        answer = file.read_together([clock, clock], *KNOWN)
-        assert answer is not None
-        assert (answer.state, answer.results) == (ReplicaState(5, time, 77), [[(time,)]] * 2)
+        result = file.read_together([clock, clock], *KNOWN)
+        assert result is not None
+        assert (result.state, result.results) == (ReplicaState(5, time, 77), [[(time,)]] * 2)
     assert file.read_together([clock], 5, 12) is None
     assert file.read_together([clock], 6, 10) is None
 
@@ -408,7 +410,7 @@ def test_one_thread_reads_at_a_time(file: ReplicaReader) -> None:
         assert file._run(lambda _: other.submit(can_lock).result(), opens=True) is False
 
 
-def test_a_file_may_be_older_when_it_is_opened_again(
+def test_freshness_is_rechecked_after_reopening(
     file: ReplicaReader, writer: sqlite3.Connection
 ) -> None:
     assert rows(file, BY_KEY, 1)

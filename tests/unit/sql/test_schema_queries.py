@@ -28,7 +28,7 @@ CHANGES = {
     "dropped index": "DROP INDEX by_n",
     "dropped virtual table": "DROP TABLE search",
     "view for table": "DROP TABLE part; CREATE VIEW part AS SELECT 1",
-    # These keep all lengths, and the rowids in sqlite_schema.
+    # These changes preserve all DDL lengths and the rowids in sqlite_schema.
     "column": "ALTER TABLE doc RENAME COLUMN id TO di",
     "letter": 'ALTER TABLE doc RENAME COLUMN "größe" TO "grüße"',
     "case": "ALTER TABLE doc RENAME COLUMN n TO N",
@@ -40,7 +40,7 @@ CHANGES = {
 
 
 def load(database: apsw.Connection, known: Schema | None) -> tuple[Schema, str]:
-    """Return the schema, and the text that has come for it."""
+    """Return the schema and the string that was transferred to load it."""
     changes = SchemaDiffQuery(known)
     text, *values = changes.wire_statement
     row: Any = database.execute(text, values).get
@@ -93,7 +93,7 @@ def test_a_schema_can_grow_large_and_shrink_again() -> None:
             assert summary(schema) == summary(schema_of(database))
 
 
-def test_the_end_of_a_long_text_and_new_rowids_are_changes() -> None:
+def test_changes_to_long_ddl_and_to_rowids_are_detected() -> None:
     database = apsw.Connection(":memory:")
     database.execute(f"{TABLES}; {LONG.format('a')}")
     schema, _ = load(database, None)

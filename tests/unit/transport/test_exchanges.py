@@ -26,12 +26,12 @@ from tests.unit.transport.socket_server import (
     Act,
     Received,
     SocketServer,
-    answer,
     echo,
     no_response,
     nothing,
     raw,
     reset,
+    respond,
     together,
 )
 
@@ -41,7 +41,7 @@ def node(server: SocketServer, scheme: str = "http") -> Node:
 
 
 def fill(stack: ExitStack, listener: socket.socket) -> None:
-    """Fill the queue of those that wait to be accepted."""
+    """Fill the listener's accept backlog."""
     for _ in range(3):
         waiting = stack.enter_context(socket.socket())
         waiting.setblocking(False)
@@ -57,7 +57,7 @@ def post(
 
 class TestRequests:
     def test_post(self, make: MakeTransport) -> None:
-        with SocketServer([answer()]) as server:
+        with SocketServer([respond()]) as server:
             post(make(), server, b'["\xc3\xa4"]')
         (received,) = server.received
         assert received.line == "POST /db/x?a=b&c HTTP/1.1"
@@ -74,7 +74,7 @@ class TestRequests:
     def test_methods(self, make: MakeTransport, method: str, body: bytes | None) -> None:
         if method == "GET" and body:
             body = None
-        with SocketServer(*[[answer()] * 3] * 3) as server:
+        with SocketServer(*[[respond()] * 3] * 3) as server:
             transport = make()
             post(transport, server)
             transport.send(node(server), Request(method, "/x", body, RequestKind.ADMIN, 5.0))
@@ -94,7 +94,7 @@ class TestRequests:
 
     @pytest.mark.parametrize("value", ["a\r\nEvil: 1", "a\nEvil: 1", "a\rEvil: 1"])
     def test_headers_cannot_be_smuggled_in(self, make: MakeTransport, value: str) -> None:
-        with SocketServer([answer()]) as server:
+        with SocketServer([respond()]) as server:
             with pytest.raises((InterfaceError, NotSent)):
                 post(make(headers={"X": value}), server)
             assert server.received == []
@@ -104,8 +104,8 @@ class TestRequests:
             transport = make()
             with ThreadPoolExecutor(8) as pool:
                 bodies = [b"%d" % number for number in range(200)]
-                answers = pool.map(lambda body: post(transport, server, body).body, bodies)
-                assert list(answers) == bodies
+                responses = pool.map(lambda body: post(transport, server, body).body, bodies)
+                assert list(responses) == bodies
             assert sorted(server.bodies) == sorted(bodies)
 
 
@@ -114,7 +114,7 @@ class TestResponses:
     def test_status_codes_are_passed_through(self, make: MakeTransport, status: int) -> None:
         body = b"" if status == 204 else b"text"
         location = "Location: http://127.0.0.1:1/elsewhere"
-        with SocketServer([answer(body, f"{status} Words", location)]) as server:
+        with SocketServer([respond(body, f"{status} Words", location)]) as server:
             response = post(make(), server)
         assert (response.status, response.body) == (status, body)
         assert response.headers.get("location", "") == "http://127.0.0.1:1/elsewhere"
@@ -144,10 +144,10 @@ class TestResponses:
 
     @pytest.mark.parametrize("status", ["103 Early Hints", "102 Processing"])
     def test_interim_responses_are_not_final(self, make: MakeTransport, status: str) -> None:
-        """Some libraries take them for the answer, which would then be taken for that to the next request."""
+        """Some libraries treat a 1xx response as final, and give the real one to the next request."""
         interim = raw(f"HTTP/1.1 {status}\r\nLink: </x>\r\n\r\n".encode())
-        script = [together(interim, answer(b"first")), answer(b"second")]
-        with SocketServer(script, [answer(b"second")]) as server:
+        script = [together(interim, respond(b"first")), respond(b"second")]
+        with SocketServer(script, [respond(b"second")]) as server:
             transport = make()
             with contextlib.suppress(ResponseLost):
                 assert post(transport, server).body == b"first"
@@ -156,7 +156,7 @@ class TestResponses:
     @pytest.mark.skipif(sys.platform == "win32", reason="Windows drops what came before a reset")
     @pytest.mark.parametrize("name", ["urllib3", "loop"])
     def test_refusal_that_ends_with_a_reset(self, make: MakeTransport) -> None:
-        """As a port for HTTPS answers HTTP. Any other answer that is cut so is lost."""
+        """An HTTPS port rejects plain HTTP this way. Any other response ended by a reset is lost."""
         refused, cut = (raw(f"HTTP/1.0 {status} X\r\n\r\nno".encode()) for status in (400, 200))
         with SocketServer([together(refused, reset)], [together(cut, reset)]) as server:
             transport = make()
@@ -167,7 +167,7 @@ class TestResponses:
 
     @pytest.mark.parametrize("name", ["urllib3", "loop"])
     def test_early_response(self, make: MakeTransport) -> None:
-        """A node refuses without having read a large body, and then ends the connection."""
+        """The node rejects a request without reading its large body, then closes the connection."""
         with socket.create_server(("127.0.0.1", 0)) as listener:
             hasty = Node("http", "127.0.0.1", listener.getsockname()[1])
 
@@ -188,21 +188,21 @@ class TestResponses:
 
 class TestKeptConnections:
     def test_connection_is_reused(self, make: MakeTransport) -> None:
-        with SocketServer([answer()] * 5) as server:
+        with SocketServer([respond()] * 5) as server:
             transport = make()
             for _ in range(5):
                 post(transport, server)
             assert server.opened == 1
 
     def test_connection_close_header(self, make: MakeTransport) -> None:
-        closing = answer(b"{}", "200 OK", "Connection: close")
-        with SocketServer([closing], [answer()]) as server:
+        closing = respond(b"{}", "200 OK", "Connection: close")
+        with SocketServer([closing], [respond()]) as server:
             transport = make()
             assert [post(transport, server).status for _ in range(2)] == [200, 200]
         assert len(server.received) == 2
 
     def test_closed_by_the_node_between_requests(self, make: MakeTransport) -> None:
-        with SocketServer([answer()], [answer()], [answer()]) as server:
+        with SocketServer([respond()], [respond()], [respond()]) as server:
             transport = make()
             for number in range(3):
                 assert post(transport, server, b"%d" % number).status == 200
@@ -210,9 +210,11 @@ class TestKeptConnections:
         assert server.bodies == [b"0", b"1", b"2"]
 
     @pytest.mark.parametrize("end", [nothing, reset])
-    def test_lost_with_the_second_request(self, make: MakeTransport, end: Act) -> None:
-        """The node may have taken it: it must not be sent again, by whatever layer."""
-        with SocketServer([answer(), end], [answer()], [answer()]) as server:
+    def test_lost_response_on_a_reused_connection_is_not_retried(
+        self, make: MakeTransport, end: Act
+    ) -> None:
+        """The node may have received the request, so no layer may resend it."""
+        with SocketServer([respond(), end], [respond()], [respond()]) as server:
             transport = make()
             post(transport, server, b"first")
             with pytest.raises(ResponseLost):
@@ -222,14 +224,14 @@ class TestKeptConnections:
 
     def test_garbage_after_a_response(self, make: MakeTransport) -> None:
         both = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nfirst" + b"HTTP/1.1 200 OK\r\n\r\nbad"
-        with SocketServer([raw(both), answer(b"second")], [answer(b"second")]) as server:
+        with SocketServer([raw(both), respond(b"second")], [respond(b"second")]) as server:
             transport = make()
             assert post(transport, server).body == b"first"
             assert post(transport, server).body == b"second"
 
     @pytest.mark.parametrize("name", ["urllib3", "loop"])
     def test_close_releases_sockets(self, make: MakeTransport) -> None:
-        with SocketServer([answer(), answer()]) as server:
+        with SocketServer([respond(), respond()]) as server:
             transport = make()
             post(transport, server)
             transport.close()
@@ -238,7 +240,7 @@ class TestKeptConnections:
 
     @pytest.mark.parametrize("name", ["requests"])
     def test_the_users_session_stays_open(self, make: MakeTransport) -> None:
-        with SocketServer([answer(), answer()]) as server:
+        with SocketServer([respond(), respond()]) as server:
             transport = make()
             post(transport, server)
             transport.close()
@@ -246,7 +248,7 @@ class TestKeptConnections:
             assert server.opened == 1
 
     def test_interrupted_exchange_leaves_no_half_read_connection(self, make: MakeTransport) -> None:
-        with SocketServer([answer(b"1"), no_response], [answer(b"2")]) as server:
+        with SocketServer([respond(b"1"), no_response], [respond(b"2")]) as server:
             transport = make()
             post(transport, server)
             with pytest.raises(ResponseLost):
@@ -272,7 +274,7 @@ class TestLostResponses:
     @pytest.mark.parametrize("end", [nothing, reset], ids=["end", "reset"])
     @pytest.mark.parametrize("data", CUT)
     def test_truncated_response(self, make: MakeTransport, data: bytes, end: Act) -> None:
-        with SocketServer([together(raw(data), end)], [answer()]) as server:
+        with SocketServer([together(raw(data), end)], [respond()]) as server:
             with pytest.raises(ResponseLost) as caught:
                 post(make(), server)
             assert caught.value.sent
@@ -283,12 +285,12 @@ class TestLostResponses:
         "data", [b"HTTP/1.1 200 OK\r\n", b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n"]
     )
     def test_truncated_headers(self, make: MakeTransport, data: bytes) -> None:
-        """Some libraries take that for an answer without a body, which is no answer of rqlite's."""
+        """Some libraries treat this as a response with an empty body, which rqlite never sends."""
         with SocketServer([raw(data)]) as server, contextlib.suppress(ResponseLost):
             assert post(make(), server).body == b""
         assert len(server.received) == 1
 
-    def test_silence_ends_with_the_timeout(self, make: MakeTransport) -> None:
+    def test_unresponsive_node_times_out(self, make: MakeTransport) -> None:
         with SocketServer([no_response]) as server:
             with pytest.raises(ResponseLost, match=r"0\.15") as caught:
                 post(make(), server, timeout=0.15)
@@ -301,7 +303,7 @@ class TestLostResponses:
         assert not caught.value.timed_out
 
     def test_node_that_reads_nothing(self, make: MakeTransport) -> None:
-        """A body that is larger than all buffers on the way."""
+        """The body is larger than all socket buffers combined."""
         body = b"x" * (1 << 25)
         with socket.create_server(("127.0.0.1", 0)) as listener:
             silent = Node("http", "127.0.0.1", listener.getsockname()[1])
@@ -318,19 +320,19 @@ class TestLostResponses:
         def drip(server: SocketServer, connection: socket.socket, received: Received) -> None:
             connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\n")
             for number in range(6):
-                server.released.wait(0.6)  # the time itself is what is tested
+                server.released.wait(0.6)  # this test is about the timeout itself
                 connection.sendall(b"%d" % number)
 
         with SocketServer([drip]) as server:
             assert post(make(), server, timeout=3.0).body == b"012345"
 
     def test_no_timeout(self, make: MakeTransport) -> None:
-        with SocketServer([answer()]) as server:
+        with SocketServer([respond()]) as server:
             assert post(make(connect_timeout=None), server, timeout=None).status == 200
 
-    @pytest.mark.parametrize("name", ["urllib3", "loop"])  # those of a session are out of reach
+    @pytest.mark.parametrize("name", ["urllib3", "loop"])  # a Session's sockets are not accessible
     def test_abandoned_request_resets_the_connection(self, make: MakeTransport) -> None:
-        """So that the kernel does not go on sending it: the node sees a reset, not an orderly end."""
+        """A reset, unlike an orderly close, stops the kernel from sending the rest of the request."""
         ended = threading.Event()
         seen: list[object] = []
 
@@ -366,20 +368,20 @@ class TestNotSent:
         with pytest.raises(NotSent):
             make().send(Node("http", host, 4001), Request("POST", "/", b"", RequestKind.WRITE, 5.0))
 
-    def test_reason_of_a_missing_name(self, make: MakeTransport) -> None:
-        with pytest.raises(socket.gaierror) as said:
+    def test_dns_error_message_is_preserved(self, make: MakeTransport) -> None:
+        with pytest.raises(socket.gaierror) as lookup:
             socket.getaddrinfo("no-such-name.invalid", 4001)
         with pytest.raises(NotSent) as caught:
             make().send(
                 Node("http", "no-such-name.invalid", 4001),
                 Request("POST", "/", b"", RequestKind.WRITE, 5.0),
             )
-        assert str(caught.value) == said.value.strerror
+        assert str(caught.value) == lookup.value.strerror
 
-    def test_name_of_several_addresses(
+    def test_host_with_several_addresses(
         self, make: MakeTransport, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """Of which the first leads nowhere, and says nothing of it."""
+        """The first address silently drops connection attempts."""
 
         def found(host: object, port: object, *rest: object, **more: object) -> list[object]:
             assert host in ("two.example", b"two.example"), host
@@ -387,7 +389,7 @@ class TestNotSent:
             return [(*kind, (address, server.port)) for address in ("127.0.0.2", "127.0.0.1")]
 
         with ExitStack() as stack:
-            server = stack.enter_context(SocketServer([answer(b"found")]))
+            server = stack.enter_context(SocketServer([respond(b"found")]))
             listener = stack.enter_context(
                 socket.create_server(("127.0.0.2", server.port), backlog=0)
             )
@@ -417,7 +419,7 @@ class TestNotSent:
 FORK = """
 import os, sys
 import pyrqlite
-url = sys.argv[1] + "?exactly_once=false"  # the server has the same answer to all requests
+url = sys.argv[1] + "?exactly_once=false"  # every request gets the same response
 connection = pyrqlite.connect(url, autocommit=True)
 connection.execute("REINDEX parent")
 child = os.fork()
@@ -432,7 +434,7 @@ connection.execute("REINDEX parent")
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="Windows does not fork")
 def test_forked_process_does_not_use_its_parents_sockets() -> None:
-    served = answer(b'{"results":[{},{},{},{},{}]}')  # all but one are the driver's own
+    served = respond(b'{"results":[{},{},{},{},{}]}')  # all but one are for the driver's statements
     with SocketServer(*[[served] * 20] * 6) as server:
         url = f"http://127.0.0.1:{server.port}"
         script = [sys.executable, "-W", "error", "-c", FORK, url]
@@ -455,16 +457,16 @@ def test_netrc_does_not_replace_the_users_credentials(
     file.chmod(0o600)
     monkeypatch.setenv("NETRC", str(file))
     sent = "Basic " + base64.b64encode(b"bob:pw").decode()
-    with SocketServer([answer()]) as server:
+    with SocketServer([respond()]) as server:
         post(make(headers={"Authorization": sent}), server)
     assert server.received[0].header("Authorization") == sent
 
 
-@pytest.mark.parametrize("name", ["urllib3", "loop"])  # a session has its own mind
+@pytest.mark.parametrize("name", ["urllib3", "loop"])  # a Session has its own proxy settings
 @pytest.mark.parametrize("variable", ["HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"])
 def test_proxy_environment_variables_are_ignored(
     make: MakeTransport, monkeypatch: pytest.MonkeyPatch, variable: str
 ) -> None:
     monkeypatch.setenv(variable, "http://127.0.0.1:1")
-    with SocketServer([answer()]) as server:
+    with SocketServer([respond()]) as server:
         assert post(make(), server).status == 200

@@ -22,13 +22,13 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.node import Node
 from tests.unit.transport.conftest import Certificates, MakeTransport
-from tests.unit.transport.socket_server import Act, Received, SocketServer, answer, raw, reset
+from tests.unit.transport.socket_server import Act, Received, SocketServer, raw, reset, respond
 
 SIZE = 3_000_000
 
 
 class Source:
-    """An upload; `fail` is raised at the second piece."""
+    """An upload that raises `fail` at the second chunk."""
 
     def __init__(self, data: bytes, fail: BaseException | None = None) -> None:
         self.size = self.left = len(data)
@@ -48,7 +48,7 @@ class Source:
 
 
 class Sink:
-    """A download; `fail` is raised at the first piece."""
+    """A download that raises `fail` at the first chunk."""
 
     def __init__(self, fail: BaseException | None = None) -> None:
         self.taken = bytearray()
@@ -82,7 +82,7 @@ def fetch(transport: Transport, server: SocketServer, sink: Sink) -> Response:
 
 
 class Local(LocalFailure):
-    """A failure with a cause, as those have that files raise."""
+    """A local failure with an OSError as its cause, like a real file error."""
 
     def __init__(self) -> None:
         super().__init__("local")
@@ -90,13 +90,13 @@ class Local(LocalFailure):
 
 
 class Stop(BaseException):
-    """As a KeyboardInterrupt, which an event loop would not survive."""
+    """Stands in for KeyboardInterrupt, which would stop the event loop."""
 
 
 class TestUploads:
     def test_has_a_length_and_arrives_whole(self, make: MakeTransport) -> None:
         data = os.urandom(SIZE)
-        with SocketServer(*[[answer()] * 3] * 3) as server:
+        with SocketServer(*[[respond()] * 3] * 3) as server:
             transport = make()
             for _ in range(2):
                 assert load(transport, server, Source(data)).body == b"{}"
@@ -108,7 +108,7 @@ class TestUploads:
 
     @pytest.mark.parametrize("error", [Local(), Stop()])
     def test_local_upload_error(self, make: MakeTransport, error: BaseException) -> None:
-        with SocketServer([answer()], [answer()]) as server:
+        with SocketServer([respond()], [respond()]) as server:
             transport = make()
             with pytest.raises(type(error)) as caught:
                 load(transport, server, Source(os.urandom(SIZE), error))
@@ -120,7 +120,7 @@ class TestUploads:
         assert server.bodies == [b"again"]
 
     def test_partial_upload_counts_as_not_sent(self, make: MakeTransport) -> None:
-        """A node that goes away in the middle; it must not look as if it might have been applied."""
+        """If the node disconnects during the upload, the request cannot have been applied."""
         with HalfReader(lambda connection: None) as server, pytest.raises(NotSent):
             load(make(), server, Source(os.urandom(5 * SIZE)))
 
@@ -130,7 +130,7 @@ class TestUploads:
 
     @pytest.mark.parametrize("status", ["401 Unauthorized", "503 Service Unavailable"])
     def test_early_response(self, make: MakeTransport, status: str) -> None:
-        """A node that refuses does not read on; some time later it closes."""
+        """A node that rejects an upload stops reading, and closes the connection later."""
 
         def refuse(connection: socket.socket) -> None:
             connection.sendall(
@@ -142,12 +142,12 @@ class TestUploads:
             try:
                 response = load(make(), server, Source(os.urandom(5 * SIZE)))
             except NotSent:
-                return  # not what was said, but true: nothing was applied
+                return  # the response is lost, but it is true that nothing was applied
         assert (response.status, response.body) == (int(status[:3]), b"no\n")
 
 
 class HalfReader(SocketServer):
-    """Reads the head and some of the body, does something, and closes with a reset."""
+    """Reads the headers and part of the body, runs a callback, and resets the connection."""
 
     def __init__(self, act: Callable[[socket.socket], None]) -> None:
         super().__init__([])
@@ -166,7 +166,7 @@ class TestDownloads:
     def test_with_a_length(self, make: MakeTransport, length: int) -> None:
         data = os.urandom(length)
         sink = Sink()
-        with SocketServer([answer(data), answer(b"next")], [answer(b"next")]) as server:
+        with SocketServer([respond(data), respond(b"next")], [respond(b"next")]) as server:
             transport = make()
             response = fetch(transport, server, sink)
             assert transport.send(
@@ -210,14 +210,14 @@ class TestDownloads:
     def test_non_200_body_is_not_downloaded(self, make: MakeTransport, status: int) -> None:
         body = b"" if status == 204 else b"text"
         sink = Sink()
-        with SocketServer([answer(body, f"{status} Words")]) as server:
+        with SocketServer([respond(body, f"{status} Words")]) as server:
             response = fetch(make(), server, sink)
         assert (response.status, response.body) == (status, body)
         assert (bytes(sink.taken), sink.lengths) == (b"", [])
 
     @pytest.mark.parametrize("error", [Local(), Stop()])
     def test_local_download_error(self, make: MakeTransport, error: BaseException) -> None:
-        with SocketServer([answer(os.urandom(SIZE))], [answer(b"again")]) as server:
+        with SocketServer([respond(os.urandom(SIZE))], [respond(b"again")]) as server:
             transport = make()
             with pytest.raises(type(error)) as caught:
                 fetch(transport, server, Sink(error))
@@ -239,7 +239,7 @@ def test_over_tls(make: MakeTransport, certificates: Certificates) -> None:
     data, sink = os.urandom(SIZE), Sink()
 
     def act(server: SocketServer, connection: socket.socket, received: Received) -> None:
-        answer(data if received.line.startswith("GET") else b"")(server, connection, received)
+        respond(data if received.line.startswith("GET") else b"")(server, connection, received)
 
     with SocketServer([act, act], [act], tls=certificates.server) as server:
         transport = make(ca_cert=str(certificates.ca))
@@ -261,7 +261,7 @@ def test_own_tls_context_and_no_proxy(
     monkeypatch.setenv("no_proxy", "example.org")
     sink = Sink()
     request = Request("GET", "/x", None, RequestKind.ADMIN, 5.0, download=sink)
-    with SocketServer([answer(b"data")], [], tls=certificates.server) as server:
+    with SocketServer([respond(b"data")], [], tls=certificates.server) as server:
         make(ssl_context=ssl.create_default_context(cafile=certificates.ca)).send(
             node(server, "https"), request
         )
@@ -271,7 +271,7 @@ def test_own_tls_context_and_no_proxy(
 
 
 class Counter(Sink):
-    """Takes everything, and keeps nothing."""
+    """A download that counts bytes and discards them."""
 
     count = 0
 
@@ -280,7 +280,7 @@ class Counter(Sink):
 
 
 class Zeros(Source):
-    """Many bytes that nobody holds."""
+    """A large upload of null bytes, generated on demand."""
 
     def __init__(self, size: int) -> None:
         super().__init__(b"")

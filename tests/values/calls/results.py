@@ -1,4 +1,4 @@
-"""Rows, counts, rowids, descriptions."""
+"""Calls that check rows, row counts, rowids and descriptions."""
 
 from __future__ import annotations
 
@@ -174,7 +174,7 @@ def many(module: Any, connection: Any) -> Observed:
 
 @call(
     differs(
-        "executemany is all or nothing: one request; sqlite3 keeps the rows before the failing one",
+        "executemany is atomic; sqlite3 keeps the rows before the failing row",
         _1=[(1,)],
     )
 )

@@ -18,14 +18,14 @@ def test_equal_nodes() -> None:
     assert [member.id for member in report.nodes if member.leader] == ["n1"]
 
 
-def test_only_what_differs_goes_through_the_log() -> None:
+def test_only_differing_chunks_go_through_the_raft_log() -> None:
     cluster = FakeCluster(
         f"CREATE TABLE t (id INTEGER PRIMARY KEY, a); INSERT INTO t {NUMBERS.format(9000)} i, i FROM n"
     )
     cluster[2].script("UPDATE t SET a = 0 WHERE id = 8999")
     assert found(cluster.verify(), "t") == {"(8999,)": "n2 changed a"}
     copies = [items for items in cluster.log if "CREATE TABLE" in str(items)]
-    assert len(copies) == 2  # the schema's, and that of one piece
+    assert len(copies) == 2  # one for the schema, and one for the differing chunk
 
 
 @pytest.mark.parametrize(
@@ -271,7 +271,7 @@ class TestSchema:
         assert found(report, "t") == {"(1,)": "n2 changed a, n3 changed a"}
         assert [row.name["name"] for row in report.schema] == ["t"]
 
-    def test_a_table_without_a_column(self) -> None:
+    def test_missing_column(self) -> None:
         cluster = FakeCluster(self.SCRIPT)
         cluster[2].script("DROP VIEW v; DROP INDEX i; ALTER TABLE t DROP COLUMN a")
         cluster[3].script("UPDATE t SET a = 5")

@@ -66,14 +66,14 @@ def prepared(sql: str, *values: Value, now: datetime = NOON) -> Frozen:
 
 
 def outcome(milliseconds: int, sql: str, values: Sequence[Value]) -> object:
-    """What comes back at this time, and what is stored then."""
+    """Run a statement at the given time, and return its result and the table contents."""
     connection = database()
     CLOCK.milliseconds = milliseconds
     try:
-        answer: object = list(connection.execute(sql, tuple(values)))
+        result: object = list(connection.execute(sql, tuple(values)))
     except apsw.Error as error:
-        answer = type(error).__name__
-    return answer, [list(connection.execute(f"SELECT * FROM {table}")) for table in TABLES]
+        result = type(error).__name__
+    return result, [list(connection.execute(f"SELECT * FROM {table}")) for table in TABLES]
 
 
 INSERTS = [

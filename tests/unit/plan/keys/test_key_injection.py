@@ -30,7 +30,7 @@ T = "CREATE TABLE t(id INTEGER PRIMARY KEY, x DEFAULT 7, y TEXT DEFAULT 'y')"
 
 
 def rows_of(sql: str, values: Sequence[object] | Mapping[str, object]) -> list[tuple[object, ...]]:
-    """What the table holds after an INSERT into it, and the rows of its RETURNING."""
+    """Run an INSERT, and return the table contents and the RETURNING rows."""
     with closing(sqlite3.connect(":memory:")) as connection:
         connection.execute(T)
         returned = connection.execute(sql, values).fetchall()
@@ -38,7 +38,7 @@ def rows_of(sql: str, values: Sequence[object] | Mapping[str, object]) -> list[t
 
 
 def check_same_rows(sql: str, parameters: Sequence[Value] | Mapping[str, Value]) -> None:
-    """The INSERT with keys must insert the rows of the original; SQLite begins with the key 1, too."""
+    """Assert that injecting keys from 1, as SQLite assigns them, does not change the rows."""
     statement = parse(sql)
     insert = unkeyed_insert(statement, Database(T).schema)
     assert insert is not None, sql
@@ -66,7 +66,7 @@ def check_same_rows(sql: str, parameters: Sequence[Value] | Mapping[str, Value])
         ("INSERT INTO t(x) VALUES (1) ON CONFLICT DO UPDATE SET x = excluded.x RETURNING id", ()),
     ],
 )
-def test_the_statement_with_keys_inserts_the_same(
+def test_injected_keys_do_not_change_the_rows(
     sql: str, parameters: Sequence[Value] | Mapping[str, Value]
 ) -> None:
     check_same_rows(sql, parameters)
@@ -74,7 +74,7 @@ def test_the_statement_with_keys_inserts_the_same(
 
 @examples(60)
 @given(st.data())
-def test_random_inserts_with_keys_insert_the_same(data: st.DataObject) -> None:
+def test_injected_keys_do_not_change_random_inserts(data: st.DataObject) -> None:
     columns = data.draw(st.permutations(["id", "x", "y"]))[: data.draw(st.integers(1, 3))]
     style = data.draw(st.sampled_from(["?", "?{}", ":v{}"]))
     values: list[Value] = []
@@ -149,7 +149,7 @@ def test_key_collision_bypasses_conflict_resolution(sql: str) -> None:
     assert insert is not None
     values = insert.with_keys((), 3)
     with pytest.raises(sqlite3.Error, match=f"{KEY_TAKEN} 3"):
-        database.ask([insert.keyed.text, *values])
+        database.fetch([insert.keyed.text, *values])
 
 
 @pytest.mark.every_case
@@ -161,10 +161,10 @@ def test_one_check_covers_the_keys_of_all_rows_and_no_others(taken: int) -> None
     statement = [insert.keyed.text, *insert.with_keys((30, 40, 50), 3)]
     if taken in (3, 4, 5):
         with pytest.raises(sqlite3.Error, match=KEY_TAKEN):
-            database.ask(statement)
+            database.fetch(statement)
     else:
-        database.ask(statement)
-        assert database.ask("SELECT id, x FROM t WHERE x") == [(3, 30), (4, 40), (5, 50)]
+        database.fetch(statement)
+        assert database.fetch("SELECT id, x FROM t WHERE x") == [(3, 30), (4, 40), (5, 50)]
 
 
 def test_explicit_keys_are_detected() -> None:
@@ -184,35 +184,37 @@ def table(database: Database) -> Table:
 
 
 def reserve(database: Database, count: int, after: int = 0) -> int:
-    [(following,)] = [database.ask(each) for each in reservation(table(database), count, after)][-1]
+    [(following,)] = [database.fetch(each) for each in reservation(table(database), count, after)][
+        -1
+    ]
     return following - count  # type: ignore[no-any-return]
 
 
 @pytest.mark.parametrize("kind", ["", " AUTOINCREMENT"])
-def test_reserved_keys_follow_all_others(kind: str) -> None:
+def test_reserved_keys_exceed_all_earlier_keys(kind: str) -> None:
     database = Database(f'CREATE TABLE "T"(id INTEGER PRIMARY KEY{kind}, x)')
     assert reserve(database, 2) == 1
     assert reserve(database, 1) == 3
-    database.ask("INSERT INTO t VALUES (50, 1)")
+    database.fetch("INSERT INTO t VALUES (50, 1)")
     assert reserve(database, 1) == 51
     assert reserve(database, 1, after=70) == 71
-    database.ask("DELETE FROM t")
+    database.fetch("DELETE FROM t")
     assert reserve(database, 1) == 72
 
 
-def test_a_key_outside_of_transactions_keeps_out_of_reserved_ones() -> None:
+def test_autocommit_insert_avoids_reserved_keys() -> None:
     database = Database(T)
-    assert database.ask(f"SELECT {next_key(table(database))}") == [(1,)]
+    assert database.fetch(f"SELECT {next_key(table(database))}") == [(1,)]
     reserve(database, 5)
-    assert database.ask(f"SELECT {next_key(table(database))}") == [(6,)]
+    assert database.fetch(f"SELECT {next_key(table(database))}") == [(6,)]
 
 
 def test_recreated_table_restarts_its_keys() -> None:
     database = Database(T)
     reserve(database, 5)
-    database.ask("DROP TABLE t")
-    database.ask(FORGET_ROW_KEYS)
-    database.ask(T)
+    database.fetch("DROP TABLE t")
+    database.fetch(FORGET_ROW_KEYS)
+    database.fetch(T)
     assert reserve(database, 1) == 1
 
 
@@ -226,13 +228,13 @@ class TestRanges:
         assert [ranges.take(self.TABLE, 1, 0), ranges.take(self.TABLE, 2, 0)] == [5, 6]
         assert ranges.take(self.TABLE, 1, 0) is None
 
-    def test_keys_up_to_a_known_one_are_left_out(self) -> None:
+    def test_keys_up_to_a_known_key_are_skipped(self) -> None:
         ranges = KeyRanges()
         ranges.put(self.TABLE, 5, 8, 3)
         assert ranges.take(self.TABLE, 1, 7) is None
         assert ranges.take(self.TABLE, 1, 5) == 6
 
-    def test_grow_until_they_are_dropped(self) -> None:
+    def test_reservations_grow_until_they_are_dropped(self) -> None:
         ranges = KeyRanges()
         assert ranges.size(self.TABLE, 3) == 3
         ranges.put(self.TABLE, 5, 8, 3)

@@ -26,11 +26,11 @@ INSERT = "INSERT INTO sale(n) VALUES (?)"
 
 
 class Dns:
-    """The resolver and the clock. It gives ports too, so that all nodes can be on one machine."""
+    """A fake resolver and clock. It also resolves ports, so that all nodes can share a machine."""
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
-        self.is_answering = threading.Event()
-        self.is_answering.set()
+        self.is_responding = threading.Event()
+        self.is_responding.set()
         self._ports: list[int] = []
         self._skipped = 0.0
         self._real, clock = socket.getaddrinfo, time.monotonic
@@ -41,7 +41,7 @@ class Dns:
     def _resolve(self, host: str, port: int, *rest: Any, **options: Any) -> list[Any]:
         if host != "db.test":
             return self._real(host, port, *rest, **options)
-        self.is_answering.wait()
+        self.is_responding.wait()
         if not self._ports:
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
         return [self._real("127.0.0.1", each, *rest, **options)[0] for each in self._ports]
@@ -55,7 +55,7 @@ class Dns:
 def dns(monkeypatch: pytest.MonkeyPatch) -> Iterator[Dns]:
     made = Dns(monkeypatch)
     yield made
-    made.is_answering.set()
+    made.is_responding.set()
     for thread in threading.enumerate():
         if thread.name == "pyrqlite lookup":
             thread.join()
@@ -103,7 +103,7 @@ def test_an_open_connection_follows_the_name_and_sees_the_new_schema(
     assert (row and tuple(row), sales(blue), sales(green)) == ((1, 9, "green"), [0, 1, 2], [9])
 
 
-def test_an_event_loop_follows(dns: Dns, blue: str, green: str) -> None:
+def test_an_asyncio_connection_follows_the_name(dns: Dns, blue: str, green: str) -> None:
     async def main() -> None:
         connection = await aio.connect(URL, autocommit=True)
         await connection.execute(INSERT, [1])
@@ -116,7 +116,7 @@ def test_an_event_loop_follows(dns: Dns, blue: str, green: str) -> None:
 
 
 @pytest.mark.parametrize("then", ["COMMIT", "SELECT * FROM sale"])
-def test_a_transaction_has_to_run_again(dns: Dns, blue: str, green: str, then: str) -> None:
+def test_an_open_transaction_gets_a_conflict(dns: Dns, blue: str, green: str, then: str) -> None:
     with closing(pyrqlite.connect(URL)) as connection:
         connection.execute(INSERT, [1])
         dns.point_to(green)
@@ -138,7 +138,7 @@ def test_a_reader_continues_without_a_rollback(dns: Dns, blue: str, green: str) 
         assert connection.execute("SELECT n FROM sale").fetchall() == [(7,)]
 
 
-def test_a_lost_write_is_not_sent_to_a_copy(
+def test_a_lost_write_is_not_resent_to_the_new_cluster(
     dns: Dns, blue: str, green: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real, writes = BlockingTransport.send, []
@@ -162,11 +162,11 @@ def test_a_lost_write_is_not_sent_to_a_copy(
 
 
 @pytest.mark.parametrize("hangs", [False, True])
-def test_a_working_process_needs_no_resolver(dns: Dns, blue: str, hangs: bool) -> None:
+def test_a_connected_process_survives_a_dns_outage(dns: Dns, blue: str, hangs: bool) -> None:
     run(URL, "INSERT INTO sale(n) VALUES (1)")
     if hangs:
-        dns.is_answering.clear()
-    dns.point_to()  # and the sockets are too old now
+        dns.is_responding.clear()
+    dns.point_to()  # also expires the pooled sockets
     assert sales(URL, deadline=4) == [1]
 
 
@@ -180,7 +180,7 @@ def test_a_hanging_resolver_times_out(dns: Dns, limit: str) -> None:
             await connection.execute("SELECT 1")
         await connection.close()
 
-    dns.is_answering.clear()
+    dns.is_responding.clear()
     with pytest.raises(pyrqlite.OperationalError, match="resolver"):
         run(URL, "SELECT 1", **options)
     asyncio.run(main())

@@ -17,7 +17,7 @@ When = Callable[[FakeNode, Request], bool]
 
 
 def is_read(node: FakeNode, request: Request) -> bool:
-    """Whether this reads rows of the table t from one node."""
+    """Return whether the request reads rows of table `t` from one node."""
     return "level=none" in request.target and b'FROM \\"t\\"' in (request.body or b"")
 
 
@@ -51,7 +51,7 @@ def once(cluster: FakeCluster, when: When, do: Callable[[], object]) -> None:
 
 
 def fall_behind(cluster: FakeCluster, node: FakeNode, *writes: str) -> None:
-    """Write before the next read of the table; the node applies that when its copy is asked for the fourth time."""
+    """Write before the next table read. `node` lags until the fourth request for its copy."""
 
     def write() -> None:
         node.slow = True
@@ -60,7 +60,7 @@ def fall_behind(cluster: FakeCluster, node: FakeNode, *writes: str) -> None:
     once(cluster, is_read, write)
     each_time(
         cluster,
-        lambda asked, request: asked is node and node.slow and is_read_of_copy(asked, request),
+        lambda target, request: target is node and node.slow and is_read_of_copy(target, request),
         lambda number: cluster.catch_up(node) if number == 4 else None,
     )
 
@@ -138,7 +138,7 @@ class TestWriters:
             assert node.rows("SELECT name FROM sqlite_schema") == [("t",)]
 
 
-class TestNodesThatGo:
+class TestNodeFailures:
     @pytest.mark.parametrize("when", [is_read, is_read_of_copy])
     def test_node_dies_during_verification(self, when: When) -> None:
         cluster = FakeCluster(TABLE)
@@ -153,7 +153,7 @@ class TestNodesThatGo:
         assert found(report, "t") == {"(1,)": "n2 changed a"}
         assert not report.complete
 
-    def test_the_leader(self) -> None:
+    def test_leader_dies_during_verification(self) -> None:
         cluster = FakeCluster(TABLE)
         cluster[3].script("UPDATE t SET a = 5 WHERE id = 1")
 
@@ -177,11 +177,11 @@ class TestNodesThatGo:
 
     def test_node_restarts(self) -> None:
         cluster = FakeCluster(TABLE)
-        said = iter([b'{"results":[],"error":"store not open"}'] * 3)
+        bodies = iter([b'{"results":[],"error":"store not open"}'] * 3)
 
         def restart(node: FakeNode, request: Request) -> Response | None:
             waits = node is cluster[2] and is_read(node, request)
-            body = next(said, None) if waits else None
+            body = next(bodies, None) if waits else None
             return None if body is None else Response(200, {}, body, None)  # type: ignore[arg-type]
 
         cluster.events.append(restart)
