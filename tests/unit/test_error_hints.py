@@ -119,7 +119,7 @@ def test_run_transaction_of_the_other_interface() -> None:
         blocking: Any = pyrqlite.connect(":memory:")
         awaited: Any = await pyrqlite.aio.connect(":memory:")
         with pytest.raises(TypeError, match=r"await pyrqlite\.aio\.run_transaction"):
-            pyrqlite.run_transaction(awaited, work)
+            pyrqlite.run_transaction(awaited, print)
         with pytest.raises(TypeError, match=r"write pyrqlite\.run_transaction"):
             await pyrqlite.aio.run_transaction(blocking, work)
         blocking.close()
