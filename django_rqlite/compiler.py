@@ -15,10 +15,10 @@ from __future__ import annotations
 from typing import Any
 
 from django.core.exceptions import FieldError
-from django.db.models import Aggregate, Case, Func, IntegerField, Value, When, Window
+from django.db.models import Aggregate, Case, DateTimeField, Func, IntegerField, Value, When, Window
 from django.db.models.deletion import get_candidate_relations_to_delete
-from django.db.models.expressions import BaseExpression, Col, Ref
-from django.db.models.functions import Random
+from django.db.models.expressions import BaseExpression, Col, DatabaseDefault, Ref
+from django.db.models.functions import Cast, Random
 from django.db.models.lookups import Regex
 from django.db.models.sql import compiler
 from django.db.utils import NotSupportedError
@@ -134,6 +134,15 @@ class SQLInsertCompiler(compiler.SQLInsertCompiler, SQLCompiler):
 
     is_write = True
 
+    def prepare_value(self, field: Any, value: Any) -> Any:
+        """Prepare a value, casting an inlined `db_default` like the column's DEFAULT."""
+        if isinstance(value, DatabaseDefault):  # Django 6 passes the expression itself
+            default = cast_default(field, value.expression)
+            value = value if default is value.expression else default
+        elif isinstance(value, BaseExpression) and value is field.db_default:
+            value = cast_default(field, value)
+        return super().prepare_value(field, value)
+
 
 class SQLDeleteCompiler(compiler.SQLDeleteCompiler, SQLCompiler):
     """Compiles DELETE."""
@@ -164,6 +173,14 @@ class SQLUpdateCompiler(compiler.SQLUpdateCompiler, SQLCompiler):
 
 class SQLAggregateCompiler(compiler.SQLAggregateCompiler, SQLCompiler):
     """Compiles aggregates over a subquery."""
+
+
+def cast_default(field: Any, default: Any) -> Any:
+    """Cast a datetime default, such as `Now()`, for a date or time field that could not read it."""
+    is_datetime = isinstance(_field_of(default), DateTimeField)
+    if is_datetime and field.get_internal_type() in ("DateField", "TimeField"):
+        return Cast(default, field)
+    return default
 
 
 def _name(node: Any) -> str:

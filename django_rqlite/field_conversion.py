@@ -38,15 +38,18 @@ def conversion_update(table: str, old_field: Any, new_field: Any) -> str | None:
     if target == "text" and source != "binary":  # the column's affinity has converted the values
         return None
     column = quote_name(new_field.column)
+    # Django cannot read a decimal with more than max_digits.
+    fits = f"abs(round({column}, {digits[1]})) < 1e{digits[0]}" if digits else None
     value = conversion_sql(
         column,
         source,
         target,
         label=f"{table}.{new_field.column}",
-        # Django cannot read a decimal with more than max_digits.
-        condition=f"abs(round({column}, {digits[1]})) < 1e{digits[0]}" if digits else None,
+        condition=fits,
         zero_fraction=False,
     )
+    if digits:  # Django rounds what it reads, so lookups would miss a value with more digits
+        value = f"iif(typeof({column}) = 'real' AND {fits}, round({column}, {digits[1]}), {value})"
     return f"UPDATE {quote_name(table)} SET {column} = {value}"
 
 

@@ -16,6 +16,7 @@ from django.db.backends.utils import strip_quotes
 from django.db.models import Value
 from django.db.models.sql import Query
 
+from django_rqlite.compiler import cast_default
 from django_rqlite.field_conversion import conversion_update
 from pyrqlite import INTERNAL_PREFIX, DeterminismWarning, quote_name
 
@@ -92,7 +93,7 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
         compiler.is_for_default = True
         # Django leaves the expression unresolved, which would make `Now() + timedelta(...)` add
         # microseconds to the year.
-        sql, params = compiler.compile(expression.resolve_expression(query))
+        sql, params = compiler.compile(cast_default(field, expression).resolve_expression(query))
         return f"({sql % tuple(map(self.prepare_default, params))})", []
 
     def create_model(self, model: Any) -> None:

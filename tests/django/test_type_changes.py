@@ -35,6 +35,9 @@ FIELDS = {
 ONLY_DJANGO = [
     ("decimal", Decimal(100), "price", FAILS),
     ("integer", 100, "price", FAILS),
+    ("float", 0.1 + 0.2, "decimal", Decimal("0.30")),
+    ("text", "1.125", "decimal", Decimal("1.13")),
+    ("float", 99.999, "price", FAILS),
     ("text", "1 day", "duration", FAILS),
     ("duration", timedelta(hours=1), "time", FAILS),
 ]
@@ -115,6 +118,17 @@ def test_mixed_bulk_create_computes_a_default() -> None:
     bills.bulk_create([bills.model(), bills.model(value=datetime(2001, 1, 1))])
     bills.create()
     assert [bill.value > datetime.now() for bill in bills.order_by("id")] == [True, False, True]
+
+
+@pytest.mark.parametrize("field", [models.DateField, models.TimeField])
+def test_datetime_default_follows_the_new_type(field: Any) -> None:
+    state = create_bill(models.DateTimeField(db_default=Now()))
+    state = apply(state, migrations.AlterField("Bill", "value", field(db_default=Now())))
+    bills = objects(state)
+    first = bills.create()
+    assert first.value is not None
+    bills.bulk_create([bills.model(), bills.model(value=first.value)])
+    assert [type(bill.value) for bill in bills.all()] == [type(first.value)] * 3
 
 
 def test_concurrent_inserts_are_converted(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
