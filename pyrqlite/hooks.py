@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from pyrqlite._connection_base import BaseConnection
 from pyrqlite._cursor_base import BaseCursor
 from pyrqlite._plan.type_changes import conversion_sql
-from pyrqlite._sql.table_clauses import TableClauses, has_collation, parse_clauses
+from pyrqlite._sql.table_clauses import TableClauses, has_custom_order, parse_clauses
 
 if TYPE_CHECKING:
     from pyrqlite.aio.connection import AsyncConnection
@@ -28,7 +28,7 @@ __all__ = [
     "database_key",
     "enable_streaming",
     "fetch_page",
-    "has_collation",
+    "has_custom_order",
     "has_private_tables",
     "has_responded_within",
     "keep_snapshot",

@@ -5,6 +5,7 @@ SQLite's CAST can lose data: `CAST('2024-05-17' AS DATE)` is the integer 2024.
 
 from __future__ import annotations
 
+import warnings
 from typing import Any
 
 from sqlalchemy import Cast, literal_column, types
@@ -31,18 +32,18 @@ def with_conversions(insert: Any, compiler: Any) -> Any:
     """Rewrite Alembic's INSERT ... SELECT to convert each column whose type changes."""
     names, select = insert._select_names, insert.select
     values = [
-        _convert(value, insert.table.c[name].type, compiler)
+        _convert(value, insert.table.c[name], compiler)
         for name, value in zip(names, select.selected_columns, strict=True)
     ]
     converted = select.with_only_columns(*values, maintain_column_froms=True)
     return insert.table.insert().inline().from_select(names, converted)
 
 
-def _convert(value: Any, new_type: Any, compiler: Any) -> Any:
+def _convert(value: Any, new_column: Any, compiler: Any) -> Any:
     column = value
     while isinstance(column, Cast):
         column = column.clause
-    old, new = (_stored_type(each, compiler.dialect) for each in (column.type, new_type))
+    old, new = (_stored_type(each, compiler.dialect) for each in (column.type, new_column.type))
     source, target = _family(old), _family(new)
     if target is None or source == target:
         return column  # the new column's affinity applies only lossless conversions
@@ -55,7 +56,20 @@ def _convert(value: Any, new_type: Any, compiler: Any) -> Any:
         digits = f"replace(trim({name}, '{{}}'), '-', '')"
         condition = f"CAST({digits} AS NUMERIC) <> {digits}"
     label = f"{column.table.name}.{column.name}"
+    if target in ("date", "time", "uuid") or (source, target) == ("text", "boolean"):
+        _warn_of_old_default(column, new_column, label)
     return literal_column(conversion_sql(name, source, target, label=label, condition=condition))
+
+
+def _warn_of_old_default(old: Any, new: Any, label: str) -> None:
+    """Warn if a column keeps its default, which the new type may misread: 'false' is true."""
+    before, after = (getattr(each.server_default, "arg", None) for each in (old, new))
+    if before is not None and str(before) == str(after):
+        warnings.warn(
+            f"Batch mode does not convert the default of {label}, {before}, to the new type. "
+            "If the new type cannot read that value, pass server_default to alter_column().",
+            stacklevel=2,
+        )
 
 
 def _stored_type(declared: Any, dialect: Any) -> Any:

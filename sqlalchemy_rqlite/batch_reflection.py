@@ -16,7 +16,7 @@ from typing import Any
 from sqlalchemy import Connection, String, text
 
 from pyrqlite import INTERNAL_PREFIX
-from pyrqlite.hooks import TableClauses, has_collation, parse_clauses
+from pyrqlite.hooks import TableClauses, has_custom_order, parse_clauses
 
 _BATCH_MODULE = "alembic.operations.batch"
 _DEFINITIONS = (
@@ -98,8 +98,8 @@ def warn_of_losses(connection: Connection, batch: Any, new_columns: Any) -> None
                 "Drop the trigger before the batch and recreate it afterwards.",
                 stacklevel=2,
             )
-        elif kind == "index" and has_collation(ddl):
-            lost.append(f"COLLATE in the index {name}")
+        elif kind == "index" and has_custom_order(ddl):
+            lost.append(f"COLLATE or DESC in the index {name}")
         elif kind == "table":
             clauses = parse_clauses(ddl)
             lost += clauses.others

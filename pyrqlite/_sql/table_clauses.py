@@ -54,7 +54,7 @@ def parse_clauses(sql: str) -> TableClauses:
     return found
 
 
-def has_collation(sql: str) -> bool:
-    """Return whether a key column in a CREATE INDEX statement has a COLLATE clause."""
+def has_custom_order(sql: str) -> bool:
+    """Return whether a key column in a CREATE INDEX statement has COLLATE or DESC."""
     terms = parse_definition(sql, tree.CreateIndex).walk(tree.OrderingTerm)
-    return any(term.has(tree.Collate) for term in terms)
+    return any(term.direction == "DESC" or term.has(tree.Collate) for term in terms)

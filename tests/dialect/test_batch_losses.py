@@ -110,6 +110,7 @@ def test_clauses_survive(fk_server: str, level: str) -> None:
         ("TEXT UNIQUE ON CONFLICT IGNORE", "SELECT 1", "code UNIQUE ON CONFLICT IGNORE"),
         ("JSON COLLATE NOCASE", "SELECT 1", "code COLLATE NOCASE"),
         ("TEXT", "CREATE UNIQUE INDEX codes ON bill (code COLLATE NOCASE)", "index codes"),
+        ("TEXT", "CREATE INDEX codes ON bill (code DESC)", "index codes"),
         ("TEXT", "CREATE TRIGGER audit AFTER DELETE ON bill BEGIN SELECT 1; END", "trigger audit"),
     ],
 )
@@ -119,6 +120,32 @@ def test_other_losses_are_named(engine: sa.Engine, column: str, ddl: str, loss: 
         connection.exec_driver_sql(ddl)
         with pytest.warns(UserWarning, match=f"{loss}.*copy_from"), batch(connection) as operations:
             operations.drop_column("old")
+
+
+@pytest.mark.parametrize(
+    ("column", "new"),
+    [("DATETIME DEFAULT CURRENT_TIMESTAMP", "date"), ("TEXT DEFAULT 'false'", "boolean")],
+)
+def test_unconverted_default_is_named(engine: sa.Engine, column: str, new: str) -> None:
+    with engine.begin() as connection:
+        connection.exec_driver_sql(f"CREATE TABLE bill (value {column}, other {column})")
+        with pytest.warns(UserWarning, match=r"default of bill\.value"), batch(connection) as first:
+            first.alter_column("value", type_=TYPES[new])
+        with batch(connection) as second:
+            second.alter_column("other", type_=TYPES[new], server_default=None)
+
+
+def test_rebuild_under_a_view(engine: sa.Engine) -> None:
+    with engine.begin() as connection:
+        run = connection.exec_driver_sql
+        run("CREATE TABLE bill (old INT, code TEXT)")
+        run("CREATE VIEW codes AS SELECT code FROM bill")
+        run("INSERT INTO bill VALUES (1, 'a')")
+        run("PRAGMA legacy_alter_table = ON")
+        with batch(connection) as operations:
+            operations.drop_column("old")
+        run("PRAGMA legacy_alter_table = OFF")
+        assert run("SELECT * FROM codes").all() == [("a",)]
 
 
 def test_concurrent_inserts_are_converted(fk_server: str, monkeypatch: pytest.MonkeyPatch) -> None:
