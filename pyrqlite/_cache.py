@@ -34,6 +34,13 @@ class SharedObject:
     estimated_bytes: int
 
 
+def grow(shared: SharedObject, size: int) -> None:
+    """Add `size` bytes of lazily computed data to an object that may already be cached."""
+    global _new_bytes
+    shared.estimated_bytes += size
+    _new_bytes += size
+
+
 @dataclass(slots=True)
 class _CacheEntry:
     value: Any

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from functools import lru_cache, partial
 from typing import Any, Self
 
+from pyrqlite._cache import SharedObject, grow
 from pyrqlite._fork_safety import cached_property
 from pyrqlite._plan.binding.column_values import constant_rows
 from pyrqlite._plan.binding.result_columns import (
@@ -86,6 +87,8 @@ from pyrqlite.types import Value
 _NO_SCHEMA = Schema(0, False, {}, {}, {})
 _MAX_FORMS = 8  # cached rewrites per statement; most statements need only one
 _READ = StatementKind.READ
+# A plan's memory use for each table, and for each column that `*` expands to. Both are measured.
+_TABLE_BYTES, _COLUMN_BYTES = 1500, 400
 
 
 def plan(statement: Statement, schema: Schema | None) -> ReadPlan | WritePlan:
@@ -105,11 +108,12 @@ def rw_sets_of(
 
 
 @dataclass(eq=False)
-class Plan:
+class Plan(SharedObject):
     """The analyses that apply to both queries and writes."""
 
     statement: Statement
     schema: Schema | None  # None if it is not known
+    estimated_bytes: int = 0  # in addition to the statement's own estimate
 
     @classmethod
     def of(cls, statement: Statement, schema: Schema | None) -> Self:
@@ -162,7 +166,10 @@ class Plan:
     @cached_property
     def rw_sets(self) -> ReadWriteSetsPlan:
         """The tables read and written, and how parameters narrow them to conflict ranges."""
-        return plan_rw_sets(self.statement, self.schema)
+        rw_sets = plan_rw_sets(self.statement, self.schema)
+        if self.statement.recurs and self.schema is not None:
+            grow(self, _estimate_size(self.statement, self.schema, rw_sets.wide.tables))
+        return rw_sets
 
     @cached_property
     def has_complete_read_set(self) -> bool:
@@ -465,6 +472,15 @@ class WritePlan(Plan):
         """Whether the statement is an INSERT ... SELECT."""
         node = self.statement.tree
         return isinstance(node, tree.Insert) and node.query is not None
+
+
+def _estimate_size(statement: Statement, schema: Schema, names: frozenset[str]) -> int:
+    """Estimate the bytes of a plan that depend on the tables it uses, not on its SQL text.
+
+    Foreign keys, triggers, views and `*` can give a short statement a large plan.
+    """
+    expanded = filter(None, map(schema.tables.get, names)) if statement.tree.has(tree.Star) else ()
+    return _TABLE_BYTES * len(names) + _COLUMN_BYTES * sum(len(each.columns) for each in expanded)
 
 
 def _has_given_rows(write: tree.Write, schema: Schema) -> bool:

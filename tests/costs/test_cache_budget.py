@@ -7,6 +7,7 @@ import subprocess
 import sys
 import weakref
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import apsw
@@ -14,6 +15,7 @@ import pytest
 
 import pyrqlite
 import pyrqlite.sqlite3
+from pyrqlite import _cache
 from pyrqlite._plan.plan import plan
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse
@@ -54,6 +56,12 @@ def live_bytes() -> int:
     return sum(sizes.values()) + apsw.memory_used()
 
 
+def fill_the_cache() -> None:
+    """Evict the entries of earlier tests with statements that take little memory."""
+    for number in range(500):
+        parse(f"SELECT {number}")
+
+
 def growth(interface: str, workload: str, target: str = ":memory:") -> int:
     connection = sys.modules[interface].connect(target)
     connection.executescript("""
@@ -85,6 +93,37 @@ def test_the_driver_and_the_embedded_server_stay_under_30_mb(interface: str, wor
     command = [sys.executable, "-m", "tests.costs.test_cache_budget", interface, workload]
     grown = int(subprocess.check_output(command, cwd=Path(__file__).parents[2], timeout=600))
     assert grown < 30_000_000
+
+
+@pytest.mark.parametrize(
+    "sql", ["DELETE FROM author WHERE id = {}", "SELECT * FROM survey WHERE id > {}"]
+)
+def test_short_statements_with_large_plans_stay_within_the_budget(
+    sql: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_cache, "MAX_BYTES", 1_000_000)
+    monkeypatch.setattr(_cache, "_SWEEP_BYTES", 100_000)
+    answers = ", ".join(f"answer_{n}" for n in range(200))
+    with closing(pyrqlite.connect(":memory:", embedded={"fk": True})) as connection:
+        connection.executescript(
+            f"CREATE TABLE survey (id INTEGER PRIMARY KEY, {answers});"
+            "CREATE TABLE author (id INTEGER PRIMARY KEY);"
+            + "".join(
+                f"CREATE TABLE book_{n} (author REFERENCES author ON DELETE CASCADE);"
+                for n in range(20)
+            )
+        )
+
+        def run(numbers: range) -> int:
+            for number in numbers:
+                connection.execute(sql.format(number))
+                connection.commit()
+            return live_bytes() - apsw.memory_used()
+
+        run(range(1))  # lazy imports
+        fill_the_cache()
+        before = run(range(1))
+        assert run(range(1, 120)) - before < 1_500_000
 
 
 @pytest.mark.parametrize("terms", [1, 2000])
