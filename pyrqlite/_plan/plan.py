@@ -332,8 +332,8 @@ class WritePlan(Plan):
 
     # The `WriteForm` for this write's request, cached by `_database/writes/autocommit.py`.
     form: Any = None
-    # Set by the same module: the last execution's parameters, if its RETURNING produced no rows.
-    idle_values: tuple[object, ...] | None = None
+    # Set by the same module: a hash of the last execution's parameters, if it returned no rows.
+    idle_hash: int | None = None
 
     @cached_property
     def keys(self) -> UnkeyedInsert | None:

@@ -199,9 +199,14 @@ def parse(sql: str) -> Statement:
     """
     if len(sql) <= _CACHED_LENGTH:
         return _parse_cached(sql)
-    statement = _long_statements.get(sql) or _long_statements.setdefault(sql, _parse(sql))
+    if (cached := _long_statements.get(sql)) is not None:
+        statement = cached.statement
+    else:
+        statement = _huge_statements.get(sql) or _parse(sql)
     if statement.recurs:
-        _keep_alive(sql, statement)
+        _long_statements[sql] = _keep_alive(sql, statement)
+    else:
+        _huge_statements[sql] = statement
     return statement
 
 
@@ -283,14 +288,26 @@ def _parse(sql: str, recurs: bool = True) -> Statement:
     )
 
 
+@dataclass(eq=False)
+class _CachedText:
+    """A cache entry for one long SQL string.
+
+    Strings that differ only in comments share a statement, but each is evicted separately.
+    """
+
+    statement: Statement
+
+
 _parse_cached = sized_cache(_parse)
+_long_statements: WeakValueDictionary[str, _CachedText] = WeakValueDictionary()
 # Even a statement that is too large to cache is parsed only once while it runs.
-_long_statements: WeakValueDictionary[str, Statement] = WeakValueDictionary()
+_huge_statements: WeakValueDictionary[str, Statement] = WeakValueDictionary()
 
 
 @sized_cache
-def _keep_alive(sql: str, statement: Statement) -> None:
-    """Keep a long statement alive. The cache holds a reference to this function's arguments."""
+def _keep_alive(sql: str, statement: Statement) -> _CachedText:
+    """Cache a long statement. The budget counts this function's arguments."""
+    return _CachedText(statement)
 
 
 def _called(tokens: Sequence[Token]) -> Iterator[str]:

@@ -137,6 +137,27 @@ def test_a_recurring_statement_outlives_others(terms: int) -> None:
     assert unused() is None
 
 
+def test_the_comments_of_a_long_statement_are_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_cache, "MAX_BYTES", 1_000_000)
+    monkeypatch.setattr(_cache, "_SWEEP_BYTES", 100_000)
+    sql = f"SELECT '{'x' * 20_000}'"
+    fill_the_cache()
+    statement, before = parse(sql), live_bytes()
+    for number in range(200):
+        assert parse(f"{sql} /* trace {number} */") is statement
+    assert live_bytes() - before < 1_500_000
+
+
+def test_a_plan_does_not_keep_the_values_of_a_write_that_found_no_row() -> None:
+    with closing(pyrqlite.connect(":memory:", autocommit=True)) as connection:
+        connection.execute("CREATE TABLE book (id INTEGER PRIMARY KEY, cover)")
+        value = "x" * 100_000
+        references = sys.getrefcount(value)
+        connection.execute("UPDATE book SET cover = ? WHERE id = 1 RETURNING id", [value])
+        gc.collect()
+        assert sys.getrefcount(value) == references
+
+
 def test_a_huge_statement_is_kept_only_while_it_is_used() -> None:
     sql = f"SELECT '{'x' * 3_000_000}'"
     statement = parse(sql)

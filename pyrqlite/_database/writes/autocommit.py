@@ -206,18 +206,23 @@ def record_if_idle(plan: WritePlan, rows: Rows, cursor_result: CursorResult) -> 
 
     If so, its next execution first checks for matching rows with a read.
     """
-    plan.idle_values = None if cursor_result.rowcount else tuple(rows[0])
+    plan.idle_hash = None if cursor_result.rowcount else _hash_of(rows[0])
+
+
+def _hash_of(values: Sequence[object]) -> int:
+    """Hash parameters by their representation, because `hash(-1) == hash(-2)`."""
+    return hash(repr(tuple(values)))
 
 
 def _is_still_idle(
     session: Session, plan: WritePlan, rows: Rows, options: CallOptions
 ) -> Flow[bool]:
     """Return whether a write matched no rows last time, and a read confirms it still would not."""
-    if plan.idle_values is None or plan.probe is None:
+    if plan.idle_hash is None or plan.probe is None:
         return False
     if session.state.settings:
         refuse_other_effect(plan.statement, plan.schema, session.state.settings)
-    level = _probe_level(options, is_poll=plan.idle_values == tuple(rows[0]))
+    level = _probe_level(options, is_poll=plan.idle_hash == _hash_of(rows[0]))
     prepared = prepare(session, plan, rows, options)
     return (yield from finds_no_row(session, prepared, _expected(plan), level))
 
