@@ -7,6 +7,7 @@ import subprocess
 import sys
 import weakref
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import apsw
@@ -14,6 +15,7 @@ import pytest
 
 import pyrqlite
 import pyrqlite.sqlite3
+from pyrqlite import _cache
 from pyrqlite._plan.plan import plan
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse
@@ -54,6 +56,12 @@ def live_bytes() -> int:
     return sum(sizes.values()) + apsw.memory_used()
 
 
+def fill_the_cache() -> None:
+    """Evict the entries of earlier tests with statements that take little memory."""
+    for number in range(500):
+        parse(f"SELECT {number}")
+
+
 def growth(interface: str, workload: str, target: str = ":memory:") -> int:
     connection = sys.modules[interface].connect(target)
     connection.executescript("""
@@ -87,6 +95,37 @@ def test_the_driver_and_the_embedded_server_stay_under_30_mb(interface: str, wor
     assert grown < 30_000_000
 
 
+@pytest.mark.parametrize(
+    "sql", ["DELETE FROM author WHERE id = {}", "SELECT * FROM survey WHERE id > {}"]
+)
+def test_short_statements_with_large_plans_stay_within_the_budget(
+    sql: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(_cache, "MAX_BYTES", 1_000_000)
+    monkeypatch.setattr(_cache, "_SWEEP_BYTES", 100_000)
+    answers = ", ".join(f"answer_{n}" for n in range(200))
+    with closing(pyrqlite.connect(":memory:", embedded={"fk": True})) as connection:
+        connection.executescript(
+            f"CREATE TABLE survey (id INTEGER PRIMARY KEY, {answers});"
+            "CREATE TABLE author (id INTEGER PRIMARY KEY);"
+            + "".join(
+                f"CREATE TABLE book_{n} (author REFERENCES author ON DELETE CASCADE);"
+                for n in range(20)
+            )
+        )
+
+        def run(numbers: range) -> int:
+            for number in numbers:
+                connection.execute(sql.format(number))
+                connection.commit()
+            return live_bytes() - apsw.memory_used()
+
+        run(range(1))  # lazy imports
+        fill_the_cache()
+        before = run(range(1))
+        assert run(range(1, 120)) - before < 1_500_000
+
+
 @pytest.mark.parametrize("terms", [1, 2000])
 def test_a_recurring_statement_outlives_others(terms: int) -> None:
     sql = f"UPDATE book SET pages = CASE {'WHEN id = ? THEN ? ' * terms} END"
@@ -96,6 +135,27 @@ def test_a_recurring_statement_outlives_others(terms: int) -> None:
         plan(parse(f"SELECT '{number}{'x' * 15_000}'"), None)
         assert plan(parse(sql), None) is recurring()
     assert unused() is None
+
+
+def test_the_comments_of_a_long_statement_are_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_cache, "MAX_BYTES", 1_000_000)
+    monkeypatch.setattr(_cache, "_SWEEP_BYTES", 100_000)
+    sql = f"SELECT '{'x' * 20_000}'"
+    fill_the_cache()
+    statement, before = parse(sql), live_bytes()
+    for number in range(200):
+        assert parse(f"{sql} /* trace {number} */") is statement
+    assert live_bytes() - before < 1_500_000
+
+
+def test_a_plan_does_not_keep_the_values_of_a_write_that_found_no_row() -> None:
+    with closing(pyrqlite.connect(":memory:", autocommit=True)) as connection:
+        connection.execute("CREATE TABLE book (id INTEGER PRIMARY KEY, cover)")
+        value = "x" * 100_000
+        references = sys.getrefcount(value)
+        connection.execute("UPDATE book SET cover = ? WHERE id = 1 RETURNING id", [value])
+        gc.collect()
+        assert sys.getrefcount(value) == references
 
 
 def test_a_huge_statement_is_kept_only_while_it_is_used() -> None:

@@ -206,7 +206,12 @@ def record_if_idle(plan: WritePlan, rows: Rows, cursor_result: CursorResult) -> 
 
     If so, its next execution first checks for matching rows with a read.
     """
-    plan.idle_values = None if cursor_result.rowcount else tuple(rows[0])
+    plan.idle_hash = None if cursor_result.rowcount else _hash_of(rows[0])
+
+
+def _hash_of(values: Sequence[object]) -> int:
+    """Hash parameters by their representation, because `hash(-1) == hash(-2)`."""
+    return hash(repr(tuple(values)))
 
 
 def _is_still_idle(
@@ -216,11 +221,11 @@ def _is_still_idle(
 
     A read determines this, so the check adds nothing to the Raft log.
     """
-    if plan.idle_values is None or plan.probe is None:
+    if plan.idle_hash is None or plan.probe is None:
         return False
     if session.state.settings:
         refuse_other_effect(plan.statement, plan.schema, session.state.settings)
-    level = _probe_level(options, is_poll=plan.idle_values == tuple(rows[0]))
+    level = _probe_level(options, is_poll=plan.idle_hash == _hash_of(rows[0]))
     prepared = prepare(session, plan, rows, options)
     return (yield from finds_no_row(session, prepared, _expected(plan), level))
 
