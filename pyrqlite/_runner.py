@@ -12,7 +12,6 @@ from __future__ import annotations
 import queue
 import time
 from collections.abc import Callable
-from concurrent import futures
 from functools import partial
 from typing import TypeVar
 
@@ -30,6 +29,7 @@ from pyrqlite._transport.sans_io import (
     TransportError,
     interrupt,
 )
+from pyrqlite._transport.wakeup import wait_for
 from pyrqlite.node import Node
 
 T = TypeVar("T")
@@ -60,7 +60,7 @@ def run(
                     else:
                         io_result = send_in_group(io_operation.node, request, send)
                 elif isinstance(io_operation, Sleep) and io_operation.wakeup is not None:
-                    futures.wait([io_operation.wakeup], io_operation.seconds)
+                    wait_for(io_operation.wakeup, io_operation.seconds)
                 elif isinstance(io_operation, Sleep):
                     sleep(io_operation.seconds)
                 else:

@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
 from operator import attrgetter
+from queue import SimpleQueue
 from time import monotonic
 from time import time as wall_clock
 from typing import Any
@@ -24,6 +25,7 @@ from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY, Capabilities
 from pyrqlite._replica import replica_reader
 from pyrqlite._replica.lock_file import MARK, SyncProgress, WriteMark
 from pyrqlite._replica.offline_metadata import StoredDatabase
+from pyrqlite._transport.wakeup import Wakeup
 from pyrqlite.errors import Error
 
 # The maximum staleness with respect to other clients' writes, unless `freshness` is set.
@@ -74,7 +76,8 @@ class ReplicaFreshness:
         with_lock(self, ReplicaFreshness._forget_poller)
 
     def _forget_poller(self) -> None:
-        self.wake = threading.Event()
+        # An item wakes the poller. Unlike an Event, this queue is safe from interrupts.
+        self.wake: SimpleQueue[None] = SimpleQueue()
         self._has_poller = False
         # With no open connection, a download is postponed until a read requests it.
         self.download_awaits_read = self._is_download_requested = False
@@ -94,7 +97,7 @@ class ReplicaFreshness:
         self.mark.unmap()
         self.closed.set()
         replica_reader.release(self.reader)
-        self.wake.set()
+        self.wake.put(None)
 
     def claim_poller(self) -> bool:
         """Return True if no poller is running, in which case the caller must start it."""
@@ -106,7 +109,7 @@ class ReplicaFreshness:
         """Start a download that was postponed until the next read."""
         with self._lock:
             self.download_awaits_read, self._is_download_requested = False, True
-            self.wake.set()
+            self.wake.put(None)
 
     def take_download_request(self) -> bool:
         """Return whether a read has requested a download since the last call."""
@@ -203,9 +206,8 @@ class ReplicaFreshness:
         with self._lock:
             self.wanted_time = max(self.wanted_time, time)
             if self._next_round is None:
-                self._next_round = Future()
-                self._next_round.set_running_or_notify_cancel()  # prevents cancellation by readers
-            self.wake.set()
+                self._next_round = Wakeup()
+            self.wake.put(None)
             return self._next_round
 
     def give_up(self, awaited: Future[bool]) -> None:
@@ -227,7 +229,7 @@ class ReplicaFreshness:
     def begin_round(self) -> int | None:
         """Start a round. Return the logical time that readers need, or None if none is waiting."""
         with self._lock:
-            self.wake.clear()
+            self.wake = SimpleQueue()
             self._has_served = False
             self._round, self._next_round = self._next_round, None
             wanted, self.wanted_time = self.wanted_time, 0

@@ -6,6 +6,8 @@ because the event loop may be busy or stopped between calls, and disk writes wou
 
 from __future__ import annotations
 
+from contextlib import suppress
+from queue import Empty
 from time import monotonic
 
 from pyrqlite._cluster.retry_policies import fail_if_unreachable
@@ -59,7 +61,8 @@ def _follow(database: Database[Replica], replica: ReplicaFreshness, options: Opt
                 with fork_barrier():
                     delay = applier.fail(error)
             if not replica.closed.is_set():
-                replica.wake.wait(delay)
+                with suppress(Empty):
+                    replica.wake.get(timeout=max(delay, 0))
     finally:
         with fork_barrier():
             applier.close()

@@ -29,6 +29,7 @@ from pyrqlite._replica.replica_reader import (
     errors_of_queries,
 )
 from pyrqlite._transport.sans_io import Flow, Sleep
+from pyrqlite._transport.wakeup import Wakeup
 
 if TYPE_CHECKING:
     import apsw
@@ -106,8 +107,7 @@ class ReplicaSnapshot(ReplicaReader):
             found = self._run(self._query_all, reads)
             if found is not None or not _are_slow(reads):
                 return found
-        done, result = Future[None](), Future[ReplicaResult | None]()
-        done.set_running_or_notify_cancel()  # prevents cancellation by the runner
+        done, result = Wakeup[None](), Future[ReplicaResult | None]()
 
         def work() -> None:
             try:

@@ -10,7 +10,6 @@ import encodings.idna  # noqa: F401  (avoids a lazy import by the resolver durin
 import ipaddress
 import socket
 import time
-from concurrent.futures import Future
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any
@@ -18,6 +17,7 @@ from typing import Any
 from pyrqlite._fork_safety import fork_barrier, start_thread, with_lock
 from pyrqlite._transport import reason
 from pyrqlite._transport.sans_io import Address
+from pyrqlite._transport.wakeup import Wakeup
 from pyrqlite.node import Node
 
 # How long a fork waits for a lookup, which holds libc locks. Most lookups finish in this time.
@@ -40,8 +40,7 @@ class DnsLookup:
         self.began = time.monotonic()
         self.addresses: tuple[Address, ...] = ()
         self.error = f"the DNS resolver timed out looking up {node.host}"
-        self.done: Future[None] = Future()
-        self.done.set_running_or_notify_cancel()  # so that no waiter can cancel it
+        self.done: Wakeup[None] = Wakeup()
         self._node = node
 
     def run(self) -> None:

@@ -226,7 +226,7 @@ class Send(_Record):
 class Sleep(NamedTuple):
     """An I/O operation that waits for `seconds`, or until the `wakeup` future completes.
 
-    Any thread may complete `wakeup`. It must not be cancellable.
+    Any thread may complete `wakeup`, which should be a `Wakeup`.
     """
 
     seconds: float

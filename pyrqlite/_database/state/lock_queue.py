@@ -14,7 +14,6 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable
-from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field
 from time import monotonic
@@ -24,6 +23,7 @@ from pyrqlite._database.system_tables import lock_tickets as tickets
 from pyrqlite._database.system_tables.wait_graph import next_ticket_id
 from pyrqlite._fork_safety import with_lock
 from pyrqlite._protocol.messages import WireStatement
+from pyrqlite._transport.wakeup import Wakeup
 
 if TYPE_CHECKING:
     from asyncio import Task
@@ -57,7 +57,7 @@ class Ticket:
     # The monotonic() time at which the lock was granted.
     first_since: float | None = None
     # Resolved when no earlier ticket of this process blocks this one.
-    wakeup: Future[None] = field(default_factory=Future)
+    wakeup: Wakeup[None] = field(default_factory=Wakeup)
     # Creation order within this process.
     place: int = field(default_factory=itertools.count().__next__)
     _taker: weakref.ref[Caller] = field(default_factory=lambda: weakref.ref(current_caller()))
@@ -133,7 +133,6 @@ class LocalQueue:
             # Use OS randomness: clones of a VM snapshot would share any id derived from memory.
             new_id = secrets.randbits(62) if previous_id is None else next_ticket_id(previous_id)
             ticket = Ticket(new_id, names, is_alive, is_optional)
-            ticket.wakeup.set_running_or_notify_cancel()  # makes the future uncancellable
             self._tickets[ticket.id] = _all_tickets[ticket.id] = ticket
             return ticket
 

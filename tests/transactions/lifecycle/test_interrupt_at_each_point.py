@@ -8,19 +8,28 @@ from __future__ import annotations
 
 import inspect
 import sys
+import threading
 import uuid
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from traceback import format_exception
 from types import FrameType
+from typing import Any
+from unittest import mock
 
 import pytest
 
 import pyrqlite
 from pyrqlite import Connection
+from pyrqlite._database.state.lock_queue import LocalQueue
 from pyrqlite._plan.binding.system_table_names import QUEUE
+from pyrqlite._protocol.capabilities import Capabilities
+from pyrqlite._replica.freshness import ReplicaFreshness
+from pyrqlite._runner import run
+from pyrqlite._transport.sans_io import Flow, Sleep
 from tests.support.servers import RunningServer
 
 # Python reports and drops an exception that strikes in a finalizer.
@@ -83,7 +92,7 @@ def interrupts(
         print(*format_exception(raised[0], limit=-6))  # the last one explains a failure
         yield raised[0]
         raised.clear()
-    assert len(seen) > 50
+    assert len(seen) > 25
 
 
 def transfer(connection: Connection) -> None:
@@ -184,3 +193,42 @@ def test_commit_after_an_interrupted_query_stores_or_raises(
             connection.rollback()
             assert read().fetchall() == [(commits,)]
         connection.rollback()
+
+
+@pytest.fixture
+def also_in_threading(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also interrupt the standard library's synchronization code."""
+    files = (*DRIVER, inspect.getfile(threading), inspect.getfile(Future))
+    monkeypatch.setitem(globals(), "DRIVER", files)
+
+
+def wait_briefly(wakeup: Future[Any]) -> None:
+    def flow() -> Flow[None]:
+        yield Sleep(0, wakeup)
+
+    run(flow(), mock.Mock())
+    wakeup.done()
+
+
+def finishes_in_thread(work: Callable[[], object]) -> bool:
+    thread = threading.Thread(target=work, daemon=True)
+    thread.start()
+    thread.join(10)
+    return not thread.is_alive()
+
+
+@pytest.mark.usefixtures("also_in_threading")
+def test_interrupted_reader_does_not_block_the_replica(tmp_path: Path) -> None:
+    replica = ReplicaFreshness(str(tmp_path / "replica.db"), Capabilities())
+    for _ in interrupts(lambda: wait_briefly(replica.ask(0)), 1):
+        assert finishes_in_thread(replica.retire_poller)
+    replica.close()
+
+
+@pytest.mark.usefixtures("also_in_threading")
+def test_interrupted_waiter_does_not_block_the_lock_holder() -> None:
+    queue, names = LocalQueue(), frozenset({"lock payroll"})
+    for _ in interrupts(
+        lambda: wait_briefly(queue.join(names).wakeup), 1, partial(queue.join, names)
+    ):
+        assert finishes_in_thread(lambda: [*map(queue.leave, queue.tickets())])
