@@ -14,10 +14,12 @@ from __future__ import annotations
 
 from typing import Any
 
+import django
 from django.core.exceptions import FieldError
 from django.db.models import Aggregate, Case, Func, IntegerField, Value, When, Window
 from django.db.models.deletion import get_candidate_relations_to_delete
 from django.db.models.expressions import BaseExpression, Col, Ref
+from django.db.models.fields.tuple_lookups import TupleExact
 from django.db.models.functions import Random
 from django.db.models.lookups import Regex
 from django.db.models.sql import compiler
@@ -83,6 +85,10 @@ class SQLCompiler(compiler.SQLCompiler):
                 f"{_name(node.source_expression)} is emulated on rqlite and cannot be used as a "
                 "window function: use it in a Subquery instead"
             )
+        elif isinstance(node, TupleExact) and django.VERSION >= (6,) and node.rhs_is_direct_value():
+            # The driver recognizes a key in `a = ? AND b = ?`, but not in `(a, b) = (?, ?)`, which
+            # would make all such locks wait for each other. Django 5.2 uses no row values on SQLite.
+            return node.get_fallback_sql(self, self.connection)
         return super().compile(node)
 
     def _place(self, node: Any) -> Place:
