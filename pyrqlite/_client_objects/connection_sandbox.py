@@ -178,7 +178,8 @@ class ConnectionSandbox(Sandbox):
             self._undo(was_open)
         except BaseException:
             self._temporary = None
-            # If the interrupt came just after RELEASE, don't mask it with "no such savepoint".
+            # An interrupt may arrive just after RELEASE. The rollback then fails with "no such
+            # savepoint", which must not hide the interrupt.
             with suppress(InvalidStatementError):
                 self._undo(was_open)
             raise

@@ -102,8 +102,8 @@ def execute_anywhere(
                 statement, rows, options = as_written(rows, options)
             return (yield from _ClientRun(session, options, server).execute(statement, rows, cause))
         except InvalidStatementError as error:
-            # The server may have math functions from an extension, so it is tried first. If one is
-            # missing, mark it as client-only and retry.
+            # The server may have math functions from an extension, so try the server first. If it
+            # lacks a function, mark that function as client-only and retry.
             missing = _MISSING_FUNCTION.match(str(error).lower())
             if not (
                 session.compatibility.emulates_math

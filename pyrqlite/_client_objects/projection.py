@@ -53,8 +53,9 @@ class Projection:
             if isinstance(column, tree.Star) or names.isdisjoint(operations_in(column)):
                 continue
             inputs = dict(enumerate(self._inputs_of(column.value), count))
-            # COLLATE propagates through calls. A function without inputs may be a row counter,
-            # which SQLite would call before sorting.
+            # An explicit collation propagates through function calls, and would be lost in transit.
+            # A function without inputs may count its calls: SQLite calls it before sorting the
+            # rows, whereas the client would call it afterwards.
             if column.has(tree.Collate) or (root.order and not inputs):
                 raise CannotPushDown
             sent = [f"{query.text_of(each)} AS {_INPUT}{n}" for n, each in inputs.items()]

@@ -130,7 +130,9 @@ def _used_function(
     if statement.kind is StatementKind.READ and not (
         options.read_kind.needs_leader and statement.tree.has(tree.TableRef)
     ):
-        schema = session.database.schema_cache.schema  # such a query must not wait for a leader
+        # This query can run without a leader, so use the cached schema. Loading the schema could
+        # wait for a leader.
+        schema = session.database.schema_cache.schema
     else:
         schema = yield from schema_if_allowed(session)
     if schema is None or not statement.recurs:

@@ -251,7 +251,7 @@ def _without_start(
     key: Column,
     is_descending: bool,
 ) -> str:
-    """Return a WHERE term with its starting bound on the key removed.
+    """Return a WHERE term without the bound at which the scan starts, such as `id > 100`.
 
     The bound is redundant after the first page. If it stayed, SQLite might seek to it and rescan
     all earlier rows for every page.

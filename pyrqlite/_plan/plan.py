@@ -183,9 +183,10 @@ class Plan(SharedObject):
 
     @cached_property
     def steady_table(self) -> str | None:
-        """The folded name of the target table.
+        """The target's folded name, if volatile values in triggers cannot affect its new rows.
 
-        None if the write reads any table, or if a trigger also writes to the target.
+        None if the write reads a table in a subquery or FROM clause, if a trigger also writes to
+        the target, or if the target is a view.
         """
         return steady_table(self.statement.tree, self.schema, self.rw_sets.wide)
 
@@ -335,7 +336,8 @@ class WritePlan(Plan):
 
     # The `WriteForm` for this write's request, cached by `_database/writes/autocommit.py`.
     form: Any = None
-    # Set by the same module: a hash of the last execution's parameters, if it returned no rows.
+    # A hash of the last execution's parameters if that execution affected no rows, otherwise None.
+    # `autocommit.py` uses it to decide whether to look for matching rows before sending the write.
     idle_hash: int | None = None
 
     @cached_property
@@ -387,7 +389,10 @@ class WritePlan(Plan):
 
     @cached_property
     def probe(self) -> SplitWrite | None:
-        """A split write whose query finds the rows that an UPDATE or DELETE affects, or None."""
+        """The split form of an UPDATE or DELETE, or None if the statement cannot be split.
+
+        Its query is used to check whether any row matches without sending the write.
+        """
         if self.schema is None or isinstance(self.statement.tree, tree.Insert):
             return None
         try:
@@ -467,7 +472,8 @@ class WritePlan(Plan):
         try:
             return self.constants.counts_rows
         except NotSupportedError:
-            # If splitting does not help, planning the constant write raises this error again.
+            # The statement cannot be frozen as it is. If the cause is not a per-row random value,
+            # the same error is raised later, when the constant write is planned.
             return True
 
     @cached_property

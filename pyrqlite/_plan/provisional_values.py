@@ -66,7 +66,7 @@ def _after_triggers(
                 or names & names_in(value)
             ):
                 found.add((fold(table.name), column))
-    # One trigger may copy what another has stored.
+    # Repeat until no column is added, because one trigger may copy what another has stored.
     return earlier if found == earlier else _after_triggers(write, schema, frozenset(found))
 
 

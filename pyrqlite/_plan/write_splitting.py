@@ -16,7 +16,8 @@ use objects missing from the schema. This module builds both statements; the cal
     write all rows in one statement            foreign key checks could fail halfway
     prefer a declared key to the rowid         nodes with different rowids would change other rows
     SET must not read the write's changes      the query would compute values from the old rows
-    JSON must not reach a nesting function     the value, now a plain string, would be quoted
+    JSON must not be passed on to a function   the value would arrive as a plain string, and be
+      that nests it, such as json_array()        quoted instead of nested
 """
 
 from __future__ import annotations
@@ -134,7 +135,10 @@ class SplitWrite:
 
     @cached_property
     def is_of_values(self) -> bool:
-        """Whether this inserts VALUES without reading a table. If so, its SQL never varies."""
+        """Whether this is a short INSERT ... VALUES that reads no table.
+
+        The SQL of its constant write is then the same for every execution.
+        """
         rows = self._write.rows if isinstance(self._write, tree.Insert) else ()
         size = len(rows) * len(rows[0].items) if rows else 0
         return 0 < size <= _MAX_LISTED_ROWS and not self.query.tree.has(tree.TableRef)
@@ -229,7 +233,11 @@ class SplitWrite:
         return [f"{owner}.{quote_name(name)}" for name in self.key]
 
     def _sources(self, clause: tree.From) -> SqlFragment:
-        """Return the UPDATE's FROM items, parenthesized if a join would include the target."""
+        """Return the UPDATE's FROM items, for the query to list after the target table.
+
+        With USING or a NATURAL, RIGHT or FULL join, the items are parenthesized so that the target
+        does not become part of that join.
+        """
         sources = self._span(clause.sources[0].start, clause.stop)
         if any(
             each.using or {"RIGHT", "FULL", "NATURAL"} & {*each.join} for each in clause.sources
@@ -239,7 +247,9 @@ class SplitWrite:
 
     def _add_assignments(self, update: tree.Update, columns: list[SqlFragment | str]) -> None:
         for assignment in update.assignments:
-            if _has_aggregate(assignment.value):  # the query would be valid, and have one row
+            # SQLite rejects an aggregate in SET, but would accept it in the query and return one
+            # row.
+            if _has_aggregate(assignment.value):
                 raise NeedsServer("it misuses an aggregate")
             for name, value in zip(assignment.columns, self._values_of(assignment), strict=True):
                 column = quote_name(name.text)

@@ -30,7 +30,7 @@ CAPABILITIES_QUERY = (
 )
 # The first rqlite with SQLite 3.53.
 _EXACT_REALS = (10, 0, 1)
-# A node that is listed with this version is older than 8.36.3.
+# A node whose version is listed as "unknown" is older than 8.36.3.
 _ASSUMED_VERSIONS = {"unknown": "8.36.2"}
 # Node list refresh intervals: normally, and while versions are mixed or unknown.
 _LISTING_SECONDS, _UPGRADE_SECONDS = 60.0, 5.0
@@ -131,7 +131,8 @@ class Capabilities:
             self.sqlite_version = _older(self.sqlite_version, version)
             self._derive()
             if was_exact and not self.has_exact_json_reals:
-                self.next_listing = 0.0  # the last list lacks this node
+                # This node is older than the last node list indicated, so list the nodes again.
+                self.next_listing = 0.0
 
     def too_old(self) -> NotSupportedError:
         """Return the error for a server that is not supported."""

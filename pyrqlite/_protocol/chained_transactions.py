@@ -92,8 +92,9 @@ class Chain(NamedTuple):
 
 # Virtual tables such as FTS5 may write at a savepoint, overwriting the statement's row count.
 PLAIN = Chain("BEGIN IMMEDIATE", "SAVEPOINT s", "RELEASE s")
-# The mark is `defer_foreign_keys`, which has no effect while foreign keys are off and is reset when
-# the transaction ends. It is safe for virtual tables.
+# The chain for foreign keys off. Its mark is `defer_foreign_keys`, which has no effect while
+# foreign keys are off and is reset when the transaction ends. Unlike a savepoint, this mark does
+# not make virtual tables write.
 _UNMARK = "PRAGMA defer_foreign_keys = OFF"
 KEYS_OFF = Chain(
     f"; {_UNMARK}; BEGIN IMMEDIATE; {foreign_keys_off.ASSERT_OFF}",
@@ -102,8 +103,9 @@ KEYS_OFF = Chain(
     foreign_keys_off.TURN_OFF,
     foreign_keys_off.TURN_BACK,
 )
-# The mark is `recursive_triggers = OFF`. Recursion is on during a statement, and stays on if the
-# statement fails.
+# The chain for recursive triggers. Each wire statement turns `recursive_triggers` on at its start
+# and off at its end. The mark is the setting being off: if it is still on, the previous wire
+# statement failed.
 _RECURSE, _END_RECURSION = "PRAGMA recursive_triggers = ON", "PRAGMA recursive_triggers = OFF"
 RECURSION_ON = f"{foreign_keys_off.AS_WRITE}; {_RECURSE}"
 RECURSION_OFF = f"{foreign_keys_off.AS_WRITE}; {_END_RECURSION}"

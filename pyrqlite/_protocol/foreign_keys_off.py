@@ -19,16 +19,18 @@ from pyrqlite._protocol.messages import BatchResult, WireResult, WireStatement
 from pyrqlite._protocol.sql_errors import fail_with, fail_with_value
 from pyrqlite.errors import InternalError
 
-# FAIL skips the remaining SQL statements in the same wire statement.
+# FAIL is a statement that raises an error, which skips the remaining SQL statements in the same
+# wire statement.
 _FAILURE = "PRAGMA foreign_keys has failed"
 FAIL = f"SELECT {fail_with(_FAILURE)}"
 ASSERT_OFF = f"{FAIL} FROM pragma_foreign_keys WHERE foreign_keys"
-# A no-op write to start a wire statement with. rqlite only runs all of the SQL statements if the
-# first is a write. It also compiles the first on a read connection, where a PRAGMA would take
-# effect. The leading empty statement stops rqlite's rewriter.
+# A no-op write to put at the start of a wire statement. rqlite runs all the SQL statements in a
+# wire statement only if the first is a write. It also compiles the first statement on a read
+# connection, so a PRAGMA in that position would change the read connection's settings. The leading
+# semicolon keeps rqlite from rewriting the SQL.
 AS_WRITE = ";DROP VIEW IF EXISTS _pyrqlite_nothing"
-# A node may replay the entry after restarting without -fk. This marker view then records that
-# foreign keys must stay off.
+# Foreign keys may be off already, for example if a node replays the Raft entry after restarting
+# without -fk. TURN_OFF then creates this view, which tells TURN_BACK to leave them off.
 _WERE_OFF = "_pyrqlite_keys_were_off"
 TURN_OFF = (
     f"{AS_WRITE}; {ASSERT_OFF}; CREATE VIEW {_WERE_OFF} AS SELECT 1",

@@ -125,8 +125,8 @@ class Hooks:
                 key = quote_name(table.rowid_column.name)
                 call = f"iif(new.{key} = -1, {AUTOMATIC_KEY}({name}), {call})"
             yield "BEFORE INSERT", call
-        # If the parent were not loaded, SQLite would count deleting the child as resolving a
-        # foreign key violation.
+        # Load a row's parents as well as its children before deleting or updating it. If a parent
+        # were missing, SQLite would count the child's removal as fixing a foreign key violation.
         for hook, columns, _ in related:
             call = self._call(hook, (f"old.{quote_name(column)}" for column in columns))
             yield "BEFORE DELETE", call
@@ -335,7 +335,8 @@ def _index_lookup(layout: TableLayout, index: Index) -> _HookCall:
         conditions.append(f"({stored}) COLLATE {quote_name(collation)} = ({new})")
     if definition and definition.where:  # required for the server to use a partial index
         conditions.append(f"({index.sql[definition.where.start : definition.where.stop]})")
-    # Mention the last parameter: SQLite derives the parameter count from the highest number.
+    # SQLite takes the parameter count from the highest placeholder number, so add an always-true
+    # condition that uses the last parameter.
     conditions += [f"{number} IS {number}" for number in [*numbers.values()][-1:]]
     arguments = [Operand(number) for number in range(1, len(columns) + 1)]
     scan = Scan(layout, {}, f"WHERE {join_terms(' AND ', conditions) or 1}", arguments)

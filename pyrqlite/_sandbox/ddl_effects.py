@@ -114,7 +114,7 @@ def _run_and_watch(sqlite: apsw.Connection, statement: Statement) -> tuple[set[s
         inside.add(reported[3])
         if action in (apsw.SQLITE_READ, apsw.SQLITE_UPDATE):
             reported = reported[:1]  # drop the column name
-        # With IF NOT EXISTS, the name may belong to an existing table.
+        # Ignore the name being created: with IF NOT EXISTS, it may belong to an existing table.
         if action not in (apsw.SQLITE_CREATE_TABLE, apsw.SQLITE_CREATE_VIEW):
             names.update(fold(name) for name in reported[:2] if name)
         return apsw.SQLITE_OK

@@ -99,7 +99,9 @@ class LoadedPredicates:
         layout, held, start = self._layouts[name], self.held, self._progress.pop(predicate, 0)
         stop = start + _ROWS_PER_BATCH
         new = self._sandbox.load(layout, rows[start:stop], table)
-        if columns or condition:  # a whole table includes all keys
+        # Record each row's unique keys as loaded. This is unnecessary for a whole table, whose
+        # predicate covers every key.
+        if columns or condition:
             for row in new:
                 for key, pick in layout.key_pickers:
                     # Use a plain tuple: the garbage collector never untracks named tuples.
@@ -151,7 +153,8 @@ class LoadedPredicates:
         if missing and (narrow := self._narrowed(scan, values)):
             predicates = [narrow]
             missing = [] if self._holds(attempt, layout, narrow) else predicates
-        # For a stale table, only a predicate known to be empty is usable.
+        # Do not fetch leading rows from a stale table, because the server's committed rows are out
+        # of date. Only predicates that are known to match no rows can be used there.
         if (
             missing
             and layout.name not in self.stale
@@ -167,7 +170,7 @@ class LoadedPredicates:
         return _with_condition(scan, scan.condition, scan.arguments, values)
 
     def _first_rows(self, scan: Scan, values: Row, length: int = 0) -> Prefix | None:
-        """Return a predicate for the leading rows of a scan that stops early.
+        """Return a predicate for the leading rows of a scan, such as a query with LIMIT.
 
         It requests at least `length` rows. Returns None if the scan needs all rows.
         """
@@ -188,7 +191,8 @@ class LoadedPredicates:
 
     def _prefix(self, scan: Scan, values: Row, predicates: Sequence[Predicate]) -> Prefix | None:
         """Return a predicate for just the leading rows of `predicates`, if the scan needs no more."""
-        # With too many values, the single predicate is the whole table, which is not exact.
+        # `is_exact` means that one predicate matches exactly the scan's rows. A scan with too many
+        # values also has one predicate, but that predicate is the whole table.
         is_exact = len(predicates) == 1 and (
             scan.condition or (scan.has_only_terms and predicates[0].columns == scan.columns)
         )
@@ -272,8 +276,9 @@ class LoadedPredicates:
     def _check_unchanged(self, layout: TableLayout, predicate: Predicate) -> None:
         """Raise NeedsServer unless a predicate on a stale table is known to still match no rows.
 
-        This is known if no sandbox row matches, and the write that ran on the server neither
-        inserted rows nor updated the predicate's columns.
+        A table is stale after a write that ran only on the server. The predicate is still empty if
+        no sandbox row matches it, and that write neither inserted rows nor updated the predicate's
+        columns.
         """
         changed = self.stale[predicate.table]
         if (

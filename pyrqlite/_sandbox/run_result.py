@@ -34,8 +34,8 @@ class SandboxRun:
         # Predicates for the reserved keys that the statement looked up.
         self.free: dict[tuple[object, ...], None] = {}
         self.rows: list[tuple[Any, ...]] = []
-        # Changed rows: for all parameter sets, for the last set, and including triggers and
-        # cascades.
+        # Counts of changed rows. `count` covers all parameter sets, and `changes` only the last.
+        # `total_changes` also includes rows changed by triggers and cascades.
         self.count = self.changes = self.total_changes = 0
         self.rowid: int | None = None  # the last inserted rowid, unless `has_implicit_rowid`
         self.read: set[str] = set()  # tables that may affect the result or the written values

@@ -104,8 +104,8 @@ class TransactionSandbox:
         self._definitions = self._committed = _Definitions(schema)
         self._cursor = self._sqlite.cursor()  # for non-nested statements only
         self._attempt: SandboxRun | None = None
-        # How many tables, and how many tables' hooks, were created outside a transaction and
-        # survive a rollback.
+        # The number of tables, and of tables with hooks, that were created outside a transaction
+        # and therefore survive a rollback.
         self._lasting_tables = self._lasting_hooks = 0
         self._lost = ""  # why the sandbox's schema no longer matches the transaction's
         self._incomplete: Stale = {}  # tables with DDL that the client's SQLite cannot load
@@ -300,14 +300,16 @@ class TransactionSandbox:
         if not attempt.with_automatic_keys.isdisjoint(attempt.read):
             attempt.refusal = "a trigger reads rows with server-generated keys"
         if attempt.missing and all(map(take_if_empty, attempt.missing)):
-            # A second run would find the same rows.
+            # The missing predicates match no rows on the server, so this run's result is valid and
+            # the write need not be retried.
             self._predicates.held.update(dict.fromkeys(attempt.missing))
             attempt.missing = {}
         if attempt.missing or attempt.refusal or attempt.error:
             execute("ROLLBACK TO attempt; RELEASE attempt")
             return
         execute("RELEASE attempt")
-        # The commit checks that reserved keys are still free only for successful writes.
+        # Record the reserved keys as loaded only now that the write has succeeded. After a failed
+        # write, the commit would not check that those keys are still unused.
         if attempt.free:
             self._predicates.held |= attempt.free
         attempt.total_changes = sqlite.total_changes() - before

@@ -13,7 +13,8 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, parse
 
 _MIN_VALUES = 64  # smaller statements are cheap to plan and to cache
-_MAX_VALUES = 32_766  # beyond its limit, SQLite has to report "too many SQL variables"
+# Larger statements are left intact, so that SQLite reports "too many SQL variables".
+_MAX_VALUES = 32_766
 _ROWS = re.compile(
     r"(?P<head>[^?;]*)(?P<row>\(\s*\?(?:\s*,\s*\?)*+\s*\))(?:\s*,\s*(?P=row)){15,}+(?P<tail>[^?]*)",
     re.ASCII,

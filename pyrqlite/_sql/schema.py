@@ -74,7 +74,8 @@ class SchemaObject:
     table: str  # the owning table; for a table or view, its own name
     sql: str | None
     place: int = field(compare=False)  # the rowid, which may differ between nodes
-    # Computed by the server over the DDL and rowids of all objects that belong to `table`.
+    # A checksum that the server computes over the DDL and rowids of all objects that belong to
+    # `table`.
     checksum: int | None = field(default=None, compare=False)
 
 
@@ -532,7 +533,9 @@ class Schema:
 
 def _naming(tables: Mapping[str, Table], name: str) -> Iterator[tuple[str, Table]]:
     """Yield the tables whose DDL may mention the folded `name`, without parsing any DDL."""
-    word = max(re.split("[\"'`]", name), key=len)  # this part is unaffected by the quoting style
+    # Search for the longest part without quote characters, which is spelled the same in every
+    # quoting style.
+    word = max(re.split("[\"'`]", name), key=len)
     return (each for each in tables.items() if word in each[1].lower_sql)
 
 

@@ -43,10 +43,12 @@ class ActionSearch:
     """
 
     def __init__(self, parents: Iterable[str]) -> None:
-        # The longest word in a name is unaffected by the quoting style.
+        # Search for the longest word in each name, which is spelled the same in every quoting
+        # style.
         words = sorted({max(_WORD.findall(name), key=len) for name in parents})
         if len(words) > _MAX_SEARCHED_PARENTS:
-            # Match any parent: each pattern deepens the expression, and is tried on every table.
+            # With too many parents, match a foreign key to any table. Each pattern makes the SQL
+            # expression deeper, and has to be tried on every table.
             words = [""]
         # GLOB patterns for lowercased DDL. A match on any pattern counts.
         self.globs = [f"*references*{word}*{action}*" for word in words for action in _ACTIONS]
@@ -159,7 +161,8 @@ def _checksum(objects: Sequence[SchemaObject]) -> int:
 
 # For a small schema, describing all tables and views is faster than computing their checksums.
 _MAX_SMALL_SCHEMA = 16
-# The last column is the empty list of checksums, so that both queries have the same shape.
+# The last column is an empty list of checksums, so that the result has the same columns as the
+# result of `_changes_query`.
 _FULL_QUERY = f"SELECT {', '.join(f'({each})' for each in SCHEMA_QUERIES)}, ?1"
 
 

@@ -127,7 +127,7 @@ class Statement(SharedObject):
 
     @cached_property
     def is_version_independent(self) -> bool:
-        """Whether the statement is certain to compile either on all nodes or on none."""
+        """Whether all nodes agree on the statement's validity, whatever their SQLite versions."""
         return not (self.feature or self.statistics or isinstance(self.tree, tree.Unknown))
 
     @cached_property
@@ -304,13 +304,17 @@ class _CachedText:
 
 _parse_cached = sized_cache(_parse)
 _long_statements: WeakValueDictionary[str, _CachedText] = WeakValueDictionary()
-# Even a statement that is too large to cache is parsed only once while it runs.
+# Statements that are too large to cache. Weak references let the driver reuse such a statement
+# while it is running, instead of parsing it again.
 _huge_statements: WeakValueDictionary[str, Statement] = WeakValueDictionary()
 
 
 @sized_cache
 def _keep_alive(sql: str, statement: Statement) -> _CachedText:
-    """Cache a long statement. The budget counts this function's arguments."""
+    """Cache a long statement.
+
+    `statement` is passed as an argument because `sized_cache` measures an entry by its arguments.
+    """
     return _CachedText(statement)
 
 

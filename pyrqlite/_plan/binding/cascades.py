@@ -80,7 +80,11 @@ def consequences(schema: Schema, changes: Iterable[TableChange]) -> list[TableCh
 
 
 def side_effects(schema: Schema, change: TableChange) -> list[TableChange]:
-    """Return the changes that `change` may cause, including `change` only if it causes itself."""
+    """Return the indirect changes that `change` may cause through triggers and foreign keys.
+
+    The result also covers REPLACE deletions. It includes `change` itself only if there is a cycle,
+    such as a trigger that repeats the change.
+    """
     return consequences(schema, _caused_by(schema, change))
 
 
@@ -99,7 +103,10 @@ def _caused_by(schema: Schema, change: TableChange) -> Iterator[TableChange]:
 
 
 def actions_after(schema: Schema, change: TableChange) -> Iterator[tuple[str, ForeignKey, str]]:
-    """Yield (child table, key, action) for enforced foreign keys that may lose a parent row."""
+    """Yield (child table, foreign key, action) for each foreign key that a change may invoke.
+
+    A change invokes an enforced foreign key if it may delete a parent row or modify the parent key.
+    """
     references = schema.references.get(change.table, ()) if schema.enforces_foreign_keys else ()
     for child in {name for name, _ in references}:
         for key in schema.tables[child].foreign_keys:

@@ -58,7 +58,7 @@ def column_of(expression: tree.Expression, table: Table, alias: str) -> Column |
 def inserted_rows(insert: tree.Insert, table: Table) -> Sequence[Cells] | None:
     """Return an INSERT's rows, with DEFAULTs filled in for omitted columns.
 
-    Return None unless the statement either inserts exactly these rows or fails.
+    Return None if the statement could succeed without inserting exactly these rows.
     """
     if insert.query or insert.resolution or insert.upserts or table.resolves_conflicts:
         return None

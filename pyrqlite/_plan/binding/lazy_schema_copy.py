@@ -22,8 +22,8 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.planner_statistics import Statistics
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, SchemaObject, reachable
 
-# A view that occupies rowid 1 in sqlite_schema, so that SQLite never assigns the negative rowids
-# used by `_put_in_order`.
+# The name of a dummy view that occupies rowid 1 in sqlite_schema. SQLite then gives new objects
+# positive rowids, which cannot collide with the negative rowids that `_put_in_order` assigns.
 PLACEHOLDER = f"{INTERNAL_PREFIX}placeholder"
 _SEQUENCES = "sqlite_sequence"
 # Creates the statistics tables if necessary, and makes the query planner read them.

@@ -163,7 +163,8 @@ def known_columns(statement: Statement, schema: Schema) -> ResultColumns | None:
             return None
         outputs.append(output)
         described.append((entry.alias.text if entry.alias else output.name, output.declared_type))
-    # If the query matches many rows after all, the `ByKey` form is slower but still correct.
+    # This check does not guarantee a single row. If several rows match, the `ByKey` form is slower
+    # but still correct.
     is_by_key = bool(tables) and is_found_by_key(statement.tree, schema)
     return ResultColumns(
         described,
@@ -204,7 +205,7 @@ def _output(entry: tree.ResultColumn, tables: Sequence[tuple[str, Table]]) -> _O
         case tree.Reference() as reference:
             return _resolve(reference, tables)
         case tree.Parentheses() | tree.Subquery():
-            return None  # SQLite looks inside for a name and a type
+            return None  # SQLite may take the name and type from the inner expression
         case tree.FunctionCall(function="count"):
             return _Output(entry.label, "", PLAIN)
         case tree.Literal(int() | float()):
@@ -240,7 +241,7 @@ def _by_key(statement: Statement, outputs: Sequence[_Output], schema: Schema) ->
     if select.from_ is None or select.where is None:
         return None
     if _may_refer_to_select_list(query, select, select.where):
-        return None  # the form has a single column, and no aliases
+        return None  # the `ByKey` form replaces the select list with one unnamed column
     values = [each.packing.format(quote_name(each.column)) for each in outputs if each.column]
     if len(values) < len(outputs) or len(values) >= MAX_ARGUMENTS:
         return None
@@ -251,7 +252,7 @@ def _by_key(statement: Statement, outputs: Sequence[_Output], schema: Schema) ->
     many = _many_keys(statement, rows, start) if _is_quick(query, schema) else None
     if query.limit is None:
         return ByKey(version + rows, start, "", many)
-    # LIMIT must not count the version.
+    # Use a subquery, so that the row with the schema version does not count toward the LIMIT.
     return ByKey(f"{version}SELECT * FROM ({rows}", start, ")", many)
 
 

@@ -7,10 +7,10 @@ SQLite therefore does the analysis. It compiles the statement against an empty c
 and reports each action to an authorizer, including actions in views, triggers and foreign keys.
 This module covers the cases that SQLite does not report:
 
-    not reported                                  assumed instead
-    reads by USING, NATURAL or a table copy       every table that the SQL names is read
-    the sources of a virtual table                the tables that its definition names are read
-    rows that REPLACE deletes                     every written table may lose rows
+    SQLite does not report                      so this module assumes that
+    reads by USING, NATURAL or a table copy     every table named in the SQL is read
+    the tables that a virtual table reads       every table named in its definition is read
+    rows that REPLACE deletes                   every written table may lose rows
 
 If the copy cannot compile the statement, or lacks an object that a write may reach, the result is
 None.
@@ -226,11 +226,14 @@ class UsedTablesFinder:
             self._actions.clear()
             stand_ins = copy.stand_ins
             is_compiled = copy.accepts(f"EXPLAIN {statement.text}")
-            # SQLite reports a write before failing on a missing table in the write's triggers.
+            # A trigger may use a table that is not in the copy yet. Compilation then fails, but
+            # SQLite has already reported the write, so create the objects it needs and try again.
             written = {each.table for each in self._actions if each.is_write}
             if not written <= parts.writable:
                 parts.allow_writes(written)
-            elif copy.stand_ins == stand_ins:  # otherwise failed attempts left extra actions
+            # If a stand-in was added, `accepts` compiled the statement more than once and recorded
+            # duplicate actions. In that case, compile it again.
+            elif copy.stand_ins == stand_ins:
                 return [*self._actions] if is_compiled and not self._is_opaque(written) else None
 
     def _is_opaque(self, written: set[str]) -> bool:
@@ -260,7 +263,8 @@ class UsedTablesFinder:
     def _tracked_writers(self, name: str) -> list[str]:
         """Return the tracked tables whose triggers write to the virtual table `name`.
 
-        Virtual tables cannot be tracked directly.
+        A virtual table cannot have the driver's tracking triggers, so writes to these tables are
+        used to detect changes to it.
         """
         if name not in self._tables or self._tables[name].kind != "virtual":
             return []

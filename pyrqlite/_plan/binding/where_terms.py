@@ -171,7 +171,7 @@ def scope_of_select(
     if any(
         isinstance(each.relation, tree.From) and len(each.relation.sources) == 1 for each in sources
     ):
-        return Scope([ScopeEntry("")])  # a table with two aliases
+        return Scope([ScopeEntry("")])  # a table in parentheses, which may have two aliases
     columns = (each for each in select.columns if isinstance(each, tree.ResultColumn))
     aliases = frozenset(each.alias.folded for each in columns if each.alias)
     scope = Scope([*sources.values()], outer, aliases)
@@ -219,7 +219,9 @@ def _entry(relation: tree.AstNode, alias: tree.Name | None, schema: Schema) -> S
 def is_found_by_key(node: tree.AstNode, schema: Schema, *, needs_constants: bool = False) -> bool:
     """Return whether a single-table statement has an equality on every column of a key.
 
-    This guarantees at most one matching row only if `needs_constants` is true.
+    With `needs_constants`, each column must equal a literal or parameter, so at most one row
+    matches. Without it, a condition such as `id = other_column` also counts, and may match many
+    rows.
     """
     match own_entries(node, schema):
         case [ScopeEntry(table=Table() as table, terms=terms)]:

@@ -29,9 +29,11 @@ from pyrqlite.types import Value
 
 # Values share 1,024 buckets, so that the version table does not grow with the data.
 BUCKET_MASK = 1023
-# Beyond this many buckets in a partition a conflict is likely anyway, so one range replaces them.
+# The most buckets of one partition that a set lists individually. With more buckets a conflict is
+# likely anyway, so the set uses a single, broader range instead.
 MAX_BUCKETS = 512
-# About 1,024 divided by the golden ratio. It keeps composite keys of small integers apart.
+# The multiplier that combines the buckets of a composite key: about 1,024 divided by the golden
+# ratio. It spreads keys made of small integers, such as (1, 2) and (2, 1), across buckets.
 _SPREAD = 633
 _NUMBERS = [*map(str, range(BUCKET_MASK + 1))]
 # Matches a superset of the strings that numeric affinity converts to numbers.
@@ -92,9 +94,10 @@ def is_table_range_sql(name: str) -> str:
 
 
 def table_stem_sql(name: str) -> str:
-    """Return SQL that strips the suffix from the ranges that capture triggers update.
+    """Return SQL that strips the range suffix from the expression `name`.
 
-    A table's name and its ranges all reduce to the same string.
+    A table's name and the ranges that its capture triggers update all reduce to the same string, so
+    the result can be used to match those ranges to their table.
     """
     return f"rtrim({name}, '-*!')"
 
@@ -161,7 +164,11 @@ class Partition:
 
     @staticmethod
     def by_columns(table: str, columns: tuple[Column, ...]) -> Partition:
-        """Partition by lookup columns. A bucket is bumped only when a row enters it."""
+        """Partition by the columns of an index or foreign key.
+
+        A bucket is bumped only when a row enters it, by being inserted or updated with values that
+        hash to that bucket.
+        """
         return Partition(f"{table}.{','.join(_names(columns))}:", columns)
 
     @staticmethod

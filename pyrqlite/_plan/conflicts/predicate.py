@@ -88,7 +88,8 @@ class PredicateShape:
         self.is_unique = columns in layout.keys
         key = layout.by_key
         partitions = [] if key is None else _partition_entries(layout, key, columns)
-        # (partition, value picker) pairs. A row that starts matching bumps one of the partitions.
+        # (partition, value picker) pairs. A write that makes a row match the predicate bumps a
+        # range in at least one of these partitions.
         self.partition_entries = [
             (each, picker(map(columns.index, each.names))) for each in partitions
         ]
@@ -109,7 +110,8 @@ def _partition_entries(
     """
     if {*columns}.issuperset(key.names):
         return [key]
-    # Updating any one column may make a row match. Key updates bump `unspecified_rows`.
+    # An update to any one of the columns may make a row match, so each column must be in some
+    # partition. Primary key columns are exempt, because updating them bumps `unspecified_rows`.
     found: list[Partition] = []
     unwatched = {*columns}.difference(key.names)
     for each in layout.partitions(columns):
@@ -306,7 +308,8 @@ def _groups(terms: Sequence[str]) -> list[Sequence[str]]:
 def _json_array(values: Sequence[str]) -> str:
     """Return SQL for a JSON array, concatenating several calls if there are too many values."""
     *groups, last = [",".join(group) for group in _groups(values)]
-    # Trimming the dummy value and closing bracket leaves a trailing comma.
+    # Each group but the last ends with a dummy 0. Trimming `0]` leaves a trailing comma, ready for
+    # the next group.
     parts = [*(f"rtrim(json_array({group},0),'0]')" for group in groups), f"json_array({last})"]
     return "||".join([parts[0], *(f"substr({part},2)" for part in parts[1:])])
 

@@ -172,7 +172,9 @@ def _join(
         if (other := term.partner) and other.entry in earlier and _shares_buckets(term, other):
             is_alike = layout.table.collation(term.column) == other.table.collation(other.column)
             if not (term.is_on_left or is_alike):
-                continue  # the left side's collation fits no index, so the key query would scan
+                # The comparison would use the other column's collation, so the key query could not
+                # use this table's index and would scan the table.
+                continue
             sides = [_sql_of(ResolvedColumn(entry, layout.table, term.column)), _sql_of(other)]
             partners[term.name] = other
             conditions[term.name] = " = ".join(sides if term.is_on_left else sides[::-1])

@@ -69,9 +69,10 @@ def _is_allowed_node(node: tree.AstNode, root: tree.AstNode, schema: Schema) -> 
 
 
 def table_of_certain_rows(statement: Statement, schema: Schema) -> Table | None:
-    """Return an INSERT's target table, or None if the result may depend on existing rows.
+    """Return an INSERT's target table if the statement's result is independent of existing rows.
 
-    Generated keys do not count as part of the result.
+    Otherwise return None, as for INSERT OR IGNORE, whose row count depends on which rows exist.
+    Keys that SQLite generates are not considered here.
     """
     insert, table = statement.tree, written_table(statement, schema)
     if not isinstance(insert, tree.Insert) or table is None:
@@ -113,9 +114,10 @@ def is_volatile(statement: Statement, schema: Schema | None) -> bool:
 
 
 def steady_table(root: tree.AstNode, schema: Schema | None, rw_sets: ReadWriteSets) -> str | None:
-    """Return a write's target table.
+    """Return a write's target table if volatile values in triggers cannot affect its new rows.
 
-    Return None if the write reads any table, or if a trigger also writes to the target.
+    Return None if the write reads a table in a subquery or FROM clause, if a trigger also writes to
+    the target, or if the target is a view.
     """
     if schema is None or not isinstance(root, tree.Write) or not rw_sets.has_known_tables:
         return None

@@ -118,7 +118,8 @@ def bind_rw_sets(
     if len(rows) > MAX_KEYS:
         if statement.verb != "INSERT":
             return wide
-        # An INSERT has a read set only if SQLite may generate its keys.
+        # An INSERT has a read set only if SQLite may generate its keys. Pass NULL for every
+        # parameter to find out whether that is possible.
         with_nulls = narrow([None] * statement.placeholders.count) or wide
         return wide._replace(read_set=with_nulls.read_set)
     read_set: set[ConflictRange] = set()
@@ -127,7 +128,8 @@ def bind_rw_sets(
         rw_sets = narrow(row) or wide
         read_set |= rw_sets.read_set
         write_set |= rw_sets.write_set
-        if rw_sets.inserted is not None:  # SQLite reports only the last generated key
+        # SQLite reports only the last generated key, so the other new rows are unknown.
+        if rw_sets.inserted is not None:
             write_set.add(ConflictRange.unspecified_rows(rw_sets.inserted))
     return wide._replace(read_set=frozenset(read_set), write_set=frozenset(write_set))
 
@@ -152,7 +154,8 @@ def rw_sets_of_key_check(child: str, schema: Schema | None) -> ReadWriteSets:
 def _rw_sets_of_ddl(node: tree.AstNode) -> ReadWriteSets:
     match node:
         case tree.AlterTable(name, "RENAME TO" | "RENAME COLUMN"):
-            # Until the commit, other clients bump conflict ranges under the old name.
+            # Until the rename commits, other clients still bump conflict ranges under the old name.
+            # Read the whole table, so that their writes cause a conflict.
             return DDL._replace(read_set=DDL.read_set | {ConflictRange.whole_table(name.folded)})
         case tree.CreateTableAs() | tree.Unknown():
             return DDL._replace(read_set=UNKNOWN.read_set)
@@ -238,7 +241,8 @@ def _narrow_insert(insert: tree.Insert, target: TableLayout, wide: ReadWriteSets
     tables, written = wide.tables, wide.written
 
     def narrow(values: Sequence[Value]) -> ReadWriteSets | None:
-        # Duplicate keys need no read set, because the constraint fails at commit.
+        # Explicit keys add nothing to the read set. If another client inserts the same key, the
+        # primary key constraint fails at commit.
         read_set, write_set, inserted = _NOTHING, {*always}, None
         for pick in keys:
             given = pick(values)
@@ -333,7 +337,9 @@ def _narrow_query(
             return None
         read_set, keys = unspecified.union(map(match.partition.conflict_range, buckets)), None
         if partitions:
-            if len(read_set) > MAX_BUCKETS:  # not worth sending the values twice
+            # With this many buckets, use the whole table instead of sending all the values again in
+            # a key query.
+            if len(read_set) > MAX_BUCKETS:
                 return None
             bound = bind_stored(
                 [each.value(values) for operands in match.operands for each in operands]

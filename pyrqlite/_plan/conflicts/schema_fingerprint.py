@@ -22,12 +22,13 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._sql.schema_queries import SIZE_OF_TABLES, ActionSearch
 from pyrqlite._sql.statement import Statement
 
-# Replaces invalid UTF-8, so a definition containing it may not equal the stored SQL.
+# The server substitutes this character for invalid UTF-8, so a cached definition that contains it
+# may differ from the stored SQL.
 _REPLACEMENT = "\ufffd"
 # Prefix for a table name, meaning "the foreign keys with actions that reference this table". Real
 # names cannot contain NUL.
 CHILDREN_OF = "\0"
-# The length of a driver trigger's name through the end of its digest.
+# The length of the start of a driver trigger's name: the internal prefix plus the digest.
 _OWN_NAME_LENGTH = len(INTERNAL_PREFIX) + 16
 
 
@@ -79,12 +80,14 @@ def _fingerprint(schema: Schema, names: frozenset[str]) -> Fingerprint:
     tables = sorted(name for name in names if _REPLACEMENT not in "".join(schema.texts_of(name)))
     texts = [text for name in tables for text in schema.texts_of(name)]
     own = [text for text in texts if text.startswith(INTERNAL_PREFIX)]  # compared by name only
-    # VACUUM, which nodes run independently, drops a final semicolon from a comment after an index.
+    # Ignore trailing semicolons. If an index definition ends with a comment, VACUUM removes a
+    # semicolon from the end of that comment, and each node runs VACUUM at a different time.
     values: tuple[str | int, ...] = tuple(text.rstrip(";") for text in texts if text not in own)
     # Keep this short: the server compiles it for every write.
     is_known = f"rtrim(sql, ';') IN ({','.join('?' * len(values))})"
     if own:
-        # Compare the triggers' shared prefix: SQLite builds an index for IN lists of three or more.
+        # Compare the prefix that the triggers share instead of their full names. This keeps the IN
+        # list short, which matters because SQLite builds an index for three or more values.
         starts = _literals(sorted({name[:_OWN_NAME_LENGTH] for name in own}))
         is_known = f"substr(name, 1, {_OWN_NAME_LENGTH}) IN ({starts}) OR {is_known}"
     differs = one_line(f"""

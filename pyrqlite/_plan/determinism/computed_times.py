@@ -46,7 +46,8 @@ _STORED_TIME = (
     f")) IN ('now.', 'subsec.', 'subsecond.') THEN {_NOW}",
 )
 _MODIFIER = "CASE WHEN printf('%s.', lower(", f")) IN ('localtime.', 'utc.') THEN {_NO_ZONE}"
-# 'subsec' also changes the result's format, which a guard inside the call cannot reproduce.
+# As a time value, 'subsec' also adds milliseconds to the function's result. A guard around the
+# argument cannot do that, so this guard raises an error for 'subsec'.
 _OTHER_TIME = (
     "CASE printf('%.6s.', lower(",
     f")) WHEN 'now.' THEN {_NOW} WHEN 'subsec.' THEN {_NO_SUBSEC}",

@@ -179,7 +179,9 @@ def _freeze_bound_clocks(
         for call, time, meaning in _bound_clocks(calls, tuple(values)):
             if time.number in calls.only_times:
                 values[time.number - 1] = context.time
-            else:  # the placeholder stays, so that the others keep their numbers
+            # The parameter is also used elsewhere, so change the SQL instead of the value. Keep the
+            # placeholder, so that later placeholders keep their numbers.
+            else:
                 edits.append(
                     _replace(time, f"coalesce('{context.time}', {statement.text_of(time)})")
                 )
@@ -252,7 +254,7 @@ def _draw(call: tree.FunctionCall, context: Context) -> int | bytes:
     """Return a value as random() or randomblob() would."""
     if call.function == "random":
         number = int.from_bytes(context.random_bytes(8), "big", signed=True)
-        # As in SQLite, so that abs(random()) never overflows.
+        # Like SQLite, never return the minimum integer, for which abs(random()) would overflow.
         return -(number & _MAX_INTEGER) if number < 0 else number
     if call.function != "randomblob":
         raise NotSupportedError(

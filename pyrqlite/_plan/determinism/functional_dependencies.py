@@ -224,10 +224,11 @@ class ResolvedQuery:
 
     @cached_property
     def conditions(self) -> list[tuple[tree.Expression, Relation | None]]:
-        """The WHERE, ON and USING conditions, each paired with the relation it is limited to.
+        """The WHERE, ON and USING conditions, as (condition, relation) pairs.
 
-        The relation is None except for a LEFT JOIN condition, which holds only for the right side.
-        If the query has a RIGHT or FULL JOIN, only WHERE is used.
+        For a LEFT JOIN condition, `relation` is the right side of the join, because the condition
+        says nothing about the rows on the left. For other conditions it is None. If the query has a
+        RIGHT or FULL JOIN, only WHERE is used.
         """
         found: list[tuple[tree.Expression, Relation | None]] = [
             (each, None) for each in tree.conjuncts(self.select.where if self.select else None)
@@ -298,7 +299,8 @@ class ResolvedQuery:
             if column_ref is None:
                 if only is None and self.is_same(value, closure):
                     closure.terms.add(self._signature(subject))
-            # A numeric column holding 1 equals both of the strings '1' and '01'.
+            # Equality with a numeric column does not determine a text column: the number 1 equals
+            # both '1' and '01'.
             elif only in (None, column_ref.relation) and not (
                 other and other.affinity in _NUMERIC and column_ref.affinity in ("TEXT", "BLOB")
             ):

@@ -298,8 +298,8 @@ def _served_prefix(
     """Return how many leading sort terms an index satisfies, and whether it scans backwards."""
     served, is_reversed = 0, False
     for (column_ref, is_descending), term in zip(order, index_terms, strict=False):
-        # Assume that any expression matches the indexed expression. If not, the order is still
-        # total.
+        # Assume that any sort expression matches an indexed expression. A wrong guess may cost a
+        # sort, but the added key still breaks all ties.
         if column_ref != (
             RelationColumn(term.relation, fold(term.column)) if term.column else None
         ):

@@ -154,9 +154,10 @@ def _of_triggers(triggers: Iterable[Trigger], schema: Schema) -> Iterator[Cause]
 
 
 def _reads_shared_counter(trigger: tree.CreateTrigger | tree.Unknown, schema: Schema) -> bool:
-    """Return whether a trigger reads a change counter.
+    """Return whether a trigger calls changes(), total_changes() or last_insert_rowid().
 
-    Reading the rowid of a row that was just inserted is safe, and does not count.
+    A call to last_insert_rowid() does not count if it follows an insert by the trigger or by the
+    statement that fired it, because it then returns that row's rowid.
     """
     if isinstance(trigger, tree.Unknown):
         return bool(sources_of(trigger) & Volatility.STATE)
@@ -231,7 +232,11 @@ def _takes_any_order(insert: tree.Insert, table: Table | None) -> bool:
 
 
 def _may_use_match(update: tree.Update, table: Table | None) -> bool:
-    """Return whether SET may use a FROM column, so that the choice of matching row matters."""
+    """Return whether the SET clause of UPDATE ... FROM may use a column from a FROM table.
+
+    If several FROM rows match a target row, the stored value then depends on which row SQLite
+    picks.
+    """
     if table is None or update.limit:
         return True
     own = (update.target.alias or update.target.name).folded

@@ -22,8 +22,8 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table, written_table
 from pyrqlite._sql.statement import STATE_FUNCTIONS, Statement, StatementKind
 
-# Sentinel for "no row was inserted". It is arbitrary because applications do use the minimum and
-# maximum integers.
+# Sentinel for "no row was inserted". It is an arbitrary number rather than the minimum or maximum
+# integer, because applications do use those as rowids.
 NO_ROWID = -7_391_846_205_117_463_529
 
 

@@ -33,7 +33,8 @@ def ddl_uses_keys(definition: Statement) -> bool:
         case tree.Drop("table") | tree.Unknown():
             return True
         case tree.AlterTable(action="RENAME TO"):
-            # References are then renamed only with foreign keys on.
+            # With `legacy_alter_table`, SQLite updates other tables' REFERENCES clauses only if
+            # foreign keys are on.
             return definition.is_legacy_alter
         case tree.AlterTable() as node:
             return node.has(tree.ForeignKeyClause)

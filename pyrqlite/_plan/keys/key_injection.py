@@ -277,8 +277,8 @@ def _unless_taken(table: str, column: str, key: str, count: int) -> str:
         rows += f" AS {TAKEN_KEYS}"
         test = f"BETWEEN pyrqlite_key AND pyrqlite_key + {count - 1}"
     taken = f"EXISTS (SELECT 1 FROM {rows} WHERE {quote_name(column)} {test})"
-    # The CAST proves to the sandbox that no REAL is converted to text; old servers format REALs
-    # differently.
+    # The CAST shows the planner that the value is not a REAL. Old servers convert a REAL to text
+    # differently, so without it the statement could not run in the sandbox.
     failure = fail_with_value(f"'{KEY_TAKEN} ' || CAST(pyrqlite_key AS INTEGER)")
     return f"(SELECT CASE WHEN {taken} THEN {failure} ELSE pyrqlite_key END FROM (SELECT {key} AS pyrqlite_key))"
 

@@ -103,7 +103,8 @@ def _only_aborts(
 ) -> bool:
     """Return whether every possible error has the ABORT resolution.
 
-    Foreign key errors also abort, so it then does not matter which error comes first.
+    Packing delays foreign key errors until the end of the statement, so a different error may be
+    raised first. That is harmless if all errors abort, as foreign key errors do.
     """
     tables = filter(None, (schema.tables.get(change.table) for change in changes))
     return not any(table.resolves_conflicts for table in tables) and not any(
@@ -133,7 +134,7 @@ def _keeps_orphans(
     if not any(
         change.event == "INSERT" or may_remove(child, key.columns, change) for change in of_children
     ):
-        return True  # the statement makes no orphans
+        return True  # the statement cannot create a child row without a parent
     return (
         only_aborts
         and not any(change.table == key.parent and change.event == "INSERT" for change in changes)
@@ -189,7 +190,9 @@ def pack(
     first = later = statement
     if unkeyed is not None:
         first = with_key(statement, unkeyed.place, _counting_up(key_past_reserved(unkeyed.table)))
-        # Once a row's key exceeds the reserved keys, the keys that SQLite generates do too.
+        # Only the first row needs an explicit key. Once it is above the reserved keys, SQLite
+        # generates higher keys for the other rows. If rows may be skipped, every chunk needs the
+        # explicit key.
         later = first if unkeyed.may_skip_rows else statement
     statements: list[list[Any]] = []
     size = 0
@@ -243,7 +246,8 @@ def to_json(rows: Sequence[Sequence[Value]], packs_reals: bool) -> tuple[str, li
             has_blobs = True
             columns[index], cell = _to_hex(column, types, index)
         elif column is columns[-1] and types == {int} and _counts_up(column):
-            # Reserved keys are in the last column, where ->> is slowest, so compute them instead.
+            # Reserved keys are consecutive and come last, where ->> is slowest. Compute them from
+            # the row index instead of extracting them from the JSON.
             cell = _counting_up(str(column[0]))
         cells.append(cell)
     return dumps(list(zip(*columns, strict=True)) if has_blobs else rows).decode(), cells

@@ -11,9 +11,10 @@ CREATE TEMP TRIGGER _pyrqlite_UPDATE AFTER UPDATE ON main."t"
 BEGIN INSERT INTO _pyrqlite_slots SELECT ..., json_array(NEW."id") FROM ...; END
 
     rule                                  reason
-    only plain columns                    in an expression, NEW.x loses its column's affinity
-    only ordinary tables                  views and virtual tables cannot have AFTER triggers
-    no nested change of the same kind     rows from triggers and foreign keys would be captured too
+    RETURNING lists only plain columns    in an expression, NEW.x loses its column's affinity
+    the target is an ordinary table       views and virtual tables cannot have AFTER triggers
+    no trigger or foreign key repeats     the rows that it changes would be captured too
+      the operation on the target
     collect rows, then concatenate once   appending to a string takes quadratic time
     abort above MAX_BYTES                 a huge result would stay in the database
     measure the values, not their JSON    SQLite versions format REALs differently, so only some
@@ -73,7 +74,8 @@ class Capture(NamedTuple):
             ),
         )
         row = "||char(10)||".join(self.packed.arrays(packing))
-        # With min(), SQLite takes the bare column `sequence` from the same row: the latest capture.
+        # In a query with min(), SQLite takes the bare column `sequence` from the row that has the
+        # minimum. Slots count down, so that is the most recently captured row.
         body = (
             f"INSERT INTO {IDEMPOTENCY_KEYS} SELECT n, 0,"
             f" iif(size > {MAX_BYTES}, RAISE(ABORT, '{TOO_LARGE}'), size), {row}"

@@ -48,9 +48,10 @@ from pyrqlite.errors import DataError, NotSupportedError, OperationalError
 from pyrqlite.types import Value
 
 RELOAD_SCHEMA = "SELECT 1 FROM sqlite_schema LIMIT 0"
-# SQLite would push a plain `1` down into an aggregate, forcing a scan for min(), max() and
-# count(*). It never pushes down volatile functions. The OR short-circuits, so changes() is never
-# called.
+# An always-true condition for the query that wraps the application's query. SQLite would push a
+# plain `1` down into an aggregate subquery, which makes min(), max() and count(*) scan the table.
+# It never pushes down a volatile function such as changes(). The OR short-circuits, so changes() is
+# never called.
 _OUTER_TRUE = "1 OR changes()"
 # Maps hex('a') to the database encoding.
 _ENCODINGS = {"61": "utf-8", "6100": "utf-16-le", "0061": "utf-16-be"}
@@ -252,11 +253,12 @@ def columns_query(
 def _co_routine(statement: Statement, width: int) -> str:
     """Prepare a query for use as a subquery, preventing flattening and affinity conversion."""
     query, text = statement.tree, _without_affinity(statement, width)
-    # Either clause already prevents flattening into an aggregate. Wrapping the query further would
-    # make SQLite compute sort columns twice.
+    # ORDER BY or LIMIT already stops SQLite from flattening the query into the outer aggregate.
+    # Another wrapper would make SQLite compute the sort columns twice.
     if isinstance(query, tree.Query) and (query.order or query.limit is not None):
         return text
-    # Without a LIMIT, SQLite would recompute a value for each use in its packing.
+    # The LIMIT prevents flattening. A packing refers to its value several times, and a flattened
+    # query would recompute the value each time.
     return f"SELECT * FROM ({text}) WHERE {_OUTER_TRUE} LIMIT -1"
 
 
@@ -295,9 +297,11 @@ def _without_affinity(statement: Statement, width: int) -> str:
                 # Each row of a leading VALUES may count toward the limit of 500 compound terms.
                 start = query.cores[0].start
                 return f"{text[:start]}{empty} UNION ALL {text[start:]}"
-            # Append it: prepending adds work for each row that UNION, EXCEPT or INTERSECT drops.
+            # Put the empty SELECT last. If it came first, SQLite would do extra work for each row
+            # that UNION, EXCEPT or INTERSECT drops.
             end = query.cores[-1].stop
-            # SQLite has a shortcut for LIMIT 1 after a UNION.
+            # SQLite optimizes a UNION that is followed by LIMIT 1, so keep UNION as the last
+            # operator.
             is_cut = query.operators[-1:] == ("UNION",) and query.limit and not query.order
             return f"{text[:end]} {'UNION' if is_cut else 'UNION ALL'} {empty} {text[end:]}"
         case tree.Unknown(keywords=words) if words.keys() & _OF_COMPOUNDS:
@@ -353,7 +357,10 @@ def _count_without_decoding(texts: Iterable[str | LongString]) -> int | None:
 
 
 def _has_many_rows(texts: Sequence[str]) -> bool:
-    """Estimate whether a result exceeds `_MAX_EAGER_ROWS`. Errors only cost time or memory."""
+    """Estimate whether a result has more than `_MAX_EAGER_ROWS` rows.
+
+    A wrong estimate only costs time or memory.
+    """
     count = _count_without_decoding(texts)
     if count is None:
         count = sum(map(min(texts, key=len).count, (',"', ',["', ",null")))

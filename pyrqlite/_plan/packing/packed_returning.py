@@ -192,7 +192,8 @@ def _output_column(
     statement: Statement, entry: tree.ResultColumn, table: Table | None
 ) -> _OutputColumn:
     # The packing evaluates the expression twice, which is safe because volatile calls are frozen.
-    # Use CASE instead of parentheses, where a column named `with` would start a subquery.
+    # Wrap the expression in CASE rather than parentheses: SQLite would parse `(with)` as the start
+    # of a subquery, even if `with` is a column name.
     sql = f"CASE WHEN 1 THEN {statement.numbered(entry.value.start, entry.value.stop)} END"
     value = tree.unwrap(entry.value)
     if isinstance(value, tree.Reference) and value.schema is None:

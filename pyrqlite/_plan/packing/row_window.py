@@ -10,10 +10,11 @@ _WINDOW_ROWS = 500
 
 
 class RowWindow(Sequence[tuple[Any, ...]]):
-    """A view of `rows` that keeps only the rows near the last index in memory.
+    """A view of `rows` that keeps only the most recently accessed range of rows in memory.
 
-    Packed rows can only be decoded forwards. The first access before the window therefore decodes
-    and keeps all rows, so that scrolling does not take quadratic time. Slices must not have a step.
+    Packed rows can only be decoded forwards. If the caller moves back to a row before the window,
+    all rows are decoded and kept, so that scrolling does not take quadratic time. Slices must not
+    have a step.
     """
 
     def __init__(self, rows: Sequence[tuple[Any, ...]]) -> None:
@@ -43,7 +44,8 @@ class RowWindow(Sequence[tuple[Any, ...]]):
 
     def _move(self, start: int, stop: int) -> None:
         """Make the window include the rows from `start` up to `stop`."""
-        # An interrupt leaves the iterator at an unknown row, so restore it only on success.
+        # An interrupt would leave the iterator at an unknown row, so clear `_rest` now and set it
+        # again only on success.
         rest, self._rest = self._rest, None
         if start < self._start:
             start, window, rest = 0, [*self._rows], None

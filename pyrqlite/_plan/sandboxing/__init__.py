@@ -7,7 +7,7 @@ statement then runs on the server.
 |---|---|
 | `sandbox_plan` | how a statement runs, and what its result depends on |
 | `scans` | which rows a statement can touch |
-| `first_rows` | which rows are enough for a query that stops early |
+| `first_rows` | which leading rows are enough for a query with LIMIT, EXISTS, min() or max() |
 | `supported_sql` | whether the client and server agree on the syntax and functions used |
 | `supported_writes` | whether a write behaves the same on a subset of the rows |
 | `old_sqlite` | whether a server with an older SQLite would return a different result |

@@ -1,11 +1,14 @@
-"""Fetch only the leading rows for a query that stops early: LIMIT, EXISTS, min() or max().
+"""Fetch only the leading rows of a table when a query does not need the rest.
+
+For example, `SELECT * FROM job WHERE ready ORDER BY id LIMIT 3` needs only the first three ready
+jobs. EXISTS, min() and max() need only one row. Below, a "set" is all the rows that match WHERE.
 
 | rule | without it |
 |---|---|
-| fetch one extra row per locally changed row | a row that moved up in the order would be missing |
+| fetch one extra row per row that the transaction changed | the row that takes its place would be missing |
 | fetch all rows that tie with the last row | the fetch's query plan would decide the tie |
-| treat a short result as the complete set | every query on a small set would fetch again |
-| fetch a set in full if its ranges may be narrow | the commit would validate the whole table |
+| treat a result with fewer rows than requested as the whole set | every query on a small set would fetch again |
+| fetch a small set in full if it is selected by a key or index | the commit would validate the whole table |
 
 >>> first = FirstRows("id", "FROM job WHERE ready", "ORDER BY id", "", [], [])
 >>> print(first.condition(3))
@@ -73,7 +76,7 @@ def first_rows(
     is_in_exists: bool,
     is_in_from: bool,
 ) -> FirstRows | None:
-    """Describe the leading rows a single-table query needs, or return None if it may need all."""
+    """Return a `FirstRows` for a single-table query, or None if the query may need all its rows."""
     select, [entry] = query.select, scope.sources
     if select is None or select.is_distinct or select.group or select.having:
         return None

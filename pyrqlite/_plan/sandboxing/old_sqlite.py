@@ -156,14 +156,14 @@ def _new_names(node: tree.AstNode) -> Sequence[str]:
 
 def _is_newer(node: tree.AstNode) -> bool:
     match node:
-        case tree.FunctionCall(
-            "concat_ws" | "json_group_object"
-        ):  # versions differ on empty strings and NULL, respectively
+        # Older versions differ on empty strings in concat_ws() and on NULL in json_group_object().
+        case tree.FunctionCall("concat_ws" | "json_group_object"):
             return True
         case tree.FunctionCall(function, arguments=arguments):
             return len(arguments) != 3 if function == "iif" else len(arguments) > _MAX_ARGUMENTS
         case tree.Binary(_, "->" | "->>", tree.Unary("-")):
             return True
-        case tree.Literal(float(number)):  # may be parsed as an adjacent float
+        # Older versions may round a very large or small literal differently.
+        case tree.Literal(float(number)):
             return number != 0 and not 1e-18 < number < 1e18
     return False

@@ -46,8 +46,10 @@ from pyrqlite._sql.statement import Statement
 class ResultScope(enum.Enum):
     """The data that a successful statement's result depends on, and that the commit validates."""
 
-    NOTHING = enum.auto()  # INSERT ... VALUES: either the result holds or the commit fails
-    EXISTENCE = enum.auto()  # an UPDATE by key or an upsert that found its row
+    NOTHING = enum.auto()  # INSERT ... VALUES: the result is the same whenever the commit succeeds
+    # An UPDATE by key, or an upsert that found its row: the result depends only on the row's
+    # existence.
+    EXISTENCE = enum.auto()
     ROWS = enum.auto()
 
 
@@ -63,7 +65,8 @@ class SandboxPlan:
     written: Sequence[TableLayout] = ()  # includes writes by triggers and foreign keys
     may_replace: bool = False  # a conflict may delete a row
     is_direct: bool = True  # it fires no trigger
-    # Triggers update rows, so the effect may depend on row order if several rows match.
+    # The sandbox may change at most one row. Set if the statement's triggers do more than add rows,
+    # because their effect on several rows may depend on row order.
     allows_one_row: bool = False
     # The rows of an INSERT that can violate only NOT NULL or its primary key.
     plain_rows: Sequence[Cells] = ()
@@ -134,7 +137,8 @@ def _plan_write(
     )
     for scan in scans.all:
         if scan.layout.name in written and not only_inserts:
-            scan.first = None  # the write may remove these rows before it reads them
+            # The write may change or delete the leading rows before it reads them.
+            scan.first = None
     has_side_effects = bool(triggers) or len(written) > 1
     return SandboxPlan(
         statement.text,
@@ -215,10 +219,11 @@ def _shows(write: tree.Write, table: Table, scans: Scans) -> ResultScope:
 
 
 def _has_certain_keys(write: tree.Write, target: TableLayout, found: UsedTables | None) -> bool:
-    """Return whether the table's unique values after a write are independent of other columns.
+    """Return whether the unique values that a write leaves in its table are known in advance.
 
-    Otherwise, a trigger might delete the row before it is counted, or `SET id = n` might move the
-    row out of a later UPDATE's reach.
+    If they are not, checking that the row exists is not enough to validate the transaction. For
+    example, after `SET id = n`, whether a later UPDATE finds the row depends on column `n`. A
+    trigger could also delete the row before it is counted.
     """
     if found is None or target.table.resolves_conflicts:
         return False
@@ -235,7 +240,9 @@ def _updates_by_values(insert: tree.Insert, upsert: tree.Upsert, table: Table) -
     if not upsert.assignments or upsert.where:
         return False
     if table.without_rowid and len(table.unique_indexes) > 1:
-        return False  # there is no way to know whether it inserted the other unique values
+        # Without a rowid, the driver cannot tell whether the upsert inserted a row, and so whether
+        # it stored the values for the other unique indexes.
+        return False
     # The subquery that guards a reserved key does not affect conflicts on other columns.
     cells = zip(inserted_columns(insert, table), insert.rows[0].items, strict=False)
     queried = [table.column(name) for name, value in cells if has_subquery(value)]
@@ -300,7 +307,7 @@ class CachedRead(NamedTuple):
     is_only_by_key: bool  # an empty result proves that the key does not exist
     # Builds a result row from a fetched row, if the query is a plain projection.
     shown: Picker | None = None
-    # The mapping to use when the full row is fetched along with the query.
+    # The `CachedRead` to use instead if the whole table row was fetched along with the query.
     of_fetch: CachedRead | None = None
 
 

@@ -50,7 +50,8 @@ from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
 from pyrqlite._sql.volatile_functions import JSON_TABLES, sources_of
 
 _UNORDERED_AGGREGATES = ("count", "min", "max", "sum", "total", "avg")
-# The fallback reason for which splitting the write can avoid a dry run.
+# The NeedsServer reason for a write that depends on row order. Splitting such a write can avoid a
+# dry run.
 ORDER_OF_ROWS = "its effect may depend on the order of rows"
 
 
@@ -69,9 +70,10 @@ class Scan:
     terms: dict[str, Sequence[Operand] | Link] = field(default_factory=dict)
     condition: str = ""  # a `Predicate` condition, if it may be more selective than the terms
     arguments: Sequence[Operand] = ()  # the condition's parameters
-    is_followed: bool = False  # belongs to a subquery that selects another scan's rows
+    # Set for the scan in an `IN (SELECT ...)` subquery whose values select another scan's rows.
+    is_followed: bool = False
     has_only_terms: bool = False  # WHERE has no conditions besides the terms
-    first: FirstRows | None = None  # set if the statement stops early
+    first: FirstRows | None = None  # set if only the leading rows are needed, as with LIMIT
 
     @property
     def key(self) -> tuple[str, ...] | None:
@@ -252,8 +254,8 @@ class Scans:
         if isinstance(self._root, tree.Query) and select is self._root.select and len(sources) == 1:
             self._add_condition(sources[0], select.where, scope)
         elif self._narrows and sources and sources[0] in scope.sources:
-            # Filter only the first table: a LEFT JOIN would turn other tables' missing rows into
-            # NULLs.
+            # Push conditions down only for the first table. If rows of a later table were left out,
+            # a LEFT JOIN would produce NULLs in their place.
             self._add_own_parts(sources[0], select.where, scope)
         for node in select.children():
             if node is not select.from_:
@@ -300,8 +302,8 @@ class Scans:
             return opaque
         scan = Scan(self._layout(name))
         if opaque.alias == TAKEN_KEYS and isinstance(self._root, tree.Insert):
-            # Use one scan per key. A range, or a term with thousands of values, would fetch the
-            # whole table.
+            # This subquery checks that the INSERT's reserved keys are unused. Use one scan per key,
+            # because a range or a term with thousands of values would fetch the whole table.
             keys, (column,) = key_placeholders(self._root, scan.layout.table), scan.layout.keys[0]
             self.all += (Scan(scan.layout, {column: [Operand(each.number)]}) for each in keys)
             return opaque
@@ -407,17 +409,19 @@ class Scans:
         *,
         beside_terms: bool = False,
     ) -> None:
-        """Push down the WHERE conjuncts that use only this table.
+        """Have the server filter the fetched rows by the WHERE conjuncts that use only this table.
 
-        Scans that have terms are skipped unless `beside_terms` is set, because only terms produce
-        narrow conflict ranges.
+        A scan that already has equality terms is left alone unless `beside_terms` is set. Fetching
+        by those terms gives narrow conflict ranges, which a general condition does not.
         """
         if (scan := self._scan_of.get(source)) is None or scan.key:
             return
         parts = [*tree.conjuncts(where)]
         scan.has_only_terms = len(parts) == len(scan.terms)
         own = [each for each in parts if is_row_local(each, source, scope)]
-        if not self._narrows:  # a view's clock is not frozen, and would advance after the fetch
+        # Skip volatile conditions. In a view the clock is not frozen, so it would advance between
+        # the fetch and the statement.
+        if not self._narrows:
             own = [each for each in own if not sources_of(each)]
         if len(own) > len(scan.terms) and (beside_terms or not scan.terms):
             arguments: list[Operand] = []

@@ -36,7 +36,8 @@ FUNCTIONS = words(
 
 def is_supported_ddl(node: tree.AstNode) -> bool:
     """Return whether DDL has the same effect on the client and server, given the same rows."""
-    # Unlike SQLite's, the sandbox's date functions accept 'now' in indexes and generated columns.
+    # SQLite rejects 'now' in indexes and generated columns, but the sandbox's replacement date
+    # functions would accept it.
     if isinstance(node, tree.CreateIndex | tree.AlterTable) and any(
         call.function in DATE_FUNCTIONS for call in node.walk(tree.FunctionCall)
     ):
@@ -68,15 +69,15 @@ def check_supported(node: tree.AstNode) -> None:
                 raise NeedsServer(f"it calls {function}()")
             case tree.Like(operator="MATCH" | "REGEXP" as operator):
                 raise NeedsServer(f"it uses {operator}")
-            case tree.Unary(
-                "+", tree.FunctionCall()
-            ):  # an index on the call may lose its JSON subtype
+            # The call's result may lose its JSON subtype if it is read from an index.
+            case tree.Unary("+", tree.FunctionCall()):
                 raise NeedsServer(
                     "SQLite versions handle a unary plus before a function differently"
                 )
             case tree.Binary(tree.Subquery(), _, tree.Parentheses([_, _, *_])):
                 raise NeedsServer("SQLite versions disagree on the collation of a row value")
-            # Elsewhere, as in a plain WHERE, it does not matter whether IN returns 0 or NULL.
+            # Versions disagree on whether a row-value IN returns 0 or NULL. That matters only if
+            # the result is negated, returned or stored; a plain WHERE treats both as false.
             case (
                 tree.In(is_negated=True)
                 | tree.Unary("NOT")
@@ -118,7 +119,8 @@ _MODIFIER = re.compile(
     r"[-+\d].*|start of (day|month|year)|weekday \d|unixepoch|julianday|auto|subsec(ond)?|ceiling|floor",
     re.IGNORECASE,
 )
-# SQLite 3.46 rounds such a time up to the next second. The last digit of %J differs in 3.55.
+# Date function arguments on which versions disagree. SQLite 3.46 rounds a time that ends in .9995
+# or more up to the next second, and the last digit of %J differs in 3.55.
 _ROUNDED = re.compile(r":\d\d\.999[5-9]|%J")
 _FORMAT = re.compile(r"([^%]|%[-+ ,\d]*(\.[0-6])?[%cdfioqQsuwxX])*")
 

@@ -44,7 +44,8 @@ def check_write(write: tree.Write, layout: TableLayout, scans: Scans) -> None:
     table = layout.table
     check_resolutions(write, table)
     assigned = {name.folded for each in write.walk(tree.Assignment) for name in each.columns}
-    if any(map(table.is_rowid, assigned)):  # UPDATE OF triggers would not fire
+    # The sandbox's UPDATE OF triggers on the key column do not fire for `SET rowid = ...`.
+    if any(map(table.is_rowid, assigned)):
         raise NeedsServer("it sets a rowid")
     for upsert in write.walk(tree.Upsert):
         check_upsert(upsert, table)
