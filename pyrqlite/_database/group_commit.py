@@ -17,8 +17,9 @@ finishes:
     several           a *flusher* sends them as one request, and repeats until the queue is empty
 
 The flusher is a separate thread or task, so one member's cancellation or deadline does not affect
-the others. A slow request loses ownership after MAX_WAIT_SECONDS. Under asyncio, reads never wait
-for an earlier request: a flusher merges the reads issued in the same event loop iteration.
+the others. If the owner's request takes longer than MAX_WAIT_SECONDS, the waiting requests are sent
+without waiting for it. Under asyncio, reads never wait for an earlier request: a flusher merges the
+reads issued in the same event loop iteration.
 
 All threads share one set of queues. Each event loop has its own (`aio/_group_commit.py`), because a
 blocking call must never wait for a loop that it may be blocking.
@@ -63,7 +64,8 @@ class GroupMember:
     # The wait is over. If `outcome` is None, the member must send the request itself.
     is_done = False
     outcome: Response | Exception | None = None
-    # The monotonic() time at which the member times out, if that is earlier than its group.
+    # The monotonic() time at which this member stops waiting for the response. It can be earlier
+    # than the timeout of the merged request, which is the longest timeout of any member.
     end = inf
 
     def __init__(self, node: Node, request: Request, send: Callable[[Node, Request], Any]) -> None:
@@ -140,7 +142,10 @@ class Group:
         )
 
     def watcher(self) -> GroupMember | None:
-        """Return the member whose watchdog monitors the group, or None if no member is waiting."""
+        """Return the waiting member with the latest deadline, or None if no member is waiting.
+
+        That member's `watch` callback decides whether to keep waiting for the group's response.
+        """
         waiting = [each for each in self.members if not each.is_done]
         return max(waiting, key=lambda each: each.end, default=None)
 
@@ -275,8 +280,8 @@ class GroupQueues:
         return partial(self._next_group, key, queue.owner)
 
     def _start_flusher(self, next_group: NextGroup | None) -> None:
-        # Call this without the lock. Starting a thread waits for that thread, where a finalizer may
-        # run first and send a request.
+        # Call this without holding the lock. Starting a thread blocks until the thread runs. A
+        # finalizer may run in the new thread first and send a request, which would need the lock.
         if next_group is not None and not self._start(next_group):
             dismiss(next_group)
 

@@ -38,8 +38,9 @@ from pyrqlite.errors import AccessDeniedError, DatabaseError, OperationalError
 
 # A server connection with a stale schema would report outdated columns. Any read refreshes it.
 _RELOAD_SCHEMA = "SELECT count(*) FROM main.sqlite_schema"
-# ANALYZE does not change the schema version. Without a bump, other clients and a node's read
-# connections would keep the old statistics while its write connection uses the new statistics.
+# These statements increment the schema version, which ANALYZE does not do. Otherwise, other clients
+# and a node's read connections would keep the old statistics while the node's write connection uses
+# the new statistics.
 _BUMP_SCHEMA_VERSION = (
     version_table.TAKE_LOCK,
     f"CREATE VIEW {INTERNAL_PREFIX}analyzed AS SELECT 1",
@@ -98,8 +99,9 @@ def renewed_schema(session: Session, level: str = "strong") -> Flow[Schema]:
 def _confirm(session: Session) -> Flow[bool]:
     """Revalidate a possibly stale schema against the leader. Return whether the cache is fresh.
 
-    Unlike a load, this costs no Raft entry, which matters because some applications trigger it for
-    every statement. It fetches all definitions, which is faster than computing checksums.
+    Unlike a full load, this costs no Raft entry. That matters because some applications mark the
+    schema as possibly stale before every statement. The check fetches all definitions, which is
+    faster than computing checksums on the server.
     """
     cache = session.database.schema_cache
     if _monotonic.now() >= cache.possibly_stale_until or (schema := cache.schema) is None:

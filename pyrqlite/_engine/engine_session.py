@@ -133,7 +133,9 @@ class EngineSession(Session):
         return self._transaction is None or self.transaction is None
 
     def begin(self, *, ends_with_release: bool = False, is_block: bool = False) -> Transaction:
-        """Begin an explicit transaction, discarding any implicit transaction that has only read.
+        """Begin an explicit transaction.
+
+        An open implicit transaction is discarded if it has no writes or savepoints.
 
         Args:
             ends_with_release: SAVEPOINT began the transaction, so the matching RELEASE commits it.
@@ -187,7 +189,11 @@ class EngineSession(Session):
         return transaction
 
     def ask_for_snapshot(self) -> None:
-        """Ask the next query's implicit transaction, if any, to read from one replica snapshot."""
+        """Make the implicit transaction serve all its replica reads from one snapshot.
+
+        This begins the transaction if the next query would, and does nothing if queries run outside
+        a transaction.
+        """
         if not self.mode.locking_policy.begins_at_first_write and (
             transaction := self.for_statement()
         ):

@@ -158,7 +158,10 @@ def execute_many(
 def execute_with_state(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Run a statement that may involve the connection's PRAGMAs, counters, locks or objects."""
+    """Run a statement that may depend on or change the connection's state.
+
+    That state includes PRAGMAs, change counters, locks and client objects.
+    """
     if session.client is not None or statement.is_temporary:
         return _execute_anywhere(session, statement, rows, options)
     return (_write_rows if statement.is_dml else _dispatch)(session, statement, rows, options)
@@ -374,7 +377,10 @@ def _calls_writing_function(query: Statement) -> bool:
 
 
 def _is_in_sqlite_transaction(session: EngineSession) -> bool:
-    """Return whether `sqlite3` would have an open transaction. Its reads do not begin one."""
+    """Return whether a `sqlite3` connection would have an open transaction at this point.
+
+    Unlike this driver, `sqlite3` does not begin a transaction for a query.
+    """
     if session.compatibility.always_in_transaction and session.mode.is_always_open:
         return True  # `autocommit=False`
     return session.transaction is not None and not session.transaction.has_only_read

@@ -102,8 +102,9 @@ def _set_foreign_keys(
         return True
     if is_on and not (yield from _holds(session, statement, options)):
         return False
-    # SQLite ignores this PRAGMA inside a transaction. Still honor OFF if it has never been set,
-    # because the application may be relying on SQLite's default, which is OFF.
+    # SQLite ignores this PRAGMA inside a transaction. The driver still honors OFF if the connection
+    # has never set the PRAGMA, because the application may be relying on SQLite's default, which is
+    # OFF.
     if not is_inside or (state.foreign_keys is None and not is_on):
         state.foreign_keys = is_on
     return True

@@ -313,7 +313,8 @@ class _Pager:
         self.is_done = False
         self._size = min(_FIRST_PAGE_ROWS, options.batch_rows)
         self._left = pages.limit
-        # `_key` is the last key read. `_end` is the query's final key, sampled after page one.
+        # `_key` is the key of the last row read. `_end` is the key of the query's last row, which
+        # is looked up once, before the second page.
         self._key: Sequence[Value] = ()
         self._end: Sequence[Value] = ()
         # The first page's statement log entry, if any, and its original logical time.

@@ -38,9 +38,10 @@ class DryRunCost:
             self._first_writes.setdefault(table, cause)
 
     def add_values(self, values: Sequence[object]) -> None:
-        """Charge for a write's values in advance.
+        """Add the cost of sending a write's strings and blobs, before any dry run has sent them.
 
-        A large blob makes even the first dry run expensive.
+        After a write with a large blob, even the first dry run is expensive, so the workspace
+        should be allowed to fetch more rows right away.
         """
         for value in values:
             if type(value) is str or type(value) is bytes:

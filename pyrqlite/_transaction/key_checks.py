@@ -6,12 +6,14 @@ and caches the results.
 
 rule                                                without it
 
-Cached results are used only for consecutive        A check would miss a later write or ROLLBACK TO.
-checks.
+A cached result is used only if nothing but checks  A check would miss a later write or ROLLBACK TO.
+has been logged since its dry run.
 
-A result is logged only when requested, with the    A table that was never checked could cause a
-time of its dry run.                                conflict, or a change since the dry run could be
-                                                    missed.
+A cached result is logged only when the             A table that the application never checked could
+application asks for that table.                    cause a conflict.
+
+The log entry gets the time of the dry run that     A change made since the dry run would be missed.
+produced the result.
 
 A single check scans only its own table.            It could be much slower than in SQLite.
 """

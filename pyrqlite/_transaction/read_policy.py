@@ -1,7 +1,8 @@
 """Decide where a transaction may read, and when its reads are validated.
 
-The first row is an implicit SERIALIZABLE transaction that has only read, on a connection with a
-replica. Every other row changes one thing. The columns are methods of `ReadPolicy`:
+The first row of the table below describes an implicit SERIALIZABLE transaction with no writes, on a
+connection with a replica. Each later row differs from the first row only in the way that it names.
+The columns are methods of `ReadPolicy`:
 
     A  `shows_one_state`
     B  `keeps_snapshot`
@@ -59,7 +60,9 @@ class ReadPolicy:
     def shows_one_state(self) -> bool:
         """Return whether each result is validated against earlier results before it is returned.
 
-        An implicit transaction may keep reading and never commit, so its reads must not fail.
+        This applies to SERIALIZABLE transactions that are explicit or have a savepoint. An
+        application may run queries in an implicit transaction indefinitely without committing, and
+        does not expect those queries to raise SerializationError.
         """
         return (self.is_explicit or bool(self.log.savepoints)) and self.log.is_serializable
 

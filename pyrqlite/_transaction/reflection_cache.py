@@ -32,7 +32,8 @@ _PRAGMAS = words("foreign_key_list index_info index_list index_xinfo table_info 
 # Column types depend on the SQLite version for views, and on the module for virtual tables.
 _IS_DERIVED = "SELECT 1 FROM sqlite_master WHERE name = ? COLLATE NOCASE AND rootpage = 0"
 _ROOTPAGE = 3  # column index in sqlite_master
-# Copying the schema makes all concurrent DDL a conflict, which is not worthwhile for a few queries.
+# The cache is used only after this many dry runs. Reading all of sqlite_master makes any concurrent
+# DDL a conflict, which is not worth the risk for a few queries.
 _DRY_RUNS_BEFORE_COPY = 10
 
 

@@ -142,8 +142,8 @@ class Transaction:
         self.migration: Migration | None = None
         # Started by SAVEPOINT, so releasing that savepoint commits.
         self._ends_with_release = ends_with_release
-        # Started by a `transaction()` block. If the block exits normally, all its writes must
-        # apply.
+        # Started by a `transaction()` block. ON CONFLICT ROLLBACK then fails the transaction
+        # instead of ending it, so that the block cannot exit normally after losing its writes.
         self._is_block = is_block
 
     @cached_property
@@ -232,7 +232,10 @@ class Transaction:
             raise
 
     def _stay_failed(self, error: Error) -> None:
-        """Record a failed commit, so that a second commit cannot succeed while storing nothing."""
+        """Record that the commit failed, so that calling `commit` again also fails.
+
+        Otherwise, the second call would report success although the writes were discarded.
+        """
         session = self._session
         # An `sqlite3` application assumes that its writes are still pending, and may add more.
         expects_writes = (
@@ -360,8 +363,9 @@ class Transaction:
     def resolve(self, error: Error, resolutions: Set[str]) -> Flow[None]:
         """Apply ON CONFLICT ROLLBACK after a constraint violation.
 
-        If several `resolutions` are possible, or inside a `transaction()` block, the transaction
-        fails instead of rolling back.
+        `resolutions` holds the conflict resolutions that may apply to the violation. If ROLLBACK is
+        only one of several possibilities, or inside a `transaction()` block, the transaction fails
+        instead, and the application must roll it back.
         """
         if "ROLLBACK" in resolutions:
             yield from self.abort(error)
@@ -502,7 +506,8 @@ class Transaction:
 
     def lock_name(self, name: str, *, wait: bool) -> Flow[bool]:
         """Acquire a named lock. If `wait` is false, return False when the lock is taken."""
-        # Otherwise a block would replace the transaction and lose the lock.
+        # Mark the transaction as explicit. Otherwise, a later `transaction()` block would replace
+        # it with a new transaction, and the lock would be lost.
         self.read_policy.is_explicit = True
         self._end_snapshot()
         if not wait:

@@ -32,7 +32,8 @@ _RECORD = one_line(f"""
 """)
 _OTHER = re.compile(rf"'{_PREFIX}([\w-]+)'")
 FORGET = f"DELETE FROM {VERSIONS} WHERE {_IS_NAME}"
-# Reads and queued writes cannot assert the name, so they rely on a check cached for this long.
+# A read or queued write cannot fail on a wrong database name, so the name is checked in a separate
+# request. That check is trusted for this many seconds.
 TRUSTED_SECONDS = 60.0
 _CUT_OFF_SECONDS = 1.0
 

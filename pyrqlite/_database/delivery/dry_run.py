@@ -82,7 +82,8 @@ def _dry_run(
     endpoint: Endpoint,
     ends_at_error: bool,
 ) -> Flow[DryRun]:
-    # A transaction managed by rqlite stops at the first error, so it could not reset a PRAGMA.
+    # A transaction managed by rqlite stops at the first error, which would skip the statement that
+    # resets a PRAGMA. With PRAGMAs, the driver therefore sends its own BEGIN and ROLLBACK.
     has_own_begin = bool(endpoint.pragmas) or not ends_at_error
     is_parsed = any(_text(each).startswith(PREAMBLE) for each in wire_statements)
     request = SqlRequest()
@@ -147,9 +148,10 @@ def _send_with_own_begin(
 def _keep_from_rewriter(statement: WireStatement) -> WireStatement:
     """Hide a statement from rqlite's SQL rewriter in a request that has parsing enabled.
 
-    RETURNING requires the server's parser. Before rqlite 10.2.7, `norwrandom` enables the rewriter
-    on this endpoint, so a dry run could differ from its commit. A leading empty statement stops the
-    rewriter, and SQLite ignores it. PRAGMAs are never rewritten.
+    A request with RETURNING must enable the server's parser. Before rqlite 10.2.7, the `norwrandom`
+    parameter then turns the rewriter on instead of off, so a statement could behave differently in
+    the dry run than at commit. A leading empty statement stops the rewriter, and SQLite ignores it.
+    PRAGMAs are never rewritten.
 
     >>> _keep_from_rewriter("DELETE FROM job")
     ';DELETE FROM job'

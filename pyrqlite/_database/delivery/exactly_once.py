@@ -14,7 +14,8 @@ these failures:
     reserved row key in use  KeyTakenError             reserve new keys, prepare  49
     read set has changed     VersionConflict           revalidate, commit again   29
 
-The last five are retried by the callers: `_database/writes/autocommit.py` and `_transaction`.
+"Prepare" means that the statement is planned and sent again. The last five failures are retried by
+the callers of this module: `_database/writes/autocommit.py` and `_transaction`.
 
 Each write stores an idempotency key in a system table (`system_tables/idempotency_keys.py`), so a
 duplicate request fails. The original request may be delayed and arrive after a failed retry. After
@@ -88,7 +89,9 @@ _Outcome = list[WireResult] | Error | Interrupted | UnicodeEncodeError
 
 # SQLite uses the same retry limit when the schema keeps changing.
 MAX_PREPARATIONS = 50
-# The time needed to detect a frozen node. Any longer wait is assumed to predate the fault.
+# The retry period starts when the failed attempt was sent, but at most this many seconds before the
+# failure. Detecting a frozen node takes this long, so any earlier time was presumably spent running
+# the write.
 _NOTICE_SECONDS = 5.0
 # Minimum timeout per attempt, even past the deadline: a cluster that has just recovered can still
 # report the outcome.
@@ -108,8 +111,9 @@ def send_write(
     """Send a write and its version bumps, and return one result per statement.
 
     If the write was applied but its response was lost, the results are rebuilt from the idempotency
-    key table. They then contain a row count only for a single statement (-1 otherwise), a rowid
-    only for a single inserted row, and rows only if `form.keeps_rows`.
+    key table. The rebuilt results are incomplete. The row count is -1 if the write had several
+    statements. The rowid is known only if a single row was inserted, and RETURNING rows are present
+    only if `form.keeps_rows` is true.
 
     Args:
         version_bumps: The statements from `checked_version_bumps`.
@@ -278,8 +282,9 @@ def _may_be_applied_elsewhere(error: DatabaseError) -> bool:
 def _move_clock(session: Session) -> Flow[None]:
     """Advance the version clock after a write has failed on the leader.
 
-    Another node may have applied the write. Later reads must get a timestamp newer than the version
-    recorded on that node.
+    Another node may have applied the write and recorded new versions for it. Later reads must get a
+    timestamp after those versions, or that node would reject their commits as conflicts while the
+    leader accepts them.
     """
     pending_writes.set(())
     with suppress(OperationalError):  # do not mask the write's own error
@@ -392,8 +397,8 @@ def _create_tables(
     if clock.latest:  # a version table existed before, so the database may have been replaced
         wire_statements += [version_table.begin(clock.next()), version_table.raise_watermark(clock)]
     wire_statements += [*map(create, tables), *then]
-    # All threads of a new process get here together. Their requests can be coalesced because they
-    # differ only in timestamps and a random number.
+    # In a new process, many threads may create the tables at the same moment. Their requests differ
+    # only in timestamps and a random number, so one request is sent for all of them.
     share = coalesce_identical(
         session, *[each if isinstance(each, str) else each[0] for each in wire_statements]
     )
@@ -589,10 +594,10 @@ class IdempotentWrite:
         record_retry()
 
     def _in_time(self, attempt: Flow[BatchResult]) -> Flow[BatchResult]:
-        """After a failure, limit `attempt` to the time left under the default retry policy.
+        """After a lost response, limit `attempt` to the time that remains in the retry period.
 
-        The policy is only consulted between attempts, but a single attempt can block on an election
-        or a frozen node.
+        The retry policy is only consulted between attempts, but a single attempt can block on an
+        election or a frozen node. No limit is applied if the application has set its own policy.
         """
         if self._fault_began is None or self._session.options.exactly_once_retry is not None:
             return attempt

@@ -16,8 +16,8 @@ visible together with its rows. The shared checks cover state that no member can
 the database lock and the idempotency key generation. If a shared check fails, no member runs, and
 each is resent separately to get its own error.
 
-A write bypasses group commit if no other write is in flight, so two writers alone never wait for
-each other.
+A write is sent directly if no other write is in flight. Such a write does not occupy the group
+commit queue, so with only two writers, neither has to wait for the other.
 """
 
 from __future__ import annotations
@@ -46,7 +46,8 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, ResponseSplitter
 
 _WRITE = RequestKind.WRITE
-# A server or proxy rejected the body, because of either one member or the combined size.
+# With these HTTP statuses, a server or proxy has rejected the request body. The cause may be one
+# member's statements or the size of the whole group.
 _REFUSED_BODY = (400, 413)
 
 
@@ -141,8 +142,9 @@ class WriteRequest:
             elif len(self.wire_statements) == 1:
                 closing = [key.store_counts(form.makes_rowid), *closing]
         if self.ticket_id is not None:
-            # A failure of `lock_tickets.leave` is reported as the first result, so the first
-            # statement must not be the application's.
+            # If `lock_tickets.leave` fails, `results_in` returns its error as the first result. Put
+            # a driver statement in that position, so that the error is not attributed to the
+            # application's statement.
             sent.append(version_table.TAKE_LOCK)
             closing = [*closing, lock_tickets.release([self.ticket_id])]
         elif len(session.database.writes) > 1 and self._may_join():
@@ -237,7 +239,8 @@ class WriteRequest:
             + own[count:]
         )
         if "error" not in commit:
-            # Later reads must check for the timestamp that the group assigned.
+            # The group gave this write a new timestamp. Copy it into the original statements, where
+            # the read-your-writes check looks for it.
             for version_bump in self.version_bumps:
                 assert isinstance(version_bump, list)
                 version_bump[1] = now
@@ -262,7 +265,8 @@ def _head_of(session: Session, endpoint: Endpoint, ticket_id: int | None) -> lis
     if session.options.name is None and ticket_id is None:  # joined to reduce overhead
         return [[f"{watermark[0]}; {version_table.COMMIT_AND_BEGIN}", watermark[1], watermark[2]]]
     kept = () if ticket_id is None else lock_tickets.leave(ticket_id)
-    # Commit these separately, because the write itself may fail on only some nodes.
+    # Commit these statements before the write begins. They must take effect on every node, even if
+    # the write itself fails on some nodes.
     return [watermark, *database_name.record(session), *kept, version_table.COMMIT_AND_BEGIN]
 
 

@@ -102,7 +102,8 @@ def read(
 ) -> Flow[CursorResult]:
     """Return the exact rows of a SELECT or VALUES, from the local replica or from a node.
 
-    If `snapshot` is given, its queries run atomically with the read, and it stores their results.
+    If `snapshot` is given, its auxiliary queries run atomically with the read, and their results
+    are stored in `snapshot.results`.
     """
     if options.at_least is None and session.database.replica is None:
         return _read_at_node(session, query, options, snapshot)

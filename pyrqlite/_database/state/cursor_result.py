@@ -25,13 +25,14 @@ from pyrqlite.errors import (
 class PendingRowid:
     """A placeholder for a write's unknown rowid, which a dry run or commit can resolve later."""
 
-    # The row count does not reveal whether the write inserted a row.
+    # The row count does not reveal whether the write inserted a row. For example, an upsert counts
+    # one row whether it inserts or updates.
     is_ambiguous: bool = False
     is_known: bool = False
     # Valid once `is_known` is set. None means that no row was inserted.
     value: int | None = None
-    # The value equals the previous write's rowid. An upsert may have inserted nothing, or generated
-    # the same rowid in another table.
+    # After this write, the server reported the same rowid as after the previous write. Either the
+    # upsert inserted nothing, or it generated the same rowid in another table.
     is_repeated: bool = False
     # The target table, if the new rows get consecutive rowids above its current maximum.
     appended_table: str | None = None

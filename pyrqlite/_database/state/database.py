@@ -40,7 +40,8 @@ class ColumnCount:
     """A query's column count, learned from the server when the SQL text does not determine it."""
 
     columns: int | None = None
-    # The full row was too large to fetch, so the query itself must be sent.
+    # Set if fetching the query's whole table row has failed, for example because the row was too
+    # large. The driver then sends the query itself instead of deriving its result from that row.
     needs_own_query: bool = False
 
 
@@ -66,7 +67,8 @@ class SchemaCache:
         self.possibly_stale_until = 0.0
         # Hash of the last load's query and result, and the schema built from that result.
         self.loaded: tuple[int, Schema] | None = None
-        # Until this time a load needs no Raft entry, because this process has just run DDL.
+        # Set when this process runs DDL. Until this time, the next schema load may read at level
+        # `weak`, which costs no Raft entry.
         self.own_ddl_until = 0.0
         # Schema versions reported by followers since the last load.
         self.other_versions: set[int] = set()
@@ -105,9 +107,10 @@ class SchemaCache:
         self.own_ddl_until = _monotonic.now() + _SCHEMA_SECONDS
 
     def forget_refusal(self) -> None:
-        """Discard a cached permission failure.
+        """Expire the cache if the last schema load was denied.
 
-        Call this after another 401 response, because the real cause may be a wrong password.
+        Call this when any request gets a 401 response. The load may have been denied because of a
+        wrong password, and not because the user lacks read permission.
         """
         if self.schema is None:
             self.expire()
@@ -271,7 +274,8 @@ def check_same_server(options: Options, database: Database[ReplicaT], transport:
     """Mark the schema as possibly stale and drop reserved keys if the server may have changed.
 
     A different server may have taken over the address, with the same schema version but different
-    tables. Another open connection, or a live socket, counts as evidence that it has not.
+    tables. The server is assumed to be the same if another connection is open or an idle socket is
+    still connected.
     """
     if options.is_embedded or _databases.users(options.shared_by()) > 1:
         return
@@ -283,8 +287,9 @@ def check_same_server(options: Options, database: Database[ReplicaT], transport:
 def release(options: Options, database: Database[ReplicaT]) -> None:
     """Release a reference obtained from `acquire`.
 
-    The `Database` normally stays cached for the next connection. It is closed with its last
-    connection if the server is embedded (to unlock the file) or unsupported (to notice an upgrade).
+    The `Database` normally stays cached for the next connection. In two cases, it is closed with
+    its last connection. An embedded server is closed to unlock its file. The state for an
+    unsupported server version is discarded so that the next connection notices an upgrade.
     """
     keep = not options.is_embedded and database.capabilities.is_supported
     _databases.release(options.shared_by(), database, keep=keep)

@@ -29,8 +29,9 @@ if TYPE_CHECKING:
     from asyncio import Task
 
 Caller: TypeAlias = "Task[Any] | threading.Thread"
-# The number of recently released tickets to delete again, in case a delayed request or a restore
-# revives them. Older revived tickets send no heartbeats, so waiters evict them.
+# This many recently released tickets are included again in each DELETE, in case a delayed request
+# or a restore has put them back in the server's queue. If an older ticket reappears, it sends no
+# heartbeats, so waiters evict it.
 _REMEMBERED_TICKETS = 16
 # While a process has tickets, a longer gap between responses counts as a cluster outage.
 _RESPONSE_SECONDS = 1.0

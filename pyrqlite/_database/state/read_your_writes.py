@@ -8,8 +8,9 @@ a write in three cases:
     a deposed leader unaware of the election  a different server acknowledged the write
     a restarted leader replaying its log      a request failed, or the version clock is behind
 
-The driver then reads at level `linearizable`, which confirms the server for later reads. The
-version clock alone is not enough: a write's response does not include the clock, and another
+In these cases, the driver reads at level `linearizable`. The server that responds is then
+*confirmed*: it is known to have this process's writes, so later reads from it can use `weak` again.
+The version clock alone is not enough: a write's response does not include the clock, and another
 client's earlier write may already have advanced it beyond this write's timestamp.
 
 Requests are timed with perf_counter(), which is precise enough to order them on all platforms.
@@ -25,7 +26,8 @@ from typing import Any
 
 from pyrqlite._fork_safety import with_lock
 
-# No node can restart and win an election this quickly, so the clock is checked only this often.
+# Reads check the version clock at most this often, because no node can restart and win an election
+# in less time.
 _RESTART_SECONDS = 0.1
 
 # A server's identity. None behind a proxy, where each request may reach a different server.
@@ -68,7 +70,10 @@ _last_writes = LastWrites()
 
 @dataclass(slots=True)
 class Confirmation:
-    """Evidence that `server` has reached `clock` and has all writes completed before `at`."""
+    """A record that `server` has applied every write that this process completed before `at`.
+
+    The server's version clock is known to be at least `clock`.
+    """
 
     server: Server = None
     at: float = -inf
@@ -92,13 +97,19 @@ class OwnWrites:
         return _last_writes.latest > -inf
 
     def confirmation(self) -> Confirmation | None:
-        """Return the current confirmation, or None if no server is known to have all writes."""
+        """Return the record of the server known to have applied all of this process's writes.
+
+        Return None if the process has since written through another server or address.
+        """
         confirmed = self._confirmed
         elsewhere_at = _last_writes.apart_from((self, confirmed.server))
         return confirmed if confirmed.at > elsewhere_at else None
 
     def trusted(self, failed_at: float, now: float) -> Confirmation | None:
-        """Return the confirmation if a read can skip the clock check, otherwise None.
+        """Like `confirmation`, but only if the next read need not check the version clock.
+
+        That requires a recent check of the clock, and no failed request since the server was
+        confirmed.
 
         The caller must still verify that the response came from the confirmed server. `failed_at`
         is the time of the last failed request.
@@ -143,7 +154,9 @@ class OwnWrites:
         """Record that `server` had applied the entire Raft log when it responded."""
         with self._lock:
             known = self._confirmed
-            # Accept a lower clock only if no request overlapped: it then indicates a restore.
+            # A lower clock than before normally means that the database was restored, so accept it.
+            # If this read overlapped a write or another confirmation, its clock may just be out of
+            # date, so keep the higher value.
             if sent_at <= max(known.at, _last_writes.latest):
                 clock = max(clock, known.clock)
             if sent_at < known.at:

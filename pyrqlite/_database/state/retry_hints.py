@@ -23,8 +23,9 @@ class RetryHints:
         """Derive the hints from the error that ended a transaction."""
         self.has_conflicted = True
         self.has_failed_write = error.sqlite_errorname != "SQLITE_BUSY_SNAPSHOT"
-        # Every reader of a table depends on its unspecified rows. Locking that name would block
-        # clients that use unrelated rows.
+        # Leave out each table's "unspecified rows" range, which stands for writes to unknown keys.
+        # Every reader of the table depends on that range, so locking it would block clients that
+        # use unrelated rows.
         self.contended_names = frozenset(
             name for name in error.names if not is_unspecified_rows(name)
         )

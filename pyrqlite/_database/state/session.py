@@ -203,8 +203,8 @@ class PendingWrite(NamedTuple):
     timeout: float | None
 
 
-# The current call's writes. A signal can interrupt the call at any point before it returns, so they
-# are kept until the same thread or task starts its next call.
+# The writes sent by the current API call. A signal can interrupt the call even after a response has
+# arrived, so the writes stay here until the same thread or task starts its next call.
 pending_writes: ContextVar[tuple[PendingWrite, ...]] = ContextVar("pending_writes", default=())
 
 
@@ -259,8 +259,9 @@ class Session:
     interrupted_writes: dict[Caller, tuple[PendingWrite, ...]] = field(default_factory=dict)
     # The resolved cluster addresses used by the last call, if the driver follows DNS changes.
     names: PinnedAddresses | None = None
-    # The monotonic() start of the consistency scope, or inf if the next read starts a new scope.
-    # The replica serves reads only after a poll that started later than this.
+    # The monotonic() time at which the current consistency scope began, or inf if the next read
+    # starts a new scope. Reads must see everything committed before the scope began, so the replica
+    # serves them only after a poll that started later than this time.
     polled_after: float = field(default_factory=monotonic)
 
     def begin_consistency_scope(self) -> None:

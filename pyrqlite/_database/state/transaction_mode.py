@@ -52,7 +52,8 @@ class CompatibilityFlags:
     connection_lastrowid: bool = False
     # `description` has None instead of each type.
     hides_type_codes: bool = False
-    # Foreign keys are off by default, so turning them off may cover a transaction's earlier writes.
+    # Foreign keys are off by default, as in `sqlite3`. The driver may therefore disable them on the
+    # server for a whole transaction, including its earlier writes.
     keys_start_off: bool = False
     # With `autocommit=False`, VACUUM and PRAGMA foreign_keys are always inside a transaction.
     always_in_transaction: bool = False

@@ -3,9 +3,10 @@
 The change log records the primary key of every changed row in a tracked table, whichever client
 wrote it. Replicas refetch these rows to catch up, so a missing key would leave a replica stale.
 
-The triggers only append, because a statement's OR IGNORE or OR ABORT also applies inside its
-triggers. They are BEFORE triggers wherever the key is already known: an extra key is harmless,
-whereas an AFTER trigger does not fire if a cascade has deleted the row.
+The triggers only append to the log, and never rely on a conflict clause, because the OR IGNORE or
+OR ABORT of the outer statement would override it. They are BEFORE triggers wherever the key is
+already known. A BEFORE trigger may log a row that ends up unchanged, which is harmless, whereas an
+AFTER trigger does not fire if a cascade has deleted the row.
 """
 
 from __future__ import annotations
@@ -124,7 +125,8 @@ def log_triggers() -> Triggers:
             AND seq NOT IN (SELECT max(seq) FROM {CHANGES} WHERE seq <= new.seq - {KEPT_ROWS} GROUP BY name);
         END
     """)
-    # The server compiles this for every write, even the driver's. An upsert takes twice as long.
+    # The server compiles this trigger for every write to a tracked table, even the driver's own. It
+    # uses UPDATE because an upsert takes twice as long.
     version_bump = one_line(f"""
         AFTER INSERT ON {CHANGES} WHEN NOT EXISTS (SELECT 1 FROM {VERSIONS} WHERE name = 'driver')
         BEGIN

@@ -33,10 +33,12 @@ from pyrqlite._sql.minify import one_line
 
 GENERATION_SECONDS = 600
 KEPT_GENERATIONS = 12
-# Ends a generation whose start time is in the future because of a wrong clock.
+# A generation also ends after this many renewals. Otherwise, a generation that a wrong clock has
+# dated in the future might never end.
 MAX_RENEWALS = 10_000
-# Idle slots are dropped, because the process may have been cloned from a snapshot, and the clones
-# would consume each other's keys. Only the wall clock reveals such a suspension.
+# A slot that has been idle this long is not reused. The process may have been suspended and cloned
+# from a VM snapshot, and clones that share a slot would use up each other's keys. Idle time is
+# measured by the wall clock, because only that clock reveals a suspension.
 IDLE_SLOT_SECONDS = 5
 
 # The low bits of a generation are a counter, which lasts for 300 years.
@@ -48,8 +50,8 @@ _LAST_EXPIRED = f"{_CURRENT} - {KEPT_GENERATIONS}"
 # The parameters are the slot, the sequence number and the generation.
 _IS_OF_EPOCH = f"?3 >> {_COUNT_BITS} = {_CURRENT} >> {_COUNT_BITS}"
 _IS_UNUSED = f"?2 > coalesce((SELECT sequence FROM {IDEMPOTENCY_KEYS} WHERE slot = ?1), 0) AND ?3 > {_LAST_EXPIRED}"
-# Unlike an upsert, REPLACE always sets last_insert_rowid(). A value left by an earlier write would
-# be lost when a node restarts.
+# Unlike an upsert, REPLACE always sets last_insert_rowid(), so the value is the same on all nodes.
+# A value left by an earlier write would be missing on a node that has restarted since.
 _USE = one_line(f"""
     REPLACE INTO {IDEMPOTENCY_KEYS}
     VALUES (?1, iif({_IS_OF_EPOCH}, ?3, NULL), iif({_IS_UNUSED}, ?2, NULL), '[-1,null]')
@@ -192,7 +194,8 @@ class IdempotencyKeys:
             last = IdempotencyKey(_random_bits(63), 0, generation)
         # Use a random increment, so that clones of a VM do not generate the same key.
         sequence = last.sequence + 1 + int.from_bytes(os.urandom(3))
-        # A row must not expire before the earlier keys of its slot.
+        # Never lower a slot's generation. Its row would then be deleted while the slot's earlier
+        # keys are still accepted, and one of those writes could be applied again.
         return IdempotencyKey(
             last.slot, sequence, last.generation if last.generation > generation else generation
         )

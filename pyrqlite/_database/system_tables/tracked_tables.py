@@ -40,8 +40,9 @@ _ROW = f"{INTERNAL_PREFIX}tracked "
 _IS_ROW = f"name GLOB '{_ROW}*'"
 # Stands for all tables. No trackable table can have this name.
 _ALL = f"{INTERNAL_PREFIX}all"
-# Tracking states. LOGGED: readers may hold rows from a table with exactly this name. RESET: like
-# LOGGED, but DDL has invalidated those rows.
+# Tracking states. WANTED: the name is tracked, but its triggers are not installed yet. LOGGED: the
+# triggers were installed, so change log readers may have copied rows from the table with exactly
+# this name. RESET: DDL has since changed the table, so readers must reload it.
 _UNTRACKED, _WANTED, _LOGGED, _RESET = -1, 0, 1, 2
 # sqlite-vec has undeclared shadow tables that it writes through blob I/O, bypassing triggers.
 _INSIDE_OF_VEC0 = ("_vector_chunks", "_metadatachunks", "_metadatatext")  # a number follows

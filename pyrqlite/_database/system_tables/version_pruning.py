@@ -1,9 +1,9 @@
 """Delete redundant version rows after DDL, including rows for dropped and renamed tables.
 
-Every read set contains the conflict range WRITES_ALL. A row whose version is not newer than
-WRITES_ALL is therefore redundant: WRITES_ALL reports any conflict that the row would report. DDL
-advances WRITES_ALL to the current clock, which makes the rows of all tables redundant. Deleting
-them all leaves little for the next DDL statement to scan.
+Every read set contains the conflict range WRITES_ALL. If a row's version is not newer than the
+version of WRITES_ALL, any commit that conflicts with the row also conflicts with WRITES_ALL, so the
+row is redundant. DDL advances WRITES_ALL to the current clock, which makes the rows of all tables
+redundant. Deleting them all leaves little for the next DDL statement to scan.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ prevents row 1's holder from locking row 2. As in PostgreSQL's deadlock detector
 *soft*: reordering the queue removes it. Waiting for a lock on a query's condition is also soft,
 because that lock only orders waiters. Waiting for any other granted lock is a *hard* edge.
 
-A ticket moves to the front if all its edges are soft and lead back to its own transaction. As a
-result:
+A waiting ticket moves to the front of the queue if all its edges are soft, and every transaction
+that blocks it is itself waiting, directly or indirectly, for the ticket's transaction. As a result:
 
 - No row is granted twice. The statement that moves a ticket rechecks the graph, so it is safe even
   if delayed or repeated.

@@ -125,8 +125,8 @@ def write(
     """Atomically apply an INSERT, REPLACE, UPDATE or DELETE for every parameter set in `rows`.
 
     Raises NeedsTransactionError for a write with RETURNING that needs a server PRAGMA, or whose
-    rows could not be recovered after a lost response. A transaction gets the rows before it
-    commits.
+    rows could not be recovered after a lost response. The caller then runs the write in a
+    transaction, which obtains the rows before it commits.
     """
     if not rows:
         return CursorResult(rowcount=0)
@@ -288,8 +288,9 @@ def _attempt(
 def _probe_level(options: CallOptions, *, is_poll: bool) -> str:
     """Return the consistency level for the read that checks whether a write would match rows.
 
-    A poll (a write repeated with the same parameters) can use `weak`, because the next poll finds
-    anything it missed. With new parameters, a stale result from a deposed leader is unacceptable.
+    A write that is repeated with the same parameters, such as a worker polling a job queue, can use
+    `weak`: the next poll finds any row that this one missed. A write with new parameters may never
+    be repeated, so it cannot risk a stale result from a deposed leader.
     """
     wants_latest = (options.level or "").lower() in ("linearizable", "strong")
     return "weak" if is_poll and not wants_latest else "linearizable"
@@ -474,7 +475,8 @@ def _queued_version_bumps(
     """
     write_set = rw_sets.write_set
     if rw_sets.inserted is not None:
-        # The bump runs even if the INSERT fails, and last_insert_rowid() then differs between
+        # Record a write to unspecified rows instead of the new row's key. In a queued write, the
+        # version bump runs even if the INSERT fails, and last_insert_rowid() then differs between
         # nodes.
         write_set |= {ConflictRange.unspecified_rows(rw_sets.inserted)}
     version_bumps = checked_version_bumps(

@@ -23,7 +23,8 @@ LOGGED_KINDS = (
     StatementKind.MAINTENANCE,
     StatementKind.UNKNOWN,
 )
-# Maximum age of the node list when rejecting a statement or accepting version-dependent DDL.
+# Before rejecting a statement, or accepting DDL that needs a recent server, refresh the node
+# versions if they are older than this.
 _RECENT_SECONDS = 1.0
 # Creates any missing statistics tables without changing their rows.
 _MAKE_STATISTICS = "ANALYZE sqlite_schema"

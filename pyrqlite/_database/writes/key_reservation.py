@@ -104,8 +104,8 @@ def key_to_follow(session: Session, table: Table, piggyback: Piggyback) -> Flow[
         return 0  # a future reservation will be above all current keys
     request = SqlRequest()
     last = request.add(last_keys(table))
-    # A row may have been inserted with a reserved key and then deleted. Only its version shows
-    # that.
+    # Another client may have inserted a row with one of the reserved keys and then deleted it.
+    # AUTOINCREMENT must not reuse that key, and only the version table shows that it was used.
     may_be_spent = before and table.autoincrement
     deleted = request.extend([deleted_since_reservation(name, before)] if may_be_spent else ())
     carried = request.extend(piggyback.wire_statements)
@@ -236,7 +236,8 @@ def avoid_reserved_keys(
     queued writes, where a failure on a taken key would go unnoticed.
     """
     insert = keyed.unkeyed
-    # Only the first row gets an explicit key. Later rows follow it, unless that row is skipped.
+    # `with_next_key` gives only the first row a key above all reservations, and SQLite numbers the
+    # later rows from there. That fails only if the first row is skipped, as with OR IGNORE.
     if insert is None or len(insert.numbers) == 1 or not insert.may_skip_rows:
         return keyed
     if session.mode.locking_policy.gapless_keys:  # `sqlite3` applications expect no gaps

@@ -15,10 +15,11 @@ from typing import Any, NamedTuple
 
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 
-# Like repr, marshal distinguishes 1 from 1.0, but it is much faster. The output of later formats
-# depends on object identity.
+# Like repr, marshal distinguishes 1 from 1.0, but it is much faster. Newer marshal formats are
+# unsuitable, because they can encode equal values differently depending on object identity.
 _MARSHAL_FORMAT = 2
-# Data of up to this size is its own digest. Hashes are padded to a greater length, so the two never collide.
+# Encoded results of up to this size are stored unhashed. Hashes are padded to a greater length, so
+# a hash never equals an unhashed result.
 _KEPT_BYTES = 63
 
 # Result rows. Row counts and errors are also represented as rows.

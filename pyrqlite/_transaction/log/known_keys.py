@@ -35,7 +35,8 @@ class OwnKeys:
         self.largest: dict[str, int] = {}
         # The last reserved key used. At the time, it exceeded all committed keys.
         self.taken: dict[str, int] = {}
-        # When keys are not reserved: SQLite's next key minus one, if known.
+        # For tables that use SQLite's next key instead of reserved keys: the next key minus one, if
+        # it is known.
         self.last: dict[str, int] = {}
         # The AUTOINCREMENT tables in `last`. They never reuse keys of deleted or skipped rows.
         self.sequences: set[str] = set()

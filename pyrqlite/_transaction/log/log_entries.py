@@ -18,9 +18,9 @@ rule                                                without it
 `observed` is always the result returned to the     Validation would compare against a result that
 application, or its digest.                         the application never saw.
 
-An entry is rerun where it first ran: in the        It would miss the transaction's own writes and
-sandbox if `is_local`, otherwise in a dry run if    report a false conflict.
-`follows_writes`.
+An entry with `is_local` is rerun in the sandbox.   The rerun would miss the transaction's own
+Any other entry with `follows_writes` is rerun in   writes and report a false conflict.
+a dry run.
 
 A non-repeatable entry is compared only if one of   Queries that use the clock or random values
 its ranges has changed.                             would always conflict.
@@ -80,8 +80,8 @@ class BoundPlan:
     plan: SandboxPlan
     rows: Sequence[Row]
     reserved: range = range(0)  # keys that the driver added to the parameters
-    # The fetch limit scale at which the sandbox refused the statement, or 0. It is retried at a
-    # larger scale.
+    # If the sandbox refused the statement, the fetch limit multiplier at that time; otherwise 0.
+    # The sandbox tries the statement again once the limits have been raised.
     refused_at: int = 0
     # Results of date and time calls, keyed by function and arguments. Replays reuse them.
     readings: dict[tuple[Value, ...], Value] = field(default_factory=dict)
@@ -166,7 +166,10 @@ class LoggedStatement:
 
 @dataclass(slots=True, eq=False)
 class LoggedPredicate(LoggedStatement):
-    """The rows that were fetched for a predicate. The commit validates them once a result depends on them."""
+    """The rows that were fetched for a predicate.
+
+    The commit validates these rows only if a statement's result depends on them.
+    """
 
     is_local: bool = True
     predicate: Predicate = Predicate("")
@@ -203,11 +206,13 @@ class Write(LoggedStatement):
     rowid_entry: LoggedStatement | None = None
     # The write may store a time or random value that was not replaced by a constant.
     is_volatile: bool = False
-    # The target table, if no such value can be stored in it.
+    # The target table, if it cannot receive such a value because the write reads no table and no
+    # trigger writes to the target.
     steady_table: str | None = None
     # The write runs only at commit. See `deferred_copies`.
     is_deferred: bool = False
-    # DDL that follows a deferred copy. Rows that violate it are detected only at commit.
+    # The write is DDL that follows a deferred copy, so its dry run did not see the copied rows. If
+    # those rows violate a new constraint, the error appears only at commit.
     has_missed_rows: bool = False
 
     @property

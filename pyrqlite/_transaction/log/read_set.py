@@ -70,7 +70,10 @@ PREFETCHED, CONSTRAINT, OBSERVED = Dependency
 
 @dataclass(slots=True)
 class VersionProbe:
-    """A query for changed conflict ranges, with the read set's state when the query was built."""
+    """A query that asks the version table which ranges in the read set have changed.
+
+    `additions` and `latest` record the read set's state when the query was built.
+    """
 
     wire_statement: WireStatement
     additions: int
@@ -268,7 +271,11 @@ class ReadSet:
             self.to_revalidate = ()
 
     def mark_constraints_revalidated(self, time: int) -> None:
-        """Record that all writes have succeeded in a dry run at the time of the last `advance`."""
+        """Record that the buffered writes still succeed, as shown by a dry run at `time`.
+
+        This revalidates the CONSTRAINT entries that the dry run covered. `time` must be the time of
+        the last `advance`.
+        """
         _, constraints, observed = self.to_revalidate or ((), (), ())
         entries = (entry for entry in constraints if entry.follows_writes and not entry.is_local)
         self.mark_revalidated([entry for entry in entries if entry not in observed], time)

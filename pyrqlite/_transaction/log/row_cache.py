@@ -35,7 +35,8 @@ class CachedRows:
         return self.read.time == self.time and not read_set.is_possibly_stale(self.read)
 
 
-# How to use a query's rows, its parameters, the rows, and their size in bytes.
+# A query result that is not indexed yet: the mapping from result rows to table rows, the query's
+# parameters, the rows, and their size in bytes.
 _UnindexedRead = tuple[CachedRead, Row, CachedRows, int]
 
 
@@ -50,8 +51,8 @@ class RowCache:
         self._rows = self._bytes = 0  # totals for `_reads`
         self._known: dict[Predicate, CachedRows] = {}
         self._known_bytes = 0
-        # For queries that selected only some columns: maps each row's key to all keys in the
-        # result.
+        # A query that selected only some columns cannot supply whole rows. For such a query, this
+        # maps each row's key to all keys in the result, so that the rows can be fetched together.
         self._siblings: dict[Predicate, list[Predicate]] = {}
 
     def add(

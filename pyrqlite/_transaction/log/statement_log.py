@@ -71,7 +71,8 @@ from pyrqlite.errors import DatabaseError, InvalidStatementError, ProgrammingErr
 _MAX_READ_ONLY_ENTRIES = 20_000
 # Larger results are replaced by their digest immediately, unless they are still packed.
 _MAX_KEPT_ROWS, _MAX_KEPT_BYTES = 20_000, 4 << 20
-# A packed result up to this size is kept in preference to smaller results that follow it.
+# A packed (not yet decoded) result of up to this size stays unhashed when a smaller result follows.
+# The smaller result is replaced by its digest instead.
 _MAX_PACKED_BYTES = 64 << 20
 _SMALL_ROW = 256  # bytes
 _NO_RANGES = frozenset[ConflictRange]()
@@ -162,15 +163,16 @@ class StatementLog:
         # The last DDL statement in `writes`, if any.
         self.last_ddl: Write | None = None
         self.changes_schema = False
-        # All entries, even void entries, have complete read sets. A shortcut for `needs_replay`.
+        # True while every entry, including void entries, has a complete read set. `needs_replay`
+        # then need not examine the entries.
         self.has_complete_read_set = True
         # A read was served by a follower or the replica, which may lag behind the leader.
         self.has_read_follower = False
         self.replica_reads = replica_reads
         # `writes` contains a statement that is neither DDL nor DML.
         self.has_pragma = False
-        # The PRAGMAs apply to all writes. `checks_keys` makes the commit run a foreign key check, for a transaction
-        # that has turned enforcement off.
+        # `pragmas` are in effect for all of the transaction's writes. `checks_keys` makes the
+        # commit run a foreign key check, for a transaction that has turned enforcement off.
         self.pragmas, self.checks_keys = NO_PRAGMAS, False
         self.row_cache = RowCache()
         self.deferred = DeferredCopies()
@@ -189,7 +191,8 @@ class StatementLog:
         self._volatile_tables: set[str] = set()
         # How many of the leading `writes` have been included in a dry run.
         self._followed_writes = 0
-        # The only larger result still stored as rows instead of a digest. See `_keep_rows`.
+        # The one result that `_keep_rows` has not replaced by a digest yet, apart from small
+        # single-row results.
         self._unsealed: LoggedStatement | None = None
         self._has_results = self._keeps_all = False
 
@@ -204,7 +207,7 @@ class StatementLog:
         return not (self.writes or self._tables_of_writes or self._keeps_all or self.savepoints)
 
     def without_statements(self, replica_reads: ReplicaReads | None) -> StatementLog:
-        """Return a new, empty log with the same savepoints and settings."""
+        """Return an empty log with the same isolation level, savepoints and `checks_keys`."""
         isolation = _SERIALIZABLE if self.is_serializable else Isolation.READ_COMMITTED
         log = StatementLog(isolation, replica_reads)
         if self.checks_keys:
@@ -335,7 +338,11 @@ class StatementLog:
         self.deferred.add(write)
 
     def add_provisional(self, plan: Plan) -> None:
-        """Record the columns in which the last write (`plan`) stored provisional values."""
+        """Add the columns that the last write's triggers fill with a time or random value.
+
+        Such values are provisional, because the commit runs the triggers again. `plan` is the last
+        write's plan.
+        """
         write = self.writes[-1]
         has_read_no_clock = write.is_local and write.bound_plan and not write.bound_plan.readings
         if self.provisional or (write.is_volatile and not has_read_no_clock):
@@ -427,8 +434,9 @@ class StatementLog:
         """Add a server result's conflict ranges to the read set, for validation at commit.
 
         `keys` holds the keys that the statement matched, from the query `entry.rw_sets.keys`.
-        `is_wide` means that the result may depend on any row of its tables, as an error does. With
-        `is_partial` (READ COMMITTED), only the rows read by earlier writes are validated.
+        `is_wide` means that the result may depend on any row of its tables, as an error does.
+        `is_partial` is used at READ COMMITTED. The statement's own ranges are then left out, and
+        only the ranges that earlier buffered writes have read are added.
         """
         self._keep_rows(entry)
         rw_sets, before = entry.rw_sets, _NO_RANGES
@@ -579,14 +587,15 @@ class StatementLog:
     def _undo(self, entries: Sequence[LoggedStatement], savepoint: _SavepointState) -> None:
         """Mark entries as undone. The results that the application saw are still validated."""
         kept = savepoint.written_tables
-        # At READ COMMITTED, validate only if a query may have returned rows written before the
-        # savepoint.
+        # At READ COMMITTED, the undone entries are validated only if one of them is a query that
+        # may have returned rows that the transaction wrote before the savepoint.
         are_validated = self.is_serializable or any(
             entry.follows_writes and not entry.rw_sets.write_set and kept & entry.rw_sets.tables
             for entry in entries
             if not entry.is_void
         )
-        # Nothing depends on pipelined writes that never ran, and they might fail in a dry run.
+        # Void the pipelined writes that no dry run has included. No result depends on them, and
+        # replaying them during validation might raise an error.
         for write in self.writes[max(savepoint.writes, self._followed_writes) :]:
             write.is_void = not write.has_result
         for entry in entries:

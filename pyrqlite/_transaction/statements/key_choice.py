@@ -81,7 +81,8 @@ def assume_free(
     assert plan.keys is not None
     log = transaction.log
     predicate, conflict_ranges = predicate_of_keys(plan.keys.table, keys)
-    # Later keys are derived from the first without another request.
+    # Use the time at which the table's first key was chosen. Later keys follow from that key
+    # without a new check on the server.
     time = log.keys.first_read_time(predicate.table, session.database.clock.latest)
     entry = LoggedStatement(sql, EMPTY_RW_SETS, time=time)
     if predicate.table in log.keys.taken:
@@ -179,7 +180,8 @@ def _may_have_moved_key(log: StatementLog, table: str) -> bool:
     """Return whether buffered writes may have changed the next key of an unaltered table."""
     if not log.changes_schema:
         return log.has_changed(frozenset(map(ConflictRange.whole_table, (table, SEQUENCES))))
-    # A DDL write set covers everything, but only DROP TABLE cascades change other tables' rows.
+    # The write set of DDL covers all tables, so it is of no use here. The only DDL that can change
+    # another table's rows is DROP TABLE, through foreign key actions.
     return any(
         not write.rw_sets.written.isdisjoint((table, SEQUENCES, WRITES_ALL))
         if write.definition is None

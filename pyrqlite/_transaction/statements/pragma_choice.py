@@ -144,7 +144,8 @@ def turn_keys_off(
     if FOREIGN_KEYS_OFF in log.pragmas:
         return
     if session.state.foreign_keys is False:
-        # A later write may be planned with a schema that lacks this key.
+        # Also turn enforcement off for DDL that adds a foreign key. A later write may be planned
+        # with a schema that lacks the new key, and would then leave enforcement on.
         adds_key = (
             schema and schema.enforces_foreign_keys and statement.tree.has(tree.ForeignKeyClause)
         )
@@ -159,7 +160,8 @@ def turn_keys_off(
     if log.changes_schema:
         schemas.append((yield from transaction.own_schema()))
     for write in log.writes:
-        # Prefer the write's own schema: other versions may lack its columns.
+        # Use the schema that the write was planned with, if known. Columns that the write uses may
+        # be missing from earlier or later versions of the schema.
         known = [write.schema] if write.is_dml and write.schema is not None else schemas
         if any(_may_have_actions(write, each) for each in known):
             raise NotSupportedError(

@@ -214,8 +214,8 @@ def _run(
 ) -> Flow[CursorResult]:
     """Dry-run a write after the buffered writes, store its result in `write` and return it.
 
-    `is_certain` means that every successful run has the same result. Pipelined writes are not run.
-    For DDL, the request also fetches the new schema.
+    `is_certain` means that every successful run has the same result, so the result needs no
+    validation. Pipelined writes are not run. For DDL, the request also fetches the new schema.
     """
     if not write.has_result:
         return CursorResult()

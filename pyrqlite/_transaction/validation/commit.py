@@ -18,8 +18,9 @@ transaction.
 Possibly stale results are revalidated before       The assertion checks only versions after the
 each attempt.                                       read set's time, and would miss earlier changes.
 
-Old reads and follower reads are rerun before the   Updates by other drivers, which set no versions,
-first attempt.                                      would be lost. A short window remains.
+Before the first attempt, reads are rerun if they   The commit could overwrite updates by other
+are not recent or came from a follower.             drivers, which set no versions. (This is still
+                                                    possible just after the rerun.)
 
 If the read set is incomplete, replay the           A result could depend on rows that no assertion
 transaction and assert whole tables.                checks.
@@ -74,7 +75,8 @@ from pyrqlite.errors import (
     warn,
 )
 
-# Other clients may keep writing to the same conflict ranges without changing any result.
+# The limit is high because an attempt can be rejected without a real conflict: other clients may
+# keep writing to the same conflict ranges without changing any result.
 _MAX_ATTEMPTS = 30
 # After more conflicts than this, it is faster for the next transaction to lock up front.
 _ATTEMPTS_BEFORE_LOCK = 2
@@ -139,8 +141,9 @@ class Committer:
         may_lag = log.has_read_follower or has_copied_rows
         if not (is_old or may_lag):
             return []
-        # Include tracked tables: a restore fires no triggers, and a new process may have raised the
-        # watermark since.
+        # Recheck tracked tables too, although their triggers set versions. A restore fires no
+        # triggers, and the watermark no longer reveals the restore once a new process has raised
+        # it.
         entries = [
             entry
             for entry in read_set.entries(OBSERVED)
@@ -203,7 +206,8 @@ class Committer:
             or (locks.has_tickets() and locks.count(_competing_locks(shared)))
             or others_wait
         ):
-            # Otherwise, a client that never conflicts would never lock, and would starve waiters.
+            # Make the next transaction lock these ranges too. Otherwise, a client that always
+            # commits first would never take a lock, and would starve the clients that wait for one.
             session.retry_hints.contended_names = shared
         return results
 

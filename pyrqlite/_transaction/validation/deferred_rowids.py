@@ -17,10 +17,11 @@ from pyrqlite._transaction.log.log_entries import Write
 
 
 def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> None:
-    """Derive the last write's rowid by adding `count` to the previous append's rowid.
+    """Compute the last write's rowid from the rowid of the previous INSERT into `table`.
 
-    The commit validates the first rowid in such a series, so an application that reads `lastrowid`
-    after every INSERT needs only one dry run.
+    Appended rows get consecutive rowids, so the new rowid is the previous rowid plus `count`. Only
+    the first rowid in such a series comes from a dry run, and the commit validates it. An
+    application that reads `lastrowid` after every INSERT therefore needs only one dry run.
     """
     pending = writes[-1].rowid
     if pending is None or table is None or count < 1:

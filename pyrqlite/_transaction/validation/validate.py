@@ -36,8 +36,8 @@ from pyrqlite._transaction.workspace.workspace import Workspace
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import SerializationError
 
-# From this round on, rerun all entries. Otherwise, on a busy database, every round would make other
-# entries stale.
+# From this round on, rerun all repeatable entries together. On a busy database, rerunning only the
+# possibly stale entries might never finish, because other entries become stale during each round.
 _ROUND_OF_ALL = 2
 _MAX_ROUNDS = 30
 # The target result size per request in the first round, and an allowance for each query's SQL.
@@ -236,7 +236,11 @@ def _compare(
 
 
 def _add_met_keys(log: StatementLog, places: _Places, results: Sequence[WireResult]) -> None:
-    """Add newly matched keys to the read set, since different rows can yield the same result."""
+    """Add the keys that the rerun queries matched to the read set.
+
+    A query can return the same result from different rows, for example the same count, and the
+    commit must then check the new rows.
+    """
     for entry, place in places:
         if (
             isinstance(entry, LoggedStatement)

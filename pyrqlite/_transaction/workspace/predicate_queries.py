@@ -117,10 +117,12 @@ def fetch_queries(
 
 
 def _by_statement(predicates: Iterable[Predicate]) -> list[list[Sequence[Predicate]]]:
-    """Group predicates by statement, and within a statement by shape (table, columns, condition).
+    """Decide which predicates are fetched by the same statement.
 
-    All shapes in a statement use the same values in the same order, so keys are sent only once even
-    if several tables refer to them.
+    Predicates have the same *shape* if they differ only in their values, like `id = 1` and `id = 2`
+    on one table. The result has one item per statement, which holds one list of predicates per
+    shape. Several shapes share a statement if they have the same values, such as the ids of some
+    orders and the `order_id` of their lines, so that the values are sent only once.
     """
     shapes: dict[tuple[object, ...], dict[bytes, Predicate]] = {}
     for predicate in predicates:
@@ -241,7 +243,8 @@ def ask_follower(
     node has applied every write known to this process.
     """
     clock = session.database.clock
-    # Without `last_sent`, a client would conflict with its own last commit.
+    # Include `last_sent`, the timestamp of this process's last write. Rows from a follower that
+    # lacks that write would make the transaction conflict with the client's own previous commit.
     known = max(clock.latest, clock.last_sent, options.at_least or 0)
     endpoint = options.read_endpoint._replace(is_transaction=True)
     batch_result = yield from send_statements(

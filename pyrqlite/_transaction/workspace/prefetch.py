@@ -101,7 +101,11 @@ class KeptRows:
 
 
 class SiblingPrefetch(NamedTuple):
-    """A foreign key that is a prefix of a unique key. The key's index finds a parent's children."""
+    """A foreign key whose columns are a prefix of a unique key in the same table.
+
+    An example is `order_id` in the key `(order_id, line)`. The unique key's index can then find all
+    children of one parent.
+    """
 
     key: tuple[str, ...]  # sorted
     parent: str
@@ -197,7 +201,8 @@ class FetchedPredicates:
     def widened(self, predicate: Predicate) -> Predicate:
         """Return the predicate to fetch, which may be broader than `predicate`.
 
-        For example, all children of a newly inserted parent share one fetch.
+        For example, when a transaction inserts a new order and then its lines, one fetch of all
+        lines of that order replaces a fetch for each line's key.
         """
         if type(predicate) is Prefix and predicate.whole and predicate.whole in self.entries:
             return predicate.whole

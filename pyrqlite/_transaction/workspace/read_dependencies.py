@@ -34,7 +34,8 @@ class Dependencies:
 
     def __init__(self, log: StatementLog) -> None:
         self._log, self._read_set = log, log.read_set
-        # By table: the loaded predicates that no result depends on yet, and the tables that writes copied from.
+        # `_unshown` maps each table to its loaded predicates that no result depends on yet.
+        # `_sources` maps each table to the tables from which writes may have copied values into it.
         self._unshown: defaultdict[str, dict[LoggedPredicate, None]] = defaultdict(dict)
         self._sources: defaultdict[str, set[str]] = defaultdict(set)
         self._fetched: set[str] = set()  # the tables that have a fetched predicate

@@ -9,14 +9,17 @@ rule                                                without it
 The size limit for a copy grows with the number     A short loop would download a large table.
 of earlier fetches.
 
-After a refused or rarely used copy, the fetch      A loop that does not benefit would keep paying
-threshold doubles.                                  for copies.
+If a table was too large to copy, or its copy was   A loop that does not benefit would keep paying
+rarely used, the next attempt waits for twice as    for copies.
+many fetches.
 
-Probes cover the table, and any change discards     Outdated rows would be treated as current.
-the copy.
+Version probes check the whole table, and any       Outdated rows would be treated as current.
+change to it discards the copy.
 
-Cached rows are refetched before returning          A change committed before the statement would
-anything but a write's success.                     cause a conflict or a spurious error.
+A copy is trusted only for a write that simply      A change committed before the statement would
+succeeds. Before a statement returns rows, an       cause a conflict or a spurious error.
+error or a low row count, the rows that it used
+are fetched again.
 
 A copy expires after five seconds or when a lock    A write would miss old commits, or commits by
 is acquired.                                        the previous lock holder.
@@ -110,7 +113,8 @@ class TableCache:
     def __init__(self, layouts: TableLayouts, read_set: ReadSet, *, is_allowed: bool) -> None:
         self._layouts, self._read_set = layouts, read_set
         self.copies: dict[str, _CachedTable] = {}
-        # By table: the fetches that a copy would have saved, and how many copies were wasted.
+        # For each table, `_fetches` counts the fetches that a copy would have saved, and `_wasted`
+        # counts the copies that were refused, rarely used or found to be outdated.
         self._fetches: dict[str, int] = {}
         self._wasted: defaultdict[str, int] = defaultdict(int)
         self._is_allowed = is_allowed

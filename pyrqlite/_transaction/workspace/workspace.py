@@ -15,9 +15,9 @@ after fetched rows have changed.
 
 rule                                                without it
 
-The sandbox reflects the first `_applied`           Later statements would see rows left by an
-entries. If `_extra` is set, it is reset before     abandoned or interrupted statement.
-reuse.
+The sandbox reflects the first `_applied` log       Later statements would see rows left by an
+entries. If `_extra` shows that it contains any     abandoned or interrupted statement.
+other change, the sandbox is reset before reuse.
 
 `_extra` is True while a statement runs in the      An exception from a signal handler could leave a
 sandbox.                                            partial statement undetected.
@@ -147,8 +147,8 @@ class Workspace:
         self._sandbox: TransactionSandbox | None = None
         # The number of log entries applied to the sandbox, and of parameter sets of the next entry.
         self._applied = self._applied_rows = 0
-        # Further changes in the sandbox: none (False), an entry awaiting `accept`, or unknown
-        # (True).
+        # What the sandbox contains beyond the applied entries. False means nothing. An entry means
+        # that statement's changes, which await `accept`. True means unknown changes.
         self._extra: LoggedStatement | bool = False
         self._work = 0
         # A statement's missing predicates that still have to be loaded, in reverse order.
@@ -246,7 +246,10 @@ class Workspace:
             self._extra = False
 
     def show_undone(self, entries: Iterable[LoggedStatement]) -> None:
-        """Make the commit validate the rows that the success of rolled-back writes depended on."""
+        """Make the commit validate the rows that rolled-back writes have read.
+
+        The application saw these writes succeed, but the commit will not run them.
+        """
         if self._log.is_serializable:
             for entry in entries:
                 self._dependencies.show_undone(entry)
@@ -298,8 +301,9 @@ class Workspace:
         if not changes:
             return
         self._extra = True
-        # Increments do not depend on the old values and need no replay, unless a ROLLBACK TO could
-        # turn their success into a result to validate.
+        # A write such as `SET n = n + 1` has the same result whatever the old value was, so new
+        # values alone need no replay. With a savepoint, replay anyway: a ROLLBACK TO would make the
+        # commit validate the rows that the write has read.
         self.has_new_rows |= bool(self._log.savepoints) or any(
             self._dependencies.has_observed(entry.predicate.table) or not new.has_same_keys
             for entry, new in changes.items()
@@ -505,7 +509,8 @@ class Workspace:
 
     def _wait_for(self, predicates: Sequence[Predicate], rounds: int) -> Flow[None]:
         """Fetch the rows for `predicates`, or just yield to other tasks if there are none."""
-        # A key derived from the clock would request a new row on every run.
+        # Limit the number of rounds. A statement that computes a key from the current time would
+        # need a different row on every run, and would never finish.
         if rounds > _MAX_ROUNDS:
             raise NeedsServer("fetching its rows takes too many round trips")
         self._work = 0
