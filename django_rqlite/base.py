@@ -78,7 +78,8 @@ class Cursor(pyrqlite.Cursor):
             super().execute(query)
         else:
             super().execute(_with_question_marks(query, params), params)
-        # Names stay out of the cache key: an unnamed column has its whole expression as its name.
+        # Cache the row factory by declared types only. Column names would make a poor key, because
+        # an unnamed column has its whole expression as its name.
         self.row_factory = _row_factory(tuple(map(_DECLARED_TYPE, self.description or ())))
         return self
 
@@ -334,7 +335,8 @@ class DatabaseWrapper(SQLiteWrapper):
         if not (driver is None or driver.closed or driver.in_transaction or self.in_atomic_block):
             driver.rollback()  # do not report an interrupted write to the next web request
         if not (driver is None or driver.closed):
-            # Another machine may have served the user's last request.
+            # Another machine may have served the user's last request, so replica reads in the next
+            # request must see everything that has been committed so far.
             hooks.begin_consistency_scope(driver)
         super().close_if_unusable_or_obsolete()
 
@@ -375,14 +377,15 @@ class DatabaseWrapper(SQLiteWrapper):
             mode = self.transaction_mode or "DEFERRED"
             block = internal_atomic() if mode == "DEFERRED" else None
             if block is None:
-                # Only explicit transactions validate each result before returning it.
+                # Send BEGIN to make the transaction explicit. Unlike an implicit transaction, an
+                # explicit transaction validates each result before returning it.
                 with self.wrap_database_errors:
                     self.connection.execute(f"BEGIN {mode}")
             self._set_autocommit(block is InternalAtomic.SHOWS)
             self.internal_atomic = block
 
     def _begin_internal_atomic(self, sql: str) -> None:
-        """In a Django-internal atomic block, begin the transaction once `sql` requires it."""
+        """Begin the transaction of a Django-internal atomic block if `sql` needs one."""
         if self.internal_atomic is None or self.connection.in_transaction:
             return
         if begin := self.internal_atomic.begin_before(sql):

@@ -36,7 +36,8 @@ from django_rqlite.functions import (
 )
 from django_rqlite.let_expressions import Place, has_let_expressions, has_subquery, inline
 
-# A margin, because SQLite does not enforce max_length and functions can lengthen a string.
+# Added to `max_length` to get the longest string that a non-recursive REVERSE accepts. SQLite does
+# not enforce `max_length`, and functions can lengthen a string.
 _SPARE_CHARACTERS = 64
 
 
@@ -176,7 +177,10 @@ class SQLAggregateCompiler(compiler.SQLAggregateCompiler, SQLCompiler):
 
 
 def cast_default(field: Any, default: Any) -> Any:
-    """Cast a datetime default, such as `Now()`, for a date or time field that could not read it."""
+    """Cast a datetime default, such as `Now()`, to the type of a DateField or TimeField.
+
+    Without the cast, the column would store a full datetime, which the field cannot read.
+    """
     is_datetime = isinstance(_field_of(default), DateTimeField)
     if is_datetime and field.get_internal_type() in ("DateField", "TimeField"):
         return Cast(default, field)

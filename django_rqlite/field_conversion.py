@@ -48,7 +48,9 @@ def conversion_update(table: str, old_field: Any, new_field: Any) -> str | None:
         condition=fits,
         zero_fraction=False,
     )
-    if digits:  # Django rounds what it reads, so lookups would miss a value with more digits
+    if digits:
+        # Django rounds decimals to `decimal_places` when it reads them. Round the stored value too,
+        # or a lookup for the value that Django returned would not find the row.
         value = f"iif(typeof({column}) = 'real' AND {fits}, round({column}, {digits[1]}), {value})"
     return f"UPDATE {quote_name(table)} SET {column} = {value}"
 

@@ -133,7 +133,8 @@ def _remainder_without_loop() -> FunctionTemplate:
         "a,b",
         f"CASE {_OF_WHOLE_NUMBERS} WHEN abs(a+0.0)<abs(b+0.0) THEN a+0.0 "
         f"WHEN abs((a+0.0)/b)<{2**52} AND abs(b+0.0) {_SPLITTABLE} "
-        # The quotient may have been rounded up.
+        # If the quotient was rounded up, the remainder has the wrong sign. Correct it by one
+        # divisor.
         f"THEN {rest}+(({rest})*sign(a+0.0)<0)*sign(a+0.0)*abs(b+0.0) "
         "WHEN b<>0 AND abs(a+0.0)<9e999 "
         f"THEN {_refusal('Mod takes no fractions with a quotient above 4e15 here, nor huge numbers')} END",

@@ -17,10 +17,12 @@ from django.db.models import Model, QuerySet
 from django.db.models.signals import post_save, pre_save
 from django.db.transaction import Atomic
 
-# Excludes migrations, commands and ATOMIC_REQUESTS, which are long and explicitly requested.
+# Only blocks opened by these modules count as internal. Migrations, management commands and
+# ATOMIC_REQUESTS are not included, because their blocks are long and the application asked for
+# them.
 _MODULES = ("django.db.models.", "django.contrib.", "django.core.cache.")
-# Saving a session writes one row. If it was deleted concurrently, Django raises UpdateError on
-# every backend.
+# Session blocks do not take the database lock, because saving a session writes only one row. If
+# that row was deleted concurrently, Django raises UpdateError, as it does on every backend.
 _SESSIONS = "django.contrib.sessions."
 # These methods send no signals inside their blocks. If the first statement is a plain INSERT, all
 # later statements are too.

@@ -23,7 +23,9 @@ from django.db.utils import NotSupportedError
 
 _HEAD, _TAIL = "(WITH _bound(", " FROM _bound"
 _MAX_GROWTH = 1000  # characters; beyond this, the subquery parses faster than inlined SQL
-_MAX_SQL_LENGTH = 500_000  # characters; every client parses the schema, and every write compiles it
+# The maximum length of an inlined expression, in characters. Expressions in the schema are costly,
+# because every client parses them and every write to their table compiles them.
+_MAX_SQL_LENGTH = 500_000
 
 # A string literal, quoted identifier, comment, word or single character.
 TOKEN = re.compile(
@@ -38,7 +40,9 @@ class Place(enum.Enum):
     """The context of an expression, which determines whether let-expressions are inlined."""
 
     QUERY = enum.auto()  # inline if short, so that a matching expression index can be used
-    WINDOW = enum.auto()  # inline if possible: a window or count(*) in a subquery sees one row
+    # Inline if possible. Inside the let-expression's subquery, a window function or count(*) would
+    # see only one row instead of the outer query's rows.
+    WINDOW = enum.auto()
     SCHEMA = enum.auto()  # always inline
 
 

@@ -117,8 +117,9 @@ def _record_once(
 ) -> Any:
     """Abort a migration's transaction if another process has already recorded the migration.
 
-    This can happen if this process stalled and lost the lock. `known` holds the migrations recorded
-    before or by this command. Django may legitimately record them again for squashed migrations.
+    This can happen if this process stalled and lost the lock. `known` holds the migrations that
+    were already recorded when this command started, and those it has recorded since. Recording one
+    of these again is not an error, because Django does so for squashed migrations.
     """
     if not many and sql.startswith(
         'INSERT INTO "django_migrations" ("app", "name", "applied") VALUES (%s, %s'

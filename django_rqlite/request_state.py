@@ -119,7 +119,8 @@ class _Attributes:
         self._values = dict(vars(holder))
         self._saved = {name: _saved(value) for name, value in self._values.items()}
         if isinstance(holder, SessionBase):
-            # Preserve changes made by middleware. An unmodified session is simply reloaded.
+            # If middleware has modified the session, keep a copy of its data to restore before a
+            # retry. An unmodified session is simply reloaded.
             self._values.pop("_session_cache", None)
             self._saved.pop("_session_cache", None)
             self._session = copy.deepcopy(holder._session) if holder.modified else None
@@ -153,7 +154,8 @@ class _Attributes:
 
     def _reevaluate(self, lazy: SimpleLazyObject) -> Any:
         value = lazy._setupfunc()
-        # Middleware may have cached the instance somewhere other than the request.
+        # Middleware may keep its own cache and return the same model instance as in an earlier
+        # attempt. That attempt may have modified the instance, so reload it.
         if any(_evaluated(value) is each for each in self._used):
             return _reloaded(_evaluated(value))
         return value

@@ -99,7 +99,9 @@ def retry_on_conflict(
                     _recording_other_databases(using),
                     transaction.atomic(using=using, durable=True),
                 ):
-                    if is_outermost:  # on_commit callbacks must not run twice, even with no writes
+                    if is_outermost:
+                        # Stop retrying once the transaction commits, even if it wrote nothing. A
+                        # retry would run its on_commit callbacks a second time.
                         transaction.on_commit(attempts.stop, using=using)
                     if not is_first:
                         state.restore()

@@ -32,7 +32,9 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
 
     def __enter__(self) -> DatabaseSchemaEditor:
         BaseDatabaseSchemaEditor.__enter__(self)
-        with self._migration():  # mark the transaction, so other clients also wait for RunPython
+        with self._migration():
+            # Entering the block marks the transaction as a migration right away, so that other
+            # clients also wait for its RunPython operations.
             return self
 
     def __exit__(
@@ -54,7 +56,8 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
             for sql in self.deferred_sql:
                 self.execute(sql, None)
         self.deferred_sql = []
-        # If leaving the editor does not commit, report constraint violations now.
+        # Constraint violations are normally reported by the commit. If leaving the editor does not
+        # commit, as inside an outer atomic block, check for them now.
         commits = (
             self.atomic_migration
             and self.connection.commit_on_exit

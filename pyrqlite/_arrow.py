@@ -77,7 +77,8 @@ def record_batch(schema: Any, rows: Sequence[tuple[Any, ...]]) -> Any:
     examples = {pa.type_for_alias(name): kind() for kind, name in _TYPES.items()}
     arrays = []
     for field, column in zip(schema, zip(*rows, strict=True), strict=True):
-        # Prepend a sample value to check compatibility with the earlier batches.
+        # Prepend a sample value of the schema's type, so that type inference also takes the earlier
+        # batches into account. The sample is removed again below.
         kind, values = _typed(field.name, None, (examples.get(field.type), *column))
         if field.type != kind:
             raise DataError(

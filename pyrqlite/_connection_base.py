@@ -339,7 +339,11 @@ class BaseConnection(Generic[R]):
             pass
 
     def _may_report(self) -> bool:
-        """Return whether a log handler could write without joining or awaiting a transaction."""
+        """Return whether buffered log records can be passed to the log handlers now.
+
+        A handler may write to the database. If this connection's transaction has writes or locks,
+        the handler's write could become part of that transaction or block on its locks.
+        """
         transaction = self._transaction
         return transaction is None or (transaction.has_only_read and not transaction.lock.is_taken)
 
@@ -421,5 +425,6 @@ class _AfterExit:
                 owner._warn_if_dropped()
 
 
-# Python frees the argument only after running all `atexit` callbacks, which may still commit.
+# The check runs when the `_AfterExit` object is freed. Python frees it only after all `atexit`
+# callbacks have run, so transactions that those callbacks commit cause no warning.
 atexit.register(id, _AfterExit())

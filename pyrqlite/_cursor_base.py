@@ -1,8 +1,9 @@
 """The base class of synchronous and asyncio cursors: result state, conversion and fetching.
 
 Methods that contact the server are flows (generators of requests), which `Cursor` and `AsyncCursor`
-run. All work must happen inside the flow. An interrupt after the flow ends is not recorded, so the
-application would never learn that its write was applied.
+run. A method must do all of its work inside the flow, because the driver records only interrupts
+that arrive during a flow. After an unrecorded interrupt, the application would never learn that its
+write was applied.
 """
 
 from __future__ import annotations
@@ -356,7 +357,10 @@ class BaseCursor(Generic[R]):
         self._result()
 
     def _buffer(self, batches: Batches, wanted: float) -> None:
-        """Buffer `wanted` streamed rows. SQLAlchemy and Django read streams with fetch methods."""
+        """Read batches from a stream until `wanted` rows are buffered or the stream ends.
+
+        This lets the fetch methods read a stream, as SQLAlchemy and Django require.
+        """
         if len(self._result()) - self._position >= wanted:
             return
         rows = list(self._result()[self._position :])
@@ -417,7 +421,9 @@ class BaseCursor(Generic[R]):
         try:
             rows = self._rows = self._convert(cursor_result)
         except Exception:
-            pending_writes.set(())  # a converter failed: nothing was interrupted
+            # A converter failed after the statement had completed, so do not report the write as
+            # interrupted.
+            pending_writes.set(())
             raise
         if type(rows) is SpooledRows:
             self._rows, self._length = RowWindow(rows), len(rows)

@@ -131,7 +131,8 @@ def _send(session: Session, wire_statements: Sequence[WireStatement]) -> Flow[bo
     results = yield SendAll([Send(first, request)], HEARTBEAT_SECONDS, _has_arrived)
     if _has_arrived(results):
         return True
-    # Behind a load balancer, the probe and the heartbeat could reach different nodes.
+    # Skip the leader check if requests go through a proxy node. Behind a load balancer, the check
+    # and the heartbeat could reach different nodes.
     if not results and nodes.proxy is None and (yield from _still_leads(first)):
         yield Sleep(HEARTBEAT_SECONDS)
         return False

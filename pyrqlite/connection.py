@@ -411,8 +411,9 @@ class Connection(BaseConnection[R]):
         Leaving the block can raise the same exceptions as `commit`.
 
         A nested block uses a savepoint and does not commit. The same applies to a block entered
-        after uncommitted writes, `BEGIN` or `lock()`. If an implicit transaction has only read so
-        far, the block takes over that transaction, and its commit validates the earlier reads too.
+        after uncommitted writes, `BEGIN` or `lock()`. If an implicit transaction is open but has
+        not written anything, it becomes the block's transaction, and the commit also validates the
+        reads made before the block.
 
         Example:
             >>> connection = pyrqlite.connect(":memory:")

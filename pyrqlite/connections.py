@@ -56,7 +56,8 @@ class Connection(connection.Connection):
         if isinstance(port, str) and not port.strip().isdecimal():
             # The error from int() would quote the value, which may be a misparsed password.
             raise InterfaceError("port must be a number from 1 to 65535")
-        # The defaults of this signature must not contradict the URL.
+        # Omit arguments that have their default values, because they would conflict with values in
+        # the URL.
         if host != "localhost":
             options["host"] = host
         if detect_types:
@@ -78,7 +79,8 @@ class Connection(connection.Connection):
             self.scheme = node.scheme
             self.host, self.port = (node.host, node.port) if "target" in options else (host, port)
         self.ssl_context = ssl_context
-        # Not enforced. In version 2, followers forwarded requests, so even 0 reached the leader.
+        # This limit is stored but not enforced. In version 2, followers forwarded requests instead
+        # of redirecting them, so requests reached the leader even with `max_redirects=0`.
         self.max_redirects = max_redirects
         self.detect_types = self.options.detect_types
         self.parse_decltypes = self.detect_types & PARSE_DECLTYPES

@@ -68,7 +68,8 @@ class Cursor(cursor.Cursor):
         try:
             statement = parse(operation)
         except ProgrammingError:
-            # A script would commit the open transaction.
+            # The string may hold several statements. Run them as a script, but only in autocommit
+            # mode, because `executescript` would commit an open transaction.
             if parameters or self._is_transactional() or not _has_only_writes(operation):
                 raise
             return self.executescript(operation)

@@ -52,7 +52,8 @@ from pyrqlite.cursors import Cursor, Row
 from pyrqlite.extensions import adapters, converters, register_converter
 
 if not hasattr(sys.modules.get("sqlalchemy_rqlite", pyrqlite), "run_transaction"):
-    # The old dialect imports this module, and would silently run transactions in autocommit mode.
+    # The old sqlalchemy-rqlite dialect imports this module. Refuse to work with it, because it
+    # would silently run transactions in autocommit mode.
     raise ImportError(
         "sqlalchemy-rqlite 2 has replaced the SQLAlchemy dialect included in pyrqlite 3. Run "
         "`pip uninstall sqlalchemy-rqlite`, then run `pip install --force-reinstall --no-deps .` "

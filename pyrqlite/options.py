@@ -531,7 +531,9 @@ def _from_url(url: str) -> Mapping[str, Any]:
             "the URL must have a host and no path, as in http://host:4001/?option=value. "
             f"{_SEVERAL_IN_URL}"
         )
-    Options(host=hosts)  # validate first: with no host, the query may be part of a password
+    # Validate the host before the query string. If the host is invalid, the apparent query string
+    # may be part of a password, which must not appear in an error message.
+    Options(host=hosts)
     found: dict[str, Any] = {"scheme": scheme, "host": hosts}
     if credentials:
         user, colon, password = credentials.partition(":")

@@ -106,7 +106,7 @@ def dump(session: SqliteSession, tables: list[str]) -> Iterator[str]:
     connection.execute("BEGIN")
     query = "SELECT name, type, sql FROM sqlite_schema WHERE sql NOT NULL"
     schema: list[Any] = connection.execute(query).fetchall()
-    # SQLite's own tables appear only with those that they describe.
+    # Dump SQLite's own tables, such as `sqlite_sequence`, after the user tables that they describe.
     for name, kind, sql in sorted(schema, key=lambda row: (row[0].startswith("sqlite_"), row)):
         if kind != "table" or (tables and name not in tables):
             continue

@@ -83,7 +83,8 @@ class StatementBudget:
                 self._connection.execute("SELECT 1 WHERE 0")
             used, self._fixed_bytes = 0, self._measure()
         _compiled_bytes[id(self)] = used
-        # With less room, every request would trigger an eviction.
+        # Stop caching statements if very little of the budget is left, because every request would
+        # then trigger an eviction.
         self._has_room = room > _MAX_CONNECTION_BYTES // 10
 
     def _measure(self) -> int:

@@ -50,12 +50,14 @@ def main(words: list[str] | None = None) -> int:
 def _tune_process() -> None:
     # Limit how long a CPU-bound thread can hold the GIL.
     sys.setswitchinterval(0.0002)
-    # Make long statements acquire the GIL periodically, which yields the CPU to the GIL's holder.
+    # Make long statements acquire the GIL periodically. If another thread holds the GIL, the
+    # statement then pauses, which leaves the CPU to that thread.
     apsw.connection_hooks.append(lambda new: new.set_progress_handler(bool, 50_000, id="pause"))
-    # A full collection pauses all threads, so `main` runs it when few objects are allocated.
+    # A full garbage collection pauses all threads. Make automatic collections rare, and let `main`
+    # run them when few objects are allocated and the pause is short.
     gc.freeze()
     gc.set_threshold(700, 10, 1000)
-    # A single row could hold thousands of long values.
+    # Limit SQLite's total memory, because even a single row could hold thousands of long values.
     apsw.hard_heap_limit(_HEAP)
     # Make glibc return large allocations to the OS. Other C libraries may lack mallopt().
     with suppress(AttributeError, OSError, TypeError):

@@ -173,7 +173,9 @@ class EmbeddedDatabase:
         plan = PLANS.get(sql)
         if plan and plan.data_only and not plan.readonly:
             return False
-        key = self._schema_token, sql  # a query is a read only if it compiles with this schema
+        # A statement counts as a read only if it compiles, which depends on the schema. The cache
+        # key therefore includes the schema.
+        key = self._schema_token, sql
         plan = PLANS.get(key)
         if plan is None:
             try:

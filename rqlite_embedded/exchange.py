@@ -19,8 +19,8 @@ class ServerRequest:
     """A request with a validated query string and lowercase header names.
 
     A large body starts in `body` and continues in the file `upload`. `is_gone` returns True once
-    the client has stopped waiting. An HTTP server thread polls it, except for in-process requests
-    (`is_direct`), where SQLite's progress handler does.
+    the client has stopped waiting. For HTTP requests, a server thread polls `is_gone`. For
+    in-process requests (`is_direct`), SQLite's progress handler polls it.
     """
 
     method: str

@@ -116,7 +116,8 @@ def _run_list(
         if not statement.sql:
             continue
         if bracket is NESTED and not session.in_transaction:
-            # The writer will rerun the batch, so continuing would apply the rest twice.
+            # The group's shared transaction was rolled back, and the writer will rerun this batch
+            # on its own. Running the remaining statements now would apply them twice.
             return results
         try:
             results.append(_run(session, statement, call, mode))

@@ -123,7 +123,9 @@ class HttpServer:
         end = monotonic() + _GRACE
         for connection in list(self._connections):
             while monotonic() < end and not connection.ended.wait(0.005):
-                self.service.database.stop_late()  # each interrupt lets another write begin
+                # Interrupt repeatedly, because once one write is interrupted, the next queued write
+                # begins.
+                self.service.database.stop_late()
 
     def _accept(self) -> None:
         looked = monotonic()
@@ -397,7 +399,9 @@ class ClientConnection:
             # Only accepted requests count as busy, so a client that never reads its error responses
             # can still be evicted.
             self.since, self.busy, self.deadline = monotonic(), True, inf
-            yield  # running each phase for all clients in turn is faster
+            # Let other clients' tasks run. Parsing all waiting requests, then executing them all,
+            # then sending all responses is faster than serving each request from start to finish.
+            yield
             pending_response = yield from self._work(pending_response, message)
             if self._server.interrupting:
                 return False  # send nothing, so the interrupt is not mistaken for an SQL error

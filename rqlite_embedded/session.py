@@ -203,7 +203,8 @@ class SqliteSession:
         except (apsw.ExecTraceAbort, apsw.BindingsError):
             pass  # both exceptions mean that the statement was prepared successfully
         except apsw.InterruptError:
-            # Not a PrepareError, which would let the transaction continue.
+            # Do not raise PrepareError, because a transaction continues after that error, and an
+            # interrupt must end it.
             raise self._interruption() from None
         except apsw.Error as exc:
             raise PrepareError(error_text(exc)) from None

@@ -58,7 +58,9 @@ CURSOR_OPTIONS = {
 
 
 def _wait_policy(lock: Any) -> str:
-    if lock.read:  # shared locks are really exclusive, so wait rather than skip rows or fail
+    if lock.read:
+        # The driver takes an exclusive lock even when a shared lock is requested. With NOWAIT or
+        # SKIP LOCKED, one reader would then make another fail or skip rows, so always wait.
         return ""
     return " NOWAIT" * bool(lock.nowait) + " SKIP LOCKED" * bool(lock.skip_locked)
 
@@ -221,7 +223,8 @@ class RqliteExecutionContext(SQLiteExecutionContext):
     def post_exec(self) -> None:
         """With `stream_results`, prevent fetching from a statement that has no result set."""
         if self.execution_options.get("stream_results") and self.cursor.description is None:
-            # SQLAlchemy replaces only its default strategy instance.
+            # SQLAlchemy switches to a buffered fetch strategy only if the strategy is still its
+            # default instance. Assigning a new instance prevents that.
             self.cursor_fetch_strategy = CursorFetchStrategy()
 
     def _setup_ins_pk_from_lastrowid(self) -> Sequence[Any]:

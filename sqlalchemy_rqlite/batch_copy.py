@@ -62,7 +62,11 @@ def _convert(value: Any, new_column: Any, compiler: Any) -> Any:
 
 
 def _warn_of_old_default(old: Any, new: Any, label: str) -> None:
-    """Warn if a column keeps its default, which the new type may misread: 'false' is true."""
+    """Warn if a column changes its type but keeps its server default.
+
+    The new type may misread the old default. For example, a Boolean column reads the string 'false'
+    as true.
+    """
     before, after = (getattr(each.server_default, "arg", None) for each in (old, new))
     if before is not None and str(before) == str(after):
         warnings.warn(

@@ -28,7 +28,8 @@ _MAX_NAME_LENGTH = 50  # Alembic truncates the temporary table name to this leng
 # A `Connection.info` key, set during a rebuild to (temporary name, whether the last step commits).
 _REBUILD = "rqlite_rebuild"
 _ALWAYS_OPEN = ("SERIALIZABLE", "READ COMMITTED")
-# Without this, AUTOINCREMENT would reuse the keys of the newest deleted rows.
+# Copies the AUTOINCREMENT counter to the new table. Otherwise, if the rows with the highest keys
+# had been deleted, the new table would reuse their keys.
 _COPY_SEQUENCE = (
     "INSERT INTO sqlite_sequence SELECT ?, seq FROM sqlite_sequence WHERE name = ? COLLATE NOCASE"
 )
@@ -120,7 +121,9 @@ def step(connection: Connection, statement: object) -> Iterator[None]:
             if sequence_of:
                 dbapi.cursor().execute(_COPY_SEQUENCE, (name, sequence_of))
     except BaseException:
-        if isinstance(statement, CreateTable):  # after any other step Alembic drops the new table
+        # If CREATE TABLE fails, the rebuild ends here. If any later step fails, Alembic drops the
+        # new table, and the rebuild ends with that statement.
+        if isinstance(statement, CreateTable):
             del connection.info[_REBUILD]
             if commits:
                 dbapi.rollback()

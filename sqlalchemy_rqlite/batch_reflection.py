@@ -35,7 +35,11 @@ def running_batch() -> Any:
 
 
 def complete(method: str, reflected: Any, ddl: str) -> Any:
-    """Return `reflected` plus the clauses in `ddl` that `method` missed, without mutating it."""
+    """Return a copy of a reflection result with the clauses that SQLAlchemy missed.
+
+    `reflected` is the result of the dialect method named `method`, such as `get_columns`. The
+    missing clauses are taken from the table's `ddl`.
+    """
     clauses = parse_clauses(ddl)
     match method:
         case "get_columns":

@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 
 MAIN = (None, "main")
 
-# The parameter is a JSON list of table names. Start from this list rather than sqlite_schema,
-# because names are case-insensitive and some tables are unlisted. Each JSON array holds a PRAGMA's
-# rows in their original order.
+# The parameter is a JSON list of table names. The query iterates over this list rather than over
+# sqlite_schema, because names are case-insensitive and sqlite_schema does not list every table.
+# Each JSON array in the result holds one PRAGMA's rows in their original order.
 DESCRIPTION = """\
 SELECT value, (SELECT sql FROM sqlite_schema WHERE name = value AND type IN ('table', 'view')),
  (SELECT json_group_array(json_array(cid, name, type, "notnull", dflt_value, pk, hidden))

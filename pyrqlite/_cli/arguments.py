@@ -58,7 +58,8 @@ def parse_url_command(parser: argparse.ArgumentParser, words: Sequence[str]) -> 
     """Parse the arguments of a command from `add_url_command`, and fill in its URL."""
     # Plain parse_args would mistake the URL for the file in `backup URL --yes FILE`.
     options = parser.parse_intermixed_args(words)
-    # Every address has a colon. Any other word is the next argument, as in `status store.raft`.
+    # Every address contains a colon. If the first word has none, the URL was omitted and the word
+    # is the next argument, as in `status store.raft`.
     if ":" not in (options.url or ""):
         options = parser.parse_intermixed_args([_default_url(options), *words])
     options.url = with_scheme(options.url)

@@ -18,7 +18,8 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.node import node_from_url
 
-# How long to tolerate a silent address, and how long to wait for a write that is probably lost.
+# How long an address may ignore heartbeats before it is considered down. This is also how long a
+# watchdog keeps waiting for a write whose response is probably lost.
 GRACE_SECONDS = 4.0
 _SERVED_BY = "x-rqlite-served-by"
 

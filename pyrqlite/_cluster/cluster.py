@@ -31,7 +31,8 @@ if TYPE_CHECKING:
     import tenacity
 
 USER_AGENT = "pyrqlite/3"
-# The node list is refreshed once a minute. The initial delay spares short-lived connections.
+# The node list is refreshed once a minute. The first refresh is delayed by a second, so that
+# short-lived connections do not pay for it.
 _FIRST_UPDATE_SECONDS = 1.0
 _UPDATE_SECONDS = 60.0
 _SEARCH_SECONDS = 5.0
@@ -40,8 +41,9 @@ _SEARCH_SECONDS = 5.0
 class Cluster:
     """A cluster's known nodes, transport and in-progress leader searches. Thread-safe.
 
-    Failed requests share the leader search `search`, and watchdogs share the leader search `watch`.
-    `update` runs the node list refresh. `on_move` is called when the configured host names start
+    `search`, `watch` and `update` each let concurrent callers share one operation: `search` is the
+    leader search after a failed request, `watch` is the leader search that watchdogs run, and
+    `update` is the node list refresh. `on_move` is called when the configured host names start
     resolving to a different cluster.
     """
 
@@ -116,8 +118,9 @@ class Cluster:
         """Return whether the default policy should wait for an unreachable cluster to restart.
 
         `failed_at` is the monotonic time of the failure. There is no wait if the cluster has never
-        responded, because the address is probably wrong. Once an outage outlasts one full wait,
-        calls fail immediately until a node responds, to avoid tying up the application's workers.
+        responded, because the address is probably wrong. If the cluster is still down after one
+        full wait, later calls fail immediately until a node responds. This avoids tying up the
+        application's workers during a long outage.
         """
         nodes = self.nodes
         nodes.restart_deadline = min(nodes.restart_deadline, failed_at + LEADER_WAIT_SECONDS)

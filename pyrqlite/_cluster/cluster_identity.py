@@ -92,10 +92,13 @@ def _compare_with_peers(new: NodeStatus, peers: list[NodeStatus]) -> Verdict:
 
 def _compare_with_history(new: NodeStatus, peers: list[NodeStatus]) -> Verdict:
     """Compare a new node's status with the known nodes' last recorded statuses."""
-    # A node can rejoin with its old ID and a new disk, except in a single-node cluster.
+    # In a multi-node cluster, a node can rejoin with its old ID and a new data directory. A
+    # single-node cluster has no peer to restore the data from, so there the same change means a
+    # different cluster.
     if not peers or any(_has_duplicate_id(new, each) for each in peers if len(each.members) == 1):
         return Verdict.OTHER
-    # Our own leader cannot be behind what we have already seen.
+    # This cluster's leader cannot have an older term or log index than we have already seen. A
+    # leader that does must belong to another cluster.
     is_behind = any((new.term, new.applied) < (each.term, each.applied) for each in peers)
     return Verdict.OTHER if new.is_leader and is_behind else Verdict.SAME
 

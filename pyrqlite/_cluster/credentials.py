@@ -37,7 +37,9 @@ class Credentials:
         # Called after each 401.
         self.on_refusal: Callable[[], object] = lambda: None
         with_lock(self)
-        if not callable(self._password):  # a callable could block other connections here
+        # A password callable is not called until first use, because a slow call here could block
+        # other connections.
+        if not callable(self._password):
             self.load()
 
     def load(self) -> None:
@@ -60,7 +62,9 @@ class Credentials:
             if self.version == refused:  # otherwise another thread has already reloaded it
                 try:
                     self._set_header()
-                except Exception as error:  # if unwrapped, it would look like an interrupted write
+                except Exception as error:
+                    # Wrap the exception, or the driver would mistake it for an interrupt during a
+                    # write.
                     raise AccessDeniedError(
                         "the node returned HTTP 401, and the password callable raised "
                         f"{type(error).__name__}. Nothing was applied"

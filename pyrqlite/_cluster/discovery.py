@@ -100,7 +100,8 @@ def identify(
         anonymous -= probe.denied
         probe = yield from _probe(cluster, asked, complete=True, anonymous=anonymous)
     if witness in probe.statuses and probe.peers_of(witness) != probe.statuses:
-        # A write or a new member may not have reached all nodes yet.
+        # The statuses differ, but a recent write or membership change may not have reached all
+        # nodes yet. Wait briefly and compare them again.
         with suppress(OperationalError):  # the deadline
             yield Sleep(_CATCH_UP_SECONDS)
             probe = yield from _probe(cluster, asked, complete=True, anonymous=anonymous)

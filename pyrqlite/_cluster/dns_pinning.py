@@ -45,10 +45,12 @@ T = TypeVar("T")
 Pins = dict[Node, tuple[Address, ...]]
 CHECK_SECONDS = 10.0
 _AFTER_FAILURE_SECONDS = 0.5
-# How long a call with working addresses waits for the resolver: normally, and after an idle period.
+# How long a call waits for a DNS lookup when it already has working addresses. The longer wait
+# applies if the names have not been checked for `_IDLE_SECONDS`.
 _WAIT_SECONDS, _IDLE_WAIT_SECONDS = 0.25, 3.0
 _IDLE_SECONDS = 30.0
-# A node that has not caught up by this time is assumed to be in an identically configured cluster.
+# How long a new node may list this cluster's members while its state differs. After that, it is
+# assumed to belong to another cluster with the same configuration, rather than to be catching up.
 _UNSURE_SECONDS = 25.0
 _MOVED = (
     "the host name has moved to another cluster since this transaction began. "
@@ -221,7 +223,8 @@ class PinnedAddresses:
 
     def _find(self, nodes: list[Node], seconds: float) -> Flow[None]:
         """Resolve and pin nodes that have no working address."""
-        # Advertised names can be pinned unchecked, because `identify` verifies them.
+        # Names that the cluster advertises, unlike the configured names, can be pinned without a
+        # check here, because `discovery.identify` verifies those nodes.
         first = [node for node in nodes if node not in self._pins and node not in self._nodes.seeds]
         if self.has_moved:
             return

@@ -6,7 +6,8 @@ measurements: three-node clusters were killed, paused, partitioned and restarted
 write was checked to see whether it had been applied.
 
     rule                                            without it
-    writes request a redirect, not forwarding       an error would not prove nothing was applied
+    ask followers to redirect writes instead of     after an error, the driver could not tell
+      forwarding them                                 whether the write was applied
     if a write is forwarded, trust no rqlite        the node may have forwarded the write several
       error in a 200 response except TRANSFER         times, and reports only the last attempt
     match rejection messages exactly                a similar message could pass for "not applied"

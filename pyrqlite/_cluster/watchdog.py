@@ -85,7 +85,8 @@ class Watchdog:
             return not self._may_give_up(_LOSSY_SECONDS)
         others = [node for node in self._cluster.nodes.known if node != self._node]
         is_direct = bool(others) and not self._is_forwarded
-        # Short rounds notice an election early. The last is long enough for a slow network.
+        # The first two rounds use a short timeout, to notice an election early. Later rounds wait
+        # long enough for a slow network.
         seconds = SECONDS if is_direct and self._silent_rounds < 2 else _LOST_SECONDS
         round_result = yield from self.health.heartbeats.run(lambda: self._send_heartbeats(seconds))
         if round_result is None:
@@ -138,7 +139,7 @@ class Watchdog:
         return self.health.lossy_at > self.sent_at - GRACE_SECONDS
 
     def _may_give_up(self, grace: float = GRACE_SECONDS) -> bool:
-        """Return whether the request may be abandoned on suspicion alone.
+        """Return whether the request may be abandoned without proof that it is lost.
 
         A write first gets `grace` seconds, because abandoning it leaves its outcome unknown.
         """
@@ -172,14 +173,14 @@ class Watchdog:
     def _is_leader_gone(self) -> Flow[bool]:
         """Return whether the address is responsive but the leader behind it seems to be gone."""
         health, began = self.health, time.monotonic()
-        # A retry considers only leaders seen since it was sent, so losing one leader restarts a
-        # slow read only once.
+        # For a retry, consider only the leaders seen since the retry was sent. Otherwise, the loss
+        # of one leader would abandon the same slow read again and again.
         since = self.sent_at if self._is_retry else self._served_at - _BALANCER_SECONDS
         if not (yield from health.leader_check.run(lambda: self._check_leader(2, _FAN_OUT))):
             return False
         is_missing = not health.leaders_since(since) <= health.leaders_since(began - SECONDS)
-        # A process's first request has no earlier leader to compare with. Old servers do not report
-        # the leader at all.
+        # A process's first request has no earlier leader to compare with, so its leader may be gone
+        # without our noticing. This does not apply to old servers, which never report the leader.
         is_unknown = not (self._served_at or self._is_retry) and bool(health.names)
         is_suspect = is_missing or (is_unknown and self._kind.repeatable)
         self._missed_leader = self._missed_leader + 1 if is_suspect else 0

@@ -164,7 +164,8 @@ def _sandbox_for(
 def _may_matter(name: str, table: str, statement: Statement) -> bool:
     """Return whether the statement may use an object that is missing from the schema copy.
 
-    Indirect use by a query needs no check, because the query would fail to compile.
+    Only objects that the statement names are checked, plus triggers and indexes for a write. If a
+    query uses a missing object indirectly, as through a view, it fails to compile anyway.
     """
     if statement.kind is StatementKind.WRITE and name != table:
         return True  # a trigger or an index, which any write may reach

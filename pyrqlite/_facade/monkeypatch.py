@@ -53,7 +53,8 @@ def _connect(database: DatabaseName, *arguments: Any, **options: Any) -> Any:
         factory = options.get("factory", StandardConnection)
     if factory is StandardConnection or redirected_path(database) is not None:
         factory = with_stand_in(factory, Connection)
-    else:  # the proxy class would call this itself
+    else:
+        # The proxy class calls `watch_local_file` itself, but this factory bypasses the proxy.
         watch_local_file(database)
     return factory(database, *arguments, **options)
 

@@ -103,8 +103,9 @@ def is_unchanged(path: str, known: FileFingerprint) -> bool:
         return known == NO_FILE
     if not status.st_size or (status.st_ino, status.st_size) != (known.inode, known.size):
         return not status.st_size and known == NO_FILE
-    # Restoring a "backup" of the placeholder writes identical bytes but must count as a change.
-    # Unlike a copy, `touch` also updates the access time.
+    # If the application copies the placeholder as a backup and later restores it, the bytes are
+    # identical, but the restore must still count as a change. The access time distinguishes this
+    # from `touch`: `touch` updates it, while overwriting the file does not.
     return status.st_mtime_ns == known.modified or (
         status.st_atime_ns >= status.st_mtime_ns and _checksum(path) == known.checksum
     )

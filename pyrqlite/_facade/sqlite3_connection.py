@@ -95,7 +95,8 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
         # With `autocommit` set, `sqlite3` ignores its own isolation levels.
         if autocommit == LEGACY_TRANSACTION_CONTROL or level in ("READ COMMITTED", "SERIALIZABLE"):
             options["isolation_level"] = isolation_level
-        if detect_types != 0:  # the default must not contradict the URL
+        # Omit the default value, which would conflict with a `detect_types` parameter in the URL.
+        if detect_types != 0:
             options["detect_types"] = detect_types
         super().__init__(
             make_options(
@@ -194,7 +195,8 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
         Raises:
             ~pyrqlite.ProgrammingError: A transaction is open.
         """
-        # The standard library only copies pages here: its SQLite may be too old to read the schema.
+        # Use the standard library only to copy pages, because its SQLite may be too old to parse
+        # the schema.
         with self._copy() as file, closing(StandardConnection(file)) as copy:
             copy_pages(copy, target, options)
 

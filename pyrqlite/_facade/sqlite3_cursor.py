@@ -119,7 +119,9 @@ class Cursor(pyrqlite.Cursor, StandardCursor, DriverMarker):  # type: ignore[mis
         if not isinstance(operation, str):
             operation, parameters = bind_template(operation, parameters)
         self._begin(operation, options)
-        shared = None  # an equivalent statement, cached independently of list lengths
+        # Prefer an equivalent statement whose parse is cached for many lengths of its VALUES or IN
+        # lists.
+        shared = None
         if not self._connection._checks.has_any:
             shared = first_row(operation, parameters)
             if shared is None and (padded := pad_lists(operation, parameters)):

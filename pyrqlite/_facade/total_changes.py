@@ -62,7 +62,10 @@ class TotalChanges:
         return count if self._gap is None else PartialCount(self._gap, count)
 
     def hide_from(self, session: EngineSession, sql: str) -> None:
-        """Mark a partial count as unknown if `sql` calls `total_changes()`."""
+        """Mark the session's total as unknown if `sql` calls `total_changes()` after a gap.
+
+        A gap is a write whose row count is unknown. See `PartialCount`.
+        """
         trees = () if self._gap is None else (parse(text).tree for text in split(sql))
         if any("total_changes" in operations_in(each) for each in trees):
             session.state.total_changes = None
@@ -81,7 +84,8 @@ class TotalChanges:
             yield from in_own_transaction(session, lambda _: run())
         except Error as error:
             if not isinstance(error, SerializationError):
-                # The statement has counted its rows, but the commit may have failed.
+                # The counters already include the statement's rows, but the commit may have failed.
+                # Mark both counters as unknown.
                 session.state.changes = session.state.total_changes = None
             raise
 

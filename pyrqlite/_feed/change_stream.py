@@ -204,8 +204,9 @@ class FeedReader:
             if self._names is None or fold(name) in self._names
         )
         stop = min([page.position.seq, *(seq for seq, _ in resets)])
-        # Skipping `handled` changes is safe: if the rows have changed since, a later log entry
-        # emits them all again.
+        # One log entry can produce several changes, and the first `before.handled` of them were
+        # already delivered. Skipping them is safe: if their rows have changed since, a later log
+        # entry emits them all again.
         entries = sorted(
             (seq, number, entry)
             for name in page.changes.keys() - {fold(name) for _, name in resets}
@@ -236,7 +237,9 @@ class FeedReader:
         table = self._tables[name]
         for seq, key, values in page.changes[name]:
             entry = None if values is None else table.entry(values)
-            if entry is None or entry.key != key:  # the key 'a' may have become 'A'
+            if entry is None or entry.key != key:
+                # Emit a deletion if the row is gone, or if its key is no longer identical to the
+                # logged key. For example, a NOCASE key may have changed from 'a' to 'A'.
                 yield seq, _ChangeEntry(table.name, key)
             if entry is not None:
                 yield seq, entry

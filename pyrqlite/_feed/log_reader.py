@@ -41,12 +41,14 @@ PAGE_ROWS = 5000
 PAGE_BYTES = 1 << 22
 # Tables that changed within this period are fetched with every page, to save a round trip.
 _RECENT_SECONDS = 10.0
-# The number of polls that fetch rows eagerly after `expect`. The first poll may overtake the write.
+# After `expect` announces a write, this many polls fetch rows without first checking for changes.
+# One is not enough, because the first poll may reach the leader before the write.
 _EAGER_POLLS = 2
 # A fingerprint that detects a sequence number reused after a restore. REAL keys are excluded
 # because their text form can vary.
 _MARK = "quote(stamp) || name || iif(typeof(k0) = 'real', '', substr(hex(k0), 1, 80))"
-# Returns the row that `LogPosition.at_end` takes. Also run against downloaded database files.
+# Selects the last log entry, in the form that `LogPosition.at_end` takes. This query also runs on
+# downloaded database files.
 LAST_ROW = f"SELECT seq, {_MARK} AS mark FROM {CHANGES} ORDER BY seq DESC LIMIT 1"
 _HEAD = one_line(f"""
     SELECT last.*, schema_version, clock.*,
@@ -68,9 +70,10 @@ _PROBE = one_line(f"""
 
 
 class Anchor(NamedTuple):
-    """The newest log entry for a reader's tables, up to `LogPosition.last`.
+    """The newest log entry, up to `LogPosition.last`, for the tables that a reader follows.
 
-    Trimming preserves the newest entry for each table.
+    Trimming the log preserves the newest entry for each table. The reader can therefore use its
+    anchor to detect a restore, even after the entries around it have been trimmed.
     """
 
     seq: int

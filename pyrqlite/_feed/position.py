@@ -44,8 +44,8 @@ class FeedPosition(NamedTuple):
     # The case-folded names of the followed tables, or None for all tables.
     tables: tuple[str, ...] | None
     copy: CopyProgress | None = None
-    # Set when the schema version changes, because VACUUM may have renumbered tables without a
-    # primary key.
+    # Set when the schema version changes. The cause may have been a VACUUM, which can change the
+    # rowids in tables without a primary key.
     may_be_renumbered: bool = False
     # The number of changes already delivered from the next log entry, which can produce several.
     handled: int = 0

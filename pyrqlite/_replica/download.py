@@ -31,8 +31,9 @@ _COMPACT = "-compact"
 # A node sends nothing until its backup is ready, so the normal `timeout` is too short. The watchdog
 # detects failures before the first byte; this limit catches stalls during the transfer.
 _SILENT_SECONDS = 600.0
-# Marked as a WRITE so that a lost response is not retried while the node may still be copying. The
-# default backup format holds a server lock, which makes other machines' downloads fail.
+# The request is marked as a WRITE so that it is not retried after a lost response, when the node
+# may still be copying the database. It uses the "delete" format because the default format holds a
+# server lock, which makes other machines' downloads fail.
 _BACKUP = Request(
     "GET", "/db/backup", None, RequestKind.WRITE, None, {"fmt": "delete"}, wants_redirect=True
 )

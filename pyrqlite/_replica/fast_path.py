@@ -1,7 +1,8 @@
-"""Serve a query from the replica without starting a flow, which costs as much as the read.
+"""Serve a query from the replica without starting a flow.
 
-This bypasses the engine's `execute`. Every case in which `execute` does more than read needs a
-check here, or the extra work is silently skipped.
+Starting a flow takes about as long as the read itself, so this module bypasses the engine's
+`execute`. Whenever `execute` would do more than read, this module must detect that case and leave
+the query to the engine. Otherwise the extra work is silently skipped.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ from pyrqlite._sql.statement import ParameterizedStatement
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite.errors import ProgrammingError
 
-# Reading these containers runs no application code, so `execute` can safely read them again.
+# Parameter types that the fast path accepts. Reading them runs no application code, so if the fast
+# path declines the query, `execute` can safely read the parameters again.
 _PLAIN = frozenset({tuple, list, dict, type(None)})
 
 

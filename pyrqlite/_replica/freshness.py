@@ -28,7 +28,8 @@ from pyrqlite.errors import Error
 
 # The maximum staleness with respect to other clients' writes, unless `freshness` is set.
 CLOCK_SECONDS = 1.0
-# These problems are often symptoms, so they are not logged after an earlier problem.
+# These two problems are often caused by another problem, so they are not logged if a problem has
+# already been logged.
 IS_LATE, NEEDS_DOWNLOAD = "is not up to date yet", "needs a download"
 
 
@@ -43,7 +44,8 @@ class ReplicaFreshness:
         self.reader = replica_reader.acquire(path)
         # The database ID, used to detect replicas of other clusters. 0 if unknown.
         self.database = 0
-        # The number of this process's writes with no known timestamp, now and as of the last poll.
+        # The number of this process's writes whose logical time is unknown. `_polled_writes` is the
+        # value of this counter at the start of the last poll.
         self.untimed_writes = self._polled_writes = 0
         # The machine-wide write mark, and its value as of the last poll (None before the first
         # poll).
@@ -51,7 +53,8 @@ class ReplicaFreshness:
         self._polled_mark: bytes | None = None
         # The monotonic start times of the last poll and the last linearizable poll.
         self.asked_at = self._confirmed_at = 0.0
-        # `asked_at` on the wall clock, which advances during system sleep but can be set back.
+        # `asked_at` as a wall clock time. Both clocks are checked, because the monotonic clock can
+        # stop during system sleep and the wall clock can be set back.
         self._asked_at_wall = 0.0
         self.closed = threading.Event()
         # The replica's logical time after the last round, and the latest time requested by a
@@ -59,11 +62,13 @@ class ReplicaFreshness:
         self.time = self.wanted_time = 0
         # Readers need a linearizable poll that began after this monotonic time.
         self.wanted_poll = 0.0
-        # Why reads are falling back to the cluster. None if the replica needs at most a poll.
+        # The reason why reads are falling back to the cluster. None if the replica is up to date,
+        # or if a poll would bring it up to date.
         self.problem: str | None = None
         # A problem that only the user can solve. Reads raise it.
         self.error: Error | None = None
-        # None unless the file is a replica of this cluster.
+        # The schema and server metadata stored in the replica. None unless the file is a replica of
+        # this cluster.
         self.stored: StoredDatabase | None = None
         # Whether the poller has tried to load `stored` from the replica.
         self.has_inspected = False
@@ -142,7 +147,11 @@ class ReplicaFreshness:
         return max(monotonic() - self.asked_at, wall_clock() - self._asked_at_wall)
 
     def has_polled_commits(self, scope_began: float, options: CallOptions) -> bool:
-        """Return whether the last poll came after both `scope_began` and this machine's writes."""
+        """Return whether the last poll covered every commit that a read must see.
+
+        These are the writes made on this machine and, unless `options` allows stale reads, all
+        commits made before the monotonic time `scope_began`.
+        """
         return (
             self.mark.memory[MARK] == self._polled_mark
             and self.has_polled_own_writes
@@ -174,8 +183,8 @@ class ReplicaFreshness:
     ) -> None:
         """Record a completed poll.
 
-        `untimed_writes` is the value of that counter before the poll, and `epoch` comes from
-        `clock_epoch`. `serves` is true if the poll satisfies this round's readers.
+        `untimed_writes` is the value of `self.untimed_writes` before the poll, and `epoch` comes
+        from `clock_epoch`. `serves` is true if the poll satisfies this round's readers.
         """
         with self._lock:
             self.database, self._polled_writes = database, untimed_writes
@@ -209,7 +218,10 @@ class ReplicaFreshness:
             return self._next_round
 
     def give_up(self, awaited: Future[bool]) -> None:
-        """Record a reader's timeout, so that other readers skip waiting until the next report."""
+        """Record that a reader timed out while waiting for a poller round.
+
+        Other readers then do not wait until the poller next calls `report`.
+        """
         with self._lock:
             if not awaited.done() and self.problem is None:
                 self.problem = IS_LATE

@@ -38,7 +38,7 @@ class SyncProgress(NamedTuple):
     # When the last download attempt ended, and the backoff in seconds before the next attempt.
     downloaded_at: float = -inf
     backoff: float = 0.0
-    # No poll can bring the replica up to date.
+    # True if polling cannot bring the replica up to date, so it must be downloaded again.
     needs_download: bool = False
     # The write mark as of the last linearizable poll.
     polled_mark: bytes = bytes(_MARK_BYTES)

@@ -5,13 +5,15 @@ Only one process updates the replica at a time.
     rule                                            without it
     download after DDL, a reset or a lost log       DDL would have to be replayed, and the replica
       position                                        would diverge
-    catch up a download before installing it        readers would go back in time
+    apply recent changes to a download before       readers could see older data than they had
+      installing it                                   already seen
     share recent polls between processes            every process would poll
     poll at level linearizable to see a commit      a new leader may not have applied the commit
     poll and download from the leader               `schema_version` would vary between nodes
     back off between downloads                      frequent DDL would cause endless downloads
     wait for a stable schema before downloading     each migration in a run would cause a download
-    download only for a connection or a new read    a closed replica would undo `untrack`
+    download only if a connection is open or a      a download enables tracking, so an unused
+      read asks for it                                replica would undo `untrack`
     download if the backlog exceeds both ten        catching up would cost the leader more than a
       pages and 10% of all rows                       download
 """
@@ -59,8 +61,8 @@ POLL_SECONDS = 0.25
 RETRY_SECONDS = 0.5
 # How long the schema must stay unchanged before a download starts.
 STABLE_SCHEMA_SECONDS = 2.0
-# The download backoff doubles, up to this factor times the download's duration. The cap is at least
-# one second.
+# The backoff between downloads doubles each time. It is capped at `_MAX_BACKOFF_FACTOR` times the
+# duration of the last download, or at one second if that is longer.
 _FIRST_DELAY_SECONDS, _MAX_BACKOFF_FACTOR = 0.1, 10
 # The maximum backoff after a download whose response was lost.
 _MAX_LOST_SECONDS = 300.0
@@ -81,11 +83,12 @@ class LogApplier:
         self._lock_file = LockFile(replica.path)
         # The database ID, or 0 if it must be fetched from the leader.
         self._database = 0
-        # The last value of `untimed_writes`, and when it was first seen. A linearizable poll must
-        # follow that time.
+        # The last value seen of `replica.untimed_writes`, and when that value was first seen. Only
+        # a linearizable poll that begins after that time is sure to include those writes.
         self._writes: int | None = None
         self._writes_seen_at = -inf
-        # The latest logical time that readers requested before a completed poll.
+        # The latest logical time that readers asked a completed poll to reach. If the replica is
+        # still behind it, a restore may have moved the clock back.
         self._missed_time = 0
         # This round's readers need a poll that began after this time.
         self._wanted_poll = 0.0
@@ -121,7 +124,9 @@ class LogApplier:
             yield from self._ask_leader()
         self._wanted_mark = replica.mark.refresh()
         if replica.problem is not None:
-            wanted = wanted or 0  # an earlier poll does not prove that the problem is gone
+            # Act as if a reader were waiting, because an earlier poll does not prove that the
+            # problem is gone.
+            wanted = wanted or 0
         while not replica.closed.is_set():
             progress = self._lock_file.read()
             found = self._check(self._look())
@@ -297,7 +302,9 @@ class LogApplier:
             self._schema_version, self._schema_seen_at = version, -inf if is_stable else monotonic()
         if monotonic() < self._schema_seen_at + STABLE_SCHEMA_SECONDS:
             return False
-        # An application that connects per request may have no connection open at this moment.
+        # Download only if a connection is open or a read has asked for it. An application that
+        # connects per request may have no open connection right now, so the next read will request
+        # the download.
         is_wanted = self._is_woken_by_read or has_connections(self._session.options)
         if not is_wanted:
             self._replica.download_awaits_read = True
@@ -349,7 +356,8 @@ class LogApplier:
         """Report the replica's freshness to readers. Return the seconds until the next round."""
         replica = self._replica
         if found.clock < replica.time:
-            # A restore moved the clock back. Discard the later time that the reader has cached.
+            # A restore moved the logical clock back. Close the reader, so that it discards the
+            # later time that it has cached.
             replica.reader.close()
         replica.time = found.clock
         replica.reader.resume()

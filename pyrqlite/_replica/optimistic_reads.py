@@ -5,14 +5,16 @@
       committing; never trust the replica's clock     that the clock missed, a write that the source
                                                       node rejected, or a restore
     never probe versions or allocate keys locally   the replica lacks versions and sqlite_sequence
-    use the leader to confirm errors, and for all   a recently freed key would still look taken, and
-      reads under a lock                              locks would not prevent conflicts
+    confirm errors on the leader                    a key that was just deleted would still cause a
+                                                      uniqueness error
+    read from the leader while holding a lock       stale reads would conflict despite the lock
 
 Normally a version probe asks the leader whether earlier reads are still valid. With a replica,
 those reads are rerun locally instead. If the rows match, the transaction's snapshot advances.
 
-An explicit transaction needs neither check while it only reads from the replica, because it holds a
-`ReplicaSnapshot`. Its reads are still logged, so the snapshot can be dropped at any time.
+An explicit transaction holds a `ReplicaSnapshot`. As long as it only reads from that snapshot, it
+needs neither version probes nor local reruns. Its reads are still logged, so the snapshot can be
+dropped at any time.
 
 Creating a statement log entry costs more than the read itself. A read-only transaction therefore
 defers logging until another statement or the commit needs the log.
@@ -72,8 +74,9 @@ class TransactionReads:
     """One transaction's replica reads. Implements the core's `ReplicaReads` protocol."""
 
     def __init__(self) -> None:
-        # The reads to rerun for local revalidation. None once a node has served a read, a result
-        # has changed, or rerunning would cost too much.
+        # The reads to rerun on the replica when checking that the transaction's results are still
+        # valid. This becomes None, which disables the local check, once a node has served a read, a
+        # result has changed, or rerunning would cost too much.
         self.replica_reads: OptimisticReads | None = OptimisticReads()
         # Reads not yet in the statement log, as (read, rows, logical time), and their size in
         # bytes.
@@ -268,9 +271,10 @@ def read_waiting(
 ) -> CursorResult | None:
     """Run a query on the replica, and defer adding it to the read set.
 
-    Logging costs more than a key lookup, so only the rows are kept. `log_waiting` logs them before
-    the next statement that needs the log. The transaction must not have written. Its reads may come
-    from different snapshots, because the commit validates them.
+    Adding a statement log entry takes longer than reading a row by its key, so this function only
+    stores the query and its rows. `log_waiting` logs them before the next statement that needs the
+    log. The transaction must not have written. Its reads may come from different snapshots, because
+    the commit validates them.
 
     Returns None if the query must take the normal path.
     """
@@ -304,7 +308,9 @@ def log_waiting(session: Session, log: StatementLog) -> None:
     for read, rows, time in own.waiting:
         plan = _plan_of(log, read[0])
         rw_sets = plan.rw_sets_for([read[1]])
-        if rw_sets.keys is not None:  # the keys were never fetched
+        if rw_sets.keys is not None:
+            # The read's conflict ranges depend on keys that a deferred read does not fetch, so use
+            # table-level ranges instead.
             rw_sets = plan.rw_sets.wide
         entry = _add_entry(session, log, plan, rw_sets, read, rows, [], time)
         if plan.cached_read is not None:

@@ -6,7 +6,8 @@ open it only if its WAL exists, and never as    SQLite would create the missing 
   a user who could lock out the owner             user, and the owner could no longer write
 close all of a process's connections together   an old connection would keep SQLite's stale per-
                                                   process WAL index in use
-close the connection before a fork              the child would assume locks it does not hold
+close the connection before a fork              SQLite in the child would act as if it held the
+                                                  parent's file locks
 close the connection on a schema change         a cached query would report its old columns
 abort reads after 50 ms (5 ms under asyncio)    a read would block other threads or the loop
 check the arguments of certain functions        results could differ between SQLite versions
@@ -52,7 +53,8 @@ _MAX_PLAN_BYTES = 10_000_000  # most of these statements are also in the driver'
 # Larger statements (about 500 tokens) are not cached, because apsw limits its cache by count only.
 _MAX_COMPILED_BYTES = 150_000
 _MAX_COMPILED_VALUES = 250  # the same limit for the driver's own queries, which are not parsed
-# apsw recompiles a statement after this many other executions, even of a single statement.
+# The size of apsw's statement cache. apsw evicts a statement after this many executions of other
+# statements, even if they all have the same SQL.
 _KEPT_STATEMENTS = 512
 # The number of SQLite VM instructions between deadline checks.
 _STEPS = 2000
@@ -86,7 +88,8 @@ class ReplicaQuery:
     counts_table: bool = False
     can_cache: bool = True  # whether apsw may keep the compiled statement
     paused_until: float = 0.0  # by monotonic()
-    # Whether logging can be deferred, because the read set needs no keys from the same snapshot.
+    # Whether a transaction may defer logging this query. It may not if the read set needs row keys,
+    # because they must be fetched from the same snapshot as the result.
     may_wait: bool = False
 
 
@@ -268,7 +271,8 @@ class ReplicaReader:
             if not self.queries or self._plan_bytes + size > _MAX_PLAN_BYTES:
                 self.queries, self._plan_bytes = {}, 0
             self._plan_bytes += size
-            self.queries[statement.text] = None  # unless the next line succeeds
+            # Mark the query as ineligible first. The mark remains if preparing the query raises.
+            self.queries[statement.text] = None
             self.queries[statement.text] = ReplicaQuery(
                 text_for_replica(statement, self._schema),
                 self.generation,

@@ -84,7 +84,8 @@ def wait_for_replica(
     if awaited is None:
         return None
     is_served = awaited.done() and awaited.result()
-    # Ignore writes made during the poll, or a busy machine could never use the replica.
+    # `has_polled` lets the read ignore writes that this machine made while it waited for the poll.
+    # Otherwise, a machine that writes constantly could never use the replica.
     return options.replace(at_least=time, has_polled=True) if is_served else options
 
 
@@ -146,7 +147,8 @@ def read_with_refresh(
     ):
         options = again
         cursor_result = yield from read(options, None)
-    # At level "none" there may be no node to take over a long query. A snapshot has no time limit.
+    # The shared reader aborts long queries. At level "none" there may be no node to fall back to,
+    # so run the query again on a snapshot, which has no time limit.
     if (
         cursor_result
         or options.read_kind.needs_leader

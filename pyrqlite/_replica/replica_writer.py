@@ -1,7 +1,8 @@
 """Write to the replica. Only the log applier uses this module, and it writes under the lock.
 
 rule                                            without it
-disable triggers, foreign keys and CHECKs       their effects on the leader would be repeated
+disable triggers, foreign keys and CHECKs       actions that already ran on the leader would run
+                                                  again on the replica
 delete all logged keys, then insert the rows    a row whose key changed would stay behind
 commit rows, position and clock together, at    readers would see partial transactions, and a
   the end of the log                              crash would leave rows and position mismatched
@@ -40,7 +41,8 @@ _ORIGIN = f"{INTERNAL_PREFIX}origin"
 _POSITION_COLUMNS = ", ".join(LogPosition._fields)
 _POSITION_MARKS = ", ".join("?" for _ in LogPosition._fields)
 _BUSY_MILLISECONDS = 5000
-# A read outside of a snapshot ends within this time.
+# How long a checkpoint waits for readers. This is long enough for any read that does not use a
+# snapshot, because such reads have a time limit.
 _READ_MILLISECONDS = 60
 # Installing a download grows the WAL to the size of the database, so truncate it afterwards.
 _MAX_WAL_BYTES = 1 << 22
@@ -159,7 +161,9 @@ class DatabaseCopy:
 
     def _drop_all_but(self, kept: Collection[str]) -> None:
         connection = self.connection
-        connection.pragma("secure_delete", True)  # `compact_into` may not be possible
+        # Overwrite the dropped data, because it may not be possible to remove the free pages with
+        # `compact_into` afterwards.
+        connection.pragma("secure_delete", True)
         # Dropping a virtual table requires its module, which the client's SQLite may lack.
         connection.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 0)
         connection.execute(
@@ -217,7 +221,8 @@ def _delete(table: LoggedTable, marks: Sequence[str]) -> str:
 
 
 def _insert(table: LoggedTable, marks: Sequence[str]) -> str:
-    # Any row that REPLACE removes has also changed, so a later page includes its key.
+    # REPLACE may delete another row that holds the same unique value. This is safe: that row must
+    # also have changed on the leader, so a later page of the change log includes its key.
     columns, values = map(quote_name, table.columns), marks[: len(table.columns)]
     return (
         f"REPLACE INTO {quote_name(table.name)} ({', '.join(columns)}) VALUES ({', '.join(values)})"

@@ -66,13 +66,15 @@ class _NodeConnection:
         keep_alive(self.sock)
         self.idle_since = 0.0
         self._identity = identity_of(self.sock)
-        # The finalizer holds the socket, whose own destructor would skip the identity check.
+        # Close the socket through a finalizer. The socket's own destructor would close the
+        # descriptor without checking that it still belongs to this socket.
         self._finalizer = weakref.finalize(self, close_if_own, self.sock, self._identity)
         self._finalizer.atexit = False  # other threads and atexit handlers may still use it
         self._peer: tuple[object, ...] = ()
         with contextlib.suppress(OSError):  # the node has reset it already
             self._peer = self.sock.getpeername()[:2]
-        self._addresses: tuple[Address, ...] | None = None  # the last tuple to contain the peer
+        # The most recent address tuple that was found to contain `_peer`.
+        self._addresses: tuple[Address, ...] | None = None
         self.parser = ResponseParser(node)
         self._timeout: float | None = self.sock.gettimeout()
         # The perf_counter() time at which the wait began, and its timeout in seconds.
@@ -244,7 +246,9 @@ class BlockingTransport:
         except BaseException:
             connection.reset()
             raise
-        if response.status == 200 and request.body:  # leaderless nodes still respond to probes
+        # Count only requests with a body, such as SQL. A node that has no leader still responds to
+        # status probes.
+        if response.status == 200 and request.body:
             self._responded_at = _monotonic.now()
         idle = self._idle[node]
         is_needed = not (request.has_own_socket or self._closed) and len(idle) < _MAX_IDLE

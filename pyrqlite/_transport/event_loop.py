@@ -56,7 +56,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 # The limit per event loop and node. Further requests wait for a free connection.
 MAX_CONNECTIONS = 100
-# The maximum time that one event loop stall can consume from a `LoopTimeout`.
+# However long the event loop is blocked, a `LoopTimeout` counts at most this many seconds of the
+# stall toward its limit.
 _TICK_SECONDS = 0.1
 
 
@@ -507,7 +508,11 @@ class _LoopConnection(asyncio.Protocol):
             self.gone.set_result(None)
 
     def _set_timer(self, when: float) -> None:
-        """Schedule a timeout check at `when`. An earlier timer is kept and reschedules itself."""
+        """Schedule a timeout check for no later than `when`.
+
+        If a check is already scheduled for an earlier time, it is kept. When it runs, it schedules
+        the next check.
+        """
         if self._timer is None or when < self._timer_at:
             if self._timer is not None:
                 self._timer.cancel()

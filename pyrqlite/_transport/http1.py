@@ -101,8 +101,9 @@ class ResponseParser:
         try:
             self._parser.feed_data(data)
         except httptools.HttpParserCallbackError as error:
-            # The callback's exception is in `__context__`, but is lost if the caller is in an
-            # `except` block. If the callback did not reject the response, a signal interrupted it.
+            # httptools stores the callback's exception in `__context__`, but Python overwrites it
+            # if our caller is inside an `except` block. In that case, raise the rejection that the
+            # callback recorded. If there is none, a signal must have interrupted the callback.
             raised = None if error.__context__ is handled else error.__context__
             raise raised or self._rejection or KeyboardInterrupt() from None
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:

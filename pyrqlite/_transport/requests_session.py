@@ -110,7 +110,9 @@ class _Body:
 def _read(response: requests.Response, request: Request) -> bytes:
     """Return the response body, or b"" if it was streamed to `request.download`."""
     if response.status_code < 200:
-        response.close()  # keep the next request from reading the final response
+        # The final response is still to come. Close the connection, so that the next request does
+        # not mistake that response for its own.
+        response.close()
         raise requests.ConnectionError(f"{response.status_code} is not a final response")
     if request.download is None or response.status_code != 200:
         return response.content

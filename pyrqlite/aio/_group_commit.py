@@ -77,7 +77,8 @@ def _start_task(
 ) -> bool:
     if not loop.is_running():
         return False
-    # Bypass the task factory: an eager task would take its group while the queue is being modified.
+    # Bypass the loop's task factory. An eager factory would start the task immediately, and the
+    # task would take its group from the queue while the caller is still modifying the queue.
     task = asyncio.Task(_flush(next_group), loop=loop, name="pyrqlite groups", context=Context())
     running.add(task)
     task.add_done_callback(partial(_end_task, running, next_group))

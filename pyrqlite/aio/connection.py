@@ -129,8 +129,8 @@ class AsyncConnection(BaseConnection[R]):
         session = self._session_or_none or self._session
         flow = self._with_recovery(session, flow)
         alone = not session.is_shared()
-        # A competing task may be in another thread. Each flow registers before it checks, so at
-        # least one of them detects the overlap.
+        # A competing task may be running in another thread. Each flow adds itself to `_running`
+        # before it looks for other flows, so if two flows overlap, at least one of them notices.
         try:
             if alone:
                 self._alone.add(flow)
@@ -455,8 +455,9 @@ class AsyncConnection(BaseConnection[R]):
         Leaving the block can raise the same exceptions as `commit`.
 
         A nested block uses a savepoint and does not commit. The same applies to a block entered
-        after uncommitted writes, `BEGIN` or `lock()`. If an implicit transaction has only read so
-        far, the block takes over that transaction, and its commit validates the earlier reads too.
+        after uncommitted writes, `BEGIN` or `lock()`. If an implicit transaction is open but has
+        not written anything, it becomes the block's transaction, and the commit also validates the
+        reads made before the block.
 
         Enter the block with `async with`. Only the entering task, and tasks created inside the
         block, may then use the connection. Other tasks get a `ProgrammingError`. Entering the block
@@ -512,7 +513,9 @@ class AsyncConnection(BaseConnection[R]):
                 if not self.closed:  # another task may have closed it meanwhile
                     self._rollback_nowait()
                 raise
-        elif self._blocks.admit_current_task():  # a refusal would hide the application's error
+        # Skip the rollback if another task's block owns the connection. It would raise
+        # ProgrammingError, which would hide the application's exception.
+        elif self._blocks.admit_current_task():
             await self.rollback()
 
 
@@ -543,7 +546,9 @@ class _AsyncTransactionBlock(AbstractAsyncContextManager[None]):
             raise
 
     async def __aexit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
-        self._block.join()  # any task may end it, as when the loop finalizes a generator
+        # The task that exits the block may not be the task that entered it, for example when the
+        # loop finalizes an async generator. Allow this task to use the connection.
+        self._block.join()
         committed = False
         try:
             if exc_type is None:

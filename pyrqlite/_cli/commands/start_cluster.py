@@ -51,8 +51,8 @@ def _cluster(options: argparse.Namespace) -> int:
     if options.extensions_path:
         flags += ["-extensions-path", options.extensions_path]
     cluster = LocalCluster(options.nodes, options.dir, options.port, flags)
-    # When the terminal closes, the read fails first and SIGHUP may then interrupt the normal
-    # cleanup.
+    # Also stop the cluster at exit. When the terminal closes, reading from it fails and the `with`
+    # block starts to clean up, but SIGHUP may then interrupt that cleanup.
     atexit.register(cluster.stop)
     with contextlib.suppress(KeyboardInterrupt), cluster:
         print(f"Connect to {cluster.url}", flush=True)

@@ -173,8 +173,9 @@ def _with_cleanup(
     # The savepoint keeps ROLLBACK from failing when no transaction is open.
     before, cleanup = [], ["SAVEPOINT cleanup; ROLLBACK", *script.cleanup()]
     if "foreign_keys" in script.settings:
-        # The server must record the setting itself, because it may replay this entry after
-        # restarting with a different -fk flag.
+        # Have the server save the current `foreign_keys` setting and restore it afterwards. A fixed
+        # value could be wrong, because the server may replay this Raft entry after restarting with
+        # a different -fk flag.
         before, cleanup = [RECORD_SETTING], [*cleanup, *RESTORE_SETTING]
     if not script.children:
         return StatementsUpload(upload, before, cleanup)

@@ -136,7 +136,8 @@ def _foreign_keys(server: _ProbeClient) -> bool | None:
     if not all(node.foreign_keys for node in server.survey.examined):
         return None
     assert_on = f"{_FAIL} FROM pragma_foreign_keys WHERE NOT foreign_keys"
-    # Try the restoring PRAGMA first. If the server rejected it later, foreign keys would stay off.
+    # Check that the server accepts `PRAGMA foreign_keys = ON` before turning foreign keys off.
+    # Otherwise, the probe might be unable to turn them back on.
     if server.failures(EXECUTE, [f"{AS_WRITE}; {assert_on}; PRAGMA foreign_keys = ON"]) != [False]:
         return False
     return _passes_chain(server, KEYS_OFF, ASSERT_OFF, assert_on)
@@ -166,8 +167,9 @@ def _returning(server: _ProbeClient) -> bool:
 
 
 def _no_rewriting(server: _ProbeClient) -> bool:
-    # SQLite names a column after its expression, so this query compiles only if the calls were not
-    # rewritten. It never evaluates them.
+    # Check that rqlite does not replace `random()` and `date('now')` with constants. SQLite names a
+    # column after its expression, so this query compiles only if the calls are unchanged. `WHERE 0`
+    # keeps them from being evaluated.
     text = (
         """SELECT t."random()", t."date('now')" FROM (SELECT random(), date('now')) AS t WHERE 0"""
     )
@@ -212,8 +214,8 @@ class Behaviour(NamedTuple):
     name: str
     rule: str
     probe: Callable[[_ProbeClient], bool | None]
-    # If a basic probe fails, later probes are unsafe and are skipped. The same applies to a probe
-    # that has sent BEGIN.
+    # If a basic probe fails, the remaining probes are unsafe and are skipped. They are also skipped
+    # if any probe fails after sending BEGIN.
     is_basic: bool = False
 
 

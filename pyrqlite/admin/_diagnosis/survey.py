@@ -63,8 +63,8 @@ class SurveyedNode:
     failure: str | None = None
     # Whether the leader can be reached through this node.
     finds_leader: bool = False
-    # The number of log entries behind the leader's position at the start of the survey. `is_moving`
-    # is true if the node has made progress since.
+    # How many log entries this node is behind the position that the leader had when the survey
+    # started. `is_moving` is true if the node has made progress during the survey.
     lag: int = 0
     is_moving: bool = False
 

@@ -11,9 +11,9 @@ from typing import Any
 
 ComparedCells = tuple[Any, ...]
 
-# A dummy write, needed because the leader skips the snapshot if nothing has been written since the
-# last snapshot. A rejoining node would then replay the old Raft log and evaluate its time functions
-# with today's clock.
+# A dummy write for the instructions on rebuilding a node. The leader skips a requested Raft
+# snapshot if nothing has been written since the last one. Without a new snapshot, the rejoining
+# node would replay the old Raft log and evaluate its time functions with today's clock.
 _ANY_WRITE = '["CREATE TABLE _any_write (a)", "DROP TABLE _any_write"]'
 
 
