@@ -107,7 +107,7 @@ class TestSecured:
         copy = sqlite3.connect(file)
         assert copy.execute("PRAGMA integrity_check").fetchone() == ("ok",)
         copy.close()
-        with pytest.raises(AccessDeniedError, match="permission leader-ops"):
+        with pytest.raises(AccessDeniedError, match="lacks the leader-ops permission"):
             keeper.step_down()
         assert len(keeper.nodes()) == 3, "everybody may"
         with pytest.raises(InterfaceError, match="no TLS"):

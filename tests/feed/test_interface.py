@@ -158,9 +158,9 @@ def test_permissions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         owner = pyrqlite.connect(server.url, user="all", password="secret", autocommit=True)
         with closing(owner):
             owner.executescript(f"{TABLE}; {ROW}")
-        with pytest.raises(AccessDeniedError, match="permission query"):
+        with pytest.raises(AccessDeniedError, match="lacks the query permission"):
             read("execute")
-        with pytest.raises(AccessDeniedError, match="permission execute"):
+        with pytest.raises(AccessDeniedError, match="lacks the execute permission"):
             read("query")
         assert read("all") == read("query") == 2
 
