@@ -18,7 +18,6 @@ from pyrqlite._replica.optimistic_reads import read_waiting
 from pyrqlite._replica.replica_reads import read_replica
 from pyrqlite._sql.parameters import Parameters, are_bound
 from pyrqlite._sql.statement import ParameterizedStatement
-from pyrqlite._transaction.transaction import Transaction
 from pyrqlite.errors import ProgrammingError
 
 # Parameter types that the fast path accepts. Reading them runs no application code, so if the fast
@@ -31,9 +30,6 @@ def try_fast_read(
 ) -> CursorResult | None:
     """Run a query on the replica, or return None to leave it to the engine."""
     replica: ReplicaFreshness = session.database.replica.freshness  # type: ignore[union-attr]
-    transaction = session.transaction
-    if not (transaction is None or _may_defer_read(transaction)):
-        return None
     # New queries must be planned inside a flow, where they are protected from a concurrent fork.
     planned = replica.reader.queries.get(sql.strip(" \t\n;"))
     if planned is None or planned.plan is None or not options.allows_replica or options.queue:
@@ -48,20 +44,15 @@ def try_fast_read(
     if not are_bound(values):
         return None
     query = ParameterizedStatement(statement, statement, [*values])
+    transaction = session.transaction
+    if transaction is None and not session.mode.autocommit:
+        transaction = session.for_statement(writes=False)
     if transaction is None:
-        if session.mode.autocommit or (transaction := session.for_statement(writes=False)) is None:
-            return read_replica(session, replica, query, options)
-        if not _may_defer_read(transaction):
-            return None
+        return read_replica(session, replica, query, options)
+    is_ordinary = transaction.takes_statements and not transaction.migration
+    if not (is_ordinary and transaction.read_policy.lets_reads_wait()):
+        return None
     return read_waiting(session, replica, transaction.log, query, options)
-
-
-def _may_defer_read(transaction: Transaction) -> bool:
-    return (
-        transaction.takes_statements
-        and not transaction.migration
-        and transaction.read_policy.lets_reads_wait()
-    )
 
 
 def _needs_engine(session: EngineSession) -> bool:
