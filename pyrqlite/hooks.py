@@ -49,7 +49,7 @@ def begin_consistency_scope(connection: BaseConnection[Any]) -> None:
 
 def keep_snapshot(connection: BaseConnection[Any]) -> None:
     """Make an implicit transaction read from one replica snapshot, like an explicit transaction."""
-    connection._session.ask_for_snapshot()
+    connection._session.request_snapshot()
 
 
 def set_gapless_keys(connection: BaseConnection[Any], enabled: bool) -> None:

@@ -188,7 +188,7 @@ class EngineSession(Session):
                 self.begin_consistency_scope()
         return transaction
 
-    def ask_for_snapshot(self) -> None:
+    def request_snapshot(self) -> None:
         """Make the implicit transaction serve all its replica reads from one snapshot.
 
         This begins the transaction if the next query would, and does nothing if queries run outside
@@ -197,7 +197,7 @@ class EngineSession(Session):
         if not self.mode.locking_policy.begins_at_first_write and (
             transaction := self.for_statement()
         ):
-            transaction.read_policy.ask_for_snapshot()
+            transaction.read_policy.request_snapshot()
 
     def drop_refused(self) -> Transaction | None:
         """Discard the transaction if its commit was rejected. Return the open transaction or None.

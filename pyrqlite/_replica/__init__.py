@@ -11,7 +11,7 @@ To change which reads the replica serves:
                   `_database/system_tables/capture_triggers.py`, which logs changes
     freshness     `replica_reads.required_time`, `ReplicaFreshness.is_fresh` and
                   `log_applier.POLL_SECONDS`
-    transactions  `optimistic_reads.read_replica`, and `read_waiting` before the first write
+    transactions  `optimistic_reads.read_replica`, and `read_deferred` before the first write
 
 `fast_path` bypasses the engine, so any new condition in the engine must be repeated there.
 

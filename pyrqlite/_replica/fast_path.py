@@ -14,7 +14,7 @@ from pyrqlite._database.delivery import database_name
 from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._replica.freshness import ReplicaFreshness
-from pyrqlite._replica.optimistic_reads import read_waiting
+from pyrqlite._replica.optimistic_reads import read_deferred
 from pyrqlite._replica.replica_reads import read_replica
 from pyrqlite._sql.parameters import Parameters, are_bound
 from pyrqlite._sql.statement import ParameterizedStatement
@@ -50,9 +50,9 @@ def try_fast_read(
     if transaction is None:
         return read_replica(session, replica, query, options)
     is_ordinary = transaction.takes_statements and not transaction.migration
-    if not (is_ordinary and transaction.read_policy.lets_reads_wait()):
+    if not (is_ordinary and transaction.read_policy.may_defer_reads()):
         return None
-    return read_waiting(session, replica, transaction.log, query, options)
+    return read_deferred(session, replica, transaction.log, query, options)
 
 
 def _needs_engine(session: EngineSession) -> bool:

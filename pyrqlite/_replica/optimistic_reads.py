@@ -55,7 +55,7 @@ from pyrqlite._transport.sans_io import Flow
 _MAX_QUERIES, _STEPS_PER_QUERY, _BYTES_PER_QUERY = 200, 500, 4096
 
 # Limits on deferred reads, because a read-only connection may never commit.
-_MAX_WAITING, _MAX_WAITING_BYTES = 20_000, 16 << 20
+_MAX_DEFERRED_READS, _MAX_DEFERRED_BYTES = 20_000, 16 << 20
 
 
 _BYTES_PER_ROW = 100
@@ -80,8 +80,8 @@ class TransactionReads:
         self.replica_reads: OptimisticReads | None = OptimisticReads()
         # Reads not yet in the statement log, as (read, rows, logical time), and their size in
         # bytes.
-        self.waiting: list[tuple[ReplicaRead, Rows, int]] = []
-        self._waiting_size = 0
+        self.deferred: list[tuple[ReplicaRead, Rows, int]] = []
+        self._deferred_size = 0
         # The snapshot that the transaction reads from. No new snapshot is taken after
         # `end_snapshot`.
         self._snapshot: ReplicaSnapshot | None = None
@@ -162,8 +162,8 @@ class TransactionReads:
         return fetch_from_replica(session, replica, log, fetches, options)
 
     def flush(self, session: Session, log: StatementLog) -> None:
-        if self.waiting:
-            log_waiting(session, log)
+        if self.deferred:
+            log_deferred(session, log)
 
     def find_consistent_snapshot(self, session: Session, log: StatementLog) -> None:
         find_consistent_snapshot(session, log)
@@ -171,15 +171,15 @@ class TransactionReads:
     def stop_revalidating(self) -> None:
         self.replica_reads = None
 
-    def add_waiting(self, read: ReplicaRead, rows: Rows, time: int) -> int:
+    def add_deferred(self, read: ReplicaRead, rows: Rows, time: int) -> int:
         """Store a deferred read, and return the approximate size of all deferred reads in bytes."""
-        self.waiting.append((read, rows, time))
-        self._waiting_size += size_of(rows) + _BYTES_PER_ROW * len(rows)
-        return self._waiting_size
+        self.deferred.append((read, rows, time))
+        self._deferred_size += size_of(rows) + _BYTES_PER_ROW * len(rows)
+        return self._deferred_size
 
-    def forget_waiting(self) -> None:
+    def forget_deferred(self) -> None:
         """Drop the deferred reads, which the caller has added to the log."""
-        self.waiting, self._waiting_size = [], 0
+        self.deferred, self._deferred_size = [], 0
 
 
 def _reaches(
@@ -262,7 +262,7 @@ def _whole_row_read(
     return replica.reader.read_of(text, predicate.values)
 
 
-def read_waiting(
+def read_deferred(
     session: Session,
     replica: ReplicaFreshness,
     log: StatementLog,
@@ -272,7 +272,7 @@ def read_waiting(
     """Run a query on the replica, and defer adding it to the read set.
 
     Adding a statement log entry takes longer than reading a row by its key, so this function only
-    stores the query and its rows. `log_waiting` logs them before the next statement that needs the
+    stores the query and its rows. `log_deferred` logs them before the next statement that needs the
     log. The transaction must not have written. Its reads may come from different snapshots, because
     the commit validates them.
 
@@ -295,17 +295,17 @@ def read_waiting(
             return None
         used.add_version(version)
     log.mark_deferred_read()
-    if own.add_waiting(read, rows, time) > _MAX_WAITING_BYTES:
-        log_waiting(session, log)
-    elif len(own.waiting) > _MAX_WAITING:
-        _merge_waiting(log)
+    if own.add_deferred(read, rows, time) > _MAX_DEFERRED_BYTES:
+        log_deferred(session, log)
+    elif len(own.deferred) > _MAX_DEFERRED_READS:
+        _merge_deferred(log)
     return CursorResult(planned.columns, rows, len(rows))
 
 
-def log_waiting(session: Session, log: StatementLog) -> None:
-    """Add the reads that `read_waiting` has deferred to the transaction's log."""
+def log_deferred(session: Session, log: StatementLog) -> None:
+    """Add the reads that `read_deferred` has deferred to the transaction's log."""
     own: Any = log.replica_reads
-    for read, rows, time in own.waiting:
+    for read, rows, time in own.deferred:
         plan = _plan_of(log, read[0])
         rw_sets = plan.rw_sets_for([read[1]])
         if rw_sets.keys is not None:
@@ -317,17 +317,17 @@ def log_waiting(session: Session, log: StatementLog) -> None:
             log.cache_read(plan.cached_read, read[1], rows, entry, entry.size)
         _remember(log, [read], [rows], 0)
         session.database.clock.record(time)
-    own.forget_waiting()
+    own.forget_deferred()
 
 
 def find_consistent_snapshot(session: Session, log: StatementLog) -> None:
     """Try to prove locally that a read-only transaction saw a consistent snapshot."""
     own: Any = log.replica_reads
-    if own.waiting:
-        time = own.waiting[0][2]
-        if time == own.waiting[-1][2] and log.read_set.holds_at(time):
+    if own.deferred:
+        time = own.deferred[0][2]
+        if time == own.deferred[-1][2] and log.read_set.holds_at(time):
             return
-        log_waiting(session, log)
+        log_deferred(session, log)
     replica = freshness_of(session)
     if own.replica_reads is not None and not log.read_set.has_consistent_snapshot:
         query_replica(
@@ -335,16 +335,16 @@ def find_consistent_snapshot(session: Session, log: StatementLog) -> None:
         )
 
 
-def _merge_waiting(log: StatementLog) -> None:
+def _merge_deferred(log: StatementLog) -> None:
     """Collapse the deferred reads into table-level dependencies, to limit memory use."""
     own: Any = log.replica_reads
-    queries = {query.text: query for (query, _), _, _ in own.waiting}
+    queries = {query.text: query for (query, _), _, _ in own.deferred}
     all_rw_sets = [_plan_of(log, query).rw_sets.wide for query in queries.values()]
     log.merge_reads(
         frozenset[ConflictRange]().union(*(rw_sets.wide for rw_sets in all_rw_sets)),
-        (own.waiting[0][2], own.waiting[-1][2]),
+        (own.deferred[0][2], own.deferred[-1][2]),
     )
-    own.forget_waiting()
+    own.forget_deferred()
     own.stop_revalidating()
 
 

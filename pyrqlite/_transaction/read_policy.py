@@ -8,7 +8,7 @@ The columns are methods of `ReadPolicy`:
     B  `keeps_snapshot`
     C  `may_read_replica`
     D  `accepts_follower`
-    E  `lets_reads_wait`
+    E  `may_defer_reads`
     F  `needs_consistent_snapshot`
 
     transaction                              A    B    C    D    E    F
@@ -53,7 +53,7 @@ class ReadPolicy:
     # The application began the transaction in a framework that sends no BEGIN.
     _is_begun_elsewhere: bool = False
 
-    def ask_for_snapshot(self) -> None:
+    def request_snapshot(self) -> None:
         """Make an implicit transaction keep one replica snapshot, like an explicit transaction."""
         self._is_begun_elsewhere = True
 
@@ -82,7 +82,7 @@ class ReadPolicy:
         """Return whether the sandbox may use rows from a follower or the replica."""
         return self.may_read_replica() and not self.session.mode.locking_policy.writers_lock
 
-    def lets_reads_wait(self) -> bool:
+    def may_defer_reads(self) -> bool:
         """Return whether logging a replica read may be deferred until the log is needed."""
         return (
             self.log.replica_reads is not None

@@ -166,7 +166,7 @@ def test_reads_from_different_snapshots_are_validated(
         assert sent.paths == []
 
 
-@pytest.mark.parametrize("limit", ["_MAX_WAITING", "_MAX_WAITING_BYTES"])
+@pytest.mark.parametrize("limit", ["_MAX_DEFERRED_READS", "_MAX_DEFERRED_BYTES"])
 def test_pending_reads_are_bounded_and_still_validated(
     local: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
@@ -176,7 +176,7 @@ def test_pending_reads_are_bounded_and_still_validated(
     assert local._session.transaction is not None
     reads = local._session.transaction.log.replica_reads
     assert isinstance(reads, optimistic_reads.TransactionReads)
-    assert len(reads.waiting) <= 3
+    assert len(reads.deferred) <= 3
     connect().execute("UPDATE t SET name = 'b' WHERE id = 1")
     local.execute("UPDATE line SET n = 1 WHERE id = 1")
     with pytest.raises(SerializationError):

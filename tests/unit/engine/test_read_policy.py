@@ -32,7 +32,7 @@ def test_truth_table(number: int) -> None:
     lock = Mock(tickets=[object()] if state == "holds a lock" else [])
     policy = read_policy.ReadPolicy(session, log, lock, "explicit" in state)
     if "framework" in state:
-        policy.ask_for_snapshot()
+        policy.request_snapshot()
 
     *rules, workspace_rule = attrgetter(*METHODS)(policy)
     actual = [*(rule() for rule in rules), workspace_rule(workspace)]
