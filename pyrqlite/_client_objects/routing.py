@@ -116,8 +116,9 @@ def _refuse_broken_link(session: EngineSession, statement: Statement, placement:
         case tree.CreateVirtualTable(module=module, names=[tree.Name(folded="main"), _, *_]):
             if placement.target is not None and module.folded in ("fts5vocab", "fts4aux"):
                 raise NotSupportedError(
-                    f"a TEMP {module.folded} table cannot read a full-text index in the cluster: create it in "
-                    "the main database, and omit the database name argument"
+                    f"a TEMP {module.folded} table cannot read a full-text index in the cluster: create "
+                    f"the {module.folded} table in the main database instead, and omit the "
+                    "database name from its arguments"
                 )
 
 

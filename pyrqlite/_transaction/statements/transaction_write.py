@@ -123,7 +123,7 @@ def _record(
 
 
 def is_deferrable(session: Session, plan: Plan) -> bool:
-    """Return whether a statement copies rows in a migration, so that dry runs may leave it out."""
+    """Return whether dry runs may skip a statement because it only copies rows in a migration."""
     return (
         session.is_migrating
         and isinstance(plan, WritePlan)
