@@ -69,10 +69,10 @@ def draw(writes: list[tuple[float, float]], killed: float) -> None:
     )
     gap = max(took for _, took in writes)
     axes.set_xlabel(
-        f"seconds; the longest write took {gap:.1f} s, {len(writes):,} writes, none lost",
+        f"seconds ({len(writes):,} writes, none lost; the slowest took {gap:.1f} s)",
         color=gray,
     )
-    axes.set_ylabel("writes in 0.1 s", color=gray)
+    axes.set_ylabel("writes per 0.1 s", color=gray)
     axes.tick_params(colors=gray)
     for name, spine in axes.spines.items():
         spine.set_visible(name in ("left", "bottom"))
