@@ -37,7 +37,7 @@ def test_refuses_flags_that_would_change_log_replay(flags: list[str], tmp_path: 
     with LocalCluster(1, tmp_path, port, ["-fk"]):
         pass
     with (
-        pytest.raises(pyrqlite.OperationalError, match="written with -fk,"),
+        pytest.raises(pyrqlite.OperationalError, match=r"written with -fk\."),
         LocalCluster(1, tmp_path, port, flags),
     ):
         pass
