@@ -54,9 +54,17 @@ def complete(method: str, reflected: Any, ddl: str) -> Any:
             return [{**each, "sqltext": _escape(each["sqltext"])} for each in reflected]
         case "get_indexes":
             return [_index(each) for each in reflected]
-        case "get_table_options" if clauses.autoincrement:
-            return {**reflected, "sqlite_autoincrement": True}
     return reflected
+
+
+def table_options(ddl: str) -> dict[str, bool]:
+    """Return the `Table` keyword arguments that reproduce the options in a table's `ddl`."""
+    clauses = parse_clauses(ddl)
+    return {
+        "sqlite_autoincrement": clauses.autoincrement,
+        "sqlite_strict": "STRICT" in clauses.options,
+        "sqlite_with_rowid": "WITHOUT ROWID" not in clauses.options,
+    }
 
 
 def _escape(expression: str) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from sqlalchemy import exc
@@ -11,7 +12,7 @@ from sqlalchemy.dialects.sqlite.base import SQLiteDialect
 from sqlalchemy.engine import ObjectKind, ObjectScope, reflection
 
 from pyrqlite import INTERNAL_PREFIX, hooks
-from sqlalchemy_rqlite.batch_reflection import complete, running_batch
+from sqlalchemy_rqlite.batch_reflection import complete, running_batch, table_options
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection
@@ -113,11 +114,14 @@ def _use_cache(method: Callable[..., Any]) -> Callable[..., Any]:
     ) -> Any:
         if _is_of_cluster(connection, schema) and not isinstance(connection, TableInfoCache):
             connection = TableInfoCache(connection)
-        reflected = method(self, connection, table_name, schema=schema, **kw)
-        if (batch := running_batch()) and batch.table_name == table_name:
-            ddl = self._get_table_sql(connection, table_name, schema=schema, **kw)
-            return complete(method.__name__, reflected, ddl)
-        return reflected
+        reflect = partial(method, self, connection, table_name, schema=schema, **kw)
+        if not (batch := running_batch()) or batch.table_name != table_name:
+            return reflect()
+        if method is SQLiteDialect.get_table_options:  # SQLAlchemy 2.0 does not implement it
+            return table_options(self._get_table_sql(connection, table_name, schema=schema, **kw))
+        reflected = reflect()
+        ddl = self._get_table_sql(connection, table_name, schema=schema, **kw)
+        return complete(method.__name__, reflected, ddl)
 
     return call
 

@@ -14,6 +14,7 @@ class TableClauses:
 
     Attributes:
         autoincrement: Whether the primary key has AUTOINCREMENT.
+        options: The table options, `STRICT` and `WITHOUT ROWID`.
         collations: The collation of each column that declares one.
         unique: The columns of each UNIQUE constraint.
         foreign_keys: The foreign keys, keyed by (columns, lowercase parent table name).
@@ -21,6 +22,7 @@ class TableClauses:
     """
 
     autoincrement: bool = False
+    options: tuple[str, ...] = ()
     collations: dict[str, str] = field(default_factory=dict)
     unique: list[list[str]] = field(default_factory=list)
     foreign_keys: dict[tuple[tuple[str, ...], str], tree.ForeignKeyClause] = field(
@@ -34,6 +36,7 @@ def parse_clauses(sql: str) -> TableClauses:
     found, table = TableClauses(), parse_definition(sql, tree.CreateTable)
     if isinstance(table, tree.Unknown):
         return found
+    found.options = table.options
     names = {column.name.folded: column.name.text for column in table.columns}
     inline = [([column.name.text], each) for column in table.columns for each in column.constraints]
     for owner, clause in inline + [([], each) for each in table.constraints]:

@@ -103,6 +103,15 @@ def test_clauses_survive(fk_server: str, level: str) -> None:
         assert run("SELECT count(*) FROM bill").scalar() == 0
 
 
+def test_table_options_survive(engine: sa.Engine) -> None:
+    with engine.begin() as connection:
+        run = connection.exec_driver_sql
+        run("CREATE TABLE bill (code TEXT PRIMARY KEY, old INTEGER) STRICT, WITHOUT ROWID")
+        with batch(connection) as operations:
+            operations.drop_column("old")
+        assert run("SELECT wr, strict FROM pragma_table_list WHERE name = 'bill'").all() == [(1, 1)]
+
+
 @pytest.mark.every_case
 @pytest.mark.parametrize(
     ("column", "ddl", "loss"),
