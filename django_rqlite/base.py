@@ -308,7 +308,7 @@ class DatabaseWrapper(SQLiteWrapper):
         # Tests often expect consecutive primary keys. A key reservation would survive the TestCase
         # rollback and leave a gap.
         in_test_case = bool(self.atomic_blocks) and self.atomic_blocks[0]._from_testcase
-        hooks.set_gapless_keys(self.connection, in_test_case or self.creation.is_creating)
+        hooks.set_gapless_keys(self.connection, in_test_case or self.creation.is_migrating)
         cursor = Cursor(self.connection)
         cursor.before_statement = self._begin_internal_atomic
         return hooks.enable_streaming(cursor) if name else cursor

@@ -41,18 +41,8 @@ class DatabaseCreation(BaseDatabaseCreation):
         self._replaced: list[dict[str, Any]] = []
         # The original, non-test settings.
         self._real: dict[str, Any] = {}
-        self.is_creating = False
-
-    def create_test_db(self, *arguments: Any, **options: Any) -> Any:
-        """Create the test database and return its name.
-
-        Rows inserted by data migrations get consecutive primary keys, as on SQLite.
-        """
-        self.is_creating = True
-        try:
-            return super().create_test_db(*arguments, **options)
-        finally:
-            self.is_creating = False
+        # Whether `migrate` is running on a test database.
+        self.is_migrating = False
 
     def _get_test_db_name(self) -> str:
         settings_dict = self.connection.settings_dict

@@ -35,9 +35,10 @@ _django_handle = Command.handle
 
 @wraps(_django_handle)
 def _handle(command: Command, *args: Any, **options: Any) -> Any:
-    if not _needs_lock(options):
-        return _django_handle(command, *args, **options)
     connection = connections[options["database"]]
+    if not _needs_lock(options):
+        with _consecutive_keys_in_tests(connection):
+            return _django_handle(command, *args, **options)
     with _fresh_reads(connection), _lock(connection):
         known = set(MigrationRecorder(connection).applied_migrations())
         with connection.execute_wrapper(partial(_record_once, known)):
@@ -71,6 +72,22 @@ def _needs_lock(options: Mapping[str, Any]) -> bool:
 
 def _address(connection: Any) -> object:
     return [connection.settings_dict[key] for key in ("HOST", "PORT", "NAME")]
+
+
+@contextmanager
+def _consecutive_keys_in_tests(connection: Any) -> Iterator[None]:
+    """Give the initial data of a test database consecutive primary keys, as on SQLite."""
+    creation = connection.creation
+    if not (
+        isinstance(creation, DatabaseCreation) and connection.settings_dict["TEST"].get(RUNNING)
+    ):
+        yield
+        return
+    was_migrating, creation.is_migrating = creation.is_migrating, True
+    try:
+        yield
+    finally:
+        creation.is_migrating = was_migrating
 
 
 @contextmanager
