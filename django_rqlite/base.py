@@ -138,7 +138,11 @@ def _with_question_marks(query: str, params: Parameters) -> str:
 
 @dataclass(frozen=True)
 class ServerInfo:
-    """A server's SQLite version, usable functions (lowercase) and foreign key enforcement."""
+    """The capabilities of a server.
+
+    `version` is its SQLite version, `functions` holds the lowercase names of its usable SQL
+    functions, and `foreign_keys` tells whether it enforces foreign keys.
+    """
 
     version: tuple[int, ...]
     functions: UsableFunctions
@@ -175,7 +179,8 @@ def _load_server(
 def _needs_ping(connection: pyrqlite.Connection) -> bool:
     """Return whether a new connection must ping the cluster.
 
-    Health checks expect connecting to fail when the cluster is down.
+    Health checks assume that opening a connection fails if the cluster is down. The ping is skipped
+    if the cluster responded recently, or if reads work without it.
     """
     options = connection.options
     allows_stale = options.freshness is not None or (options.level or "").lower() == "none"

@@ -117,10 +117,11 @@ class SQLCompiler(compiler.SQLCompiler):
         return template
 
     def _correlated(self, template: str, node: Any) -> str:
-        """Wrap `template` in a no-op reference to a column of this query.
+        """Wrap `template` in a CASE that refers to a column of this query but has no effect.
 
-        This makes any enclosing subquery correlated. SQLite evaluates an uncorrelated subquery only
-        once, and an aggregate inside it would not see the outer query's rows.
+        The reference makes any subquery around the template correlated. Otherwise, SQLite would
+        evaluate the subquery only once, and an aggregate inside it would not see the outer query's
+        rows.
         """
         query = self.query
         if query.model is None:  # a query without a table has only one row
@@ -157,7 +158,11 @@ class SQLDeleteCompiler(compiler.SQLDeleteCompiler, SQLCompiler):
     is_write = True
 
     def as_sql(self) -> Any:
-        """Compile the DELETE, or raise NotSupportedError if it needs an unenforced ON DELETE."""
+        """Compile the DELETE.
+
+        Raises NotSupportedError if a related model relies on a database-level ON DELETE action and
+        the server does not enforce foreign keys.
+        """
         if not self.connection.server.foreign_keys:
             for relation in get_candidate_relations_to_delete(self.query.get_meta()):
                 if hasattr(relation.on_delete, "on_delete_sql") and self._has_table(relation):

@@ -24,7 +24,10 @@ _MIN_ROWS = 50
 
 
 def passes_quick_check(wrapper: Any) -> bool:
-    """Return True if no foreign key is violated, or False if the full check is needed."""
+    """Return whether the two cheap checks show that no foreign key is violated.
+
+    If the result is False, the caller must run the full check.
+    """
     query = _orphan_query(wrapper.connection)
     if query is None:
         return False

@@ -188,7 +188,10 @@ class DatabaseCreation(BaseDatabaseCreation):
 
 
 def _locations(settings_dict: Mapping[str, Any]) -> set[object]:
-    """Return the node addresses or file path in the settings, or an empty set if in memory."""
+    """Return the node addresses or the file path that the settings point to.
+
+    The set is empty for an in-memory database.
+    """
     params = connection_parameters(settings_dict)
     options = Options(**{key: params[key] for key in ("target", "host", "port") if key in params})
     if not options.is_embedded:

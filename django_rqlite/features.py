@@ -67,7 +67,10 @@ class DatabaseFeatures(SQLiteFeatures):
 
     @property
     def supports_on_delete_db_cascade(self) -> bool:
-        """Whether the server enforces ON DELETE. If not, Django reports fields.E324 for its use."""
+        """Whether the server enforces ON DELETE actions.
+
+        If it does not, Django reports fields.E324 for each field that relies on such an action.
+        """
         return bool(self.connection.server.foreign_keys)
 
     supports_on_delete_db_null = supports_on_delete_db_default = supports_on_delete_db_cascade

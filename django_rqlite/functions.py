@@ -175,7 +175,10 @@ def _variance(divisor: str, root: bool) -> tuple[FunctionTemplate, ...]:
 
 
 def _bitwise(of_bit: str) -> tuple[FunctionTemplate, ...]:
-    """Return a bitwise aggregate template that applies `of_bit` to each of the 64 bits."""
+    """Return the template for a bitwise aggregate, computed separately for each of the 64 bits.
+
+    `of_bit` is the SQL that aggregates one bit, such as `min({})` for BIT_AND.
+    """
     bits = "|".join(f"({of_bit.format(f'value>>{place}&1')}<<{place})" for place in range(64))
     return (
         FunctionTemplate(
@@ -298,8 +301,8 @@ def _has_all(functions: Container[str], template: FunctionTemplate) -> bool:
 def template_of(name: str, functions: Container[str], *, loops: bool = True) -> str:
     """Return the first SQL template for `name` that the server's `functions` support.
 
-    If `loops` is false, skip recursive templates. REVERSE then needs `reverse_without_loop`
-    instead. Raises NotSupportedError if no template is usable.
+    Raises NotSupportedError if no template is usable. If `loops` is false, recursive templates are
+    skipped, so the caller must use `reverse_without_loop` for REVERSE.
     """
     for template in TEMPLATES[name]:
         if _has_all(functions, template) and (loops or not template.has_loop):

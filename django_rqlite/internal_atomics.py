@@ -32,9 +32,9 @@ _SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
 
 
 class InternalAtomic(enum.Enum):
-    """The kind of a Django-internal outermost atomic block.
+    """The purpose of an outermost atomic block that Django opened internally.
 
-    Its transaction begins lazily, so an empty block costs nothing.
+    The block's transaction begins only when a statement needs it, so an empty block costs nothing.
     """
 
     WRITES = enum.auto()
@@ -70,9 +70,10 @@ def internal_atomic() -> InternalAtomic | None:
 
 
 def _creates_plainly(queryset: Any) -> bool:
-    """Return whether `create()` runs no overridden methods or signal handlers.
+    """Return whether `create()` runs only Django's own code.
 
-    Such code might read from the database, or act on a row whose commit later fails.
+    An overridden method or a signal handler might read from the database, or act on a row whose
+    commit later fails.
     """
     model = queryset.model
     return (

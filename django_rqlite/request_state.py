@@ -24,7 +24,10 @@ _PERMISSION_CACHES = ("_perm_cache", "_user_perm_cache", "_group_perm_cache")
 
 
 class RequestState:
-    """A snapshot of the requests and class-based views in `arguments` before the first attempt."""
+    """A snapshot of a view's request, taken before the first attempt.
+
+    It covers every request and class-based view found in `arguments`.
+    """
 
     def __init__(self, arguments: Iterable[object]) -> None:
         holders = _holders(arguments)
@@ -193,7 +196,10 @@ def _reloaded(instance: Model) -> Model:
 
 
 def _recorded_body(request: HttpRequest) -> Any:
-    """Make the request's body stream rewindable and return it, or None if no stream is open."""
+    """Make the request's body stream rewindable, and return the new stream.
+
+    Return None if the request has no open stream.
+    """
     stream = vars(request).get("_stream")
     if stream is None or getattr(stream, "closed", False):
         return None

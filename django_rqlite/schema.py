@@ -82,7 +82,11 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
                 yield
 
     def execute(self, sql: Any, params: Any = ()) -> None:
-        """Run a statement. In index DDL and table rebuilds without parameters, `%` is literal."""
+        """Run a statement.
+
+        If the statement has no parameters and is index DDL or part of a table rebuild, `%` is
+        treated as a literal character rather than a placeholder.
+        """
         is_complete = isinstance(sql, Statement) or self._is_rebuilding
         super().execute(sql, None if is_complete and not params else params)
 

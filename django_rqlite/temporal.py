@@ -57,7 +57,10 @@ _FRACTION = "CAST(CAST('0'||substr({v},{point}) AS REAL)*1000000+0.0001 AS INTEG
 
 
 class Zones(NamedTuple):
-    """The names of the target (`shown`) and stored time zones. None disables conversion."""
+    """The names of the time zones to convert from (`stored`) and to (`shown`).
+
+    If either name is None, values are not converted.
+    """
 
     shown: str | None
     stored: str | None
@@ -133,7 +136,10 @@ def _over(sql: str, params: tuple[object, ...], body: str) -> Sql:
 
 
 def _localized(sql: str, params: tuple[object, ...], body: str, zones: Zones) -> Sql:
-    """Replace `{x}` in `body` with the operand, in whole seconds and in the target time zone."""
+    """Return `body` with `{x}` replaced by the datetime expression `sql`.
+
+    The datetime is truncated to whole seconds and converted to the time zone `zones.shown`.
+    """
     *steps, last = _steps(zones) or (None,)
     for step in steps:
         moved = f"strftime('%%Y-%%m-%%d %%H:%%M:%%S',substr({_VALUE},1,19),{step})"

@@ -239,7 +239,11 @@ def _shortened(moments: list[int], offsets: list[int], rule: DstRule) -> Zone:
 def _is_of_rule(
     rule: DstRule, expected: list[int], moments: Sequence[int], offsets: Sequence[int]
 ) -> bool:
-    """Return whether `rule` predicts the later transition and the offset before it."""
+    """Return whether `rule` makes the second of two consecutive transitions redundant.
+
+    The rule must give the same offsets before and after that transition, and must have no
+    transition of its own between the two. `expected` lists the rule's transition times.
+    """
     between = expected[
         bisect.bisect_right(expected, moments[0]) : bisect.bisect_left(expected, moments[1])
     ]

@@ -139,7 +139,10 @@ class BaseCursor(Generic[R]):
         return options_of_call
 
     def _with_streams(self) -> Self:
-        """Make the fetch methods stream future results, as ORMs require. Return this cursor."""
+        """Enable streaming for this cursor's later queries, and return the cursor.
+
+        The rows are still read with the fetch methods, as ORMs require.
+        """
         self._defaults = self._defaults.replace(batch_rows=BATCH_ROWS)
         return self
 
@@ -245,7 +248,10 @@ class BaseCursor(Generic[R]):
 
     @property
     def rownumber(self) -> int | None:
-        """The zero-based index of the next row. None for a stream or without a result set."""
+        """The zero-based index of the next row.
+
+        It is None if there is no result set or if the result is being streamed.
+        """
         return None if self._rows is None or self._batches else self._position
 
     # Without a row factory the return type is Any, as in `sqlite3`, because applications often use
@@ -373,7 +379,11 @@ class BaseCursor(Generic[R]):
             batches.advance()
 
     def _wait_for_batch(self, batches: Batches) -> None:
-        """Fetch a page for the next batch. Cursors that can block override this method."""
+        """Wait until the stream's next batch is available.
+
+        This default raises ProgrammingError. The synchronous cursor overrides it, because it can
+        block.
+        """
         raise ProgrammingError(
             "cannot fetch from a streaming cursor: iterate over the stream instead"
         )
@@ -399,7 +409,10 @@ class BaseCursor(Generic[R]):
         return self._rows
 
     def _show(self, cursor_result: CursorResult) -> None:
-        """Store the result of `execute`. As in `sqlite3`, no other method sets `lastrowid`."""
+        """Store the result of `execute`.
+
+        With the `sqlite3` interface, also update `lastrowid`, which only `execute` may change.
+        """
         if self._compatibility.connection_lastrowid and not self._connection.closed:
             state = self._connection._session.state
             self._rowid, self._state = cursor_result.pending_rowid or cursor_result.lastrowid, None
@@ -437,7 +450,7 @@ class BaseCursor(Generic[R]):
         )
 
     def _converters(self) -> Sequence[Converter | None]:
-        """Return the converter of each column, or None."""
+        """Return each column's converter, with None for a column that has no converter."""
         return [converter_for(*column, self._detect_types) for column in self._columns or ()]
 
     def _with_strings(self, rows: list[Any]) -> list[Any]:

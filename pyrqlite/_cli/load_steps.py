@@ -156,7 +156,11 @@ def _may_send(connection: Connection, source: SourceFile, options: argparse.Name
 def _send(
     connection: Connection, source: SourceFile, timeout: float | None, *, is_boot: bool
 ) -> bool:
-    """Upload the file. Return False if the outcome is unknown and needs a comparison."""
+    """Upload the file, and return whether the server confirmed the load.
+
+    If the result is False, the outcome is unknown and the caller must compare the cluster with the
+    file.
+    """
     with step("Sending, then waiting for the nodes") as progress:
         upload = FileUpload(source, progress)
         try:
@@ -208,7 +212,10 @@ def _wait_for_leader(connection: Connection, timeout: float | None) -> None:
     reraise=True,
 )
 def _read_cluster(connection: Connection) -> Contents:
-    """Checksum a backup of the leader, retrying because a busy node may truncate the backup."""
+    """Download a backup from the leader, and return the checksums of its contents.
+
+    The download is retried on failure, because a busy node may truncate the backup.
+    """
     with temporary_file() as copy:
         with step("Reading the cluster") as progress:
             connection.admin.backup(copy, progress=progress)

@@ -22,7 +22,7 @@ _of_parent: list[ConnectionSandbox] = []
 
 
 def state_of(session: EngineSession) -> ClientState:
-    """Return the session's client objects as a `ClientState` rather than the narrower protocol."""
+    """Return the session's client objects, cast to their concrete type."""
     return cast("ClientState", session.client_state())
 
 

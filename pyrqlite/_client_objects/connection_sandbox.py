@@ -162,8 +162,9 @@ class ConnectionSandbox(Sandbox):
     ) -> Iterator[None]:
         """Create empty copies of the named cluster tables and views for the duration of the block.
 
-        If `for_writes` is true, also create the tables that their triggers and foreign keys use.
-        Changes made in the block are rolled back, unless `keeps` is true and no error occurs.
+        If `for_writes` is true, also create the tables that their triggers and foreign keys use. By
+        default, changes made in the block are rolled back. If `keeps` is true and the block
+        succeeds, changes to private tables are kept.
         """
         was_open, self.copy = self.sqlite.in_transaction, SchemaCopy(self.sqlite)
         self._ask("SAVEPOINT statement")
@@ -248,7 +249,10 @@ class ConnectionSandbox(Sandbox):
             self.sqlite.pragma("ignore_check_constraints", False)
 
     def load_statistics(self, statistics: Statistics, tables: Iterable[str]) -> None:
-        """Copy planner statistics so that ties sort as on the server. Use inside `with_tables`."""
+        """Load the server's query planner statistics. Call this inside `with_tables`.
+
+        The statistics affect the query plan, and therefore the order of rows that sort equally.
+        """
         self._ask(_LOAD_STATISTICS)
         has_stat4 = self.sqlite.table_exists("main", "sqlite_stat4")
         for name in {*map(fold, tables)}:

@@ -305,9 +305,10 @@ class _ClientRun:
             yield
 
     def _set_rowid(self, sandbox: ConnectionSandbox, statement: Statement) -> None:
-        """Give the sandbox the connection's last_insert_rowid(), if the statement may read it.
+        """Set the sandbox's last_insert_rowid() before a statement runs.
 
-        Otherwise set it to NO_ROWID, so that any insert can be detected.
+        If the statement may read the value, use the connection's value. Otherwise use NO_ROWID, so
+        that any insert can be detected.
         """
         rowid = self._session.state.last_insert_rowid if statement.calls_state else NO_ROWID
         if rowid is None:
@@ -473,9 +474,10 @@ class _ClientRun:
     def _source_on_server(
         self, write: Statement, rows: Rows, placement: Placement, schema: Schema | None
     ) -> Flow[CursorResult | None]:
-        """Run the SELECT part of an INSERT or CREATE TABLE AS on the server, or return None.
+        """Run the SELECT part of an INSERT or CREATE TABLE AS on the server, and return its result.
 
-        This avoids the limits on fetching rows into the sandbox.
+        This avoids the limits on fetching rows into the sandbox. Return None if the SELECT cannot
+        be run separately on the server.
         """
         match write.tree:
             case (

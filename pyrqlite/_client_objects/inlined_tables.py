@@ -95,7 +95,10 @@ def inline_tables(
 
 
 def _scanned_columns(root: tree.Query) -> set[str]:
-    """Return the columns in range or OR joins, for which SQLite builds no automatic index."""
+    """Return the names of the columns that may be joined by a range comparison or by OR.
+
+    SQLite builds no automatic index for such a join.
+    """
     names: set[str] = set()
     for node in root.walk(tree.Expression):
         if isinstance(node, tree.Between) or (

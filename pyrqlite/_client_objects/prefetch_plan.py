@@ -249,7 +249,7 @@ class _QueryScans(Scans):
             raise NeedsServer("the driver cannot parse the statement")
 
     def _check_rowids(self, node: tree.AstNode, fired_on: Table | None) -> None:
-        """Allow implicit rowids: all rows of the cluster are fetched with the server's rowids."""
+        """Skip the check for implicit rowids, because fetched rows keep their server rowids."""
 
     def _add_condition(
         self, source: ScopeEntry, where: tree.Expression | None, scope: Scope

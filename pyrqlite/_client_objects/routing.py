@@ -32,7 +32,11 @@ _OF_CONNECTION = (PragmaKind.CONNECTION, PragmaKind.TRANSACTION)
 
 
 def schema_of(session: EngineSession, *, is_confirmed: bool = False) -> Flow[Schema]:
-    """Return the schema for the next statement, revalidating the cache if `is_confirmed`."""
+    """Return the schema that the next statement will see.
+
+    If `is_confirmed` is true, the cached schema is first revalidated, unless the open transaction
+    has changed the schema.
+    """
     if is_confirmed and not has_own_ddl(session):
         session.database.schema_cache.mark_possibly_stale()
     schema = yield from schema_if_allowed(session)
@@ -99,7 +103,7 @@ def client_cause(
 
 
 def _refuse_broken_link(session: EngineSession, statement: Statement, placement: Placement) -> None:
-    """Raise NotSupportedError if DDL would leave a TEMP object unable to read a cluster table."""
+    """Reject DDL after which a TEMP object could not read the cluster table that it uses."""
     match statement.tree:
         case tree.AlterTable(action="RENAME TO") if "legacy_alter_table" in session.state.settings:
             return  # in legacy mode, SQLite does not update views either
@@ -159,7 +163,10 @@ def operations_of(queries: Iterable[tree.AstNode], schema: Schema | None) -> set
 
 
 def operations_of_columns(queries: Iterable[tree.AstNode], schema: Schema | None) -> set[str]:
-    """Return the functions and collations in the queried tables' COLLATE and GENERATED clauses."""
+    """Return the functions and collations that the queried tables' definitions depend on.
+
+    Only COLLATE clauses and generated columns are considered.
+    """
     if schema is None:
         return set()
     names = {name for node in _with_views(queries, schema) for name in names_in(node)}

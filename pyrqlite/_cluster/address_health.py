@@ -53,7 +53,7 @@ class AddressHealth:
         )
 
     def record_leader(self, response: Response) -> None:
-        """Record the leader that served this response, or that it redirects to."""
+        """Record the leader that a response names, as the serving node or as a redirect target."""
         is_served = response.status == 200  # the common case, inlined for speed
         if name := response.headers.get(_SERVED_BY, "") if is_served else leader_name(response):
             self.leaders[name] = self.served_at = time.monotonic()
@@ -75,7 +75,11 @@ class AddressHealth:
 
 
 def leader_name(response: Response) -> str | None:
-    """Return the leader's Raft address if the request was forwarded, else its HTTP address."""
+    """Return the leader's address as given in a response.
+
+    A redirect gives the leader's HTTP address, and the response to a forwarded request gives its
+    Raft address.
+    """
     if response.status == 301:
         with suppress(ValueError):
             return node_from_url(response.headers.get("location", "") or "").netloc

@@ -87,7 +87,7 @@ class Cluster:
         with_lock(self)
 
     def current_names(self) -> PinnedAddresses | None:
-        """Return `names`, first waiting for any `move` that another thread is running."""
+        """Return the pinned addresses, after waiting for any cluster switch in another thread."""
         with self._lock:
             return self.names
 

@@ -305,7 +305,11 @@ class PinnedAddresses:
     def _judge(
         self, new: list[ResolvedNode]
     ) -> Flow[tuple[dict[ResolvedNode, Verdict], set[Node]]]:
-        """Return a verdict for each responding `new` target, and the responding known nodes."""
+        """Decide whether each `new` target belongs to this cluster.
+
+        Return the verdicts for the targets that responded, and the set of known nodes that
+        responded.
+        """
         found = yield from self._query_peers(new)
         witnesses = {
             target: peer_status for target, peer_status in found.items() if target not in new

@@ -142,7 +142,10 @@ def classify_response(
 
 
 def is_backend_down(response: Response) -> bool:
-    """Return whether a proxy reports an unreachable node. A 504 may just be a slow query."""
+    """Return whether the response comes from a proxy that could not reach the node.
+
+    Status 504 does not count, because a slow query can also cause it.
+    """
     return (
         response.status in (502, 503)
         and not response.headers.get("x-rqlite-version", "")

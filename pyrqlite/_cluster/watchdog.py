@@ -135,7 +135,10 @@ class Watchdog:
         return round_result.ended - self._silent_since
 
     def _is_lossy(self) -> bool:
-        """Return whether the address has dropped heartbeats since just before the request."""
+        """Return whether the address recently lost some, but not all, heartbeats of a round.
+
+        Losses count from GRACE_SECONDS before the request was sent.
+        """
         return self.health.lossy_at > self.sent_at - GRACE_SECONDS
 
     def _may_give_up(self, grace: float = GRACE_SECONDS) -> bool:
@@ -193,7 +196,8 @@ class Watchdog:
     def _check_leader(self, redirected: int, forwarded: int) -> Flow[list[Response]]:
         """Send trivial reads, record the leader that they report, and return the responses.
 
-        `redirected` and `forwarded` are the numbers of reads to send in each mode.
+        `redirected` is the number of reads that ask a follower for a redirect, and `forwarded` is
+        the number of reads that a follower forwards to the leader.
         """
         reads = [_REDIRECTED_READ] * redirected + [_FORWARDED_READ] * forwarded
         outcomes = [each.outcome for each in (yield from self._send_all(reads, SECONDS))]

@@ -268,7 +268,10 @@ class GroupQueues:
         self._start_flusher(flusher)
 
     def _hand_over(self, key: Hashable, queue: _Queue) -> NextGroup | None:
-        """Pass ownership to the waiting members. Return the argument for `_start_flusher`."""
+        """Pass ownership of the queue to a single waiting member or to a new flusher.
+
+        The caller must pass the result to `_start_flusher`. It is None if no flusher is needed.
+        """
         if not queue.waiting:
             del self._queues[key]
             return None

@@ -76,7 +76,10 @@ def _status(options: argparse.Namespace) -> None:
 
 
 def _first_node(connection: Connection) -> str | None:
-    """Return the first node in the URL, for commands that must not fail over."""
+    """Return the first node in the URL, or None for an embedded database.
+
+    Commands use this to address one specific node, without failing over to another node.
+    """
     options = connection._session.options
     return None if options.is_embedded else str(options.nodes()[0])
 

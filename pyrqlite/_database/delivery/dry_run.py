@@ -46,7 +46,11 @@ _KEEP_IN_MEMORY = "PRAGMA cache_spill = 16384"
 
 
 class DryRun(NamedTuple):
-    """The version clock at the start of a dry run, and the results of the statements that ran."""
+    """The result of a dry run.
+
+    `clock` holds the version clock as read before the statements ran. `results` has one entry for
+    each statement that ran.
+    """
 
     clock: WireResult  # result of the CLOCK query
     results: Sequence[WireResult]

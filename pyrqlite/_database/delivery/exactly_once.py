@@ -166,9 +166,10 @@ def send_write(
 
 
 def _prepare_tables(session: Session, is_queued: bool) -> Flow[bool]:
-    """Renew the idempotency key generation, or prepare the database for a queued write.
+    """Set up the system tables for a write. Return whether a request to create them was sent.
 
-    Return whether the statements that create the system tables were sent.
+    For an ordinary write, this also renews the idempotency key generation. For a queued write, it
+    stores and checks the database name.
     """
     database = session.database
     if not is_queued:
@@ -250,10 +251,10 @@ def _final_result(
 
 
 def _raise_disk_error(session: Session, outcome: _Outcome) -> Flow[None]:
-    """Raise OutcomeUnknownError if the leader logged a write but hit a disk error applying it.
+    """Raise OutcomeUnknownError if the leader hit a disk error while applying a write.
 
-    Only the other nodes have stored the idempotency key, so the key cannot reveal the outcome and
-    must not be reused.
+    The write is in the Raft log, so other nodes may have applied it. The leader has not stored the
+    idempotency key, so the key cannot reveal the outcome and must not be reused.
     """
     error = first_error(outcome) if isinstance(outcome, list) else outcome
     if isinstance(error, Error) and is_disk_error(str(error)) and not session.options.is_embedded:
@@ -320,7 +321,10 @@ class _MissingTableError(Exception):
 
 
 class _NodeFailedError(Exception):
-    """A bookkeeping statement failed on the leader, e.g. by timeout, but may succeed elsewhere."""
+    """A bookkeeping statement failed on the leader, but may succeed on other nodes.
+
+    A timeout is one possible cause.
+    """
 
     def __init__(self, error: Error) -> None:
         super().__init__(str(error))

@@ -60,7 +60,7 @@ def _written_alone(schema: Schema) -> frozenset[ConflictRange]:
     """Return the conflict ranges that exclude a write from group commit.
 
     They identify DDL, writes to unknown tables and writes to virtual tables. A group commit uses
-    savepoints, which can change a virtual table's row counts.
+    savepoints, which can change the `rowcount` reported for a write to a virtual table.
     """
     virtual = [name for name, table in schema.tables.items() if table.kind == "virtual"]
     return frozenset({WRITES_ALL, SCHEMA, *map(ConflictRange.whole_table, virtual)})
@@ -174,7 +174,10 @@ class WriteRequest:
         )
 
     def results_in(self, batch_result: BatchResult) -> list[WireResult]:
-        """Strip the results of the `_head_of` statements. If one failed, return only its error."""
+        """Return the response's results without those of the opening statements (`_head_of`).
+
+        If an opening statement failed, return only its result, which holds the error.
+        """
         results, head = batch_result.results, self._head
         if self._chain is not None:
             results = self._chain.results(results)
@@ -223,10 +226,10 @@ class WriteRequest:
         return ["; ".join(opening), *self.wire_statements, version_bump, *later]
 
     def response_of(self, results: list[dict[str, Any]], now: int) -> dict[str, Any] | None:
-        """Convert this write's group commit results to the response for a standalone request.
+        """Build the response that this write would have received if it had been sent alone.
 
-        `now` is the timestamp assigned to the write. Return None if the write did not run and must
-        be resent separately.
+        `results` is this write's part of the group commit response, and `now` is the timestamp
+        assigned to the write. Return None if the write did not run and must be resent separately.
         """
         opening, *own, commit = results
         if "error" in opening:
