@@ -74,7 +74,10 @@ class _Barrier:
         self.thread = threading.get_ident()
 
     def close(self) -> bool:
-        """Acquire the lock, waiting longer if its thread is importing. Return False on timeout."""
+        """Acquire the lock, and return False if that times out.
+
+        The timeout is extended while the thread that owns the barrier is importing a module.
+        """
         end = time.perf_counter() + _IMPORT_SECONDS
         while not self.lock.acquire(timeout=self.seconds):
             frame = sys._current_frames().get(self.thread)

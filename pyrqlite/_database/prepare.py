@@ -43,7 +43,10 @@ _MIXED_REALS = (
 
 
 class PlainRow(tuple[Value, ...]):
-    """Parameters that need no encoding: 64-bit integers, short ASCII strings without `'`, None."""
+    """A parameter set that can be sent without encoding.
+
+    Each value is None, a 64-bit integer, or a short ASCII string that contains no single quote.
+    """
 
     __slots__ = ()
 
@@ -173,7 +176,11 @@ def _needs_freezing(plan: Plan, constant: bool) -> bool:
 def _freeze_calls(
     session: Session, plan: Plan, completed: Plan, rows: Rows, state: ConnectionValues | None
 ) -> tuple[Statement, Rows]:
-    """Return the `completed` statement and its parameters with volatile calls frozen."""
+    """Replace the volatile calls in `completed` with constants.
+
+    `completed` is `plan` with its volatile DEFAULTs written out. Return the new statement and its
+    parameters.
+    """
     statement, calls = plan.statement, plan.constants.calls
     sources = context(session, plan.schema)
     if state is not None:

@@ -169,7 +169,11 @@ def _statistics_in(results: Sequence[WireResult], known: Statistics | None) -> S
 
 
 def _load_and_renew(session: Session, level: str = "strong") -> Flow[DatabaseError | None]:
-    """Load the schema and renew outdated triggers. Return the error if that is not possible."""
+    """Load the schema and renew outdated triggers.
+
+    Return None on success. If access is denied or the renewal fails, return the error instead of
+    raising it.
+    """
     try:
         for _ in range(_MAX_RENEWALS):
             if not (renewal := (yield from _load(session, level))):

@@ -1,5 +1,7 @@
 """Non-blocking locks, for SKIP LOCKED, NOWAIT and `lock(name, wait=False)`.
 
+An attempt to take such a lock follows these rules:
+
 rule                                             without it
 
 Read the queue first, and write only if a lock   Every failed attempt would cost a Raft entry.
@@ -45,7 +47,10 @@ def try_name(session: Session, lock: Lock, name: str) -> Flow[bool]:
 
 
 class Holders:
-    """A snapshot of the lock queue, divided into the tickets of `lock` and all other tickets."""
+    """A snapshot of the server's lock queue, showing who holds or awaits each lock name.
+
+    It separates the caller's own tickets, which belong to `lock`, from other transactions' tickets.
+    """
 
     def __init__(
         self, session: Session, lock: Lock, seen: WireResult, *, are_rows: bool = True
@@ -78,7 +83,9 @@ class Holders:
     def take_first(
         self, names: Sequence[str], maximum: int, conflict_ranges: Iterable[str] = ()
     ) -> Flow[list[str] | None]:
-        """Lock and return up to `maximum` free names, or None if the caller must reread the queue.
+        """Lock up to `maximum` of the `names` that are free, and return them.
+
+        Return None if the snapshot may be out of date. The caller must then reread the queue.
 
         Also take shared locks on `conflict_ranges`, waiting for any exclusive holders. Raises the
         same errors as `Lock.acquire`.

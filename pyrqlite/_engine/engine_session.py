@@ -29,7 +29,10 @@ class OpenStream(Protocol):
     """A paginated stream, whose unread rows could be changed by a write on the same connection."""
 
     def may_see(self, rw_sets: ReadWriteSets | None) -> bool:
-        """Return whether a write may affect unread pages. None means a write to any table."""
+        """Return whether a write with these `rw_sets` may affect the stream's unread pages.
+
+        Pass None if the write may change any table.
+        """
 
     def store(self) -> Flow[None]:
         """Fetch all remaining rows into a temporary file."""
@@ -100,7 +103,10 @@ class EngineSession(Session):
         return self.client
 
     def may_need_client(self, statement: Statement, options: CallOptions) -> Flow[bool]:
-        """Return whether a statement may use client objects, which prevents batching and paging."""
+        """Return whether a statement may use client objects.
+
+        Such a statement cannot be sent as part of a script's request, or read in pages.
+        """
         if self.client is None or statement.is_temporary:
             return statement.is_temporary
         return (yield from self.client.may_need(self, statement, options))

@@ -262,7 +262,10 @@ def _in_hidden_transaction(
 
 
 def _has_random_rows(session: EngineSession, statement: Statement, options: CallOptions) -> bool:
-    """Return whether a write must be split, in a transaction, to get a random value per row."""
+    """Return whether a write needs a separate random value for each row.
+
+    Such a write has to be split up and run in a transaction. Queued writes are never split.
+    """
     split = WritePlan.of(statement, session.database.schema_cache.schema).split
     return split is not None and split.is_random and not options.queue
 
@@ -371,7 +374,10 @@ def _by_kind(
 
 
 def _calls_writing_function(query: Statement) -> bool:
-    """Return whether a query may call a function that writes, ignoring CTEs with the same name."""
+    """Return whether a query may call a function that writes.
+
+    This checks the parse tree, so a CTE that is named like such a function does not count.
+    """
     calls = query.tree.walk(tree.FunctionCall)
     return query.tree.has(tree.Unknown) or any(is_writing_function(call.function) for call in calls)
 

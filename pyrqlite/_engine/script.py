@@ -201,7 +201,10 @@ def _apply(
 
 
 def _switches_keys(session: EngineSession, earlier: Sequence[Statement], value: str) -> Flow[bool]:
-    """Return whether `PRAGMA foreign_keys = value` differs from the setting used by `earlier`."""
+    """Return whether `PRAGMA foreign_keys = value` would switch enforcement on or off.
+
+    The value is compared with the setting that the `earlier` statements run with.
+    """
     schema = yield from current_schema(session)
     if schema is not None and not schema.enforces_foreign_keys:
         return False
@@ -427,7 +430,10 @@ def _recurses(settings: Set[str], earlier: set[bool]) -> bool:
 def _plan_with_keys(
     statement: Statement, schema: Schema | None, *, is_after_ddl: bool
 ) -> ReadPlan | WritePlan:
-    """Plan a statement. An INSERT avoids reserved keys, unless earlier DDL has released them."""
+    """Plan a statement, making an INSERT choose keys above all reserved ranges.
+
+    This is unnecessary after DDL in the same script, because DDL releases the reservations.
+    """
     if statement.kind is not StatementKind.WRITE or is_after_ddl:
         return plan(statement, schema)
     return with_next_key_in_text(WritePlan.of(statement, schema))

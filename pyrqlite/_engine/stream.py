@@ -128,7 +128,10 @@ class Batches:
         return ScratchFile()
 
     def peek(self) -> Rows:
-        """Return the next batch without consuming it. Empty at the end, or if `needs_page`."""
+        """Return the next batch without consuming it.
+
+        The batch is empty if the stream has ended or the next page has yet to be fetched.
+        """
         with self._lock:
             self.check()
             if not self._next:
@@ -151,7 +154,10 @@ class Batches:
         return self._pager is not None and not self._pager.is_done
 
     def may_see(self, write: ReadWriteSets | None) -> bool:
-        """Return whether `write` may affect unread pages. None means a write to any table."""
+        """Return whether `write` may affect the stream's unread pages.
+
+        Pass None if the write may change any table.
+        """
         if self._pager is None or self._pager.is_done:
             return False
         own = self._pager.rw_sets
@@ -296,7 +302,10 @@ class _NullKey(Exception):
 
 
 class _Pager:
-    """Fetches successive pages, within the first page's transaction while that remains open."""
+    """Fetches the pages of a query one after another.
+
+    If the first page was read in a transaction, later pages use that transaction until it ends.
+    """
 
     def __init__(
         self,
@@ -366,7 +375,10 @@ class _Pager:
         return read(session, page.bind(), self._options)
 
     def _has_passed_end(self) -> bool:
-        """Return whether the stream has reached its initial last key, so only new rows remain."""
+        """Return whether the stream has reached the key that was last when paging began.
+
+        Any rows beyond that key are new.
+        """
         key, end = ([(_RANKS.get(type(v), 0), v) for v in each] for each in (self._key, self._end))
         return bool(end) and (key <= end if self._pages.is_descending else key >= end)
 

@@ -1,7 +1,8 @@
-"""The `sqlite3` C classes, used as bases so that `isinstance` and `sqlite3.Row` accept ours.
+"""The C classes of `sqlite3`, from which the driver's connections and cursors inherit.
 
-The C code requires its fields to be initialized. It must never execute an application's statement,
-because the statement would not reach the cluster.
+Inheriting lets the driver's objects pass `isinstance` checks and work with `sqlite3.Row`. The C
+base must be initialized, but it must never execute an application's statement, because the
+statement would not reach the cluster.
 """
 
 from __future__ import annotations

@@ -40,7 +40,10 @@ class _Scratch(StandardConnection):
 
 
 class _Describer:
-    """An empty database that backs the C base of every cursor and only allows `describe`."""
+    """An empty in-memory database, used to initialize the C base class of every cursor.
+
+    Its authorizer denies all statements except the query that `describe` runs.
+    """
 
     _lock: Any
 

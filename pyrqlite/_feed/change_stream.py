@@ -146,7 +146,10 @@ class FeedReader:
         raise OperationalError("the schema changes too often to read the feed: try again later")
 
     def _skip_other_tables(self, session: Session) -> Flow[bool]:
-        """Skip trimmed log entries if they only concern other tables. Return True on success."""
+        """Try to move the position past trimmed log entries, and return whether it moved.
+
+        This is possible only if none of those entries concerns a table that the feed follows.
+        """
         position = self.position
         if position is None or position.subset is None:
             return False

@@ -53,7 +53,10 @@ def parents_first(schema: Schema, names: Collection[str]) -> list[str]:
 
 
 def in_copy_order(table: Table) -> LoggedTable:
-    """Return the table with its pagination key, using the rowid if the primary key is nullable."""
+    """Return a `LoggedTable` whose key is the key to paginate by.
+
+    That is the primary key, or the rowid if the primary key can contain NULL.
+    """
     logged = logged_table(table)
     if table.rowid_name is None or all(column.not_null for column in table.primary_key):
         return logged

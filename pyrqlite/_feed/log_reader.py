@@ -4,6 +4,8 @@ Each page is a consistent snapshot of the changed keys, their current rows and t
 Every request also validates the reader's position. Otherwise, the reader would silently miss
 changes after the log was trimmed or the database was restored.
 
+Readers follow these rules:
+
 rule                                            without it
 An idle reader fetches only the end of the      The leader compiles a large query per table on
 log.                                            every poll.
@@ -267,7 +269,11 @@ class LogReader:
 
 
 class LogHead(NamedTuple):
-    """The end of the change log and the changed or reset tables, as of one snapshot."""
+    """A summary of the change log, read in one snapshot.
+
+    `end` is the position of the newest entry. `changed` and `resets` name the tables that were
+    changed or reset after the reader's position.
+    """
 
     end: LogPosition
     database: int
@@ -334,10 +340,10 @@ def read_end(
 def skip_trimmed(
     session: Session, position: LogPosition, subset: Subset
 ) -> Flow[LogPosition | None]:
-    """Skip trimmed log entries if they only concern other tables. Return None if unsafe.
+    """Return a position past the trimmed log entries, or None if they cannot be skipped safely.
 
-    The anchor must still exist. If it is missing, a restore may have undone changes that the reader
-    has seen.
+    They can be skipped if they only concern tables outside `subset`, and the anchor still exists.
+    If the anchor is missing, a restore may have undone changes that the reader has seen.
     """
     if (anchor := subset.anchor) is None:
         return None

@@ -20,7 +20,10 @@ _FORMAT = "1"
 
 
 class CopyProgress(NamedTuple):
-    """Progress through the table copies that must finish before the feed returns to the log."""
+    """A feed's progress in copying whole tables.
+
+    The feed finishes these copies before it continues reading the change log.
+    """
 
     # The case-folded name of the table being copied.
     table: str

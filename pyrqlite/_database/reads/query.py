@@ -243,7 +243,10 @@ def _packed(
 def _other_form(
     database: Database[Replica], query: ParameterizedStatement, tried: PackedRead, wrong: WrongForm
 ) -> PackedRead:
-    """Repack a query after a WrongForm error, and cache its column count."""
+    """Return the packed form to retry with after a WrongForm error.
+
+    Also cache the column count that the error reports.
+    """
     database.width(hash(query.statement.text)).columns = wrong.width
     return PackedRead(query, None, wrong.width, wrong.packing, long_reals=tried.long_reals)
 

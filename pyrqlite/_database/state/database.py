@@ -94,7 +94,10 @@ class SchemaCache:
         self.at_node, self.at_node_until = schema, _monotonic.now() + _SCHEMA_SECONDS
 
     def time_of(self, schema: Schema | None) -> int:
-        """Return the version clock at which `schema` was loaded, or 0 if it is no longer cached."""
+        """Return the value of the version clock when `schema` was loaded.
+
+        Return 0 if `schema` is no longer the cached schema.
+        """
         loaded = self.time  # read first, because `put` sets it after the schema
         return loaded if schema is self.schema else 0
 

@@ -207,9 +207,10 @@ class LocalQueue:
             self._outage_seconds, self._responded_at = self.outage_seconds(), monotonic()
 
     def outage_seconds(self) -> float:
-        """Return the cumulative time for which responses have been overdue.
+        """Return the total number of seconds for which the cluster has been unresponsive.
 
-        Only the difference between two calls during one wait is meaningful.
+        The time counts from when a response becomes overdue. Only the difference between two calls
+        during one wait is meaningful.
         """
         with self._lock:
             overdue = monotonic() - self._responded_at - _RESPONSE_SECONDS

@@ -106,13 +106,13 @@ class OwnWrites:
         return confirmed if confirmed.at > elsewhere_at else None
 
     def trusted(self, failed_at: float, now: float) -> Confirmation | None:
-        """Like `confirmation`, but only if the next read need not check the version clock.
+        """Return the `confirmation` if the next read can skip checking the version clock.
 
-        That requires a recent check of the clock, and no failed request since the server was
-        confirmed.
+        The read can skip the check if the clock was checked recently and no request has failed
+        since the server was confirmed. Otherwise, return None. `failed_at` is the time of the last
+        failed request.
 
-        The caller must still verify that the response came from the confirmed server. `failed_at`
-        is the time of the last failed request.
+        The caller must still verify that the response came from the confirmed server.
         """
         confirmed = self._confirmed
         if (
@@ -132,7 +132,7 @@ class OwnWrites:
         return True
 
     def record_unknown_write(self) -> None:
-        """Record a write that no known server has acknowledged."""
+        """Record a write that may have been applied, without knowing which server applied it."""
         _last_writes.record(None)
 
     def record_write(self, server: Server, sent_at: float, clock: int) -> None:

@@ -229,7 +229,10 @@ class Replica(SharedReplica, Protocol):
     def offline_result(
         self, session: Session, text: str, options: CallOptions
     ) -> Flow[WireResult | None]:
-        """Return stored server metadata if the read level is `none` and no leader is reachable."""
+        """Return the stored result of the server metadata query `text`.
+
+        This applies only if the read level is `none` and no leader is reachable.
+        """
 
 
 @dataclass(slots=True)

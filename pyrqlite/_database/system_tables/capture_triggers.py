@@ -113,7 +113,11 @@ def is_intact(schema: Schema, name: str) -> bool:
 
 
 def log_triggers() -> Triggers:
-    """Return the change log's own triggers, which trim it and version other drivers' writes."""
+    """Return the two triggers on the change log table itself.
+
+    The first deletes old entries. The second updates the version table when another driver writes
+    to a tracked table.
+    """
     conflict_ranges = ", ".join(
         f"new.name || {quote_string(conflict_range)}" for conflict_range in _write_set("")
     )
@@ -190,7 +194,11 @@ def _can_track(table: Table) -> bool:
 
 
 def _named(bodies: Sequence[str], *others: str) -> dict[str, str]:
-    """Name triggers after a digest of their SQL and `others`, so stale triggers are detectable."""
+    """Return the trigger `bodies`, keyed by generated trigger names.
+
+    Each name contains a digest of `bodies` and `others`, so an outdated trigger can be recognized
+    by its name.
+    """
     data = repr((bodies, others)).encode()
     digest = f"{zlib.crc32(data):08x}{zlib.adler32(data):08x}"
     return {f"{INTERNAL_PREFIX}{digest}_{n}": body for n, body in enumerate(bodies)}
@@ -244,7 +252,11 @@ class _TriggerWriter:
         return f"{self._append} VALUES ({self._head}, {', '.join(values)})"
 
     def _constraints(self) -> Iterator[Index]:
-        """Yield the table constraints on which rows with different logged keys can collide."""
+        """Yield the unique constraints that can make a row collide with a row that has another key.
+
+        These are UNIQUE constraints, a primary key with a non-binary collation, and the rowid if it
+        is separate from the primary key.
+        """
         table = self._table
         for index in table.unique_indexes:
             # With a collation such as NOCASE, the key 'A' can replace the key 'a'.

@@ -112,7 +112,11 @@ class IdempotencyKey:
         return [_USE, self.slot, self.sequence, self.generation]
 
     def use_in_group(self) -> tuple[WireStatement, str]:
-        """Split `use` into a generation check that a group can share, and a per-key statement."""
+        """Return the equivalent of `use` for a group commit, as two statements.
+
+        The first checks the generation, and can be shared by the members of the group. The second
+        stores this key.
+        """
         slot, sequence = self.slot, self.sequence
         is_used = f"EXISTS (SELECT 1 FROM {IDEMPOTENCY_KEYS} WHERE slot = {slot} AND sequence >= {sequence})"
         row = f"{slot}, {self.generation}, iif({is_used}, NULL, {sequence}), '[-1,null]'"

@@ -268,7 +268,10 @@ def _gone(names: TrackedNames, wanted: dict[str, Table]) -> list[str]:
 
 
 def _keeps_unused_log(schema: Schema, names: TrackedNames, unwanted: Sequence[str]) -> bool:
-    """Return whether to keep an unused change log for tracked tables that may be created later."""
+    """Return whether the change log is needed even though no existing table is logged.
+
+    It is kept for tracked tables that may be created later.
+    """
     return names.has_all or (CHANGES in schema.tables and names.has_any and not unwanted)
 
 

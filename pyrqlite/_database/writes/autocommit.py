@@ -316,7 +316,10 @@ def _check_schema_before_queuing(session: Session, plan: WritePlan) -> Flow[None
 def _count_last_run(
     cursor_result: CursorResult, batch: Batch, results: Sequence[WireResult], runs: int
 ) -> None:
-    """Set `changes` after `executemany`, if each parameter set was a separate statement."""
+    """Set `changes` to the row count of the last parameter set of an `executemany`.
+
+    That count is known only if each parameter set was sent as a separate statement.
+    """
     if cursor_result.rowcount >= 0 and len(batch.wire_statements) == runs:
         cursor_result.changes = results[-1].rows_affected
 

@@ -113,7 +113,10 @@ def _with_next_key(plan: WritePlan, unkeyed: UnkeyedInsert | None) -> WritePlan:
 def _packed_statements(
     session: Session, prepared: Prepared, unkeyed: UnkeyedInsert | None, limit: int
 ) -> list[WireStatement] | None:
-    """Pack many parameter sets into a few statements, or return None if that is not equivalent."""
+    """Pack many parameter sets into a few statements.
+
+    Return None if packing could give a different result from running each set separately.
+    """
     try:
         packed = bulk_insert.pack(
             prepared.frozen,
