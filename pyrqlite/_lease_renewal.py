@@ -90,8 +90,8 @@ def _renew_leases(database: Database[Replica], options: Options) -> None:
 def send_heartbeat(session: Session, known: Set[Ticket]) -> Flow[None]:
     """Renew the `known` tickets that hold a lock, and delete released tickets on the server.
 
-    Every heartbeat deletes the recently released tickets again, in case a restore brought them
-    back.
+    Every heartbeat repeats the deletion of recently released tickets, in case restoring a backup
+    has brought them back.
     """
     queue = session.database.locks
     for ticket in known:

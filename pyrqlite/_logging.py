@@ -44,7 +44,11 @@ def is_in_handler() -> bool:
 
 
 class LoggedCall:
-    """Buffers a call's log records in `held`, and emits them on exit if `may_report()` is true."""
+    """A context manager that buffers a call's log records.
+
+    On exit, the records are added to `held`. Everything in `held` is then emitted if `may_report()`
+    returns true.
+    """
 
     __slots__ = ("_held", "_may_report", "_token", "bodies", "records")
 
@@ -70,7 +74,7 @@ class LoggedCall:
             _pass_on(self._held)
 
     def _stores_message(self) -> bool:
-        """Return whether this call stored one of the driver's recent log messages."""
+        """Return whether this call's requests contain one of the driver's recent log messages."""
         return any(each in body for each in [*_beginnings] for body in self.bodies)
 
 

@@ -10,6 +10,8 @@ rqlite has no server-side cursors and sends each result in a single response. Pa
 `_engine/stream.py` read a large result in bounded memory. Unlike OFFSET pagination, later pages
 cost no more than the first.
 
+A query can be paginated only if it satisfies these rules:
+
     rule                                          without it
     joins match at most one row each              a page could end between rows with the same key
     the key is unique and a prefix of the order   pages would skip or repeat rows
@@ -292,7 +294,10 @@ def _is_row_by_row(query: tree.Query, select: tree.Select) -> bool:
 
 
 def _sources(query: tree.Query, from_: tree.From, schema: Schema) -> list[_PagedTable]:
-    """Return the tables in FROM, or [] unless every join matches at most one row."""
+    """Return the tables in FROM.
+
+    Return [] if any join can match several rows, or if any item is not an ordinary table.
+    """
     if not all(_JOINS.issuperset(each.join) for each in from_.sources):
         return []
     entries, found = own_entries(query, schema), list[_PagedTable]()

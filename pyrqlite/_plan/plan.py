@@ -183,7 +183,7 @@ class Plan(SharedObject):
 
     @cached_property
     def steady_table(self) -> str | None:
-        """The target's folded name, if volatile values in triggers cannot affect its new rows.
+        """The folded name of the write's target, if its triggers cannot affect the written rows.
 
         None if the write reads a table in a subquery or FROM clause, if a trigger also writes to
         the target, or if the target is a view.
@@ -391,7 +391,7 @@ class WritePlan(Plan):
     def probe(self) -> SplitWrite | None:
         """The split form of an UPDATE or DELETE, or None if the statement cannot be split.
 
-        Its query is used to check whether any row matches without sending the write.
+        The driver runs the split's query instead of the write to check whether any row matches.
         """
         if self.schema is None or isinstance(self.statement.tree, tree.Insert):
             return None
@@ -417,7 +417,7 @@ class WritePlan(Plan):
 
     @cached_property
     def appended_table(self) -> str | None:
-        """The folded table name if every inserted row gets the next implicit rowid, or None."""
+        """The target's folded name if each new row gets the next implicit rowid, otherwise None."""
         return appended_table(self.statement, self.schema)
 
     @cached_property
@@ -432,10 +432,10 @@ class WritePlan(Plan):
         return changed_columns(self.statement.tree, self.schema, self.rw_sets.wide.written)
 
     def is_certain(self, *, has_own_keys: bool) -> bool:
-        """Return whether every successful execution has the same result, which needs no validation.
+        """Return whether the statement has the same result whenever it succeeds.
 
-        Set `has_own_keys` if the application sees no SQLite-generated keys, for example because the
-        driver supplied them.
+        Such a result needs no validation. Set `has_own_keys` if the application sees no
+        SQLite-generated keys, for example because the driver supplied them.
         """
         insert = self.statement.tree
         if self.schema is None or not isinstance(insert, tree.Insert):
@@ -484,9 +484,10 @@ class WritePlan(Plan):
 
 
 def _estimate_size(statement: Statement, schema: Schema, names: frozenset[str]) -> int:
-    """Estimate the bytes of a plan that depend on the tables it uses, not on its SQL text.
+    """Estimate the memory, in bytes, that a plan needs for the tables it uses.
 
-    Foreign keys, triggers, views and `*` can give a short statement a large plan.
+    The length of the SQL does not predict this: foreign keys, triggers, views and `*` can give a
+    short statement a large plan.
     """
     expanded = filter(None, map(schema.tables.get, names)) if statement.tree.has(tree.Star) else ()
     return _TABLE_BYTES * len(names) + _COLUMN_BYTES * sum(len(each.columns) for each in expanded)

@@ -2,7 +2,7 @@
 
 The commit reruns the transaction's writes, including their triggers. If a trigger stores the
 current time or a random number, the value visible inside the transaction is *provisional*: the
-commit stores a different value.
+commit stores a different value. The driver therefore restricts how statements use such a value:
 
     rule                                    without it
     warn if a query or RETURNING reads it   the application would hold a value that is never stored

@@ -12,6 +12,8 @@ Each node executes writes independently, so an unsplit write cannot use per-row 
 client-side objects (TEMP tables, Python functions). The query keeps the application's SQL, and may
 use objects missing from the schema. This module builds both statements; the caller runs them.
 
+These rules ensure that the split has the same effect as the original write:
+
     rule                                       without it
     write all rows in one statement            foreign key checks could fail halfway
     prefer a declared key to the rowid         nodes with different rowids would change other rows
@@ -163,7 +165,10 @@ class SplitWrite:
         return self._query.pick(values)
 
     def _span(self, start: int, stop: int, edits: Sequence[Edit] = ()) -> SqlFragment:
-        """Return `text[start:stop]` with `edits` applied, dropping any replaced placeholders."""
+        """Return `text[start:stop]` as a fragment, with `edits` applied.
+
+        Placeholders that an edit replaces are left out of the fragment's parameters.
+        """
         inside = [
             each
             for each in self.statement.placeholders.all
@@ -307,7 +312,10 @@ class SplitWrite:
         return rows
 
     def size_query(self, width: int, max_rows: int) -> str:
-        """Return SQL for the row count and byte size of `query`, up to `max_rows + 1` rows."""
+        """Return SQL that counts the rows of `query` and sums their size in bytes.
+
+        It stops after `max_rows + 1` rows.
+        """
         names = [f"column{number}" for number in range(1, width + 1)]
         size = join_terms("+", (f"total(octet_length({name}))" for name in names))
         return (
@@ -592,7 +600,10 @@ def _row_may_have_changed(
 def _may_read(
     nodes: Sequence[tree.AstNode], table: Table | None, columns: frozenset[str] | None
 ) -> bool:
-    """Return whether `nodes` may read any of `columns`. None means that whole rows changed."""
+    """Return whether `nodes` may read any of the changed `columns` of `table`.
+
+    Pass None for `columns` if whole rows changed.
+    """
     if table is None or columns is None:
         return True
     for node in (each for root in nodes for each in root.walk(tree.AstNode)):

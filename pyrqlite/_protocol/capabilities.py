@@ -118,7 +118,10 @@ class Capabilities:
             self._derive()
 
     def postpone_listing(self) -> None:
-        """Set the time of the next listing."""
+        """Schedule the next refresh of the nodes' versions.
+
+        The refresh comes sooner if the versions differ or some are unknown.
+        """
         is_soon = self.is_mixed or self.unknown_nodes
         self.next_listing = _monotonic.now() + (_UPGRADE_SECONDS if is_soon else _LISTING_SECONDS)
 

@@ -81,11 +81,17 @@ class Chain(NamedTuple):
         return parts if start + len(self.after) == len(results) else None
 
     def around(self, results: list[Any]) -> list[Any]:
-        """Pad one transaction's JSON results with empty results for the chain's own statements."""
+        """Pad a transaction's JSON results so that they look like the response to this chain.
+
+        An empty result is added for each statement in `before` and `after`, and for the ROLLBACK.
+        """
         return [*[{}] * len(self.before), *results, *[{}] * (1 + len(self.after))]
 
     def results(self, results: list[WireResult]) -> list[WireResult]:
-        """Convert the results of a one-transaction chain to the results `?transaction` returns."""
+        """Convert the results of a chain with one transaction to the form that `?transaction` uses.
+
+        The chain's own results are removed, and a COMMIT error is attributed to the last statement.
+        """
         *own, commit = results[len(self.before) : -1 - len(self.after)]
         return until_error([*own[:-1], commit if commit.error and not own[-1].error else own[-1]])
 
@@ -133,9 +139,10 @@ _FLAGGED = Chain(
 
 
 def as_legacy_alter(sql: str) -> str:
-    """Wrap an ALTER TABLE in `legacy_alter_table`.
+    """Return SQL that runs an ALTER TABLE with `PRAGMA legacy_alter_table` turned on.
 
-    The request's PRAGMAs must include LEGACY_ALTER, which resets the setting after a failure.
+    The request's PRAGMAs must include LEGACY_ALTER, so that the setting is also reset if the
+    statement fails.
     """
     return f"PRAGMA {LEGACY_ALTER}; {sql}; {_END_LEGACY_ALTER}"
 

@@ -48,7 +48,10 @@ def operand_of(expression: tree.AstNode) -> Operand | None:
 
 
 def column_of(expression: tree.Expression, table: Table, alias: str) -> Column | None:
-    """Resolve an expression to a column of `table` (folded alias: `alias`), or return None."""
+    """Return the column of `table` that an expression refers to, or None.
+
+    `alias` is the folded name that the statement uses for the table.
+    """
     match tree.unwrap(expression):
         case tree.Reference(None, owner, name) if owner is None or owner.folded == alias:
             return table.rowid_column if table.is_rowid(name.text) else table.column(name.text)
@@ -58,7 +61,8 @@ def column_of(expression: tree.Expression, table: Table, alias: str) -> Column |
 def inserted_rows(insert: tree.Insert, table: Table) -> Sequence[Cells] | None:
     """Return an INSERT's rows, with DEFAULTs filled in for omitted columns.
 
-    Return None if the statement could succeed without inserting exactly these rows.
+    Return None if the inserted rows are uncertain, as for INSERT ... SELECT, INSERT OR IGNORE or an
+    upsert.
     """
     if insert.query or insert.resolution or insert.upserts or table.resolves_conflicts:
         return None
@@ -81,7 +85,10 @@ def _default(column: Column, table: Table) -> Operand | None:
 
 
 def assigned_cells(update: tree.Update, table: Table) -> Cells | None:
-    """Return an UPDATE's assignments, or None if it uses UPDATE OR, row values or sets rowid."""
+    """Return the value that an UPDATE assigns to each column.
+
+    Return None if the statement has an OR clause, assigns a row value, or sets the rowid.
+    """
     if update.resolution:
         return None
     cells = {}

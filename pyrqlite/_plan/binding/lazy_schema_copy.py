@@ -1,6 +1,7 @@
 """Copy the server's schema objects into the client's SQLite on demand.
 
-Copying 300 tables takes 70 ms, and most statements need only a few tables.
+Copying 300 tables takes 70 ms, and most statements need only a few tables. To behave like the
+server, a partial copy depends on these rules:
 
     rule                                 without it
     call `allow_writes` before a write   SQLite would skip foreign keys in missing child tables

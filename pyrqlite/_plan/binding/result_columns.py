@@ -183,7 +183,10 @@ def _select_list(query: tree.AstNode) -> list[tree.ResultColumn]:
 
 
 def _tables_read(query: tree.AstNode, schema: Schema) -> list[tuple[str, Table]] | None:
-    """Return (folded alias, table) for each FROM item, or None unless all are ordinary tables."""
+    """Return (folded alias, table) for each FROM item.
+
+    Return None if any item might not be an ordinary table.
+    """
     # A CTE may shadow a table with the same name.
     if not isinstance(query, tree.Query) or query.select is None or query.with_:
         return None
@@ -284,7 +287,10 @@ def _is_quick(query: tree.Query, schema: Schema) -> bool:
 
 
 def _many_keys(statement: Statement, select_list: str, start: int) -> ManyKeys | None:
-    """Build the merged form, or return None without parameters. FROM begins at offset `start`."""
+    """Build the `ManyKeys` form of a key lookup. Return None if the lookup has no parameters.
+
+    `start` is the offset of the FROM clause in the statement's text.
+    """
     placeholders = statement.placeholders
     if not placeholders.count:
         return None

@@ -101,7 +101,10 @@ class SchemaCopy:
 def empty_copy(
     encoding: str, cached_statements: int = 0, *, is_in_file: bool = False, reads_uris: bool = False
 ) -> SchemaCopy:
-    """Return an empty database that parses SQL as the server does. Any file is temporary."""
+    """Return an empty database that parses SQL as the server does.
+
+    The database is in memory, or in a temporary file if `is_in_file` is set.
+    """
     import apsw
 
     # The authorizer runs only during compilation, so the statement cache is off by default.

@@ -283,7 +283,10 @@ def _is_direct(actions: Sequence[_AuthorizerAction], writes: Sequence[_Authorize
 
 
 def hides_reads(node: tree.AstNode) -> bool:
-    """Return whether SQL may have unreported reads: USING, NATURAL or a whole-table copy."""
+    """Return whether a statement may read columns that SQLite's authorizer does not report.
+
+    Examples are joins with USING or NATURAL, and an INSERT ... SELECT that copies a whole table.
+    """
     for each in node.walk(tree.AstNode):
         match each:
             case tree.Expression() | tree.Name():

@@ -97,7 +97,10 @@ class Scope(NamedTuple):
         return None if self.outer is None or may_be_here else self.outer.resolve(reference)
 
     def add_terms(self, condition: tree.Expression | None, limited: Sequence[ScopeEntry]) -> None:
-        """Attach a condition's equality terms to the matching FROM items in `limited`."""
+        """Attach each equality term in `condition` to the FROM item whose column it restricts.
+
+        Only the items in `limited` receive terms.
+        """
         for subject, expressions, is_on_left in _equalities(condition):
             column_ref = self.resolve(subject)
             if not isinstance(column_ref, ResolvedColumn) or column_ref.entry not in limited:
@@ -192,9 +195,10 @@ def _add_terms_of_joins(
 
 
 def own_entries(node: tree.AstNode, schema: Schema) -> list[ScopeEntry]:
-    """Return a simple SELECT's FROM items, or an UPDATE or DELETE target, with their terms.
+    """Return a statement's top-level tables, each with its equality terms.
 
-    Other statements return []. Subqueries and views are not expanded.
+    These are the FROM items of a simple SELECT, or the target of an UPDATE or DELETE. Subqueries
+    and views are not expanded. Return [] for other statements.
     """
     match node:
         case tree.Query(with_=None, select=tree.Select(from_=tree.From(entries)) as select):

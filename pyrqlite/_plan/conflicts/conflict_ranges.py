@@ -84,12 +84,15 @@ def is_bucket(conflict_range: str) -> bool:
 
 
 def is_of_table(conflict_range: str, table: str) -> bool:
-    """Return whether a range is this table's whole-table range, or a key or lookup range."""
+    """Return whether a range covers all of `table` or belongs to its key or lookup partitions."""
     return conflict_range.startswith((f"{table}*", f"{table}:", f"{table}."))
 
 
 def is_table_range_sql(name: str) -> str:
-    """Return SQL that tests whether the expression `name` has a table range's suffix."""
+    """Return an SQL condition that is true if `name` looks like a conflict range of some table.
+
+    `name` is an SQL expression. Only the suffix of its value is checked.
+    """
     return f"(rtrim({name}, '0123456789') GLOB '?*[-*!#:]' OR {name} GLOB '*-any')"
 
 
@@ -204,7 +207,11 @@ def short_write_set(conflict_ranges: frozenset[ConflictRange]) -> frozenset[Conf
 
 
 def short_read_set(conflict_ranges: set[ConflictRange]) -> set[ConflictRange]:
-    """Shrink a read set by replacing oversized existence partitions with `vacated_keys`."""
+    """Shrink a read set that depends on the existence of many rows.
+
+    If the set has more than MAX_BUCKETS ranges from a table's `by_existence` partition, they are
+    replaced with the table's `vacated_keys` range.
+    """
     for prefix, buckets in _oversized_partitions(conflict_ranges):
         if prefix.endswith("-"):
             conflict_ranges = conflict_ranges.difference(buckets) | {

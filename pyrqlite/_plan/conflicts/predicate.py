@@ -123,10 +123,10 @@ def _partition_entries(
 
 @lru_cache(512)
 def reduction(columns: tuple[str, ...], fewer: tuple[str, ...]) -> Picker | None:
-    """Return a function that projects predicate values from `columns` onto `fewer`.
+    """Return a function that takes values for `columns` and keeps only the values for `fewer`.
 
-    The projected predicate matches a superset of the rows. Return None unless `fewer` is a subset
-    of `columns`.
+    A predicate on the remaining values matches a superset of the original rows. Return None if
+    `fewer` is not a subset of `columns`.
     """
     return picker(map(columns.index, fewer)) if {*fewer} <= {*columns} else None
 
@@ -251,13 +251,16 @@ class TableLayout:
         )
 
     def _row_query(self, key: tuple[str, ...], max_bytes: int) -> str:
-        """Return an unpacked key lookup that skips the row if it exceeds `max_bytes`."""
+        """Return a query that looks up a row by `key` and returns its columns without packing.
+
+        The query returns no row if the row is larger than `max_bytes`.
+        """
         columns = ", ".join(map(_strict, self.columns))
         return f"SELECT {columns} FROM {self.shape(key).source} AND {self._size} <= {max_bytes}"
 
     @cached_property
     def move(self) -> str:
-        """The statement that adds ?2 to the implicit rowid ?1."""
+        """An UPDATE that changes a row's implicit rowid from ?1 to ?1 + ?2."""
         rowid = self.implicit_rowid
         return f"UPDATE {quote_name(self.name)} SET {rowid} = ?1 + ?2 WHERE {rowid} = ?1"
 

@@ -72,7 +72,7 @@ def predicate_of_keys(table: Table, keys: range) -> tuple[Predicate, set[Conflic
 def existence_of(layout: TableLayout, predicate: Predicate | None) -> set[ConflictRange]:
     """Return the ranges bumped when a row is deleted or its unique key changes.
 
-    `predicate` identifies the row by that key, if known.
+    `predicate` selects the row by that key, or is None if the key's value is unknown.
     """
     if predicate and layout.by_key and (pick := layout.shape(predicate.columns).as_primary_key):
         number = layout.by_key.bucket_of(pick(predicate.values))
@@ -160,10 +160,10 @@ def key_query(
 def _join(
     entry: ScopeEntry, layout: TableLayout, earlier: Sequence[ScopeEntry]
 ) -> tuple[str, list[_KeyColumns]] | None:
-    """Return the JOIN and the columns that a table adds to the key query.
+    """Return the JOIN clause and the result columns that a table adds to the key query.
 
-    Return None unless the table is joined to `earlier` tables by its primary key, an index or a
-    foreign key.
+    The table must be joined to the `earlier` tables by its primary key, an index or a foreign key.
+    Otherwise return None.
     """
     if any(each.alias == entry.alias for each in earlier):
         return None

@@ -114,10 +114,11 @@ def is_volatile(statement: Statement, schema: Schema | None) -> bool:
 
 
 def steady_table(root: tree.AstNode, schema: Schema | None, rw_sets: ReadWriteSets) -> str | None:
-    """Return a write's target table if volatile values in triggers cannot affect its new rows.
+    """Return the folded name of a write's target if its triggers cannot affect the written rows.
 
-    Return None if the write reads a table in a subquery or FROM clause, if a trigger also writes to
-    the target, or if the target is a view.
+    Clocks and random values in the triggers then have no effect on those rows. Return None if the
+    write reads a table in a subquery or FROM clause, if a trigger also writes to the target, or if
+    the target is a view.
     """
     if schema is None or not isinstance(root, tree.Write) or not rw_sets.has_known_tables:
         return None

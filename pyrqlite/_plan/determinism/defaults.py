@@ -102,7 +102,10 @@ def _append(end: int, items: str) -> Edit:
 
 
 def _refuse_random(table: Table, omitted: list[Column]) -> None:
-    """Reject random DEFAULTs in a set operation, where they would make equal rows distinct."""
+    """Raise NotSupportedError if an omitted column has a random DEFAULT.
+
+    Inlining such a DEFAULT into a UNION, INTERSECT or EXCEPT would make equal rows distinct.
+    """
     for column in omitted:
         if column.default_source & Volatility.RANDOM:
             raise NotSupportedError(

@@ -521,7 +521,7 @@ def _explicit_collation(expression: tree.Expression) -> str:
 
 
 def _plain(value: object) -> object:
-    """Reduce a node's field to a signature component, omitting child nodes."""
+    """Convert a field to a value for `_signature`, ignoring the contents of child nodes."""
     if isinstance(value, tree.Name):
         return value.folded
     return len(value) if isinstance(value, list) else isinstance(value, tree.AstNode) or value

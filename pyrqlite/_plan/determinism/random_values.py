@@ -57,7 +57,11 @@ def has_one_row(insert: tree.Insert) -> bool:
 
 
 def _parts(root: tree.AstNode) -> Iterator[tuple[tree.AstNode, _Loop | None]]:
-    """Yield (clause, enclosing loop) for a write. The loop is None if the clause runs once."""
+    """Yield (clause, loop) for each clause of a write whose evaluations can be counted.
+
+    `loop` is the UPDATE or SELECT that evaluates the clause for each row, or None if the clause is
+    evaluated only once.
+    """
     match root:
         case tree.Update() if not _is_target_hidden(root):
             yield from ((part, root) for part in (*root.assignments, root.returning) if part)

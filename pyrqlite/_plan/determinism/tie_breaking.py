@@ -149,7 +149,10 @@ def _parts(
 
 
 def _as_query(write: tree.Write) -> tree.Query:
-    """Return a query for the rows an UPDATE or DELETE matches, or for an INSERT's whole table."""
+    """Return a query for the rows that an UPDATE or DELETE matches.
+
+    For an INSERT, the query selects the whole target table.
+    """
     target = write.target
     source = tree.Source((), tree.TableRef(target.name, None), target.alias, None, None, None)
     where, order, limit = (
@@ -284,7 +287,10 @@ def _lacks_condition_of(index: Index, resolved: ResolvedQuery) -> bool:
 def _varying_order(
     resolved: ResolvedQuery, constant: set[RelationColumn]
 ) -> list[tuple[RelationColumn | None, bool]]:
-    """Return (column, is_descending) per non-constant sort term. Expressions have column None."""
+    """Return (column, is_descending) for each ORDER BY term that is not a `constant` column.
+
+    The column is None if the term is an expression.
+    """
     return [
         (resolved.column_ref(value), term.direction == "DESC")
         for value, term in zip(resolved.order, resolved.query.order, strict=True)

@@ -163,7 +163,10 @@ def _is_linked(table: str, schema: Schema) -> bool:
 
 
 def appended_table(statement: Statement, schema: Schema | None) -> str | None:
-    """Return the folded table name if every inserted row gets the next implicit rowid, or None."""
+    """Return the folded name of an INSERT's target if each new row gets the next implicit rowid.
+
+    Otherwise return None.
+    """
     node, table = statement.tree, written_table(statement, schema)
     if not isinstance(node, tree.Insert) or node.has_update or schema is None or table is None:
         return None

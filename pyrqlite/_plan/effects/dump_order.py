@@ -14,11 +14,14 @@ from pyrqlite._sql.statement import Statement, StatementKind
 
 
 def filled_before_parents(statements: Sequence[Statement]) -> list[str]:
-    """Return a dump's child tables if it may insert a row before its parent, otherwise [].
+    """Return the folded names of a dump's child tables if the dump needs foreign keys off.
 
-    Names are folded. A script counts as a dump if it only creates objects and fills the tables it
-    created. It cannot invoke ON DELETE or ON UPDATE actions, so turning foreign keys off does not
-    change the resulting data.
+    This is the case if it may insert a child row before the parent row. Return [] for any other
+    script.
+
+    A script counts as a dump if it only creates objects and fills the tables it created. Such a
+    script cannot invoke ON DELETE or ON UPDATE actions, so turning foreign keys off does not change
+    the resulting data.
     """
     if not any(each.verb == "CREATE" for each in statements):
         return []

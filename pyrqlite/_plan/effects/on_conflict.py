@@ -83,7 +83,10 @@ def raised_resolutions(text: str, definitions: Iterable[tree.AstNode]) -> set[st
 
 
 def _pattern(message: tree.Expression, computed: str) -> str:
-    """Return a regex matching a RAISE message. `computed` is the regex for an unknown message."""
+    """Return a regex for the strings that a RAISE message expression can produce.
+
+    `computed` is the regex to use if the expression's value is unknown.
+    """
     match tree.unwrap(message):
         case tree.Literal(value=str(text)) | tree.Reference(table=None, name=tree.Name(text=text)):
             return re.escape(text)
@@ -123,7 +126,8 @@ def _fails_before_any_change(
 def names_primary_key(text: str, schema: Schema) -> bool:
     """Return whether a "UNIQUE constraint failed" message refers to a primary key.
 
-    SQLite uses the same message for both kinds of constraint, but different error codes.
+    SQLite uses this message for both PRIMARY KEY and UNIQUE constraints, but their error codes
+    differ.
     """
     kind, _, subject = fold(text).partition(" constraint failed: ")
     name = subject.partition(".")[0]

@@ -62,7 +62,10 @@ class UnkeyedInsert:
 
     @property
     def appends_key(self) -> bool:
-        """Whether the only key is one extra parameter at the end, which is the common case."""
+        """Whether the INSERT has one row, whose key is passed after the original parameters.
+
+        This is the common case.
+        """
         return self.numbers == [self.given + 1]
 
     @cached_property
@@ -115,7 +118,11 @@ def unkeyed_insert(statement: Statement, schema: Schema) -> UnkeyedInsert | None
 
 
 def _trigger_reads_key(table: Table, key: str) -> bool:
-    """Return whether a BEFORE INSERT trigger reads the key, which must be -1 if auto-generated."""
+    """Return whether a BEFORE INSERT trigger reads the new row's key.
+
+    Such a trigger sees -1 if SQLite generates the key, so a driver-assigned key would change what
+    the trigger does.
+    """
     return any(
         each.table and each.table.folded == "new" and each.name.folded in (fold(key), *ROWID_NAMES)
         for trigger in table.triggers
@@ -227,7 +234,11 @@ def inserted_columns(insert: tree.Insert, table: Table) -> Sequence[str]:
 
 
 def has_plain_rows(insert: tree.Insert, table: Table, columns: Sequence[str]) -> bool:
-    """Return whether the INSERT lists rows that match `columns`. SQLite reports any mismatch."""
+    """Return whether the INSERT lists its rows, each with one value for every name in `columns`.
+
+    Return False if the INSERT targets another database or names the rowid. A wrong number of values
+    is left for SQLite to report.
+    """
     database = insert.target.name.schema
     if (database and database.folded != "main") or any(map(table.is_rowid, columns)):
         return False
@@ -256,7 +267,7 @@ class _Slot(NamedTuple):
 
 
 def _slots_in(cells: Sequence[tree.Expression], given: int) -> list[_Slot]:
-    """Return a slot for each key expression, or [] unless all are placeholders or NULL."""
+    """Return a slot for each key expression. Return [] if any is neither a placeholder nor NULL."""
     unused_numbers = itertools.count(given + 1)
     slots = []
     for cell in cells:
@@ -306,7 +317,7 @@ def next_key(table: Table) -> str:
 
 
 def key_past_reserved(table: Table) -> str:
-    """Like `next_key`, but the SQL yields NULL if no reservation exceeds the largest key.
+    """Return SQL like `next_key` that yields NULL if no reserved key exceeds the largest key.
 
     NULL lets SQLite generate the key, so a skipped row leaves no gap.
     """

@@ -123,7 +123,7 @@ def _keeps_orphans(
     *,
     only_aborts: bool,
 ) -> bool:
-    """Return whether no later row in the batch can repair a violation of this foreign key.
+    """Return whether a violation of this foreign key would persist until the end of the batch.
 
     SQLite checks foreign keys at the end of a statement. If a later row could repair the violation,
     the packed INSERT would succeed where separate INSERTs fail.

@@ -10,11 +10,15 @@ other requests never see it.
 CREATE TEMP TRIGGER _pyrqlite_UPDATE AFTER UPDATE ON main."t"
 BEGIN INSERT INTO _pyrqlite_slots SELECT ..., json_array(NEW."id") FROM ...; END
 
+The capture follows these rules. If a write breaks one of the first three, its rows are not
+captured.
+
     rule                                  reason
     RETURNING lists only plain columns    in an expression, NEW.x loses its column's affinity
     the target is an ordinary table       views and virtual tables cannot have AFTER triggers
-    no trigger or foreign key repeats     the rows that it changes would be captured too
-      the operation on the target
+    no trigger or foreign key action      the rows that it changes would be captured too, as when
+      makes the same kind of change to    a DELETE cascades to other rows of the same table
+      the target table
     collect rows, then concatenate once   appending to a string takes quadratic time
     abort above MAX_BYTES                 a huge result would stay in the database
     measure the values, not their JSON    SQLite versions format REALs differently, so only some
@@ -110,7 +114,10 @@ def plan_capture(statement: Statement, schema: Schema | None) -> Capture | None:
 
 
 def _may_be_nested(write: tree.Write, schema: Schema) -> bool:
-    """Return whether a trigger or foreign key may apply the same operation to the same table."""
+    """Return whether a trigger or foreign key action may make the same kind of change as `write`.
+
+    An example is a DELETE that cascades to other rows of its target table.
+    """
     own = [*changes_of(write)]
     others = [each for change in own for each in side_effects(schema, change)]
     triggers = (each for change in own + others for each in fired_by(schema, change))

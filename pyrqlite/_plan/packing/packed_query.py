@@ -199,7 +199,10 @@ class PackedRead:
 
 
 def names_query(statement: Statement, width: int | None) -> str:
-    """Return a query with the same column metadata and, if it could be parsed, no rows."""
+    """Return a query that reports the statement's column names and types but returns no rows.
+
+    A statement that could not be parsed is returned unchanged.
+    """
     query, text = statement.tree, statement.text
     if not isinstance(query, tree.Query):
         return text  # errors then refer to the original SQL

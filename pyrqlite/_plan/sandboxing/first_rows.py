@@ -3,6 +3,8 @@
 For example, `SELECT * FROM job WHERE ready ORDER BY id LIMIT 3` needs only the first three ready
 jobs. EXISTS, min() and max() need only one row. Below, a "set" is all the rows that match WHERE.
 
+The driver follows these rules when it fetches the leading rows:
+
 | rule | without it |
 |---|---|
 | fetch one extra row per row that the transaction changed | the row that takes its place would be missing |

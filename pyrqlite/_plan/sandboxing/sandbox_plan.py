@@ -89,7 +89,7 @@ class SandboxPlan:
         return any(scan.links for scan in self.scans)
 
     def accepts_all(self, rows: Sequence[Row]) -> bool:
-        """Return whether this INSERT must succeed for `rows`, provided that its keys are unused."""
+        """Return whether this INSERT is certain to succeed for `rows` if its keys are unused."""
         if self.target is None or not self.plain_rows:
             return False
         required = [fold(each.name) for each in self.target.table.columns if each.not_null]
@@ -219,11 +219,11 @@ def _shows(write: tree.Write, table: Table, scans: Scans) -> ResultScope:
 
 
 def _has_certain_keys(write: tree.Write, target: TableLayout, found: UsedTables | None) -> bool:
-    """Return whether the unique values that a write leaves in its table are known in advance.
+    """Return whether the values that a write leaves in unique columns are known in advance.
 
-    If they are not, checking that the row exists is not enough to validate the transaction. For
-    example, after `SET id = n`, whether a later UPDATE finds the row depends on column `n`. A
-    trigger could also delete the row before it is counted.
+    If they are not, the commit must validate more than the row's existence. For example, after `SET
+    id = n`, whether a later UPDATE finds the row depends on column `n`. A trigger could also delete
+    the row before it is counted.
     """
     if found is None or target.table.resolves_conflicts:
         return False
@@ -236,7 +236,10 @@ def _has_certain_keys(write: tree.Write, target: TableLayout, found: UsedTables 
 
 
 def _updates_by_values(insert: tree.Insert, upsert: tree.Upsert, table: Table) -> bool:
-    """Return whether a single-row upsert always updates the row that its values conflict with."""
+    """Return whether a single-row upsert always updates the conflicting row, if there is one.
+
+    The inserted values alone must determine which row that is.
+    """
     if not upsert.assignments or upsert.where:
         return False
     if table.without_rowid and len(table.unique_indexes) > 1:
@@ -284,7 +287,10 @@ def _plain_rows(write: tree.Write, table: Table, schema: Schema) -> Sequence[Cel
 def changed_columns(
     node: tree.AstNode, schema: Schema, written: frozenset[str]
 ) -> dict[str, frozenset[str] | None]:
-    """Map each table in a server-run write to the columns that may be set. None means all."""
+    """Map each table that a write changes on the server to the columns that it may set.
+
+    A value of None means that any column may be set.
+    """
     if WRITES_ALL in written:
         return dict.fromkeys(schema.tables)
     if isinstance(node, tree.Update | tree.Delete) and len(written) == 1:
@@ -312,7 +318,10 @@ class CachedRead(NamedTuple):
 
 
 def plan_cached_read(statement: Statement, plan: SandboxPlan) -> CachedRead | None:
-    """Plan how a query's result can fill the row cache. Return None unless it reads one table."""
+    """Plan how a query's result can fill the row cache.
+
+    Return None if the query is not a simple SELECT from a single table.
+    """
     query = statement.tree
     match query, plan.scans:
         case tree.Query(

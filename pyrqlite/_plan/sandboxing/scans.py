@@ -104,7 +104,7 @@ class Scan:
     def pick(self) -> Picker:
         """A function that maps the statement's parameters to the scan's predicate values.
 
-        The function returns no values unless every term has exactly one operand.
+        If any term is a link or has several operands, the function returns no values.
         """
         terms = map(self.terms.__getitem__, self.columns)
         operands = [term[0] for term in terms if not isinstance(term, Link) and len(term) == 1]
@@ -452,7 +452,10 @@ def _is_self_contained(query: tree.Query, schema: Schema) -> bool:
 
 
 def _constant_keys(write: tree.Update | tree.Delete) -> dict[str, Sequence[Operand] | Link]:
-    """Return the key terms of a split write that lists its rows in VALUES, otherwise {}."""
+    """Map each key column of a split write to the values listed in its VALUES clause.
+
+    Return {} for any other write.
+    """
     match constant_rows(write):
         case tree.Query(cores=[tree.Values(rows)]) if write.where:
             references = write.where.walk(tree.Reference)

@@ -94,9 +94,10 @@ def _is_row_in_table(node: tree.In) -> bool:
 
 
 def check_parent_keys(write: tree.Write, schema: Schema) -> None:
-    """Raise NeedsServer for parent key updates that SQLite 3.53 may reject but 3.55 accepts.
+    """Raise NeedsServer if a write updates a parent key and SQLite versions may disagree.
 
-    The versions differ for self-referencing tables, and under REPLACE.
+    SQLite 3.53 may reject updates that 3.55 accepts if the table references itself or the update
+    uses REPLACE.
     """
     if not (schema.enforces_foreign_keys and schema.references):
         return
