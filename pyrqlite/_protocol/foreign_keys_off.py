@@ -51,7 +51,10 @@ _VIOLATION = re.compile("<<(a row of .*)>>")
 
 
 def is_expected(result: WireResult) -> bool:
-    """Return whether a RECORD_SETTING or RESTORE_SETTING statement failed as intended."""
+    """Return whether `result` holds the deliberate error that `FAIL` raises.
+
+    RECORD_SETTING and RESTORE_SETTING use this error to skip SQL, so it is not a real failure.
+    """
     return _FAILURE in (result.error or "")
 
 
@@ -87,7 +90,10 @@ def in_transaction(wire_statements: Sequence[WireStatement]) -> list[WireStateme
 
 
 def dry_run_result(batch_result: BatchResult) -> BatchResult:
-    """Extract the caller's results from a `dry_run_request`, including results after an error."""
+    """Return the results of the statements that were passed to `dry_run_request`.
+
+    The server continues after an error, so statements that follow a failed one have results too.
+    """
     is_off, *results = batch_result.results[len(TURN_OFF) : -1 - len(TURN_BACK)]
     if is_off.error is not None:
         raise InternalError(f"the server failed to turn foreign keys off: {is_off.error}")

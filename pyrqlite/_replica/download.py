@@ -72,7 +72,10 @@ def _as_local() -> Iterator[None]:
 
 @contextmanager
 def temporary_path(replica: str) -> Iterator[str]:
-    """Yield a download path, deleting its files before and after. Requires the replica lock."""
+    """Yield the temporary path for a download. The caller must hold the replica lock.
+
+    Any file at that path is deleted on entry and on exit, along with its journal and WAL files.
+    """
     path, process = replica + SUFFIX, os.getpid()
     _remove(path)  # left over from a killed process
     try:
@@ -91,8 +94,8 @@ def _remove(path: str) -> None:
 def leader_schema(session: Session) -> Flow[tuple[int, bool]]:
     """Return the leader's `schema_version`, and whether any user tables exist.
 
-    Adds no Raft log entry. Raises NotSupportedError if the change tracking triggers are known to
-    use a newer format.
+    The query adds no Raft log entry. Raises NotSupportedError if the driver has seen that the
+    change tracking triggers use a newer format than it supports.
     """
     cached = session.database.schema_cache.schema
     if cached and has_newer_format(cached):

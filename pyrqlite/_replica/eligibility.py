@@ -59,7 +59,7 @@ def text_for_replica(statement: Statement, schema: Schema) -> str:
 
 
 def counts_table(statement: Statement) -> bool:
-    """Return whether a query may count a whole table. SQLite cannot interrupt such a count."""
+    """Return whether a query may count all the rows in a table, which SQLite cannot interrupt."""
     return any(
         select.where is None
         and any(call.function == "count" for call in select.walk(tree.FunctionCall))

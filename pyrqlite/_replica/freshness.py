@@ -111,7 +111,7 @@ class ReplicaFreshness:
         return not had_poller
 
     def request_download(self) -> None:
-        """Start a download that was postponed until the next read."""
+        """Wake the poller to start a download that it postponed until a read needed the replica."""
         with self._lock:
             self.download_awaits_read, self._is_download_requested = False, True
             self.wake.put(None)
@@ -162,7 +162,10 @@ class ReplicaFreshness:
         )
 
     def want_poll(self, scope_began: float, options: CallOptions) -> None:
-        """Record a read's freshness requirement for the next round, without waking the poller."""
+        """Record how recent a poll must be to satisfy a read.
+
+        The poller uses this requirement in its next round. This method does not wake the poller.
+        """
         max_age = options.max_age or CLOCK_SECONDS
         with self._lock:
             if not options.allows_stale:
@@ -172,7 +175,10 @@ class ReplicaFreshness:
 
     @property
     def has_polled_own_writes(self) -> bool:
-        """Whether the last poll covered all of this process's writes that lack a timestamp."""
+        """Whether the last poll began after every write counted in `untimed_writes`.
+
+        These are the writes by this process whose logical time is unknown.
+        """
         return self._polled_writes == self.untimed_writes
 
     def record_poll(
@@ -222,7 +228,7 @@ class ReplicaFreshness:
     def give_up(self, awaited: Future[bool]) -> None:
         """Record that a reader timed out while waiting for a poller round.
 
-        Other readers then do not wait until the poller next calls `report`.
+        From now until the poller next calls `report`, other readers skip the wait.
         """
         with self._lock:
             if not awaited.done() and self.problem is None:

@@ -154,7 +154,11 @@ class WriteMark:
         self._mapped: os.stat_result | None = None
 
     def refresh(self) -> bytes:
-        """Return the mark, mapping the lock file if it is new or was recreated. Raises OSError."""
+        """Return the current write mark.
+
+        The lock file is mapped first if it has been created or replaced since the last call. Raises
+        OSError if that fails.
+        """
         path = self._replica + SUFFIX
         with suppress(FileNotFoundError):  # the next poll creates it
             if (mapped := self._mapped) is None or not os.path.samestat(mapped, os.stat(path)):

@@ -460,7 +460,8 @@ def fetch_from_replica(
 ) -> Flow[tuple[int, list[WireResult]] | None]:
     """Run prefetch queries on the replica. Return None if they must go to a node.
 
-    On success, return a logical time at which all earlier reads are valid, and the results.
+    On success, return `(time, results)`. `time` is the replica's logical time, at which the
+    transaction's earlier reads are also valid.
     """
     options = (yield from refresh_for(session, replica, None, options)) or options
     reads = [replica.reader.read_of(*parts_of(each)) for each in fetches]

@@ -19,10 +19,11 @@ APPLICATION_ID = 0x72716C52
 
 
 def is_free(path: str) -> bool | None:
-    """Return True if the file is missing, empty or a replica.
+    """Return whether the driver may overwrite `path` with a replica.
 
-    Returns None for a file that is not a valid SQLite database, and False for anything else. Raises
-    OSError if the file cannot be read.
+    The result is True if the file is missing, empty or already a replica. It is None if the file is
+    corrupt or is not a SQLite database, and False if it is some other database or is not a regular
+    file. Raises OSError if the file cannot be read.
     """
     import apsw
 

@@ -169,7 +169,10 @@ class ReplicaReader:
     def read(
         self, query: ReplicaQuery, values: Sequence[Value], database: int, time: int
     ) -> Rows | None:
-        """Run a query. Return None unless the replica copies `database` and has reached `time`."""
+        """Run a query and return its rows, or None if the replica cannot serve it.
+
+        The replica must be a copy of `database` and must have reached the logical time `time`.
+        """
         return self._run(self._read, query, values, database, time)
 
     def read_together(
@@ -177,7 +180,8 @@ class ReplicaReader:
     ) -> ReplicaResult | None:
         """Run several queries in one snapshot, and return their rows and the snapshot's state.
 
-        Returns None unless the replica is a copy of `database` and has reached the logical `time`.
+        Returns None if the replica cannot serve them. As for `read`, the replica must be a copy of
+        `database` and must have reached the logical time `time`.
         """
         return self._run(self._read_together, reads, database, time)
 

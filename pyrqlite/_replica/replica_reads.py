@@ -138,8 +138,8 @@ def read_with_refresh(
 ) -> Flow[CursorResult | None]:
     """Read from the replica. If it is stale, wait for one poll and read again.
 
-    `read` makes one attempt, on the given snapshot or else on the shared reader. A result of None
-    means that the query must go to a node.
+    The `read` callback makes one attempt. It is passed the snapshot to read from, or None to use
+    the shared reader. Returns None if the query must go to a node.
     """
     cursor_result = yield from read(options, None)
     if cursor_result is None and (

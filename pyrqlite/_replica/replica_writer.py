@@ -141,7 +141,10 @@ class DatabaseCopy:
         self.connection.execute("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF").fetchall()
 
     def compact_into(self, path: str) -> bool:
-        """Write a vacuumed copy to `path`. Return False if that requires a server extension."""
+        """Write a vacuumed copy of the database to `path`, and return True on success.
+
+        VACUUM can fail if the schema uses a SQLite extension that only the server has.
+        """
         os.close(open_private(path, os.O_EXCL))
         try:
             self.connection.execute("VACUUM INTO ?", (path,))  # a plain VACUUM may change rowids

@@ -57,7 +57,7 @@ _MAX_HOOK_ARGUMENTS = 127  # SQLite's limit on function arguments before 3.48
 
 
 class Hook(NamedTuple):
-    """The table scans that one call to the NEED function stands for."""
+    """The table scans whose rows a trigger requests by calling the SQL function `_pyrqlite_need`."""
 
     scans: Sequence[Scan]
     is_check: bool  # the rows can make the write fail, but do not affect the written values
@@ -178,7 +178,7 @@ class Hooks:
                 yield _HookCall(Hook([scan], is_check=True), key.columns, others)
 
     def _key_columns(self, table: Table) -> list[str]:
-        """Return the table's foreign key, referenced and primary key columns."""
+        """Return the table's columns that are in its primary key or on either side of a foreign key."""
         names = [name for key in table.foreign_keys for name in key.columns]
         for _, key in self._schema.references.get(fold(table.name), ()):
             names += [name.folded for name in key.parent_columns]
@@ -212,7 +212,8 @@ class Hooks:
     def _part(self, node: tree.AstNode, trigger: Trigger, table: Table) -> tuple[str, str | None]:
         """Rewrite a trigger's WHEN clause or one statement of its body.
 
-        Returns the hook call to insert before it, and the new SQL (None to omit the original).
+        Returns `(call, sql)`. `call` is the SQL expression to evaluate first, normally a hook call.
+        `sql` replaces the original text, or is None if that text must be left out.
         """
         if isinstance(node, tree.Write) and is_search_index(
             self._schema.table(node.target.name.folded)
@@ -255,8 +256,9 @@ def _hook_name(layout: TableLayout, number: int) -> str:
 def can_make_keys(layout: TableLayout, *, is_new: bool) -> bool:
     """Return whether the sandbox can generate the same automatic key as the server.
 
-    The key must follow from the table's last row alone, unless the transaction created the table
-    (`is_new`), in which case all rows are available.
+    For an existing table, the next key must depend only on the row with the largest key. This
+    restriction does not apply if the transaction created the table (`is_new`), because the sandbox
+    then has all its rows.
     """
     table = layout.table
     if any(layout.keys[0][0] in key.columns for key in table.foreign_keys):

@@ -62,7 +62,7 @@ Stale = Mapping[str, frozenset[str] | None]
 class Checkpoint(NamedTuple):
     """The state of `LoadedPredicates` at a savepoint.
 
-    `held` and `loaded` are collection lengths.
+    `held` is the number of loaded predicates, and `loaded` is the length of `Sandbox.loaded`.
     """
 
     held: int
@@ -119,7 +119,10 @@ class LoadedPredicates:
     def look(
         self, attempt: SandboxRun, scans: Sequence[Scan], values: Row, tables: set[str]
     ) -> None:
-        """Record the scans' missing predicates in `attempt`, and add their tables to `tables`."""
+        """Find the predicates that `scans` need but that are not loaded yet.
+
+        They are added to `attempt.missing`. The names of the scanned tables are added to `tables`.
+        """
         found: dict[Scan, list[Predicate]] = {}
         for scan in scans:
             layout, given = scan.layout, tuple(scan.pick(values))
@@ -170,9 +173,10 @@ class LoadedPredicates:
         return _with_condition(scan, scan.condition, scan.arguments, values)
 
     def _first_rows(self, scan: Scan, values: Row, length: int = 0) -> Prefix | None:
-        """Return a predicate for the leading rows of a scan, such as a query with LIMIT.
+        """Return a predicate for the first rows of a scan that stops early, as with LIMIT.
 
-        It requests at least `length` rows. Returns None if the scan needs all rows.
+        The predicate requests at least `length` rows. Returns None if all the scan's rows must be
+        fetched.
         """
         first = scan.first
         if (
@@ -190,7 +194,10 @@ class LoadedPredicates:
         return prefix
 
     def _prefix(self, scan: Scan, values: Row, predicates: Sequence[Predicate]) -> Prefix | None:
-        """Return a predicate for just the leading rows of `predicates`, if the scan needs no more."""
+        """Return a predicate to fetch instead of `predicates` if the scan needs only its first rows.
+
+        Returns None if `predicates` must be fetched in full.
+        """
         # `is_exact` means that one predicate matches exactly the scan's rows. A scan with too many
         # values also has one predicate, but that predicate is the whole table.
         is_exact = len(predicates) == 1 and (
@@ -274,11 +281,11 @@ class LoadedPredicates:
         return False
 
     def _check_unchanged(self, layout: TableLayout, predicate: Predicate) -> None:
-        """Raise NeedsServer unless a predicate on a stale table is known to still match no rows.
+        """Check that a predicate on a stale table still matches no rows.
 
-        A table is stale after a write that ran only on the server. The predicate is still empty if
-        no sandbox row matches it, and that write neither inserted rows nor updated the predicate's
-        columns.
+        A table is stale after a write that ran only on the server. Raises NeedsServer if that write
+        may have inserted rows or updated the predicate's columns, or if a row in the sandbox
+        matches the predicate.
         """
         changed = self.stale[predicate.table]
         if (

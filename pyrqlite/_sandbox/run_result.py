@@ -55,7 +55,11 @@ class SandboxRun:
         return self.plan.described[0] if self.plan.described else []
 
     def visible_result(self) -> Sequence[tuple[Any, ...]]:
-        """Return everything the application can observe, as rows, for comparison with a replay."""
+        """Return everything that the application can observe about this run.
+
+        Errors and row counts are also encoded as rows, so that the result is easy to compare with
+        the result of a replay.
+        """
         if self.error is not None:
             return [(str(self.error),)]
         if self.plan.target is None:

@@ -124,10 +124,11 @@ class Sandbox:
                 self.sqlite.config(option, 1)
 
     def _insert_orphan(self, insert: str, row: Row) -> None:
-        """Insert a row whose parents may be missing, without invalidating prepared statements.
+        """Insert a row whose parents may be missing, by deferring foreign key checks.
 
-        The PRAGMA takes effect at compile time but invalidates statements only when executed, so it
-        is compiled with EXPLAIN.
+        Executing `PRAGMA defer_foreign_keys` would invalidate all prepared statements. The PRAGMA
+        already takes effect when it is compiled, so EXPLAIN is used to compile it without executing
+        it.
         """
         execute = self.sqlite.execute
         try:

@@ -188,7 +188,8 @@ class TransactionSandbox:
     def _recreate(self, made: int, hooked: int) -> None:
         """Recreate the tables and hooks removed by a rollback.
 
-        `made` and `hooked` are the numbers of tables and hooked tables that survived.
+        `made` is the number of tables that survived the rollback, and `hooked` is the number of
+        tables whose hooks survived.
         """
         self._parts.recreate(made)
         for statements in [*self._definitions.hooked.values()][hooked:]:
@@ -413,9 +414,10 @@ class TransactionSandbox:
         self._attempt.refusal = self._attempt.refusal or reason
 
     def _on_automatic_key(self, name: Any) -> None:
-        """Handle an INSERT that leaves the key to SQLite.
+        """Handle an INSERT for which SQLite generates the key.
 
-        Allow it if the server will choose the same key, or if nothing uses the key, as in an audit table.
+        The sandbox can run the INSERT if it generates the same key as the server will. It can also
+        run it if nothing reads the key, as when a trigger adds a row to an audit table.
         """
         if (attempt := self._attempt) is None:
             return

@@ -30,7 +30,10 @@ def with_case_sensitive_like(statement: Statement) -> Statement:
 
 
 def depends_on_case(definition: tree.AstNode) -> bool:
-    """Return whether DDL has a LIKE pattern that may contain ASCII letters, so case matters."""
+    """Return whether `PRAGMA case_sensitive_like` could change the meaning of a definition.
+
+    This is true if the definition has a LIKE pattern that may contain ASCII letters.
+    """
     for node in definition.walk(tree.AstNode):
         match node:
             case tree.Like(_, _, "LIKE", pattern) | tree.FunctionCall(

@@ -305,7 +305,10 @@ class Table:
 
     @cached_property
     def foreign_keys(self) -> list[ForeignKey]:
-        """The table's foreign keys. If the DDL cannot be parsed, each key lists every column."""
+        """The table's foreign keys.
+
+        If the DDL cannot be parsed, each foreign key is assumed to include all the table's columns.
+        """
         if "references" not in self.lower_sql:
             return []
         if isinstance(self.definition, tree.Unknown):
@@ -394,7 +397,10 @@ class Table:
 
     @cached_property
     def pure_functions(self) -> frozenset[str]:
-        """The functions used in CHECKs, generated columns and indexes, where 'now' is forbidden."""
+        """The names of the functions called in CHECK constraints, generated columns and indexes.
+
+        SQLite does not allow a function to read the clock in these places, as `date('now')` does.
+        """
         indexes = filter(None, (index.definition for index in self.indexes))
         nodes = (*self.checks, *self.definition.walk(tree.Generated), *indexes)
         return frozenset(call.function for node in nodes for call in node.walk(tree.FunctionCall))

@@ -116,9 +116,10 @@ def check_script(file: BinaryIO, name: str) -> ScriptFile:
 
 
 def outline(file: BinaryIO, name: str) -> tuple[list[Statement], list[range]]:
-    """Return a dump's statements without row data, and the byte ranges of BEGIN and COMMIT.
+    """Summarize a dump as its statements and the byte ranges of its BEGIN and COMMIT statements.
 
-    PRAGMAs are omitted. Both lists are empty if the file has a statement that dumps never contain.
+    PRAGMAs are omitted, and each plain INSERT is reduced to `INSERT ... DEFAULT VALUES`. Both lists
+    are empty if the file has a kind of statement that does not occur in dumps.
     """
     statements, places, end = [], [], 0
     with _mapped(file) as text:

@@ -132,7 +132,7 @@ class Statement(SharedObject):
 
     @cached_property
     def paddable_lists(self) -> frozenset[int]:
-        """The parameter numbers that end an IN list that is safe to pad. See `in_lists`."""
+        """The number of the last parameter in each IN list that is safe to pad. See `in_lists`."""
         if self.placeholders.has_names or not isinstance(self.tree, tree.Query | tree.Write):
             return frozenset()
         if any(not each.alias and each.has(tree.In) for each in self.tree.walk(tree.ResultColumn)):

@@ -107,9 +107,10 @@ def _fragments(template: Template) -> Iterator[tuple[str, str | None, list[objec
 
 @sized_cache
 def _first_misplaced(sql: str, inserted: tuple[tuple[int, str], ...]) -> int | None:
-    """Return the index of the first inserted fragment that is not a complete token, or None.
+    """Return the index of the first inserted fragment that is not a whole SQL token.
 
-    Return `len(inserted)` if the fragments are valid but the SQL has additional placeholders.
+    If every fragment is a whole token, return None. The exception is SQL that also has a
+    placeholder of its own, for which the result is `len(inserted)`.
     """
     tokens = {token.start: token for token in significant(sql)}
     for index, (start, text) in enumerate(inserted):

@@ -198,9 +198,9 @@ def _begins_with_number(expression: tree.Expression) -> bool:
 
 
 def _may_mean(argument: tree.Expression, *meanings: TimeArgument) -> bool:
-    """Return whether literals or parameters could give `argument` one of `meanings`.
+    """Return whether a date function argument may have one of `meanings`, such as 'now'.
 
-    Strings stored in table columns are not considered.
+    Only the statement's literals and parameters are considered, not strings stored in tables.
     """
     if not is_computed(argument):
         return isinstance(bare(argument), tree.Parameter) or known_meaning(argument) in meanings

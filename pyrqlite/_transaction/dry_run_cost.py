@@ -38,7 +38,7 @@ class DryRunCost:
             self._first_writes.setdefault(table, cause)
 
     def add_values(self, values: Sequence[object]) -> None:
-        """Add the cost of sending a write's strings and blobs, before any dry run has sent them.
+        """Add the size of a write's strings and blobs to the cost, without waiting for a dry run.
 
         After a write with a large blob, even the first dry run is expensive, so the workspace
         should be allowed to fetch more rows right away.

@@ -34,7 +34,10 @@ def parse_tokens(text: str, tokens: Sequence[Token], numbers: Mapping[int, int])
 
 
 def parse_definition(sql: str, kind: type[N]) -> N | tree.Unknown:
-    """Parse DDL from `sqlite_schema`. Return `tree.Unknown` unless the result is a `kind` node."""
+    """Parse DDL from `sqlite_schema` into a node of type `kind`.
+
+    Returns `tree.Unknown` if the DDL cannot be parsed or is a different kind of statement.
+    """
     tokens = significant(sql)
     # Old SQLite versions allowed placeholders in stored DDL. They are never bound.
     found = parse_tokens(sql, tokens, defaultdict(int))

@@ -43,7 +43,7 @@ class DeferredCopies:
                 self.end()
 
     def end(self) -> None:
-        """Include all writes so far in later dry runs."""
+        """Stop deferring the writes added so far, so that later dry runs execute them."""
         for write in self._writes:
             write.is_deferred = False
         self._writes, self._tables = [], set()

@@ -58,11 +58,14 @@ class OwnKeys:
         return self._ever_unknown.isdisjoint((table, WRITES_ALL))
 
     def first_read_time(self, table: str, now: int) -> int:
-        """Return when the driver first chose a key for a table. The first call records `now`."""
+        """Return the logical time at which the transaction first chose a key for `table`.
+
+        The first call for a table stores `now` as that time.
+        """
         return self._times.setdefault(table, now)
 
     def add_after_reserved(self, table: str) -> None:
-        """Record that the server chooses a key for `table` above all reserved keys."""
+        """Record that a write asks the server to choose a key for `table` above all reserved keys."""
         self.after_reserved.add(table)
 
     def add(self, changes: KeyChanges, write_set: frozenset[ConflictRange]) -> None:

@@ -180,7 +180,10 @@ class ReadSet:
         conflict_ranges: Collection[ConflictRange],
         dependency: Dependency,
     ) -> None:
-        """Add conflict ranges for an entry that is valid at `self.time` or marked possibly stale."""
+        """Add conflict ranges for an entry without changing the read set's `time`.
+
+        The entry must be valid at that time or already be marked as possibly stale.
+        """
         self._additions += 1
         self._unindexed.append((entry, conflict_ranges, dependency))
         self._conflict_ranges.update(conflict_ranges)
@@ -211,9 +214,10 @@ class ReadSet:
         self._indexed = {conflict_range: {**alone} for conflict_range in self._index()}
 
     def asserted(self, *, is_exact: bool = False) -> dict[ConflictRange, int]:
-        """Return the conflict ranges for the commit to assert, with their maximum versions.
+        """Return the conflict ranges that the commit must check.
 
-        Unless `is_exact` is set, a large read set is reduced to fewer, coarser ranges.
+        Each range maps to the highest version that passes the check. A large read set is reduced to
+        fewer, coarser ranges, unless `is_exact` is set.
         """
         conflict_ranges = self._observed
         if len(conflict_ranges) > MAX_BUCKETS and not is_exact:
