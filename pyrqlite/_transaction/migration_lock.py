@@ -35,9 +35,10 @@ class Migration:
 
         The lock is required if concurrent writes would cause a conflict or force a table to be
         copied again. Only tables in the pre-migration schema (`before`) count, because new tables
-        are invisible to other clients. Reading or writing rows by key needs no lock unless the
-        migration also changes that table with DDL. Migration tools record their version in this
-        way.
+        are invisible to other clients.
+
+        Reading or writing rows by key, as migration tools do to record their version, needs the
+        lock only if the migration also changes that table with DDL.
         """
         statement, rw_sets = plan.statement, plan.rw_sets
         if statement.kind is StatementKind.DDL:

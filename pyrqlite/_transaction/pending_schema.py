@@ -1,7 +1,8 @@
 """Track the schema that a transaction sees after its own uncommitted DDL.
 
 Migrations record their version after each DDL statement, and reloading a large schema each time
-would be slow. If the DDL has only added objects, an unrelated write uses the earlier schema.
+would be slow. So if the DDL has only added objects, a write that does not use those objects is
+planned with the schema from before the DDL.
 """
 
 from __future__ import annotations

@@ -158,7 +158,7 @@ class Transaction:
 
     @property
     def is_explicit(self) -> bool:
-        """Whether the application asked for this transaction, so that BEGIN may not replace it."""
+        """Whether the application requested this transaction. If so, BEGIN cannot replace it."""
         return self.read_policy.is_explicit
 
     @property
@@ -192,7 +192,7 @@ class Transaction:
         self.read_policy.is_explicit = self._is_block = True
 
     def postpone(self) -> None:
-        """If the transaction is still empty, let the next statement decide whether it starts.
+        """Postpone the start of the transaction until the next statement, if it is still empty.
 
         With `sqlite3` isolation levels, only a write starts a transaction. See `resume`.
         """
@@ -200,7 +200,10 @@ class Transaction:
             self.read_policy.is_explicit = False
 
     def resume(self, *, writes: bool) -> Transaction | None:
-        """Continue a postponed transaction if `writes` is true; otherwise end it and return None."""
+        """Start or discard a postponed transaction, depending on whether the statement writes.
+
+        Return the transaction, or None if it was discarded.
+        """
         self.read_policy.is_explicit = True
         if not writes:
             self.discard()
@@ -364,8 +367,9 @@ class Transaction:
         """Apply ON CONFLICT ROLLBACK after a constraint violation.
 
         `resolutions` holds the conflict resolutions that may apply to the violation. If ROLLBACK is
-        only one of several possibilities, or inside a `transaction()` block, the transaction fails
-        instead, and the application must roll it back.
+        the only one, the transaction is rolled back. If ROLLBACK is one of several, or if the
+        transaction belongs to a `transaction()` block, it is marked as failed instead, and the
+        application must roll it back.
         """
         if "ROLLBACK" in resolutions:
             yield from self.abort(error)

@@ -138,7 +138,10 @@ class TransportOptions:
 
 
 def host_line(node: Node) -> str:
-    """Return the fixed text between the request target and the Content-Length value."""
+    """Return the part of a request that follows the target, up to `Content-Length: `.
+
+    It includes the HTTP version and the Host header, so it is constant for each node.
+    """
     return f" HTTP/1.1\r\nHost: {node.netloc}\r\nContent-Length: "
 
 

@@ -170,7 +170,11 @@ class ResponseParser:
 
 @lru_cache(64)  # shared by connections; also helps if a proxy reorders the headers
 def _parse_head(head: bytes) -> tuple[int, Headers, int] | None:
-    """Return (status, headers, length) for a keep-alive response of known length, or None."""
+    """Parse a response's status line and headers, and return (status, headers, body length).
+
+    Return None if the response is informational, closes the connection, or has no usable
+    Content-Length.
+    """
     alone = ResponseParser(EMBEDDED)
     alone._feed(head + b"\r\n\r\n")
     length = alone._headers.get(b"content-length")

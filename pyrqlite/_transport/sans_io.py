@@ -107,7 +107,10 @@ Watch = Callable[[], Any]  # returns a bool, or an awaitable of one
 
 
 class _Record:
-    """Adds `_replace` to slotted dataclasses, which are twice as fast as named tuples."""
+    """A base class that gives slotted dataclasses the `_replace` method of named tuples.
+
+    Slotted dataclasses are used because they are twice as fast as named tuples.
+    """
 
     __slots__ = ()
     __match_args__: ClassVar[tuple[str, ...]]

@@ -88,8 +88,8 @@ class RowCache:
     def with_siblings(self, predicates: Sequence[Predicate]) -> Sequence[Predicate]:
         """Extend `predicates` with the keys of other rows from the same query results.
 
-        An application that updates one row of a result often updates them all, so they are fetched
-        together. Each group of keys is added only once.
+        An application that updates one row of a result often updates all of its rows, so the driver
+        prefetches for the whole result at once. Each group of keys is added only once.
         """
         if not self._siblings:
             return predicates

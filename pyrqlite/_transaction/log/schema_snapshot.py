@@ -41,9 +41,10 @@ class UsedSchema:
             self._compare(names, base)
 
     def use_confirmed(self, plan: Plan, base: Schema | None, cache: SchemaCache) -> bool:
-        """Record the names that a plan uses, if `base` is confirmed and still current.
+        """Try to record the schema objects that `plan` uses, and return whether it succeeded.
 
-        Return whether they were recorded.
+        It succeeds only if the schema was confirmed during this transaction and `base` is still the
+        current schema.
         """
         if not (self.is_confirmed and base is self.latest is cache.schema and cache.expires_at):
             return False
@@ -78,7 +79,10 @@ class UsedSchema:
             )
 
     def add_version(self, version: int) -> bool:
-        """Record a response's `schema_version`, and return whether several versions were seen."""
+        """Record a response's `schema_version`.
+
+        Return True if the transaction has now seen more than one version.
+        """
         self.versions.add(version)
         self.is_confirmed = True
         return len(self.versions) > 1

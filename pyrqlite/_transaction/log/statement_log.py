@@ -134,7 +134,7 @@ class ReplicaReads(Protocol):
         """Try to prove locally that a read-only transaction's reads are valid in one snapshot."""
 
     def stop_revalidating(self) -> None:
-        """Leave further validation to the leader, because a read has gone to the server."""
+        """Stop validating earlier reads on the replica, and leave validation to the leader."""
 
 
 class TransactionReplica(Replica, Protocol):
@@ -203,7 +203,10 @@ class StatementLog:
 
     @property
     def has_only_reads(self) -> bool:
-        """Whether the transaction has never had a write or a workspace, and has no savepoint."""
+        """Whether the transaction has done nothing but read.
+
+        This is false while a savepoint is active, and once there has been a write or a workspace.
+        """
         return not (self.writes or self._tables_of_writes or self._keeps_all or self.savepoints)
 
     def without_statements(self, replica_reads: ReplicaReads | None) -> StatementLog:
@@ -264,9 +267,10 @@ class StatementLog:
                 entry.statement = sql
 
     def add_error(self, entry: LoggedStatement, error: DatabaseError) -> None:
-        """Log a statement that failed on the server, unless the node itself was at fault.
+        """Log a statement that failed on the server. Errors caused by a node fault are ignored.
 
-        The error does not identify a row, so the entry depends on all rows of its tables.
+        The error does not say which row caused it, so the entry depends on all rows of the
+        statement's tables.
         """
         if error.sqlite_errorname in NODE_ERRORS:
             return
@@ -373,7 +377,7 @@ class StatementLog:
     def in_order(
         self, wanted: Container[LoggedStatement]
     ) -> Iterator[LoggedStatement | LoggedSavepoint]:
-        """Yield the `wanted` entries, all writes and all savepoints in order, for a dry run."""
+        """Yield the writes, savepoints and `wanted` entries in log order, for a dry run."""
         for entry in self.entries:
             if isinstance(entry, LoggedSavepoint):
                 yield entry
@@ -466,11 +470,11 @@ class StatementLog:
         self.read_set.add(entry, conflict_ranges, OBSERVED)
 
     def _keep_rows(self, entry: LoggedStatement) -> None:
-        """Limit memory use by replacing results with digests.
+        """Limit memory use by replacing logged results with digests.
 
-        Small single-row results, and one other result, are kept as rows. Computing a digest costs
-        about as much as the read, and most digests are never compared, so it is postponed for as
-        long as possible.
+        Small single-row results keep their rows, and so does at most one larger result. Computing a
+        digest costs about as much as the read, and most digests are never compared, so the log
+        computes them as late as possible.
         """
         if (
             type(entry.observed) is list
@@ -492,9 +496,10 @@ class StatementLog:
     def _sequences_in(
         self, conflict_ranges: frozenset[ConflictRange], rw_sets: ReadWriteSets
     ) -> Iterator[ConflictRange]:
-        """Yield the key sequences that a dry run's result depends on.
+        """Yield the conflict ranges of the key sequences that a dry run's result depends on.
 
-        A full scan of a table that the transaction has written may reveal generated keys.
+        If the transaction has written to a table, a full scan of that table may show generated
+        keys, whose values depend on the table's sequence.
         """
         if (schema := self.schema.base) is None:
             return
@@ -519,7 +524,10 @@ class StatementLog:
             self.read_set.add(entry, new, OBSERVED)
 
     def asserted(self) -> dict[ConflictRange, int]:
-        """Return the ranges for the commit to assert, including the schema, with maximum versions."""
+        """Map each conflict range that the commit must check to the highest version it may have.
+
+        The schema's conflict range is included.
+        """
         # Coarse ranges can cause false conflicts, which compacted reads cannot be rerun to resolve.
         conflict_ranges = self.read_set.asserted(is_exact=self.compacted is not None)
         if self.schema.latest is None:

@@ -134,7 +134,10 @@ def refuse_sequence_read(log: StatementLog, read: Plan) -> None:
 def _reserved_key(
     session: Session, transaction: Transaction, table: Table, count: int
 ) -> Flow[int | None]:
-    """Reserve `count` keys and return the first, or None if SQLite must generate the keys."""
+    """Reserve `count` keys and return the first key.
+
+    Return None if SQLite must generate the keys instead.
+    """
     own, name = transaction.log.keys, fold(table.name)
     if not own.are_known(name) or (table.autoincrement and own.has_read_sequences):
         return None
@@ -177,7 +180,10 @@ def _piggyback(session: Session, transaction: Transaction) -> Piggyback:
 
 
 def _may_have_moved_key(log: StatementLog, table: str) -> bool:
-    """Return whether buffered writes may have changed the next key of an unaltered table."""
+    """Return whether the buffered writes may have changed the next key of `table`.
+
+    This assumes that the transaction has not altered the table itself.
+    """
     if not log.changes_schema:
         return log.has_changed(frozenset(map(ConflictRange.whole_table, (table, SEQUENCES))))
     # The write set of DDL covers all tables, so it is of no use here. The only DDL that can change

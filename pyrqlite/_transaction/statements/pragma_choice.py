@@ -86,7 +86,10 @@ def needs_keys_off(
 
 
 def _replaced_table(statement: Statement) -> str | None:
-    """Return the table that a statement drops, or renames without updating references to it."""
+    """Return the name of the table that a statement drops, or None.
+
+    A legacy RENAME TO counts as a drop, because it does not update references to the table.
+    """
     match statement.tree:
         case tree.AlterTable(name, "RENAME TO") if statement.is_legacy_alter:
             return name.folded
@@ -103,7 +106,8 @@ def _would_meet_keys(
 ) -> Flow[bool]:
     """Return whether the server's foreign key enforcement would affect these statements.
 
-    With `-fk`, enforcement affects a dump, and a DROP of any table that other tables reference.
+    On a server started with `-fk`, this is true if the statements are a dump, or if they drop a
+    table that a foreign key refers to.
     """
     if dropped and transaction is None:
         session.database.expire_schema()  # another client may have added a table

@@ -109,7 +109,11 @@ def _check_possible(log: StatementLog, plan: WritePlan, rows: Rows) -> None:
 def _record(
     log: StatementLog, write: Write, plan: WritePlan, runs: int, cursor_result: CursorResult
 ) -> None:
-    """Complete the last write's cursor result, and log its rowcount and pending rowid."""
+    """Finish logging the last write.
+
+    Infer any counters missing from `cursor_result`, then copy its rowcount and pending rowid to the
+    log entry.
+    """
     if write.is_volatile or log.provisional:
         log.add_provisional(plan)
     if write.is_dml and not cursor_result.is_complete:

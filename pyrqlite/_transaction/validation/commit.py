@@ -229,7 +229,8 @@ class Committer:
     def _expected_definitions(self) -> Fingerprint | None:
         """Return the schema fingerprint that the commit asserts.
 
-        It also detects that another client has created the key reservation table.
+        If the key reservation table does not exist yet, the fingerprint covers its name too, so
+        that the commit notices if another client creates it.
         """
         names = frozenset(self._log.schema.names)
         if not self._session.database.has_table(ROW_KEYS):
@@ -302,7 +303,7 @@ def _competing_locks(conflict_ranges: frozenset[ConflictRange]) -> frozenset[str
 
 
 def _may_meet_new_keys(log: StatementLog) -> bool:
-    """Return whether the server may enforce a foreign key that a write was not planned with."""
+    """Return whether a foreign key added since a write was planned could affect that write."""
     latest = log.schema.latest
     if latest is None or not latest.enforces_foreign_keys:
         return False

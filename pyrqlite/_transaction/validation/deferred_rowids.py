@@ -36,7 +36,11 @@ def count_up_rowid(writes: Sequence[Write], table: str | None, count: int) -> No
 
 
 def needs_reset(writes: Sequence[Write]) -> bool:
-    """Return whether `resolve_rowids` needs the commit to start with `set_rowid`."""
+    """Return whether the commit must first reset `last_insert_rowid()` with `set_rowid`.
+
+    `resolve_rowids` needs the reset if a write's row count does not show whether it inserted a row,
+    as with an upsert.
+    """
     for write in writes:  # noqa: SIM110
         if write.rowid is not None and write.rowid.is_ambiguous:
             return True

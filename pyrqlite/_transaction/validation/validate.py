@@ -133,7 +133,8 @@ def _remaining_possibly_stale(
 ) -> Flow[list[LoggedStatement]]:
     """Return the entries that are still possibly stale after a round.
 
-    If there are none, first replay the sandbox's statements on any changed rows.
+    Once no such entries remain, the sandbox replays its statements if any fetched rows changed. The
+    replay may find more possibly stale entries, which are then returned.
     """
     due = [
         *log.read_set.possibly_stale(dependency),
@@ -253,7 +254,11 @@ def _add_met_keys(log: StatementLog, places: _Places, results: Sequence[WireResu
 def _arrange(
     log: StatementLog, entries: Collection[LoggedStatement], replays: bool
 ) -> tuple[list[LoggedStatement], list[LoggedStatement | LoggedSavepoint]]:
-    """Return the reads to run before all writes, and the entries to replay after them."""
+    """Order `entries` for a rerun, and return two lists.
+
+    The first holds the reads that run before any write. The second holds the other entries in log
+    order, interleaved with the writes and savepoints.
+    """
     placed = entries if replays else {entry for entry in entries if entry.follows_writes}
     ordered = [*log.in_order(placed)] if placed or replays else []
     while ordered and not replays and ordered[-1] not in placed:

@@ -64,7 +64,10 @@ PredicateBatch = Sequence[Predicate]
 
 
 def scale_for(cost: int) -> int:
-    """Return the factor for the fetch limits, given the `cost` of the dry runs so far, in rows."""
+    """Return the factor by which to multiply the fetch limits.
+
+    It grows with `cost`, the total cost of the dry runs so far, measured in rows.
+    """
     scale = 1
     while cost >= 4 * scale * _PREDICATE_LIMITS.rows:
         scale *= 4

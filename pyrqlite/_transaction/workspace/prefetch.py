@@ -402,7 +402,10 @@ class FetchedPredicates:
 
 
 def _known_from(predicate: Predicate, rows: Sequence[Row]) -> Predicate:
-    """Return the broadest predicate that the fetched `rows` fully cover."""
+    """Return the broadest predicate whose rows are all in `rows`.
+
+    If a fetch of the first N rows of a set returned fewer than N, it returned the whole set.
+    """
     if type(predicate) is Prefix and predicate.whole and len(rows) < predicate.length:
         return predicate.whole
     return predicate

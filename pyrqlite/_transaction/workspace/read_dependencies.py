@@ -94,9 +94,10 @@ class Dependencies:
                     self._with_uncertain_keys.add(layout.name)
 
     def show_undone(self, entry: LoggedStatement) -> None:
-        """Add the rows that a rolled-back write's success depended on to the read set.
+        """Make the commit validate the rows that a rolled-back write has read.
 
-        The commit does not run the write, so nothing else would check these rows.
+        The application saw the write succeed, but the commit does not run it, so nothing else would
+        check these rows.
         """
         if entry.is_local and entry.bound_plan is not None and entry.bound_plan.plan.target:
             self._show(entry, self._with_sources(entry.bound_plan.tables))
@@ -118,9 +119,10 @@ class Dependencies:
         return reachable(tables, lambda table: self._sources.get(table, ()))
 
     def _existence(self, entry: LoggedStatement, attempt: SandboxRun) -> set[ConflictRange] | None:
-        """Return the conflict ranges for a write that reveals only that its rows exist.
+        """Return the conflict ranges for a write whose result shows only that its rows exist.
 
-        These ranges keep concurrent increments from conflicting. Returns None for other writes.
+        The ranges change when a row is deleted or its key changes, so concurrent increments do not
+        conflict. Returns None for any other write.
         """
         if attempt.plan.shows is not _EXISTENCE or attempt.error or entry.is_undone:
             return None

@@ -200,7 +200,11 @@ class TableCache:
         self.unconfirmed.setdefault(entry.predicate.table, []).append(entry)
 
     def leave_copies(self, tables: Sequence[str]) -> list[LoggedPredicate]:
-        """Drop these tables' copies, and return the predicates that the caller must validate."""
+        """Drop the cached copies of `tables`.
+
+        Return the unconfirmed predicates whose rows came from those copies. The caller must
+        validate them.
+        """
         self.drop(tables)
         if not self.unconfirmed:
             return []

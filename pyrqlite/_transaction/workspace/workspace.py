@@ -124,7 +124,10 @@ _WORK_PER_STATEMENT = 5  # the cost of one statement, in rows
 
 
 class _Missing(Exception):
-    """Suspends sandbox work to fetch `predicates` or, if there are none, to let other tasks run."""
+    """Raised to suspend sandbox work until `predicates` have been fetched.
+
+    If `predicates` is empty, the work pauses only to let other tasks run.
+    """
 
     def __init__(self, predicates: Sequence[Predicate] = ()) -> None:
         self.predicates = predicates
@@ -471,7 +474,11 @@ class Workspace:
         return attempt
 
     def _load(self, sandbox: TransactionSandbox, predicates: list[Predicate]) -> None:
-        """Load `predicates` into the sandbox from the end of the list, stopping at a failed fetch."""
+        """Load the rows of `predicates` into the sandbox.
+
+        Predicates are popped from the end of the list. Loading stops at the first predicate whose
+        rows have not been fetched.
+        """
         entries = self.predicates.entries
         while predicates and (entry := entries.get(predicates[-1])) is not None:
             if self._work > WORK_BEFORE_YIELD:

@@ -101,7 +101,10 @@ def _write(file: BinaryIO, chunk: bytes) -> None:
 
 @contextmanager
 def temporary_file() -> Iterator[BinaryIO]:
-    """Open a temporary file that SQLite can also open, unlike NamedTemporaryFile on Windows."""
+    """Open a temporary file that SQLite can open at the same time.
+
+    NamedTemporaryFile does not allow this on Windows.
+    """
     with (
         tempfile.TemporaryDirectory(prefix="pyrqlite-") as folder,
         open(os.path.join(folder, "copy"), "w+b") as file,

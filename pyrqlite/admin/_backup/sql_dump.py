@@ -154,9 +154,10 @@ def _inserts(database: apsw.Connection, table: str) -> Iterator[str]:
 
 
 def _rowid_to_keep(database: apsw.Connection, table: str, columns: set[str]) -> str | None:
-    """Return an alias for the rowid if the dump must insert rowids explicitly, or None.
+    """Return the column name under which the dump must insert the table's rowids.
 
-    Rowids must survive a restore because full-text indexes refer to them.
+    Return None if the dump need not or cannot insert them. Rowids must survive a restore because
+    full-text indexes refer to them.
     """
     is_hidden = database.execute(
         """

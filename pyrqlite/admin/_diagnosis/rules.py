@@ -57,7 +57,10 @@ def _leader_name(survey: Survey) -> str | None:
 
 
 def _lacks_leader(survey: Survey) -> bool:
-    """Return whether there is no leader. False if the user lacks permission to find out."""
+    """Return whether the cluster is known to have no leader.
+
+    Return False if the user's permissions make it impossible to tell.
+    """
     can_tell = survey.members or any("query" not in node.denied for node in survey.examined)
     return bool(can_tell) and not (survey.gateway or _leader_name(survey))
 

@@ -120,7 +120,11 @@ def _commit(server: _ProbeClient) -> bool:
 
 
 def _passes_chain(server: _ProbeClient, chain: Chain, inside: str, afterwards: str) -> bool:
-    """Check that a failed transaction rolls back and the next transaction runs `inside`."""
+    """Check that a failed transaction is rolled back without affecting the next transaction.
+
+    The statement `inside` must succeed in the second transaction, and `afterwards` must succeed
+    after it.
+    """
     wire_statements = chain.wire_statements([[_CREATE, _FAIL], [_ASSERT_UNDONE, inside]])
     server.has_begun = True
     failed = server.failures(EXECUTE, [*wire_statements, afterwards])

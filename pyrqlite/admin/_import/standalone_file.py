@@ -36,7 +36,10 @@ def has_wal(path: str) -> bool:
 
 
 def has_tables(path: str) -> bool:
-    """Return whether a SQLite file may have tables, without modifying or creating any file."""
+    """Return whether a SQLite file may have tables.
+
+    The check must not modify or create any file, so a non-empty WAL is assumed to contain tables.
+    """
     with sqlite_errors(f"read {path}"), open_database(path) as database:
         return has_wal(path) or bool(database.execute("SELECT count(*) FROM sqlite_schema").get)
 

@@ -293,9 +293,9 @@ class _Comparison:
                 report.add(ComparedRow(table.columns, table.key, row, others), maximum)
 
     def _members(self, report: TableReport) -> list[ComparedNode]:
-        """Return the readable nodes, leader first.
+        """Return the nodes on which the table can be compared, leader first.
 
-        Return [] unless the leader and at least one follower are readable.
+        Return [] if the leader is unreadable or if no follower is readable.
         """
         found = [each for each in self._report.compared if each.id not in report.problems]
         return found if len(found) > 1 and found[0].leader else []

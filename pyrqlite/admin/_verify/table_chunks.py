@@ -53,7 +53,10 @@ class ComparedTable:
     source: str
 
     def rows(self, after: Key | None, end: Key | None) -> Sql:
-        """Return a query for `order` and `columns` in the key range (`after`, `end`]."""
+        """Return a query for the rows with `after < sort key <= end`.
+
+        It selects the `order` columns followed by `columns`.
+        """
         return self._select(_list((*self.order, *self.columns)), after, end)
 
     def sizes(self, after: Key | None, end: Key | None) -> Sql:

@@ -78,7 +78,11 @@ def _versions(connection: Connection, level: str) -> set[tuple[str, int]]:
 def _read_all(
     reader: Connection, keys: Mapping[ComparedTable, Partition | None]
 ) -> Iterator[tuple[ComparedTable, set[tuple[str, int]]]]:
-    """Yield each table with its checksums, skipping dropped tables and invalid UTF-8."""
+    """Yield each table with its checksums.
+
+    A table is skipped if it cannot be read, for example because it was dropped or contains invalid
+    UTF-8.
+    """
     for table, key in keys.items():
         try:
             yield table, _checksums(reader, table, key)
