@@ -161,7 +161,10 @@ def _check_text(operation: object) -> None:
 
 
 def _values(parameters: Any) -> Any:
-    """Treat a string as a sequence of parameters, because applications pass `("1")` for `("1",)`."""
+    """Convert str or bytes to a tuple, and return other parameters unchanged.
+
+    Some applications omit the comma and pass `("1")` when they mean `("1",)`.
+    """
     return tuple(parameters) if isinstance(parameters, (str, bytes)) else parameters
 
 

@@ -216,7 +216,10 @@ class ProvisionalValueWarning(UserWarning):
 
 
 class RowcountWarning(UserWarning):
-    """The commit succeeded, but a write's final row count differs from its reported `rowcount`."""
+    """A write changed a different number of rows at commit than its `rowcount` had reported.
+
+    The commit succeeded.
+    """
 
 
 class UncommittedWarning(UserWarning):

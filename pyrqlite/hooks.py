@@ -43,7 +43,10 @@ C = TypeVar("C", bound=BaseCursor[Any])
 
 
 def begin_consistency_scope(connection: BaseConnection[Any]) -> None:
-    """Make later replica reads see every commit so far. Call this for each request or checkout."""
+    """Ensure that later reads from the replica see everything committed before this call.
+
+    Call this at the start of each web request, or when a connection is checked out of a pool.
+    """
     connection._session.begin_consistency_scope()
 
 
@@ -53,9 +56,10 @@ def keep_snapshot(connection: BaseConnection[Any]) -> None:
 
 
 def set_gapless_keys(connection: BaseConnection[Any], enabled: bool) -> None:
-    """Choose whether new rows get SQLite's next primary key instead of a reserved key.
+    """Enable or disable gapless primary keys, which are intended for tests.
 
-    This is intended for tests, because it makes concurrent INSERTs conflict.
+    When enabled, a new row gets the key that SQLite would assign next, instead of a key that the
+    driver reserved in advance. Concurrent INSERTs then conflict.
     """
     connection._session.gapless_keys = enabled
 
@@ -97,13 +101,13 @@ def has_responded_within(connection: BaseConnection[Any], seconds: float) -> boo
 def affected_foreign_keys(
     connection: BaseConnection[Any], *, min_rows: int
 ) -> list[tuple[str, str, str, str]] | None:
-    """Return the foreign keys from and to the tables that the open transaction has written.
+    """Return the foreign keys whose child or parent table the open transaction has written to.
 
-    Returns:
-        A `(child table, column, parent table, parent column)` tuple for each key, or None if the
-        caller should use `PRAGMA foreign_key_check` instead. That is the case if the transaction
-        wrote fewer than `min_rows` rows, changed the schema or cannot be queried locally, or if
-        a key is composite or has no parent table.
+    Each key is a `(child table, column, parent table, parent column)` tuple.
+
+    Return None if the caller should use `PRAGMA foreign_key_check` instead. This happens if the
+    transaction wrote fewer than `min_rows` rows, changed the schema or cannot be queried locally.
+    It also happens if a key is composite or its parent table does not exist.
     """
     transaction = connection._session.transaction
     schema = connection._session.database.schema_cache.schema
@@ -137,12 +141,18 @@ def enable_streaming(cursor: C) -> C:
 
 
 def fetch_page(connection: AsyncConnection[Any], batches: Any) -> Awaitable[None]:
-    """Fetch the next page of the `batches` passed to a streaming cursor's `_wait_for_batch`."""
+    """Fetch the next page of rows for a streaming cursor.
+
+    `batches` is the object that the driver passed to the cursor's `_wait_for_batch` method.
+    """
     return connection._run(batches.fetch())
 
 
 def rollback_nowait(connection: AsyncConnection[Any]) -> None:
-    """Roll back where awaiting is impossible. Locks are released after a short delay."""
+    """Roll back without waiting for the server, for callers that cannot use `await`.
+
+    The transaction's locks are released after a short delay.
+    """
     connection._rollback_nowait()
 
 

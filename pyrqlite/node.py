@@ -49,7 +49,7 @@ EMBEDDED = Node("embedded", "", 0)
 
 
 def split_nodes(nodes: str) -> list[str]:
-    """Return the addresses in `host:port,host:port`, which may be in brackets."""
+    """Split a comma-separated list of addresses. The whole list may be enclosed in brackets."""
     bracketed = _BRACKETED_NODES.fullmatch(nodes)
     return [address.strip() for address in (bracketed[1] if bracketed else nodes).split(",")]
 

@@ -75,7 +75,11 @@ _TYPES: dict[Any, tuple[Any, str]] = {
 
 @functools.cache
 def _type_checks() -> list[tuple[str, Any, str]]:
-    """Return the name, accepted classes and description of each option whose type is in `_TYPES`."""
+    """Return the type checks to apply to option values.
+
+    Each check is `(option name, accepted classes, description of the expected type)`. Only options
+    whose declared type is in `_TYPES` are included.
+    """
     # These modules are slow to import, so the options that use their classes are checked separately.
     deferred = SimpleNamespace(SSLContext=object, Session=object, Retrying=object)
     hints = get_type_hints(
@@ -116,8 +120,9 @@ def _option(
 ) -> Any:
     """Declare an option as a dataclass field.
 
-    `parse` converts the option's string value in a URL. Options without it cannot appear in URLs.
-    Connections share sockets only if all of their `cluster` options are equal.
+    `parse` converts the option's value from a string in a URL. If `parse` is None, the option
+    cannot appear in a URL. Connections share sockets only if they have the same value for every
+    option declared with `cluster=True`.
     """
     metadata = {"doc": doc, "parse": parse, "cluster": cluster}
     return field(default=default, metadata=metadata, kw_only=True, repr=not secret)
@@ -409,7 +414,10 @@ class Options(Generic[R]):
         return self.scheme == "https" or bool(self._tls_options)
 
     def shared_by(self) -> tuple[Any, ...] | None:
-        """Return the key under which connections share sockets and caches, or None if private."""
+        """Return a key that is equal for connections that can share sockets and caches.
+
+        Return None for an unnamed in-memory database, which is never shared.
+        """
         if self.is_embedded:
             path = self.embedded_path
             if path is not None:
@@ -430,10 +438,11 @@ def is_database_name(name: object) -> bool:
 
 
 def allow_foreign_keys(target: str, options: dict[str, Any]) -> dict[str, Any]:
-    """Return the options with foreign keys enabled by default on an embedded server.
+    """Return `options` with the server's `fk` setting on by default, if `target` is embedded.
 
-    A connection can disable foreign key enforcement, but can enable it only if the server has `fk`
-    set. The `sqlite3` interface disables it until `PRAGMA foreign_keys = ON`.
+    A connection can turn foreign key enforcement on only if the server has `fk` set. Connections
+    that use the `sqlite3` interface still start with enforcement off, until the application runs
+    `PRAGMA foreign_keys = ON`.
     """
     settings = options.get("embedded") or {}
     if target.startswith((":memory:", "file:")) and isinstance(settings, Mapping):
@@ -457,10 +466,11 @@ def _hashable(value: Any) -> Any:
 
 
 def resolve(options: Options, keywords: Collection[str] = ()) -> Options:
-    """Merge the URL's options into `options`. Raise InterfaceError if invalid or conflicting.
+    """Merge the URL's options into `options` and return the result.
 
-    `keywords` names the options that the caller passed explicitly. They can conflict with the URL
-    even if they have their default value.
+    Raise InterfaceError if the URL is invalid or contradicts a keyword argument. `keywords` names
+    the arguments that the caller passed explicitly, so that a contradiction is detected even if the
+    value passed is the default.
     """
     target = options.target
     if options.is_embedded or (target is None and options.scheme is not None):
@@ -487,7 +497,7 @@ def resolve(options: Options, keywords: Collection[str] = ()) -> Options:
 
 
 def _normalize(name: str, value: Any) -> Any:
-    """Return an option's value in a form in which equivalent spellings are equal."""
+    """Normalize an option for comparison, so that `read_committed` equals `READ COMMITTED`."""
     return value.upper().replace("_", " ") if name == "isolation_level" and value else value
 
 
@@ -666,7 +676,11 @@ def describe() -> str:
 def takes_options(
     options: Callable[P, Options[R]],
 ) -> Callable[[Callable[[Options[R]], C]], Callable[P, C]]:
-    """Make a function that takes `Options` accept, and document, each option as an argument."""
+    """Return a decorator for a function whose only argument is an `Options` object.
+
+    The decorated function accepts each option as a separate argument, and its docstring lists the
+    options.
+    """
 
     def decorate(function: Callable[[Options[R]], C]) -> Callable[P, C]:
         @hides_locals

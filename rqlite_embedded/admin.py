@@ -170,7 +170,10 @@ def _replace(service: Service, request: ServerRequest, success: ServerResponse) 
 
 
 def _describe(service: Service) -> dict[str, Any]:
-    """Describe this node, including the time taken to reach its database."""
+    """Return this node's entry for /nodes and /leader.
+
+    The response time in the entry is the time it took to borrow a read-only session.
+    """
     start = perf_counter()
     with service.database.reader():
         return service.node.describe(perf_counter() - start)

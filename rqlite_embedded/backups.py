@@ -100,7 +100,11 @@ def replace(database: EmbeddedDatabase, data: Iterable[bytes], time_limit: float
 
 
 def dump(session: SqliteSession, tables: list[str]) -> Iterator[str]:
-    """Yield an SQL dump in fragments. `tables` filters tables only, not other schema objects."""
+    """Yield an SQL dump in fragments.
+
+    If `tables` is not empty, only those tables are dumped. All indexes, views and triggers are
+    dumped regardless.
+    """
     connection = session.connection
     yield "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n"
     connection.execute("BEGIN")
@@ -142,9 +146,10 @@ def _inserts(connection: apsw.Connection, table: str) -> Iterator[str]:
 
 
 def _literals(connection: apsw.Connection, table: str) -> Iterator[Any]:
-    """Yield rows of SQL literals, leaving BLOBs as bytes.
+    """Yield the table's rows with each value as an SQL literal, except that BLOBs remain bytes.
 
-    After the first invalid UTF-8 string, all strings except printable ASCII are hex-encoded.
+    If a row contains invalid UTF-8, reading resumes at that row. From then on, strings are
+    hex-encoded unless they are entirely printable ASCII.
     """
     columns = [_quote(str(row[1])) for row in connection.execute(f"PRAGMA table_info({table})")]
     done = 0

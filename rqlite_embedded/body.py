@@ -42,8 +42,9 @@ class NoStatements(BodyError):
 class RequestStatement(NamedTuple):
     """An SQL string and its arguments.
 
-    `names` parallels `args`, with "" for each positional argument. It may be empty if all are
-    positional. `binding_error` describes an invalid name and is reported when the statement runs.
+    `names` holds the name of each item in `args`, or "" for a positional argument. `names` may be
+    empty if all arguments are positional. If an argument has an invalid name, `binding_error` holds
+    the error to report when the statement runs.
     """
 
     sql: str
@@ -81,7 +82,11 @@ def parse_body(body: bytes, max_statements: float) -> list[RequestStatement]:
 
 
 def _items(text: str, limit: float) -> Iterator[Any]:
-    """Yield a JSON list's items. Decode long lists incrementally, as the decoder holds the GIL."""
+    """Yield the items of a JSON list.
+
+    A long list is decoded one item at a time. The decoder holds the GIL, so decoding the whole list
+    at once would block other threads.
+    """
     if len(text) < _LONG or not text.startswith("["):
         parsed, _ = _DECODER.raw_decode(text[:_LONG])
         if type(parsed) is not list:

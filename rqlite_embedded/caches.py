@@ -65,7 +65,10 @@ class StatementBudget:
         self.release = weakref.finalize(self, _compiled_bytes.pop, id(self), None)
 
     def admits(self, sql: str, values: Sequence[object]) -> bool:
-        """Whether to cache a statement. A cached statement retains its last parameters."""
+        """Return whether a statement may be cached.
+
+        The size of `values` matters because a cached statement keeps its last parameters in memory.
+        """
         length = 0
         for value in values:
             if isinstance(value, (str, bytes, memoryview)):

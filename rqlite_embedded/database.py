@@ -167,7 +167,10 @@ class EmbeddedDatabase:
             session.close()
 
     def is_read(self, sql: str, *, explains: bool) -> bool:
-        """Return whether `sql` is read-only. If `explains` is true, any EXPLAIN counts."""
+        """Return whether `sql` is read-only.
+
+        If `explains` is true, every EXPLAIN is treated as read-only, even if it explains a write.
+        """
         if explains and is_explain(sql):
             return True
         plan = PLANS.get(sql)

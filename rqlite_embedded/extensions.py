@@ -59,7 +59,11 @@ def _compile(pattern: str) -> Any:
 
 
 def _size(pattern: str) -> int:
-    """Estimate a pattern's compiled size. The compiler unrolls repeats while holding the GIL."""
+    """Estimate the size of a regular expression after compilation.
+
+    The compiler expands repeats such as `{1000}` while holding the GIL, so even a short pattern can
+    block other threads.
+    """
     if _OTHER_SYNTAX.search(pattern):  # assume that all repeats are nested
         digits = sum(map(str.isdigit, pattern.partition("{")[2]))
         return int(len(pattern) * 10**digits) << min(pattern.count("+"), pattern.count(")"))

@@ -264,7 +264,10 @@ class ClientConnection:
             self.ended.set()
 
     def _receive(self) -> bool:
-        """Parse available input, up to a complete request. Return False to close the socket."""
+        """Parse the available input, stopping once a request is complete.
+
+        Return False if the caller should close the socket.
+        """
         # _CHUNK_SIZE exceeds the TLS record size, so no decrypted input stays buffered where poll()
         # cannot see it.
         data = b"" if self._server.stopping else self._unparsed or self._socket.recv(_CHUNK_SIZE)

@@ -23,7 +23,11 @@ class ParameterError(ValueError):
 
 
 class Params:
-    """A request's query parameters. Flags are set by presence, and the first duplicate wins."""
+    """A request's query parameters.
+
+    A flag such as `pretty` is true if it is present, whatever its value. If a parameter is
+    repeated, its first value is used.
+    """
 
     def __init__(self, values: dict[str, str]) -> None:
         _validate(values)

@@ -67,7 +67,11 @@ def _keyword(sql: str) -> str:
 
 
 def bind(plan: StatementInfo, statement: RequestStatement, offset: int) -> Sequence[Value]:
-    """Return parameter values, using named arguments and positional arguments from `offset` on."""
+    """Return the values to bind to the parameters of `plan`.
+
+    Named arguments are matched by name. Positional arguments are taken in order, starting at index
+    `offset`. A parameter with no argument gets None.
+    """
     count = plan.parameters
     args = statement.args
     if not statement.names:
@@ -92,7 +96,8 @@ def bind(plan: StatementInfo, statement: RequestStatement, offset: int) -> Seque
 def wrap_as_blobs(sql: str, width: int) -> str:
     """Wrap a query so that its strings are returned as BLOBs, even if they are invalid UTF-8.
 
-    Each row has `width` flags that mark the strings, followed by the `width` values.
+    `width` is the number of columns in the query. Each result row starts with one flag per column,
+    which is true if the value was a string. The values follow the flags.
 
     >>> print(wrap_as_blobs("SELECT name FROM star", 1))
     WITH q(c0) AS (

@@ -46,7 +46,8 @@ class ResultFormat:
 class StoredRows:
     """A large result's JSON-encoded rows, stored in a temporary file.
 
-    All results in a request share one file, which is owned by `first`.
+    All results in a request share one file. The first result creates and closes the file, and later
+    results receive that result as their `first` argument.
     """
 
     def __init__(self, columns: list[str], shape: ResultFormat, first: StoredRows | None) -> None:
@@ -201,7 +202,10 @@ def _rows_members(result: QueryResult, shape: ResultFormat) -> Iterator[str]:
 
 
 def _row_keys(columns: list[str], shape: ResultFormat) -> list[tuple[str, int]]:
-    """Return `(JSON key prefix, column index)` for each value to output."""
+    """Return a `(prefix, column index)` pair for each value in an encoded row.
+
+    The prefix is `"name":` in the associative format, and empty otherwise.
+    """
     if not shape.associative:
         return [("", i) for i in range(len(columns))]
     # Keys are sorted, and the last column wins if names are duplicated.

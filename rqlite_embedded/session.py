@@ -117,7 +117,10 @@ class SqliteSession:
             raise StatementError(str(exc)) from None
 
     def roll_back(self) -> None:
-        """Roll back any open transaction, first clearing the time limit to avoid interruption."""
+        """Clear the time limit so that it cannot interrupt the rollback, then roll back.
+
+        If no transaction is open, only the limit is cleared.
+        """
         self.limit()
         if self.connection.in_transaction:
             self.connection.execute("ROLLBACK")
@@ -403,7 +406,10 @@ class SqliteSession:
         return cursor
 
     def _is_compile_error(self, plan: StatementInfo, error: Exception) -> bool:
-        """Return whether a cached statement no longer compiles, as after a DDL rollback."""
+        """Return whether preparing the statement again fails with the same message as `error`.
+
+        A cached statement can become invalid, for example when a schema change is rolled back.
+        """
         try:
             self._prepare(plan.sql).close(True)
         except PrepareError as exc:

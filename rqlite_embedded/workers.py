@@ -24,7 +24,10 @@ logger = logging.getLogger(__name__)
 
 
 class Workers:
-    """Runs generator tasks, adding about one thread per blocked task. Thread-safe."""
+    """A thread pool that runs generator tasks. Thread-safe.
+
+    One thread normally runs all tasks. The pool adds about one thread for each task that blocks.
+    """
 
     def __init__(self) -> None:
         self._ready: deque[Task] = deque()
@@ -104,7 +107,10 @@ class Workers:
         self._progress = True
 
     def _watch(self) -> None:
-        """When all threads are blocked, wake one thread per ready task and one more to poll."""
+        """Check periodically whether all running threads are blocked, and wake more if they are.
+
+        One thread is woken for each task that is ready to run, plus one to poll the sockets.
+        """
         while not self._closed:
             if not self._progress:
                 self._active.clear()

@@ -69,7 +69,10 @@ class RqliteDDLCompiler(SQLiteDDLCompiler):
     """SQLite's DDL compiler, with support for BigInteger AUTOINCREMENT keys."""
 
     def get_column_specification(self, column: Any, **kwargs: Any) -> str:
-        """Return a column definition. AUTOINCREMENT requires INTEGER, which is also 64-bit."""
+        """Return a column definition, replacing BIGINT with INTEGER in an AUTOINCREMENT column.
+
+        SQLite allows AUTOINCREMENT only on INTEGER columns, which also hold 64-bit values.
+        """
         text: str = super().get_column_specification(column, **kwargs)
         return text.replace(" BIGINT ", " INTEGER ", 1) if text.endswith(" AUTOINCREMENT") else text
 
@@ -100,14 +103,20 @@ class RqliteCompiler(SQLiteCompiler):
         return text
 
     def visit_insert(self, insert_stmt: Any, *args: Any, **kw: Any) -> str:
-        """Compile an INSERT, adding type conversions if it is Alembic's batch mode copy."""
+        """Compile an INSERT.
+
+        If Alembic's batch mode is using it to copy rows to a rebuilt table, add type conversions.
+        """
         if is_copy(insert_stmt):
             insert_stmt = with_conversions(insert_stmt, self)
         text: str = super().visit_insert(insert_stmt, *args, **kw)
         return text
 
     def for_update_clause(self, select: Any, **kw: Any) -> str:
-        """Compile FOR UPDATE. The driver's locks are exclusive and do not apply in subqueries."""
+        """Compile a locking clause as FOR UPDATE, or omit it in a subquery.
+
+        The driver has only exclusive locks, and does not lock rows for subqueries.
+        """
         if len(self.stack) > 1:
             return ""
         lock, clause = select._for_update_arg, " FOR UPDATE"
@@ -119,7 +128,10 @@ class RqliteCompiler(SQLiteCompiler):
         return clause + _wait_policy(lock)
 
     def visit_floordiv_binary(self, binary: BinaryExpression[Any], operator: Any, **kw: Any) -> str:
-        """Compile `//` by emulating SQLite's type-preserving FLOOR(), which the server lacks."""
+        """Compile `//` without calling FLOOR(), which the server lacks.
+
+        As with SQLite's FLOOR(), the result has the same type as the quotient.
+        """
         operands = binary.left, binary.right
         quotient = " / ".join(self.process(each, **kw) for each in operands)
         if all(each.type._type_affinity is sqltypes.Integer for each in operands):
@@ -404,7 +416,10 @@ class RqliteDialect(Reflection):
         self.do_execute(cursor, statement, (), context)
 
     def do_commit(self, dbapi_connection: PoolProxiedConnection) -> None:
-        """Commit, rolling back on failure because SQLAlchemy will not reset the connection."""
+        """Commit the transaction, and roll it back if the commit fails.
+
+        SQLAlchemy does not reset the connection after a failed commit.
+        """
         try:
             dbapi_connection.commit()
         except Exception:  # a signal handler may raise any exception
@@ -480,7 +495,10 @@ def _regexp(pattern: str, text: str | None) -> bool | None:
 
 
 def _begin_consistency_scope(connection: Any, *_: object) -> None:
-    """Make replica reads see all commits before this checkout, even without a pool rollback."""
+    """Ensure that replica reads see everything committed before this checkout.
+
+    A rollback has the same effect, but the pool may be configured not to roll back connections.
+    """
     driver = getattr(connection, "driver_connection", connection)
     if not driver.closed:  # the pool detects a closed connection on first use
         hooks.begin_consistency_scope(driver)

@@ -36,7 +36,7 @@ _COPY_SEQUENCE = (
 
 
 def is_copy(insert: Insert) -> bool:
-    """Return whether the statement copies the rows of a rebuild."""
+    """Return whether batch mode uses this INSERT to copy rows into a rebuilt table."""
     return (
         insert.select is not None
         and _table_of(insert).startswith(_PREFIX)

@@ -63,7 +63,10 @@ class TableInfoCache:
             self._load(names)
 
     def rows(self, pragma: str, name: str) -> list[Any] | None:
-        """Return a PRAGMA's rows for the object `name`, or None if the caller must run it."""
+        """Return the rows of a PRAGMA for the table or view `name`, loading them if necessary.
+
+        Return None if the cache cannot supply them. The caller must then run the PRAGMA itself.
+        """
         if (pragma, name) not in self._rows:
             self._load([name])
         return self._rows.get((pragma, name))
@@ -127,7 +130,7 @@ def _use_cache(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class Reflection(SQLiteDialect):
-    """The SQLite dialect with batched reflection that hides the driver's internal tables."""
+    """The SQLite dialect, extended to batch reflection queries and hide the driver's own tables."""
 
     @reflection.cache
     def get_table_names(self, connection: Any, *args: Any, **kw: Any) -> list[str]:

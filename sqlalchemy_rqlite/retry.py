@@ -96,9 +96,10 @@ def _translate_conflict(error: SerializationError) -> OperationalError:
 
 @contextmanager
 def recording_commit(argument: Any, attempts: Attempts) -> Iterator[None]:
-    """Stop retries when the session commits inside this block, even if it wrote nothing.
+    """Prevent further retries once the session commits inside this block.
 
-    Otherwise a conflict in one `after_commit` hook would run the other hooks twice.
+    This applies even if the session wrote nothing. Otherwise, a conflict in one `after_commit` hook
+    would cause a retry, and the other hooks would run twice.
 
     If the application caught a conflict that rolled the transaction back, entering the block
     re-raises it. SQLAlchemy would otherwise skip the commit silently after a failed flush.
@@ -166,7 +167,10 @@ def _is_autocommit(connection: Connection) -> bool:
 
 
 def conflict_policy(retry: tenacity.Retrying | None) -> tenacity.Retrying:
-    """Return a copy of `retry`, or the default policy, that retries SQLAlchemy conflict errors."""
+    """Return a policy that retries conflicts that SQLAlchemy has wrapped in its own exceptions.
+
+    The attempt limit and backoff come from `retry`, or from the default policy if `retry` is None.
+    """
     return (retry or conflict_retry()).copy(
         retry=tenacity.retry_if_exception(is_conflict), reraise=True
     )

@@ -20,9 +20,11 @@ IGNORED_SQLITE3_OPTIONS = ("check_same_thread", "cached_statements")
 
 
 def connect_arguments(url: URL) -> tuple[str | None, dict[str, Any]]:
-    """Return `(target, options)` for `connect`. The target is None except for embedded databases.
+    """Return `(target, options)` for `connect`.
 
-    Raises ArgumentError if the URL is invalid or has an unsupported option.
+    For an embedded database, `target` identifies the database. For a cluster, `target` is None and
+    the address is in `options`. Raises ArgumentError if the URL is invalid or has an unsupported
+    option.
     """
     if url.host and "@" in f"{url.host}{url.database}{list(url.query)}":
         raise exc.ArgumentError("an @ in the URL's password must be written as %40")

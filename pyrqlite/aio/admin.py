@@ -323,7 +323,10 @@ class AsyncAdmin:
 
 
 async def _write_in_thread(write: Callable[[Progress], int], progress: Progress | None) -> int:
-    """Run `write` in a thread. If cancelled, stop it at its next progress report."""
+    """Run `write` in a thread and return its result.
+
+    If the calling task is cancelled, `write` is stopped the next time it reports progress.
+    """
     is_abandoned = False
 
     def report(done: int, total: int | None) -> None:

@@ -337,8 +337,8 @@ class AsyncConnection(BaseConnection[R]):
     async def last_write(self) -> int:
         """Return a token that lets any connection read all writes committed so far.
 
-        Pass the token as the `at_least` option of a connection or statement. Writes by other
-        drivers are covered only in tracked tables.
+        Pass the token as the `at_least` option of a connection or statement. The token covers
+        writes made by other drivers only if they changed tracked tables.
 
         Raises:
             OperationalError: The cluster did not respond.

@@ -81,7 +81,7 @@ class PyrqliteInstrumentor(BaseInstrumentor):
 
 
 class _Metrics:
-    """The instruments of one meter."""
+    """The histograms and counters in which the driver's metrics are recorded."""
 
     def __init__(self, meter: Meter) -> None:
         self._duration = meter.create_histogram(
