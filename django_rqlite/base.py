@@ -179,8 +179,9 @@ def _load_server(
 def _needs_ping(connection: pyrqlite.Connection) -> bool:
     """Return whether a new connection must ping the cluster.
 
-    Health checks assume that opening a connection fails if the cluster is down. The ping is skipped
-    if the cluster responded recently, or if reads work without it.
+    Health checks expect connecting to fail if the cluster is down. No ping is needed if the cluster
+    responded recently, or if reads are served by an embedded database or by a replica that may be
+    stale.
     """
     options = connection.options
     allows_stale = options.freshness is not None or (options.level or "").lower() == "none"
@@ -263,7 +264,10 @@ class DatabaseWrapper(SQLiteWrapper):
         return super()._cursor(name)
 
     def get_autocommit(self) -> bool:
-        """Return whether autocommit is on. `atomic()` opens the connection through this method."""
+        """Return whether autocommit is on, connecting first if necessary.
+
+        `atomic()` calls this first, so it waits for a restarting cluster just as a query does.
+        """
         self._connect_for_query()
         return bool(super().get_autocommit())
 
@@ -416,5 +420,8 @@ class DatabaseWrapper(SQLiteWrapper):
         super().check_constraints(table_names)
 
     def is_in_memory_db(self) -> bool:
-        """Return False, so that each thread opens its own connection to an in-memory database."""
+        """Always return False, even for an in-memory database.
+
+        Otherwise, Django would share one connection between threads.
+        """
         return False

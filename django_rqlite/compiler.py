@@ -143,7 +143,10 @@ class SQLInsertCompiler(compiler.SQLInsertCompiler, SQLCompiler):
     is_write = True
 
     def prepare_value(self, field: Any, value: Any) -> Any:
-        """Prepare a value, casting an inlined `db_default` like the column's DEFAULT."""
+        """Prepare a value for the INSERT.
+
+        If the value is the field's `db_default` expression, apply `cast_default` to it.
+        """
         if isinstance(value, DatabaseDefault):  # Django 6 passes the expression itself
             default = cast_default(field, value.expression)
             value = value if default is value.expression else default
@@ -199,7 +202,10 @@ def cast_default(field: Any, default: Any) -> Any:
 
 
 def _name(node: Any) -> str:
-    """Return a function's uppercase SQL name, or "" for other nodes and custom templates."""
+    """Return the uppercase SQL name of the function that `node` calls.
+
+    Return "" if the node is not a function, or if it has a custom template.
+    """
     if not isinstance(node, Func):
         return ""
     if isinstance(node, Random):
@@ -226,7 +232,10 @@ def _has_column(node: Any) -> bool:
 
 
 def _needs_own_query(node: Any) -> bool:
-    """Return whether moving the expression into a subquery would change the rows it sees."""
+    """Return whether the expression would give a different result inside a subquery.
+
+    This applies to window functions, and to aggregates that name no column, such as `count(*)`.
+    """
     if isinstance(node, Window | Aggregate):
         return isinstance(node, Window) or not node.contains_column_references
     return any(map(_needs_own_query, _sources(node)))

@@ -24,9 +24,9 @@ _MIN_ROWS = 50
 
 
 def passes_quick_check(wrapper: Any) -> bool:
-    """Return whether the two cheap checks show that no foreign key is violated.
+    """Return True if all foreign keys can be shown to hold without a dry run.
 
-    If the result is False, the caller must run the full check.
+    False does not imply a violation: the caller must then run the full check.
     """
     query = _orphan_query(wrapper.connection)
     if query is None:
@@ -38,7 +38,10 @@ def passes_quick_check(wrapper: Any) -> bool:
 
 
 def _orphan_query(connection: pyrqlite.Connection) -> str | None:
-    """Return a query that detects rows orphaned by the transaction, or None to use the PRAGMA."""
+    """Return a query that tells whether the transaction has violated a foreign key.
+
+    Return None if the caller should run `PRAGMA foreign_key_check` instead.
+    """
     keys = hooks.affected_foreign_keys(connection, min_rows=_MIN_ROWS)
     if keys is None:
         return None

@@ -163,7 +163,10 @@ class DatabaseCreation(BaseDatabaseCreation):
             self.connection.connection.admin.backup(file)
 
     def setup_worker_connection(self, _worker_id: int) -> None:
-        """Point a worker at its clone, leaving the inherited connection for the parent to close."""
+        """Point a parallel test worker at its clone of the test database.
+
+        The connection inherited from the parent process is dropped without being closed.
+        """
         self.connection.settings_dict.update(self.get_test_db_clone_settings(str(_worker_id)))
         self.connection.connection = None
 

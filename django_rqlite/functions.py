@@ -66,7 +66,10 @@ _SPLITTABLE = "BETWEEN 1e-290 AND 1e290"
 
 
 def _last_digits(value: str, estimate: str) -> str:
-    """Return SQL that refines an eight-digit square root `estimate` to match C's `sqrt`."""
+    """Return SQL that refines an `estimate` of the square root of `value` to full precision.
+
+    The estimate must be accurate to eight digits.
+    """
     root = _upper_half(estimate)
     return f"{root}+({value}-{root}*{root})/(1.5*{root}+{value}/(2*{root}))"
 
@@ -279,7 +282,10 @@ _EXTENSIONS = {
 
 
 def is_available(name: str, functions: Container[str]) -> bool:
-    """Return whether the server's `functions` can implement `name`, a TEMPLATES key or REGEXP."""
+    """Return whether the SQL function `name` can be used on a server that has `functions`.
+
+    `name` is either a key of TEMPLATES or "REGEXP".
+    """
     if name == "REGEXP":
         return "regexp" in functions
     return any(_has_all(functions, template) for template in TEMPLATES[name])

@@ -32,9 +32,9 @@ _SAFE_METHODS = ("GET", "HEAD", "OPTIONS", "TRACE")
 
 
 class InternalAtomic(enum.Enum):
-    """The purpose of an outermost atomic block that Django opened internally.
+    """The kinds of outermost atomic block that Django opens on its own.
 
-    The block's transaction begins only when a statement needs it, so an empty block costs nothing.
+    The transaction for such a block begins only when a statement needs it.
     """
 
     WRITES = enum.auto()

@@ -57,7 +57,7 @@ def _tokens(sql: str) -> Iterator[tuple[str, int]]:
 
 
 def _outline(sql: str) -> str:
-    """Shorten DDL by reducing each deeply nested expression to its distinct identifiers."""
+    """Shorten DDL by replacing each deeply nested expression with the names that it contains."""
     kept: list[str] = []
     names: dict[str, None] = {}
     tokens = [*_tokens(sql), ("", 0)]

@@ -62,10 +62,10 @@ def has_subquery(sql: str) -> bool:
 
 
 def inline(sql: str, params: Sequence[Any], place: Place) -> tuple[str, Sequence[Any]]:
-    """Inline let-expressions as `place` requires, and return the new SQL and parameters.
+    """Inline the let-expressions in `sql`, and return the new SQL and parameters.
 
-    For `Place.SCHEMA`, raises NotSupportedError if inlining would duplicate a random function or
-    make the SQL too long.
+    `place` determines which ones are inlined. With `Place.SCHEMA`, NotSupportedError is raised if
+    inlining would duplicate a random function or make the SQL too long.
     """
     rewrite = next((cache for length, cache in _CACHES if len(sql) <= length), _inline_text)
     text, numbers = rewrite(sql, place)
@@ -103,7 +103,10 @@ def _items(tokens: Iterator[str], place: Place) -> list[str]:
 
 
 def _let_expression(head: str, tokens: Iterator[str], place: Place) -> str:
-    """Parse the let-expression that starts with `head`, and inline it if `place` calls for it."""
+    """Consume one let-expression from `tokens`, and return its SQL, inlined if appropriate.
+
+    `head` is its first token, which the caller has already consumed.
+    """
     names = head.removeprefix(_HEAD).partition(")")[0]
     given = [value.strip() for value in _items(tokens, place)]
     body = ",".join(_items(tokens, place)).removeprefix(" SELECT ").removesuffix(_TAIL)

@@ -22,7 +22,11 @@ _LARGE = 10**10  # exceeds 32 bits
 
 
 def _near(name: str, *calls: tuple[float | None, ...]) -> str:
-    """Return an SQL condition that tests function `name` on each `(*arguments, expected)` tuple."""
+    """Return an SQL condition that checks the results of the SQL function `name`.
+
+    Each tuple in `calls` holds the arguments, followed by the expected result. Tiny rounding
+    differences are accepted.
+    """
     conditions = []
     for *arguments, result in calls:
         call = f"{name}({','.join(map(repr, arguments))})"

@@ -185,7 +185,10 @@ def _evaluated(value: Any) -> Any:
 
 
 def _reloaded(instance: Model) -> Model:
-    """Return a copy refreshed from the database, without cached relations or permissions."""
+    """Return a copy of a model instance, refreshed from the database.
+
+    The copy has no cached related objects or permissions.
+    """
     fresh = copy.copy(instance)
     if not fresh._state.adding:
         fresh.refresh_from_db()
@@ -216,7 +219,7 @@ class _NonClosingStream:
         self.seek, self.tell, self.seekable = stream.seek, stream.tell, stream.seekable
 
     def close(self) -> None:
-        """Stay open for the next attempt."""
+        """Do nothing, because the next attempt must be able to read the stream."""
 
 
 class _RecordedStream:
@@ -247,7 +250,7 @@ class _RecordedStream:
         return known + rest
 
     def close(self) -> None:
-        """Stay open for the next attempt."""
+        """Do nothing, because the next attempt must be able to read the stream."""
 
     def __del__(self) -> None:
         self._record.close()

@@ -109,7 +109,11 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
             super().create_model(model)
 
     def add_field(self, model: Any, field: Any) -> None:
-        """Add a column. Always declare REFERENCES, in case `-fk` is enabled later."""
+        """Add a column.
+
+        A foreign key gets its REFERENCES clause even if the server does not enforce foreign keys,
+        because the nodes may later be restarted with `-fk`.
+        """
         features = self.connection.features
         is_enforced, features.supports_foreign_keys = features.supports_foreign_keys, True
         try:
@@ -151,7 +155,10 @@ class DatabaseSchemaEditor(SQLiteSchemaEditor):
 
     @contextmanager
     def _rebuild(self, model: Any) -> Iterator[None]:
-        """Make a table rebuild atomic, and preserve views and other tables' triggers."""
+        """Wrap a table rebuild in a transaction.
+
+        Views, and triggers on other tables, are dropped before the rebuild and recreated after it.
+        """
         with (
             transaction.atomic(self.connection.alias),
             self._migration(),

@@ -126,12 +126,15 @@ def _known(table: dict[str, str], kind: str) -> str:
 
 
 def _fraction(point: int) -> str:
-    """Return SQL for the operand's microseconds. `point` is the decimal point's position."""
+    """Return SQL for the microseconds part of the time or datetime that `_over` binds.
+
+    `point` is the 1-based position of the decimal point in the stored string.
+    """
     return _FRACTION.format(v=_VALUE, point=point)
 
 
 def _over(sql: str, params: tuple[object, ...], body: str) -> Sql:
-    """Return a let-expression that evaluates `body` with `sql` as its operand."""
+    """Return SQL that evaluates `body` with the name `a` bound to the expression `sql`."""
     return bind(_VALUE, sql, body), params
 
 
@@ -182,7 +185,10 @@ def _modifier(seconds: str) -> str:
 
 
 def _microseconds(value: str, point: int) -> str:
-    """Return SQL for microseconds since 1970. `point` is the decimal point's position."""
+    """Return SQL that converts the time or datetime `value` to microseconds since 1970.
+
+    `point` is the 1-based position of the decimal point in the stored string.
+    """
     fraction = _FRACTION.format(v=value, point=point)
     return f"(unixepoch(substr({value},1,{point - 1}))*1000000+{fraction})"
 

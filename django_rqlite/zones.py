@@ -96,7 +96,11 @@ def _joined(modifiers: Sequence[str]) -> str:
 
 
 def _tree(value: str, moments: Sequence[int], results: Sequence[str]) -> str:
-    """Return nested CASEs that find the result for `value` by a binary search."""
+    """Return SQL that picks the entry of `results` for the period that contains `value`.
+
+    `moments` holds the boundaries between the periods. The SQL is a binary search, written as
+    nested CASE expressions.
+    """
     if not moments:
         return results[0]
     middle = len(moments) // 2
@@ -106,7 +110,7 @@ def _tree(value: str, moments: Sequence[int], results: Sequence[str]) -> str:
 
 
 def _text(moment: int) -> str:
-    """Format a Unix timestamp for comparison, omitting trailing `:00` fields to shorten the SQL."""
+    """Format a Unix timestamp as a datetime string, omitting trailing `:00` fields for brevity."""
     text = str(_EPOCH + datetime.timedelta(seconds=moment))
     return text.removesuffix(":00").removesuffix(":00")
 

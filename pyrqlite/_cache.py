@@ -35,7 +35,10 @@ class SharedObject:
 
 
 def grow(shared: SharedObject, size: int) -> None:
-    """Add `size` bytes of lazily computed data to an object that may already be cached."""
+    """Increase an object's estimated size by `size` bytes.
+
+    Call this when an object that may already be cached computes and stores more data.
+    """
     global _new_bytes
     shared.estimated_bytes += size
     _new_bytes += size
@@ -86,7 +89,10 @@ def _add(entries: _Entries, key: tuple[Any, ...], value: Any) -> Any:
 
 
 def _estimate(values: Any, shared: list[SharedObject]) -> int:
-    """Estimate the size of nested values in bytes, collecting each `SharedObject` in `shared`."""
+    """Return the estimated size of `values` in bytes, including nested containers.
+
+    Each `SharedObject` found is appended to `shared`, so that the caller can count it only once.
+    """
     size = 64 * len(values)
     for value in values:
         if isinstance(value, str):

@@ -334,7 +334,7 @@ class BaseConnection(Generic[R]):
         return LoggedCall(self._held_records, self._may_report)
 
     def _pass_on_records(self) -> None:
-        """Flush buffered log records after a call that ran without `_logged`."""
+        """Pass buffered log records to the log handlers, if that is safe now."""
         with self._logged():
             pass
 

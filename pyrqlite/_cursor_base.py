@@ -231,7 +231,10 @@ class BaseCursor(Generic[R]):
         return state.last_insert_rowid
 
     def _find_rowid(self, rowid: PendingRowid) -> None:
-        """Resolve a pending rowid. The synchronous cursor overrides this to query the server."""
+        """Raise NotSupportedError if `lastrowid` could only be found by asking the server.
+
+        The synchronous cursor overrides this method to send that request.
+        """
         session = self._connection._session
         if session.transaction is not None and not session.is_pipelined:
             raise NotSupportedError(

@@ -87,7 +87,7 @@ def with_scheme(address: str, scheme: str = "http") -> str:
 
 
 def connect(url: str) -> contextlib.closing[pyrqlite.Connection]:
-    """Return a connection in autocommit mode, for a `with` block that closes it."""
+    """Connect in autocommit mode, and return a context manager that closes the connection."""
     return contextlib.closing(pyrqlite.connect(url, password=password_of(url), autocommit=True))
 
 

@@ -188,10 +188,11 @@ def _send(
 
 
 def _wait_for_leader(connection: Connection, timeout: float | None) -> None:
-    """Wait for the load to be applied, and invalidate open transactions.
+    """Wait until the cluster has applied the uploaded file, and invalidate open transactions.
 
-    The invalidation is a write, so it queues behind the load in the Raft log. It is retried because
-    a large load can trigger several elections.
+    One write does both: it invalidates the transactions, and it completes only after the load,
+    which precedes it in the Raft log. It is retried because a large load can trigger several
+    elections.
     """
     retry = tenacity.Retrying(
         retry=tenacity.retry_if_exception_type(

@@ -101,7 +101,10 @@ class ConnectionSandbox(Sandbox):
         return bool(self._ask(keys, name, database))
 
     def table(self, database: str, name: str) -> Table | None:
-        """Describe an ordinary table's columns, omitting keys. Return None for other objects."""
+        """Return a table's definition, without its keys and indexes.
+
+        Return None if `name` is not an ordinary table.
+        """
         found = self._ask(
             f"SELECT sql, strict FROM {quote_name(database)}.sqlite_schema AS s JOIN pragma_table_list(?1) AS t"
             " USING (name) WHERE t.schema = ?2 COLLATE NOCASE AND t.type = 'table' AND s.type = 'table'",
@@ -219,9 +222,11 @@ class ConnectionSandbox(Sandbox):
             self._ask(_LOAD_STATISTICS)
 
     def _in_main(self, found: SchemaObject) -> SchemaObject:
-        """Qualify the object's DDL with `main.` so that it cannot affect a private database.
+        """Return the object with `main.` added to the name in its CREATE statement.
 
-        Anything but a single CREATE statement is skipped, since it could modify an attached file.
+        This keeps the statement from affecting a private database. If the SQL is not a single
+        CREATE statement with an unqualified name, it is dropped and the object is recorded as
+        missing.
         """
         if (sql := found.sql) is None:
             return found
@@ -347,7 +352,10 @@ class ConnectionSandbox(Sandbox):
     # Transactions. The connection's savepoints are mirrored lazily, when a statement runs here.
 
     def join(self, savepoints: int) -> None:
-        """Join the connection's transaction, mirroring its current savepoint depth."""
+        """Begin a sandbox transaction if necessary, and give it exactly `savepoints` savepoints.
+
+        This keeps the sandbox in step with the connection's transaction.
+        """
         if not self.sqlite.in_transaction:
             self._ask("BEGIN")
             self._savepoints = 0

@@ -122,7 +122,10 @@ class _ClientRun:
         self._options = options.replace(batch_rows=0)
 
     def execute(self, statement: Statement, rows: Rows, cause: str) -> Flow[CursorResult]:
-        """Run the statement for each parameter set. `cause` comes from `client_cause`."""
+        """Run the statement for each parameter set.
+
+        `cause` says why the server cannot run it, for use in error messages (see `client_cause`).
+        """
         session = self._session
         if self._options.queue:
             raise ClientRunError(
@@ -142,7 +145,7 @@ class _ClientRun:
             ) from None
 
     def _raise_own_error(self, statement: Statement) -> Flow[None]:
-        """Compile the statement locally, so that invalid SQL raises SQLite's usual error."""
+        """Raise SQLite's usual error if the statement is invalid, by compiling it locally."""
         if statement.kind is StatementKind.PRAGMA or self._is_nested:
             return
         schema, sandbox = (yield from schema_of(self._session)), self._client.open(self._session)
@@ -180,7 +183,7 @@ class _ClientRun:
         return (yield from self._query(statement, [*rows[0]]))
 
     def _run_part(self, statement: Statement, rows: Rows) -> Flow[CursorResult]:
-        """Run one half of a split write: the query, or the write with constant values."""
+        """Run either the query or the write that `write_split` produces from a statement."""
         cause = yield from client_cause(self._session, statement, self._options)
         if cause is None:
             return (yield from self._server(self._session, statement, rows, self._options))
@@ -235,7 +238,7 @@ class _ClientRun:
         return CursorResult(columns or None, result, len(result))
 
     def _schema_for(self, placement: Placement) -> Flow[Schema | None]:
-        """Return the up-to-date cluster schema, or None if the statement is entirely local."""
+        """Return the cluster's current schema, or None if the statement does not need it."""
         if placement.shared or placement.shows_schema:
             return (yield from schema_of(self._session, is_confirmed=True))
         return None
@@ -316,7 +319,10 @@ class _ClientRun:
         sandbox.sqlite.set_last_insert_rowid(rowid)
 
     def _with_constants(self, query: Statement, values: list[Value]) -> Statement:
-        """Replace constant function calls with their values, so that the server can use indexes."""
+        """Evaluate function calls with constant arguments locally, and substitute the results.
+
+        The server can then use an index for a condition such as `name = f(?)`.
+        """
         client, edits = self._client, list[Edit]()
 
         def is_constant(call: tree.FunctionCall, is_needed: bool) -> bool:
@@ -343,7 +349,7 @@ class _ClientRun:
     # Writes
 
     def _as_one(self, write: Callable[[], Flow[CursorResult]]) -> Flow[CursorResult]:
-        """Run a multi-statement write atomically."""
+        """Call `write`, so that either all of its statements take effect or none do."""
         transaction = self._session.for_statement(writes=False)
         if transaction is None:
             return (yield from in_own_transaction(self._session, lambda _: write()))
@@ -351,7 +357,11 @@ class _ClientRun:
             return (yield from write())
 
     def _create_shared(self, given: Statement, values: Row) -> Flow[CursorResult]:
-        """Run CREATE TABLE AS by deriving the DDL in the sandbox, then sending the DDL and rows."""
+        """Create a cluster table from a CREATE TABLE AS statement that uses client objects.
+
+        The sandbox derives the table's definition. The server then receives a plain CREATE TABLE,
+        followed by the rows.
+        """
         session, create = self._session, with_numbers(given)
         root = create.tree
         assert isinstance(root, tree.CreateTableAs)
@@ -381,7 +391,10 @@ class _ClientRun:
     def _write_private(
         self, write: Statement, rows: Rows, placement: Placement
     ) -> Flow[CursorResult]:
-        """Write to TEMP or an attached file, as part of the connection's transaction if any."""
+        """Write to a TEMP table or an attached file.
+
+        If the connection has an open transaction, the write becomes part of it.
+        """
         session, sandbox = self._session, self._client.open(self._session)
         self._check_writable(write, placement, sandbox)
         if isinstance(write.tree, tree.CreateTrigger) and placement.shared:
@@ -416,7 +429,10 @@ class _ClientRun:
     def _check_writable(
         self, write: Statement, placement: Placement, sandbox: ConnectionSandbox
     ) -> None:
-        """Reject the write if the connection is read-only. Warn once per attached file written."""
+        """Raise an error if the connection is read-only.
+
+        On the first write to an attached file, warn that the file is not replicated.
+        """
         session, target = self._session, placement.target or placement.private.get(write.tree)
         if "query_only" in session.state.settings and not (
             self._client.is_read_only and target == TEMP
@@ -442,7 +458,11 @@ class _ClientRun:
     def _write_each(
         self, write: Statement, rows: Rows, sandbox: ConnectionSandbox
     ) -> Flow[CursorResult]:
-        """Fetch rows and write once per parameter set, since one write can affect the next."""
+        """Run the write separately for each parameter set.
+
+        Cluster rows are fetched again each time, because one write can change which rows the next
+        one needs.
+        """
         total = CursorResult(rowcount=0, total_changes=0, is_complete=True)
         for row in rows:
             add_cursor_result(total, (yield from self._write_rows(write, [row], sandbox)))
@@ -451,7 +471,10 @@ class _ClientRun:
     def _write_rows(
         self, write: Statement, rows: Rows, sandbox: ConnectionSandbox
     ) -> Flow[CursorResult]:
-        """Run a write for each parameter set, atomically, fetching cluster rows beforehand."""
+        """Fetch the cluster rows that a write needs, then run the write in the sandbox.
+
+        The write runs once for each parameter set in `rows`, and is atomic as a whole.
+        """
         session, placement = self._session, (yield from place(self._session, self._client, write))
         schema = yield from self._schema_for(placement)
         if len(rows) > 1 and schema is not None and not placement.shared.isdisjoint(schema.objects):
@@ -518,7 +541,7 @@ class _ClientRun:
         return CursorResult()
 
     def _count(self, write: Statement, rows: Rows, sandbox: ConnectionSandbox) -> CursorResult:
-        """Run a write in the sandbox. Return its result, with row counts and the last rowid."""
+        """Run a write in the sandbox, and return its rows, row counts and last inserted rowid."""
         sqlite, cursor_result = sandbox.sqlite, CursorResult(is_complete=True)
         self._set_rowid(sandbox, write)
         total, rowid = sqlite.total_changes(), sqlite.last_insert_rowid()

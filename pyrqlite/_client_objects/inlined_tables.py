@@ -95,9 +95,9 @@ def inline_tables(
 
 
 def _scanned_columns(root: tree.Query) -> set[str]:
-    """Return the names of the columns that may be joined by a range comparison or by OR.
+    """Return the names of the columns in joins for which SQLite builds no automatic index.
 
-    SQLite builds no automatic index for such a join.
+    Any range comparison or OR with more than one column reference counts as such a join.
     """
     names: set[str] = set()
     for node in root.walk(tree.Expression):
@@ -140,7 +140,7 @@ def _as_query(
 
 
 def _typed(table: Table, column: Column, found: set[type]) -> str:
-    """Return a result column with the affinity and collation of `column`.
+    """Return a select list entry that reads `column` and restores its affinity and collation.
 
     `found` is the set of Python types among the column's values.
     """

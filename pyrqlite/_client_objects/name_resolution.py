@@ -44,7 +44,10 @@ class PrivateObjects(Protocol):
         """Return the first attached database that contains an object called `name`, or None."""
 
     def table(self, database: str, name: str) -> Table | None:
-        """Describe an ordinary table's columns, omitting keys. Return None for other objects."""
+        """Return a table's definition, without its keys and indexes.
+
+        Return None if `name` is not an ordinary table.
+        """
 
     def distinct(self, database: str, name: str, column: str, maximum: int) -> Sequence[Value]:
         """Return up to `maximum` distinct non-NULL values from a column."""
@@ -125,7 +128,10 @@ class Placement:
     def _use(
         self, node: tree.AstNode, name: tree.ObjectName, *, is_cte: bool = False
     ) -> str | None:
-        """Resolve and record a table reference. Return its private database, or None."""
+        """Record a reference to a table, and return the private database that holds the table.
+
+        Return None if the table is not private.
+        """
         database = self.database_of(name.folded, _database(name))
         if database is None:
             if not is_cte or self._schema is None or name.folded in self._schema.objects:
@@ -136,7 +142,10 @@ class Placement:
         return database
 
     def _add_view(self, database: str, name: str) -> None:
-        """Resolve the tables in a TEMP view. Other views cannot refer to another database."""
+        """If `name` is a TEMP view, resolve the tables that it uses.
+
+        Other views are skipped, because they can only use tables in their own database.
+        """
         view = self.objects.temporary.get(name) if database == TEMP else None
         if view is not None and name not in self.views:
             self.views[name] = view
@@ -218,7 +227,7 @@ class Placement:
                 self._add_all(table, name)
 
     def _add_all(self, node: tree.AstNode, name: str) -> None:
-        """Record an introspection PRAGMA that may report on any database."""
+        """Record the use of a PRAGMA that can also report on TEMP and attached databases."""
         self.shows_schema |= name != "database_list"
         if self.objects.temporary or self.objects.files:
             self._mark(node, TEMP, name)

@@ -155,7 +155,10 @@ class _PrivateScan(Scan):
 
 
 class _QueryScans(Scans):
-    """Scan analysis for a client-side statement, which may use SQL that the server cannot run."""
+    """Finds the cluster table scans of a statement that runs in the sandbox.
+
+    Unlike the base class, it allows for private tables and functions that the server lacks.
+    """
 
     names: frozenset[str]
     given: list[Value]
@@ -194,7 +197,10 @@ class _QueryScans(Scans):
         return ScopeEntry(alias)
 
     def _join(self, sources: Sequence[ScopeEntry]) -> None:
-        """Start the join from the private tables, since the client already has their rows."""
+        """Add the scans for a join, placing the private tables first.
+
+        The client already has their rows, so they can supply join keys for the cluster tables.
+        """
         private = [each for each in sources if isinstance(self._scan_of.get(each), _PrivateScan)]
         self.all += map(self._scan_of.__getitem__, private)
         super()._join([each for each in sources if each not in private])
@@ -249,7 +255,7 @@ class _QueryScans(Scans):
             raise NeedsServer("the driver cannot parse the statement")
 
     def _check_rowids(self, node: tree.AstNode, fired_on: Table | None) -> None:
-        """Skip the check for implicit rowids, because fetched rows keep their server rowids."""
+        """Do nothing. Fetched rows keep their server rowids, so the statement may use them."""
 
     def _add_condition(
         self, source: ScopeEntry, where: tree.Expression | None, scope: Scope

@@ -73,7 +73,10 @@ class Projection:
         self.select_list = ", ".join(results)
 
     def merge(self, row: Sequence[T], places: Sequence[int], results: Sequence[T]) -> list[T]:
-        """Replace the inputs at indexes `places` in a server row with the client's `results`."""
+        """Return a server row with its input columns replaced by the values computed from them.
+
+        `places` holds the index of each input in `row`, and `results` holds the computed values.
+        """
         merged = [*row]
         for numbers, result in zip(reversed(self._inputs.values()), reversed(results), strict=True):
             merged[places[numbers[0]] : places[numbers[-1]] + 1] = [result]
@@ -110,7 +113,7 @@ class Projection:
         return own.kind == "scalar" if own else node.function in FUNCTIONS | self._names
 
     def _uses_alias(self, root: tree.Query, select: tree.Select) -> bool:
-        """Return whether a later clause may refer to a client-computed column by its alias."""
+        """Return whether an alias of a client-computed column may be used after the select list."""
         aliases = {column.alias.folded for column in self._inputs if column.alias}
         return any(
             each.table is None and each.name.folded in aliases

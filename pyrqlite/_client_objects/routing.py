@@ -103,7 +103,10 @@ def client_cause(
 
 
 def _refuse_broken_link(session: EngineSession, statement: Statement, placement: Placement) -> None:
-    """Reject DDL after which a TEMP object could not read the cluster table that it uses."""
+    """Reject DDL that would leave a TEMP object unable to read a cluster table.
+
+    An example is renaming a cluster table that a TEMP view selects from.
+    """
     match statement.tree:
         case tree.AlterTable(action="RENAME TO") if "legacy_alter_table" in session.state.settings:
             return  # in legacy mode, SQLite does not update views either
@@ -157,15 +160,18 @@ def first_used(names: frozenset[str], statement: Statement, schema: Schema | Non
 
 
 def operations_of(queries: Iterable[tree.AstNode], schema: Schema | None) -> set[str]:
-    """Return the functions and collations that queries use, directly or via views and columns."""
+    """Return the names of the functions and collations that the queries use.
+
+    This includes those used by the views and the column definitions that the queries depend on.
+    """
     nodes = _with_views(queries, schema)
     return operations_of_columns(nodes, schema).union(*map(operations_in, nodes))
 
 
 def operations_of_columns(queries: Iterable[tree.AstNode], schema: Schema | None) -> set[str]:
-    """Return the functions and collations that the queried tables' definitions depend on.
+    """Return the names of the functions and collations in the queried tables' definitions.
 
-    Only COLLATE clauses and generated columns are considered.
+    Only COLLATE clauses and generated columns are searched.
     """
     if schema is None:
         return set()
@@ -190,7 +196,10 @@ def _with_views(queries: Iterable[tree.AstNode], schema: Schema | None) -> list[
 def may_need_client(
     session: EngineSession, statement: Statement, options: CallOptions
 ) -> Flow[bool]:
-    """Return whether a statement may use client objects, which prevents batching and paging."""
+    """Return whether a statement may use client objects.
+
+    Such a statement cannot be batched, and its result cannot be fetched in pages.
+    """
     client = state_of(session)
     # Include CREATE VIEW and CREATE TRIGGER: a later statement may call a function through them.
     names = client.names | MATH_FUNCTIONS if session.compatibility.emulates_math else client.names

@@ -43,6 +43,9 @@ def add_value(values: list[Value], value: Value) -> str:
 
 
 def arranged(statement: Statement, values: Sequence[Value]) -> list[Value]:
-    """Return the parameter list for a statement with `?N` placeholders, using None for gaps."""
+    """Return the parameters to bind to a statement that has `?N` placeholders.
+
+    The list ends at the highest N in the statement. Values that it does not use become None.
+    """
     used = {each.number for each in statement.placeholders.all}
     return [values[n - 1] if n in used else None for n in range(1, max(used, default=0) + 1)]

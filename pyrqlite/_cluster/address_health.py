@@ -53,7 +53,7 @@ class AddressHealth:
         )
 
     def record_leader(self, response: Response) -> None:
-        """Record the leader that a response names, as the serving node or as a redirect target."""
+        """Record which leader served the request, or which leader the response redirects to."""
         is_served = response.status == 200  # the common case, inlined for speed
         if name := response.headers.get(_SERVED_BY, "") if is_served else leader_name(response):
             self.leaders[name] = self.served_at = time.monotonic()

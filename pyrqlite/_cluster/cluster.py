@@ -87,12 +87,15 @@ class Cluster:
         with_lock(self)
 
     def current_names(self) -> PinnedAddresses | None:
-        """Return the pinned addresses, after waiting for any cluster switch in another thread."""
+        """Return the pinned addresses. If another thread is switching clusters, wait for it."""
         with self._lock:
             return self.names
 
     def move(self, old: PinnedAddresses, pins: Pins) -> None:
-        """Switch to the cluster at `pins`, discarding the old cluster's nodes and leader."""
+        """Switch to another cluster, and forget the old cluster's nodes and leader.
+
+        `pins` maps the configured nodes to their new addresses.
+        """
         with self._lock:
             if old.has_moved:
                 return
@@ -111,7 +114,7 @@ class Cluster:
 
     @cached_property
     def once(self) -> tenacity.Retrying:
-        """The retry policy for writes with an idempotency key whose response was lost."""
+        """The retry policy for resending a write after its response was lost."""
         return self._options.exactly_once_retry or exactly_once_retry()
 
     def begin_restart_wait(self, failed_at: float) -> bool:

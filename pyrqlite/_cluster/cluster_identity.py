@@ -68,8 +68,8 @@ class ClusterIdentity:
     ) -> Verdict:
         """Decide whether a node at a new address belongs to this cluster.
 
-        `new` is compared with `witnesses`, the current evidence from the `known` nodes. If no
-        witness has a status, the last recorded statuses are used instead.
+        `new` is what that node reports, and `witnesses` is what the `known` nodes report now. If
+        none of them reports a status, `new` is compared with their last recorded statuses.
         """
         if isinstance(new, str):  # no `status` permission, so only the leader is known
             is_ours = new in self._leaders or any(new == node.netloc for node in known)
@@ -113,7 +113,10 @@ def _has_duplicate_id(new: NodeStatus, other: NodeStatus) -> bool:
 
 
 def ask(targets: Collection[ResolvedNode]) -> Flow[dict[ResolvedNode, Evidence]]:
-    """Collect identity evidence from `targets`, skipping unresponsive and unclustered nodes."""
+    """Return each target's status, or its leader's address if access to the status is denied.
+
+    Targets that do not respond, or that have not joined any cluster, are left out.
+    """
     found: dict[ResolvedNode, Evidence] = {}
     denied = []
     for target, result in (yield from _send_to_all(targets, STATUS)).items():

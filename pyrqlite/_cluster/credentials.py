@@ -43,7 +43,10 @@ class Credentials:
             self.load()
 
     def load(self) -> None:
-        """Set the header on first use. Exceptions from the password callable propagate."""
+        """Build the Authorization header if it has not been built yet.
+
+        If the password is a callable, any exception that it raises propagates.
+        """
         if not self.version and self._user is not None:
             with self._lock:
                 if not self.version:

@@ -91,8 +91,9 @@ def identify(
     """Check which `unknown` addresses are in the same cluster as the trusted node `witness`.
 
     The returned probe contains statuses from that cluster only. Behind NAT or a tunnel, an
-    advertised address may reach a foreign server, so the first probe carries no credentials. If
-    access is denied and `may_log_in` is true, the probe is repeated with credentials.
+    advertised address may reach an unrelated server, so the unknown addresses are first probed
+    without credentials. If access is denied and `may_log_in` is true, they are probed again with
+    credentials.
     """
     asked, anonymous = [witness, *unknown], set(unknown)
     probe = yield from _probe(cluster, asked, complete=True, anonymous=anonymous)

@@ -222,7 +222,7 @@ class PinnedAddresses:
         return NotSent(f"no member of this cluster responds at {node.host}")
 
     def _find(self, nodes: list[Node], seconds: float) -> Flow[None]:
-        """Resolve and pin nodes that have no working address."""
+        """Look up the host names of `nodes`, which have no working address, and pin the results."""
         # Names that the cluster advertises, unlike the configured names, can be pinned without a
         # check here, because `discovery.identify` verifies those nodes.
         first = [node for node in nodes if node not in self._pins and node not in self._nodes.seeds]
@@ -262,7 +262,11 @@ class PinnedAddresses:
                 self._resolved[node] = lookup.addresses
 
     def _compare(self, seconds: float) -> Flow[None]:
-        """Resolve all names, then pin new addresses or switch to the cluster they now point to."""
+        """Resolve all host names again, and act on any new addresses.
+
+        An address in the same cluster is pinned. If the configured names now point to another
+        cluster, the process switches to that cluster.
+        """
         if self.has_moved:
             return
         nodes = self._nodes
@@ -287,7 +291,10 @@ class PinnedAddresses:
         self._repin(resolved, verdicts, ours)
 
     def _query_peers(self, new: list[ResolvedNode]) -> Flow[dict[ResolvedNode, Evidence]]:
-        """Probe the known and `new` nodes concurrently, and record the known nodes' evidence."""
+        """Probe the known nodes and the `new` nodes concurrently, and return the evidence.
+
+        Evidence from the known nodes is also added to the cluster's recorded identity.
+        """
         known = [
             ResolvedNode(node, address)
             for node in self._nodes.known
@@ -333,7 +340,11 @@ class PinnedAddresses:
     def _repin(
         self, resolved: Pins, verdicts: Mapping[ResolvedNode, Verdict], alive: set[Node]
     ) -> None:
-        """Pin the verified addresses. A name with no verified address keeps its old pins."""
+        """Pin the addresses that belong to this cluster.
+
+        A host name that has no such address keeps its old pins. If most of the responding seeds now
+        point to another cluster, switch to that cluster.
+        """
         elsewhere: Pins = {}
         for node, addresses in resolved.items():
             judged = {each: verdicts.get(ResolvedNode(node, each)) for each in addresses}

@@ -95,15 +95,16 @@ class Probe:
         self.failed: dict[Node, str] = {}
 
     def is_complete(self, results: Sequence[SendResult]) -> bool:
-        """Record the latest result, and return whether all awaited nodes have responded."""
+        """Record the last item of `results`, and return whether no more responses are awaited."""
         self._add(results[-1])
         return not self._missing
 
     def has_leader(self, results: Sequence[SendResult]) -> bool:
-        """Record the latest result, and return whether the leader search can stop.
+        """Record the last item of `results`, and return whether the leader search can stop.
 
-        A leader is accepted early if most nodes have responded, most of the statuses come from its
-        cluster, and no member reports a later term.
+        The search can stop before all nodes have responded if three conditions hold: most nodes
+        have responded, most statuses come from the leader's cluster, and no member reports a later
+        term.
         """
         complete = self.is_complete(results)
         if self.leader is not None:
@@ -121,7 +122,7 @@ class Probe:
 
     @property
     def followers(self) -> list[Node]:
-        """The nodes that have heard from a leader since the driver lost contact."""
+        """The nodes that have heard from a leader since the driver lost track of the leader."""
         return [status.node for status in self._cluster if status.contact_at > self._lost_at]
 
     @property
@@ -169,7 +170,10 @@ class Probe:
 
 
 class ReadProbe(Probe):
-    """A probe that infers each node's role from LEADER_READ, without node IDs or Raft terms."""
+    """A probe that finds the leader by sending each node a trivial read (LEADER_READ).
+
+    Unlike a status request, the read does not reveal node IDs or Raft terms.
+    """
 
     def _add(self, result: SendResult) -> None:
         super()._add(result)

@@ -56,7 +56,10 @@ _FORWARDED_READ = _REDIRECTED_READ._replace(wants_redirect=False)
 
 
 class Watchdog:
-    """Monitors one request attempt. `is_retry` means that an earlier attempt stalled."""
+    """Monitors one attempt to send a request, and decides when to abandon it.
+
+    `is_retry` is true if an earlier attempt at the same request stalled.
+    """
 
     # When the address stopped responding to heartbeats, and the number of silent rounds.
     _silent_since = 0.0
@@ -135,21 +138,26 @@ class Watchdog:
         return round_result.ended - self._silent_since
 
     def _is_lossy(self) -> bool:
-        """Return whether the address recently lost some, but not all, heartbeats of a round.
+        """Return whether the address recently answered some heartbeats but missed others.
 
-        Losses count from GRACE_SECONDS before the request was sent.
+        Only rounds since GRACE_SECONDS before the request was sent are considered.
         """
         return self.health.lossy_at > self.sent_at - GRACE_SECONDS
 
     def _may_give_up(self, grace: float = GRACE_SECONDS) -> bool:
-        """Return whether the request may be abandoned without proof that it is lost.
+        """Return whether the request may be abandoned even though a response could still arrive.
 
-        A write first gets `grace` seconds, because abandoning it leaves its outcome unknown.
+        A repeatable request may be abandoned at any time. Any other request must have waited
+        `grace` seconds, because abandoning it leaves its outcome unknown.
         """
         return self._kind.repeatable or time.monotonic() - self.sent_at >= grace
 
     def _is_replaced(self, others: Sequence[Node], round_result: Heartbeats) -> Flow[bool]:
-        """Return whether to abandon the request because another node can now serve it."""
+        """Return whether to abandon the request because a retry could now succeed.
+
+        This is the case if a new leader has been elected, or if the node is unresponsive and one of
+        `others` can serve the request.
+        """
         cluster = self._cluster
         if round_result.is_alive and (
             not self._kind.needs_leader or (yield from self._still_leads())
@@ -167,14 +175,17 @@ class Watchdog:
         return self.is_address_down
 
     def _still_leads(self) -> Flow[bool]:
-        """Return whether the request went to the leader and that node still serves leader reads."""
+        """Return whether the request was sent to the leader, and that node is still the leader."""
         if not self._was_leader:
             return False
         responses = yield from self.health.leader_check.run(lambda: self._check_leader(1, 0))
         return any(each.status == 200 for each in responses or ())
 
     def _is_leader_gone(self) -> Flow[bool]:
-        """Return whether the address is responsive but the leader behind it seems to be gone."""
+        """Return whether the leader that may be handling the request seems to have failed.
+
+        The address itself may still respond, because it can be a follower or a load balancer.
+        """
         health, began = self.health, time.monotonic()
         # For a retry, consider only the leaders seen since the retry was sent. Otherwise, the loss
         # of one leader would abandon the same slow read again and again.

@@ -83,7 +83,10 @@ class GroupMember:
             self.wake()
 
     def alone(self) -> Request:
-        """Return the member's own request, with the timeout capped at its deadline."""
+        """Return the request to send if this member is not merged with others.
+
+        Its timeout is shortened if necessary, so that it ends by the request's deadline.
+        """
         request = self.request
         if request.until is None or request.timeout is None:
             return request
@@ -109,7 +112,7 @@ class Coalesced:
     def merge(
         self, parts: Sequence[Coalesced], request: Request
     ) -> tuple[Request, ResponseSplitter]:
-        """Return the first request, and a function that passes its response to every member."""
+        """Return `request` unchanged, and a function that gives every member the same response."""
         return request, lambda response: [response] * len(parts)
 
 
@@ -191,9 +194,9 @@ NextGroup = Callable[[], Group | None]
 
 
 class GroupQueues:
-    """A thread-safe collection of active queues.
+    """Holds the group commit queues, one per request kind and node. Thread-safe.
 
-    The `start` callback starts a flusher and returns whether it succeeded.
+    `start` is called to start a flusher thread or task, and returns whether it succeeded.
     """
 
     _lock: Any
@@ -214,7 +217,7 @@ class GroupQueues:
             return False
 
     def collect(self, member: GroupMember) -> None:
-        """Enqueue `member` for a flusher that does not wait for requests in flight.
+        """Enqueue `member` to be sent by a flusher, without waiting for earlier requests.
 
         Always call `leave` afterwards.
         """
@@ -229,9 +232,9 @@ class GroupQueues:
             queue.waiting.append(member)
 
     def seconds_to_wait(self, member: GroupMember) -> float | None:
-        """Return how long `member` may sleep, or None if its wait is over.
+        """Return how many seconds `member` should sleep, or None if it should stop waiting.
 
-        As a side effect, take the queue away from a slow owner.
+        If the queue's owner has taken longer than MAX_WAIT_SECONDS, this also passes ownership on.
         """
         flusher = None
         with self._lock:
@@ -361,9 +364,9 @@ def send_in_group(
 
 
 def raise_interruption(queues: GroupQueues, member: GroupMember, error: BaseException) -> NoReturn:
-    """Re-raise the error that interrupted a member's wait.
+    """Remove an interrupted member from its queue, and re-raise `error`.
 
-    The error is chained from NotSent if the request will never be sent.
+    If the member's request was still queued, the error's cause is set to NotSent.
     """
     queues.leave(member)
     if member.is_taken:

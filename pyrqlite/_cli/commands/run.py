@@ -92,9 +92,9 @@ def _run_as_child(program: str, *arguments: str) -> int:
 
 
 def _report_at_end(redirections: Sequence[Redirection]) -> None:
-    """Fork a watcher that prints the redirection warnings when the application exits.
+    """Fork a process that waits for the application to exit, then prints redirection warnings.
 
-    The watcher waits for EOF on a pipe whose write end the application inherits.
+    The application inherits the write end of a pipe, so the process sees EOF when it exits.
     """
     reader, writer = os.pipe()
     os.set_inheritable(writer, True)

@@ -201,7 +201,7 @@ def _record_name(session: Session) -> Flow[None]:
 def _conclude(
     session: Session, request: WriteRequest, outcome: _Outcome, sent_at: float
 ) -> Flow[BatchResult]:
-    """Return the result of a write whose first attempt did not confirm success."""
+    """Finish a write whose first attempt failed or got no response, and return its result."""
     try:
         batch_result = yield from _final_result(session, request, outcome, sent_at)
     except _NodeFailedError as failed:
@@ -218,9 +218,10 @@ def _conclude(
 def _final_result(
     session: Session, request: WriteRequest, outcome: _Outcome, sent_at: float
 ) -> Flow[BatchResult]:
-    """Return a write's result or raise its error, retrying if it has an idempotency key.
+    """Return a write's result or raise its error, resending the write if that is safe.
 
-    If the write may have been applied despite an exception, tell retry helpers not to repeat it.
+    If an exception is raised but the write may have been applied, retry helpers are told not to
+    repeat it.
     """
     write = IdempotentWrite(session, request.timeout)
     try:
@@ -283,9 +284,9 @@ def _may_be_applied_elsewhere(error: DatabaseError) -> bool:
 def _move_clock(session: Session) -> Flow[None]:
     """Advance the version clock after a write has failed on the leader.
 
-    Another node may have applied the write and recorded new versions for it. Later reads must get a
-    timestamp after those versions, or that node would reject their commits as conflicts while the
-    leader accepts them.
+    The same write may have succeeded on another node, which then holds newer versions than the
+    leader. Later reads need a timestamp after those versions. Otherwise, that node would reject a
+    commit as a conflict while the leader accepts it.
     """
     pending_writes.set(())
     with suppress(OperationalError):  # do not mask the write's own error
@@ -395,7 +396,11 @@ def checked_version_bumps(
 def _create_tables(
     session: Session, tables: Iterable[str], then: Sequence[WireStatement] = ()
 ) -> Flow[BatchResult]:
-    """Create the version table and `tables`, then run `then`. Retry if the response is lost."""
+    """Create the version table and the system tables named in `tables`.
+
+    The statements in `then` run afterwards in the same request. The request is resent if its
+    response is lost.
+    """
     wire_statements: list[WireStatement] = [create(VERSIONS)]
     clock = session.database.clock
     if clock.latest:  # a version table existed before, so the database may have been replaced
@@ -471,7 +476,10 @@ class _StoredCounts(NamedTuple):
 
     @classmethod
     def read(cls, text: Any) -> _StoredCounts:
-        """Parse the stored value. The row count is -1 if the value is missing or malformed."""
+        """Parse the text stored with an idempotency key.
+
+        If the text is missing or malformed, the result has a row count of -1.
+        """
         with suppress(ValueError, TypeError):
             counts, has_rows, rows = str(text).partition("\n")
             changes, rowid = json.loads(counts)
@@ -480,7 +488,10 @@ class _StoredCounts(NamedTuple):
         return cls(-1, None)
 
     def batch_result(self, count: int) -> BatchResult:
-        """Rebuild the result of a write that had `count` statements."""
+        """Return a result for each of the write's `count` statements.
+
+        The first result holds the stored values, and the others are empty.
+        """
         columns: list[str] | None = None if self.rows is None else []
         first = WireResult(columns, [], self.rows or [], self.rowid, self.changes, None)
         rest = [WireResult(None, [], [], None, 0, None)] * (count - 1)
@@ -581,9 +592,10 @@ class IdempotentWrite:
             yield from self._back_off_after(failure, sent_at)
 
     def _back_off_after(self, error: Error, sent_at: float) -> Flow[None]:
-        """Sleep before the next attempt, or raise `error` if it is not retryable.
+        """Sleep before the next attempt, or raise `error` if it cannot be retried.
 
-        Only an OperationalError is retried, and only once a response has been lost.
+        An error is retried only if it is an OperationalError and the response to this attempt or an
+        earlier one was lost.
         """
         is_lost = self.is_lost or isinstance(error, OutcomeUnknownError)
         if not (is_lost and isinstance(error, OperationalError)):

@@ -145,7 +145,10 @@ class Attempts:
 
 
 def _conflict_among_causes(error: BaseException) -> SerializationError | None:
-    """Find a conflict that was not recorded, such as one raised in a worker thread."""
+    """Return the first SerializationError in the `__cause__` chain of `error`, or None.
+
+    This finds conflicts that `record_conflict` missed, such as those raised in a worker thread.
+    """
     seen = set()  # causes can form a cycle
     while error.__cause__ is not None and id(error) not in seen:
         seen.add(id(error))

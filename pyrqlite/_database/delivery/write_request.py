@@ -174,9 +174,9 @@ class WriteRequest:
         )
 
     def results_in(self, batch_result: BatchResult) -> list[WireResult]:
-        """Return the response's results without those of the opening statements (`_head_of`).
+        """Return the results of the write, skipping those of the statements from `_head_of`.
 
-        If an opening statement failed, return only its result, which holds the error.
+        If one of those statements failed, return a list that holds only its error result.
         """
         results, head = batch_result.results, self._head
         if self._chain is not None:
@@ -211,7 +211,10 @@ class WriteRequest:
     def _as_member(
         self, assert_token: str, now: int, checks: list[WireStatement | None]
     ) -> list[WireStatement]:
-        """Return this write's group commit statements, and add its preconditions to `checks`."""
+        """Return the statements that perform this write within a group commit.
+
+        The write's preconditions are appended to `checks`, which run once for the whole group.
+        """
         opening: list[Any] = [assert_token, *self.form.opening]
         if self.key is not None:
             key_check, use = self.key.use_in_group()
@@ -258,9 +261,9 @@ class WriteRequest:
 
 
 def _head_of(session: Session, endpoint: Endpoint, ticket_id: int | None) -> list[WireStatement]:
-    """Return the opening statements of a standalone write.
+    """Return the bookkeeping statements that precede a write sent outside a group commit.
 
-    The watermark comes first because it detects a restored database.
+    The statement that raises the watermark comes first, because it detects a restored database.
     """
     watermark = version_table.raise_watermark(session.database.clock)
     if endpoint.is_queued:
