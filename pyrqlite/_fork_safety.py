@@ -27,7 +27,11 @@ if TYPE_CHECKING or sys.version_info >= (3, 12):
 else:
 
     def cached_property(function):
-        """Return a `cached_property` without the lock that Python 3.11 shares across instances."""
+        """Like `functools.cached_property`, but without locking.
+
+        In Python 3.11, each property has one lock for all instances, which a forked child could
+        inherit in the locked state.
+        """
         made = functools.cached_property(function)
         made.lock = nullcontext()
         return made
@@ -74,7 +78,7 @@ class _Barrier:
         self.thread = threading.get_ident()
 
     def close(self) -> bool:
-        """Acquire the lock, and return False if that times out.
+        """Acquire the barrier's lock before a fork. Return False on a timeout.
 
         The timeout is extended while the thread that owns the barrier is importing a module.
         """

@@ -123,7 +123,7 @@ class Prepared:
 
     @property
     def is_single(self) -> bool:
-        """Whether the statement runs once."""
+        """Whether there is exactly one parameter set."""
         return len(self.rows) == 1
 
 
@@ -202,9 +202,10 @@ def _refuse_changing_state(plan: WritePlan, runs: int) -> None:
 
 
 def _check(session: Session, constants: StaticRewrite, options: CallOptions) -> None:
-    """Warn about nondeterminism that freezing cannot fix, once per cause and database.
+    """Warn if the statement is still nondeterministic after its calls are frozen.
 
-    Raises NotSupportedError for a queued write that needs a server-side row count check.
+    Each cause is reported once per database. Raises NotSupportedError for a queued write that needs
+    a server-side row count check.
     """
     if constants.counts_rows and options.queue:  # a failed check would go unnoticed
         raise NotSupportedError(f"a queued write cannot check its row count; {MANY_ROWS}")

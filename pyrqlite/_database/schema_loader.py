@@ -71,9 +71,9 @@ def current_schema(session: Session) -> Flow[Schema | None]:
 
 
 def schema_for_settings(session: Session) -> Flow[Schema | None]:
-    """Return a schema for checking whether the server enforces foreign keys.
+    """Return a schema that is recent enough to tell whether the server enforces foreign keys.
 
-    It may not reflect this process's latest DDL.
+    Its table definitions may predate this process's latest DDL.
     """
     cache = session.database.schema_cache
     if _monotonic.now() < min(cache.own_ddl_until, cache.settings_until):
@@ -228,12 +228,19 @@ def check_version(session: Session, version: int, *, is_of_leader: bool) -> None
 
 
 def expected_definitions(schema: Schema | None, names: frozenset[str]) -> Fingerprint | None:
-    """Return the fingerprint that a write must assert for the tables and views in `names`."""
+    """Return a fingerprint of the definitions of the tables and views in `names`.
+
+    A write sends the fingerprint so that it fails if any of the definitions has changed. Return
+    None if `schema` is None or `names` is empty.
+    """
     return None if schema is None or not names else fingerprint(schema, names)
 
 
 def has_changed(session: Session, expected: Fingerprint | None) -> Flow[bool]:
-    """Return whether the leader's schema differs from `expected`; False if `expected` is None."""
+    """Return whether the leader's schema no longer matches the fingerprint `expected`.
+
+    If `expected` is None, return False without sending a request.
+    """
     if expected is None:
         return False
     batch_result = yield from send_query(

@@ -77,7 +77,7 @@ class Holders:
         return name in self._own or not self._own.isdisjoint(tickets.shared([name]))
 
     def has_any(self, conflict_ranges: Iterable[str]) -> bool:
-        """Return whether a shared lock on these ranges would wait for another transaction."""
+        """Return whether another transaction would block a shared lock on any of these ranges."""
         return not self._needs_no_ticket and any(map(self._is_held, conflict_ranges))
 
     def take_first(
@@ -125,7 +125,10 @@ class Holders:
         return False
 
     def ask_stale(self, names: Iterable[str]) -> Flow[bool]:
-        """Evict any dead holders of `names`. Return whether the check required a request."""
+        """Check the holders of `names` whose last heartbeat is old, and evict any that are dead.
+
+        Return whether the check had to contact the server.
+        """
         now, holders = tickets.stamp(), map(self._others.__getitem__, names)
         stale = {ticket for ticket, beats in holders if abs(now - beats) > _STALE_MILLISECONDS}
         return evict_dead(self._session, stale)

@@ -113,7 +113,10 @@ def execute(
 def _insert_rows(
     session: EngineSession, row: Statement, values: Any, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Run a multi-row INSERT like `executemany`, using the single-row statement `row`."""
+    """Run a multi-row INSERT as an `executemany` of the equivalent single-row INSERT.
+
+    `row` is the single-row statement, and `values` holds the parameters of all rows in order.
+    """
     rows = adapt_rows(row, [*zip(*[iter(values)] * row.placeholders.count, strict=True)])
     try:
         return (yield from execute_with_state(session, row, rows, options))
@@ -286,7 +289,10 @@ def _known_schema(session: EngineSession) -> Schema | None:
 
 
 def _admit(session: EngineSession, statement: Statement, options: CallOptions) -> Flow[Statement]:
-    """Apply emulated PRAGMAs to a statement. Raise NotSupportedError if it cannot be run."""
+    """Check that the driver supports a statement, and rewrite it for any emulated PRAGMAs.
+
+    Raises NotSupportedError if the statement is not supported.
+    """
     session.drop_refused()
     refuse(statement)
     if session.state.settings:
@@ -320,7 +326,10 @@ def _in_transaction(
 def _dispatch(
     session: EngineSession, statement: Statement, rows: Rows, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Run a non-DML statement. Invalidate the change counters if DDL may have written rows."""
+    """Run any statement other than INSERT, REPLACE, UPDATE or DELETE.
+
+    DDL can write rows internally. If that is possible, the change counters are marked as unknown.
+    """
     state, schema = session.state, session.database.schema_cache.schema
     if statement.verb == "DROP" and state.foreign_keys is not False and not session.pipelines:
         # Whether DROP TABLE affects the change counters depends on the schema's foreign keys.

@@ -93,7 +93,10 @@ def _holds(session: EngineSession, statement: Statement, options: CallOptions) -
 def _set_foreign_keys(
     session: EngineSession, statement: Statement, options: CallOptions
 ) -> Flow[bool]:
-    """Apply PRAGMA foreign_keys. Return False if it is set to ON but the server lacks -fk."""
+    """Emulate an assignment to `PRAGMA foreign_keys`, and return whether it was handled.
+
+    Enabling foreign keys cannot be emulated if the server was started without -fk.
+    """
     state, open_, is_on = session.state, session.transaction, requested_setting(statement) != "0"
     is_inside = (session.compatibility.always_in_transaction and session.mode.is_always_open) or (
         open_ is not None and (open_.is_explicit or bool(open_.log.writes))

@@ -353,7 +353,10 @@ class _ScriptRequest:
     def _apply_recursion(
         self, statement: Statement, settings: Set[str], schema: Schema | None
     ) -> Schema | None:
-        """Enable recursive triggers if the write needs them. Return the schema for planning it."""
+        """Enable recursive triggers for the request if `statement` needs them.
+
+        Return the schema to plan the statement against, adjusted for recursion if it was enabled.
+        """
         may_be_affected = self._has_recursion and may_recurse(statement, schema)
         if not (may_be_affected and _recurses(settings, self._recursions)):
             return schema
@@ -417,9 +420,10 @@ def _attempt(
 
 
 def _recurses(settings: Set[str], earlier: set[bool]) -> bool:
-    """Return whether `recursive_triggers` is on for a write, and record the value in `earlier`.
+    """Return whether `settings` enables `recursive_triggers` for a write.
 
-    Raise an error if an earlier write needed the opposite value, since the setting is per request.
+    `earlier` collects the values used by the request's writes, and this write's value is added to
+    it. Raise an error if the values differ, because the setting applies to the whole request.
     """
     earlier.add(RECURSION in settings)
     if len(earlier) > 1:

@@ -383,8 +383,9 @@ class _Pager:
         return bool(end) and (key <= end if self._pages.is_descending else key >= end)
 
     def _was_repeated(self) -> bool:
-        """Return whether the transaction has had to revalidate the first page.
+        """Return whether the transaction has revalidated its read of the first page.
 
-        If so, the caller reads the rest in one page to avoid revalidating after every page.
+        If so, the caller fetches all remaining rows at once, to avoid revalidating after every
+        page.
         """
         return any(entry.time != time for entry, time in self._first_read)

@@ -60,14 +60,20 @@ class StatementChecks:
         return verdict if isinstance(verdict, int) and verdict in _VERDICTS else sqlite3.SQLITE_DENY
 
     def allow(self, action: int, name: str | None) -> None:
-        """Raise DatabaseError unless the authorizer allows an action that needs no schema."""
+        """Ask the authorizer about a single action, such as BEGIN, without compiling any SQL.
+
+        Raises DatabaseError if the authorizer does not return SQLITE_OK.
+        """
         if self.ask(action, name, None, None, None) != sqlite3.SQLITE_OK:
             error = DatabaseError("not authorized")
             error.sqlite_errorname, error.sqlite_errorcode = "SQLITE_AUTH", sqlite3.SQLITE_AUTH
             raise error
 
     def check(self, session: EngineSession, statement: Statement) -> Flow[bool]:
-        """Raise if the statement is not allowed. Return True if SQLITE_IGNORE applies to it."""
+        """Raise an error if the connection's restrictions forbid the statement.
+
+        Return whether the authorizer returned SQLITE_IGNORE for part of the statement.
+        """
         if self.is_read_only:
             session.state.settings |= {"query_only"}  # even if a PRAGMA has turned it off
         if not self.has_quoted_strings[statement.kind is StatementKind.DDL]:
@@ -151,7 +157,7 @@ class StatementChecks:
 def _sandbox_for(
     session: EngineSession, statement: Statement, schema: Schema
 ) -> Iterator[ConnectionSandbox]:
-    """Yield the connection's sandbox, with every schema object the statement may use."""
+    """Load the schema objects that `statement` may use into the sandbox, and yield it."""
     sandbox = state_of(session).open(session)
     placement = Placement(statement, sandbox, schema)
     has_rows = statement.kind in (StatementKind.READ, StatementKind.WRITE)

@@ -65,7 +65,10 @@ _cached = sized_cache(_rewrite)
 
 
 def _databases(path: str, has_private: bool) -> str:
-    """Emulate `database_list`. It shows the redirected path, because applications may reopen it."""
+    """Return a query that emulates `PRAGMA database_list`.
+
+    It reports `path` as the file of the main database, because applications may reopen that file.
+    """
     if has_private:
         return f"SELECT seq, name, iif(seq, file, {quote_string(path)}) AS file FROM pragma_database_list"
     return f"SELECT 0 AS seq, 'main' AS name, {quote_string(path)} AS file"

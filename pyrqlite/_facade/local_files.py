@@ -21,7 +21,11 @@ def records_folder(route: FileRedirect) -> str:
 
 
 def watch_local_file(database: DatabaseName) -> None:
-    """Record a local file's state before its first open. On later opens, warn if it changed."""
+    """Watch for writes to a database file that is not redirected.
+
+    Call this before each open. The first call records the file's state, and later calls warn if the
+    file has changed.
+    """
     route = next(iter([*routes.values()]), None)
     if route is None or (path := real_path(database)) is None:
         return

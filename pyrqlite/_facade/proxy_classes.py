@@ -64,9 +64,11 @@ def driver_connection(connection: Any) -> Any:
 
 
 def with_stand_in(factory: Callable[..., Any], stand_in: Any) -> Callable[..., Any]:
-    """Insert the proxy `stand_in` between an application's subclass and its C base class.
+    """Return a version of `factory` that inherits from the proxy class `stand_in`.
 
-    The C class itself is replaced by the proxy. Other factories are returned unchanged.
+    If `factory` is `sqlite3.Connection` or `sqlite3.Cursor`, return `stand_in` itself. For an
+    application's subclass, derive a class with `stand_in` between the subclass and its C base
+    class. Any other factory is returned unchanged.
     """
     if not isinstance(factory, type) or stand_in in factory.__mro__:
         return factory

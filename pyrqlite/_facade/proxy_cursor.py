@@ -55,7 +55,10 @@ class Cursor(StandardCursor, metaclass=ABCMeta):
 
 
 def make_cursor(inner: driver.HookedConnection, owner: Any, factory: Callable[[Any], Any]) -> Any:
-    """Implement `owner.cursor(factory)`, where `inner` is the underlying driver connection."""
+    """Create a cursor for the proxy connection `owner` by calling `factory`.
+
+    `inner` is the driver connection that `owner` wraps.
+    """
     inner._session  # noqa: B018  (raises on a closed connection)
     cursor = with_stand_in(factory, Cursor)(owner)
     if not isinstance(cursor, StandardCursor):

@@ -188,7 +188,11 @@ def _prepare_file(path: str, connection: pyrqlite.Connection, cluster: str) -> b
 
 
 def _publish() -> None:
-    """Bring `sqlite3` and the environment up to date with the routes."""
+    """Apply the current redirections to this process and to its future children.
+
+    This patches or restores the `sqlite3` module, and updates the environment variables that child
+    processes read at startup.
+    """
     patch()
     others = [
         each for each in os.environ.get("PYTHONPATH", "").split(os.pathsep) if each != _STARTUP
@@ -213,7 +217,10 @@ def _publish() -> None:
 
 @cache
 def guard_files() -> None:
-    """Block redirected files for code that imported `sqlite3.connect` before it was patched."""
+    """Make the original, unpatched `sqlite3.connect` reject redirected files.
+
+    Code that imported the function before it was patched would otherwise bypass the redirection.
+    """
     sys.addaudithook(_refuse_file)
 
 

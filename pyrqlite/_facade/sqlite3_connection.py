@@ -135,7 +135,10 @@ class Connection(HookedConnection, StandardConnection, DriverMarker):  # type: i
         super().rollback()
 
     def _check_for_server(self, query: str) -> None:
-        """Authorize a query that bypasses the cursor. Such a query cannot honour SQLITE_IGNORE."""
+        """Run the statement checks for a query that is not executed through a cursor.
+
+        Raises NotSupportedError if the authorizer returns SQLITE_IGNORE.
+        """
         if self._run(self._checks.check(self._session, parse(query))):
             raise pyrqlite.NotSupportedError(
                 "the authorizer returned SQLITE_IGNORE, which is supported only by execute(): "

@@ -202,7 +202,10 @@ class Cursor(pyrqlite.Cursor, StandardCursor, DriverMarker):  # type: ignore[mis
         yield from super()._executemany(write.text, rows, options)
 
     def _check(self, statement: Statement) -> Flow[bool]:
-        """Raise if the statement is not allowed. Return True if SQLITE_IGNORE applies to it."""
+        """Raise an error if the statement, or the BEGIN that it implies, is not allowed.
+
+        Return whether the authorizer returned SQLITE_IGNORE for part of the statement.
+        """
         connection = self._connection
         session, checks = connection._session, connection._checks
         if not checks.has_any:

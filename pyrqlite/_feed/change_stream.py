@@ -114,7 +114,10 @@ class FeedReader:
         return position._replace(tables=names, anchor=position.anchor if has_same_tables else None)
 
     def begin(self, session: Session) -> Flow[None]:
-        """Track the tables and set a new feed's start position. `read` also does this lazily."""
+        """Start tracking the tables of a new feed, and choose its start position.
+
+        Calling this is optional, because the first `read` does the same.
+        """
         self.position, self._log = yield from self._follow_schema(session)
 
     def read(self, session: Session) -> Flow[tuple[list[Change], bool]]:
@@ -159,7 +162,10 @@ class FeedReader:
         return log is not None
 
     def _follow_schema(self, session: Session) -> Flow[tuple[FeedPosition, LogReader]]:
-        """Load the schema, and return the updated position and a matching log reader."""
+        """Reload the schema, and return the feed's position and a log reader for that schema.
+
+        For a new feed, also start tracking its tables and choose its start position.
+        """
         schema = yield from _schema_with_triggers(session)
         position = self.position
         if position is None:
@@ -193,7 +199,10 @@ class FeedReader:
         return position, LogReader({name: each.logged for name, each in self._tables.items()})
 
     def _check_resets(self, resets: Mapping[str, int]) -> None:
-        """Force a schema reload after a new reset, since a restore can reuse a schema version."""
+        """Raise NewSchemaError if `resets` includes a table reset that has not been seen before.
+
+        The reset may come from a restore, which can change the schema but not the schema version.
+        """
         if (last := max(resets.values(), default=0)) > self._known_reset:
             self._known_reset = last
             raise NewSchemaError
@@ -287,7 +296,12 @@ class FeedReader:
 
 
 def _schema_with_triggers(session: Session) -> Flow[Schema]:
-    """Load the schema without a Raft entry, since applications may open a feed for each poll."""
+    """Load the schema, and renew any outdated capture triggers.
+
+    The load uses level `linearizable`, which adds no Raft entry, because an application may open a
+    new feed for every poll. A read-only user waits briefly for another client to renew the
+    triggers.
+    """
     for delay in _RENEWAL_DELAYS:
         try:
             return (yield from renewed_schema(session, "linearizable"))

@@ -73,7 +73,10 @@ class BaseFeed:
             self._catch_up()
 
     def _delays(self, timeout: float | None) -> Iterator[float]:
-        """Yield the delay in seconds before each read, until a change arrives or time runs out."""
+        """Yield the number of seconds to sleep before each read.
+
+        Stop when a change is buffered, the feed is closed, or `timeout` expires.
+        """
         if timeout is not None and not timeout >= 0:
             raise ProgrammingError(f"the timeout must be 0 or more seconds, not {timeout}")
         deadline = inf if timeout is None else monotonic() + timeout

@@ -53,9 +53,9 @@ def parents_first(schema: Schema, names: Collection[str]) -> list[str]:
 
 
 def in_copy_order(table: Table) -> LoggedTable:
-    """Return a `LoggedTable` whose key is the key to paginate by.
+    """Return the table's `LoggedTable`, with `key` set to the columns used for pagination.
 
-    That is the primary key, or the rowid if the primary key can contain NULL.
+    Pages are ordered by the primary key, or by the rowid if the primary key can contain NULL.
     """
     logged = logged_table(table)
     if table.rowid_name is None or all(column.not_null for column in table.primary_key):

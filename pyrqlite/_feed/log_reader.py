@@ -72,10 +72,11 @@ _PROBE = one_line(f"""
 
 
 class Anchor(NamedTuple):
-    """The newest log entry, up to `LogPosition.last`, for the tables that a reader follows.
+    """A log entry that a reader remembers in order to detect a restore.
 
-    Trimming the log preserves the newest entry for each table. The reader can therefore use its
-    anchor to detect a restore, even after the entries around it have been trimmed.
+    It is the newest entry for any of the followed tables, no later than `LogPosition.last`.
+    Trimming the log preserves the newest entry for each table, so the anchor survives when the
+    entries around it are trimmed.
     """
 
     seq: int
@@ -89,9 +90,10 @@ class Subset(NamedTuple):
     anchor: Anchor | None
 
     def rows_after(self, seq: int) -> str:
-        """Return a query for these tables' log entries after `seq`.
+        """Return a query for the log entries after `seq` that belong to the followed tables.
 
-        The log's initial entry also matches, so that an anchor always exists.
+        The entry written when the log was created is treated as one of them, so that a reader has
+        an anchor even if its tables have never changed.
         """
         names = ", ".join(map(quote_string, [CHANGES, *self.names]))
         return f"SELECT seq, {_MARK} AS mark FROM {CHANGES} WHERE seq > {seq} AND name IN ({names})"
@@ -156,7 +158,10 @@ class LogReader:
     """
 
     def __init__(self, tables: Mapping[str, LoggedTable]) -> None:
-        """`tables` must come from `logged_tables`, for the schema version being read."""
+        """Create a reader for `tables`.
+
+        The tables must come from calling `logged_tables` on the schema version that is being read.
+        """
         self.tables = tables
         self._changed_at: dict[str, float] = {}
         self._was_quiet = False  # whether the last poll found no changes
@@ -166,7 +171,10 @@ class LogReader:
         self._database: int | None = None
 
     def expect(self, names: Iterable[str]) -> None:
-        """Announce a write to these tables, so that the next poll fetches their rows directly."""
+        """Record that these tables are about to change.
+
+        The next few polls then fetch rows immediately, instead of first checking for changes.
+        """
         self._record_changes(names)
         self._eager_polls = _EAGER_POLLS
 
@@ -241,7 +249,10 @@ class LogReader:
             return self._page(head, stop, budget, found)
 
     def _page(self, head: LogHead, stop: int, budget: int, found: Mapping[str, Rows]) -> LogPage:
-        """Build a page, ending it at the first entry where a table exceeds its byte budget."""
+        """Build a `LogPage` from the rows fetched for each table.
+
+        The page ends early, at the first log entry that takes any table's rows over `budget` bytes.
+        """
         full = (row[0] for rows in found.values() for row in rows if row[1] > budget)
         seq = min(stop, head.end.seq, *full)
         changes = {}
@@ -377,7 +388,11 @@ def _digest(mark: str) -> int:
 
 
 def packing_for(session: Session, packing: str) -> str:
-    """Adapt the EXACT or HEX packing so that this server returns REAL values losslessly."""
+    """Return the variant of `packing` that preserves REAL values on this server.
+
+    `packing` is EXACT or HEX. It is returned unchanged if the server's JSON functions already
+    encode REAL values exactly.
+    """
     is_exact = session.database.capabilities.has_exact_json_reals
     return packing if is_exact else with_long_reals(packing)
 
@@ -388,7 +403,10 @@ def packed(values: Sequence[str], packing: str) -> str:
 
 
 def rows_in(result: WireResult) -> Rows:
-    """Decode the result of a `packed` query. Raise WrongForm if the values need HEX packing."""
+    """Decode the rows of a query whose select list was built by `packed`.
+
+    Raises WrongForm if the query must be repeated with HEX packing.
+    """
     texts = result.check().values[0]
     return unpack_columns(texts, [("", "")] * len(texts), "surrogateescape")
 
@@ -399,7 +417,11 @@ def size_of(values: Sequence[str]) -> str:
 
 
 def has_key(table: LoggedTable) -> str:
-    """Return the condition that joins the table, aliased `t`, to the key columns of `c`."""
+    """Return an SQL join condition that matches a row of `table` by its key.
+
+    The query must alias the table as `t`, and the source of the keys as `c`. The columns of `c` are
+    named as in the change log.
+    """
     columns = zip(table.key, table.collations, key_columns(len(table.key)), strict=True)
     return join_terms(
         " AND ",

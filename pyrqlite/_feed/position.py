@@ -36,7 +36,7 @@ class CopyProgress(NamedTuple):
     digest: int = 0
 
     def with_done(self, names: Sequence[str]) -> CopyProgress:
-        """Return a copy that records `names` as the completed tables."""
+        """Return a new `CopyProgress` in which the tables in `names` are marked as fully copied."""
         return self._replace(done=len(names), digest=zlib.crc32("\0".join(sorted(names)).encode()))
 
 

@@ -55,7 +55,10 @@ MAX_UNMERGED_READS = 4
 
 
 class SharedRead:
-    """A key lookup that can be merged with others that have the same `sender` and `form`."""
+    """A lookup by key that can share one request with concurrent lookups.
+
+    Lookups are merged only if they have the same `sender`, `form` and preceding statements.
+    """
 
     __slots__ = ("_before", "_form", "_values", "kind")
 
@@ -78,7 +81,10 @@ class SharedRead:
 
 
 def _split(count: int, response: Response) -> Sequence[Response | None]:
-    """Return one response per member, or None for every member if the merged query failed."""
+    """Split the response to a merged query into one response for each of its `count` lookups.
+
+    If the merged query failed, return a list of `count` None values.
+    """
     try:
         *before, result = loads(response.body)["results"]
         version, *rows = result["values"]
@@ -229,7 +235,11 @@ def _packed(
     schema: Schema | None,
     asks: bool = False,
 ) -> PackedRead:
-    """Return the packed form of a query. If `asks` is true, it also fetches column metadata."""
+    """Wrap a query in SQL that makes SQLite encode its rows exactly.
+
+    If `asks` is true, the column metadata is requested from the server instead of being derived
+    from the schema.
+    """
     width = database.width(hash(query.statement.text)).columns
     capabilities = database.capabilities
     # The first read assumes a recent server. `read_rows` retries if the server is older.

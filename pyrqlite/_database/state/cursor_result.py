@@ -38,7 +38,7 @@ class PendingRowid:
     appended_table: str | None = None
 
     def resolve(self, value: int | None) -> None:
-        """Record the rowid, or None if the write inserted no row."""
+        """Set the rowid now that it is known. `value` is None if the write inserted no row."""
         self.is_known, self.value = True, value
 
 
@@ -76,7 +76,7 @@ class CursorResult:
             self.changes = 1
 
     def infer_rowid(self, counts: CounterEffects) -> None:
-        """Mark the rowid as unknown if a row may have been inserted but no rowid was reported."""
+        """Set `pending_rowid` if the write may have inserted a row whose rowid was not reported."""
         if counts.may_insert and self.rowcount and self.lastrowid is None:
             self.pending_rowid = PendingRowid(counts.is_ambiguous)
 

@@ -136,7 +136,8 @@ class SharedReplica(Protocol):
     def record_write(self, *, knows_time: bool) -> None:
         """Record a write by this process.
 
-        `knows_time` means that the process's version clock includes the write's timestamp.
+        Pass `knows_time=True` if the process's `Clock` has already been advanced to the write's
+        timestamp.
         """
 
     def reopened(self, capabilities: Capabilities) -> Self:

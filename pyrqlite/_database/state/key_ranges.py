@@ -71,7 +71,7 @@ class KeyRanges:
             self._ranges[table] = _Range(next, stop, size)
 
     def drop(self, table: str) -> None:
-        """Discard the range of a table, and remember that other clients insert into it too."""
+        """Discard the keys reserved for `table`, and record that other clients insert into it."""
         with self._lock:
             self._ranges.pop(table, None)
             self._shared.add(table)

@@ -55,7 +55,7 @@ class LastWrites:
             self._last = (route, perf_counter(), other_at if route == last_route else at)
 
     def apart_from(self, route: object) -> float:
-        """Return the time of the last write that did not take this route."""
+        """Return the time of the most recent write through any route other than `route`."""
         last_route, at, other_at = self._last
         return other_at if route == last_route else at
 
@@ -97,9 +97,10 @@ class OwnWrites:
         return _last_writes.latest > -inf
 
     def confirmation(self) -> Confirmation | None:
-        """Return the record of the server known to have applied all of this process's writes.
+        """Return the `Confirmation` that names a server with all of this process's writes.
 
-        Return None if the process has since written through another server or address.
+        Return None if the process has written through another server or address since that server
+        was confirmed.
         """
         confirmed = self._confirmed
         elsewhere_at = _last_writes.apart_from((self, confirmed.server))
@@ -125,7 +126,11 @@ class OwnWrites:
         return None
 
     def check(self, confirmed: Confirmation, sent_at: float, clock: int) -> bool:
-        """Return whether the `clock` in a response has reached `confirmed.clock`."""
+        """Return whether the server's version clock is at least the value recorded in `confirmed`.
+
+        `clock` comes from a request sent at `sent_at`. A successful check is remembered for
+        `trusted`.
+        """
         if clock < confirmed.clock:
             return False
         self._checked_at = sent_at

@@ -10,7 +10,7 @@ from pyrqlite.errors import SerializationError
 
 @dataclass(slots=True)
 class RetryHints:
-    """The precautions for a connection's next transaction."""
+    """Information from earlier transactions that helps the next transaction avoid a conflict."""
 
     # The last transaction had a conflict, so the next one reads from the leader.
     has_conflicted: bool = False
@@ -20,7 +20,7 @@ class RetryHints:
     contended_names: frozenset[str] = frozenset()
 
     def record_conflict(self, error: SerializationError) -> None:
-        """Derive the hints from the error that ended a transaction."""
+        """Set the hints for the next transaction after the previous one failed with `error`."""
         self.has_conflicted = True
         self.has_failed_write = error.sqlite_errorname != "SQLITE_BUSY_SNAPSHOT"
         # Leave out each table's "unspecified rows" range, which stands for writes to unknown keys.
@@ -31,7 +31,10 @@ class RetryHints:
         )
 
     def clear_conflict(self) -> None:
-        """Forget the conflict. Keep `contended_names`, which a successful commit can also set."""
+        """Reset `has_conflicted` and `has_failed_write`.
+
+        `contended_names` is kept, because a successful commit can also set it.
+        """
         self.has_conflicted = self.has_failed_write = False
 
     def take_contended_names(self) -> frozenset[str]:

@@ -221,10 +221,13 @@ class Replica(SharedReplica, Protocol):
         """Run a query outside a transaction. If the replica is behind, wait for one poll."""
 
     def options_for_node(self, session: Session, options: CallOptions) -> CallOptions:
-        """Return the options for a read that falls back from the replica to a node."""
+        """Return the call options for a read that goes to a node instead of the replica."""
 
     def offline_schema(self, session: Session) -> Flow[Schema | None]:
-        """Return the stored schema if the read level is `none` and no leader is reachable."""
+        """Return the replica's copy of the schema, for use while the cluster has no leader.
+
+        This applies only if the read level is `none` and no leader is reachable.
+        """
 
     def offline_result(
         self, session: Session, text: str, options: CallOptions
@@ -382,16 +385,20 @@ def send_statements(
 
 
 def _refresh_versions(database: Database[Replica], kind: RequestKind) -> Flow[None]:
-    """Refresh the node versions when due, since an upgrade may allow faster SQL."""
+    """Fetch the rqlite version of each node again if the cached versions have expired.
+
+    After a cluster upgrade, this lets the driver use faster SQL that older versions lack.
+    """
     if kind.repeatable and _monotonic.now() >= database.capabilities.next_listing:
         yield from list_versions(database)
 
 
 def _was_too_old_for(request: Request, capabilities: Capabilities) -> bool:
-    """Return whether to resend a request after finding that the node lacks linearizable reads.
+    """Return whether to resend `request` after its response revealed an old server version.
 
-    Such a node silently reads at level `weak`. If its version is not supported at all, resending
-    raises NotSupportedError.
+    A node without linearizable reads silently uses level `weak`, so a linearizable read must be
+    resent. A repeatable request is also resent if the version is not supported at all, which raises
+    NotSupportedError.
     """
     is_linearizable = request.parameters.get("level") == "linearizable"
     return request.kind.repeatable and (is_linearizable or not capabilities.is_supported)
@@ -500,7 +507,11 @@ def _read_own_writes(
     timeout: float | None,
     share: Share | None,
 ) -> Flow[BatchResult]:
-    """Read at level `weak`, or at `linearizable` if the server may lack this process's writes."""
+    """Run a read that must see this process's earlier writes.
+
+    Level `weak` is used if the server is known to have applied those writes. Otherwise, the read is
+    sent, or resent, at level `linearizable`.
+    """
     cluster = session.cluster
     confirmed, sent_at = own.confirmation(), perf_counter()
     if confirmed is not None and cluster.failed_at < confirmed.at:
@@ -551,9 +562,10 @@ def _read_with_clock(
 
 
 def coalesce_identical(session: Session, *kind: Hashable) -> Share | None:
-    """Return a `Share` that coalesces concurrent requests with the same `kind` and timeout.
+    """Return a `Share` that lets identical concurrent requests be sent only once.
 
-    Return None for an embedded server.
+    Requests count as identical if they have the same `kind` and timeout. Return None for an
+    embedded server.
     """
     if session.options.is_embedded:
         return None

@@ -23,7 +23,10 @@ class Isolation(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class LockingPolicy:
-    """How transactions begin and take locks. The only instances are OPTIMISTIC and LEGACY."""
+    """The rules for when transactions begin and which locks they take.
+
+    The only instances are OPTIMISTIC and LEGACY.
+    """
 
     # Only a statement starting with INSERT, REPLACE, UPDATE or DELETE begins a transaction.
     begins_at_first_write: bool = False

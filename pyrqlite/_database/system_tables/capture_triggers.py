@@ -145,9 +145,9 @@ def log_triggers() -> Triggers:
 
 
 def add_versions(table: str) -> str:
-    """Return SQL that creates the version rows that the change log's trigger updates.
+    """Return SQL that adds the version table rows for a tracked table, if they are missing.
 
-    `table` must be case-folded.
+    The trigger on the change log updates these rows. `table` must be case-folded.
     """
     rows = ", ".join(f"({quote_string(conflict_range)}, 0)" for conflict_range in _write_set(table))
     return f"INSERT OR IGNORE INTO {VERSIONS} VALUES {rows}"
@@ -194,10 +194,10 @@ def _can_track(table: Table) -> bool:
 
 
 def _named(bodies: Sequence[str], *others: str) -> dict[str, str]:
-    """Return the trigger `bodies`, keyed by generated trigger names.
+    """Generate a name for each trigger body, and return a mapping from names to bodies.
 
-    Each name contains a digest of `bodies` and `others`, so an outdated trigger can be recognized
-    by its name.
+    Each name contains a digest of all the arguments, so an outdated trigger can be recognized by
+    its name.
     """
     data = repr((bodies, others)).encode()
     digest = f"{zlib.crc32(data):08x}{zlib.adler32(data):08x}"
@@ -310,7 +310,10 @@ class _TriggerWriter:
         return f"coalesce({join_terms(' OR ', nulls) or 0}, {named})"
 
     def _collisions(self, index: Index) -> Iterator[str]:
-        """Yield indexable conditions that match rows with the same `index` entry as the new row."""
+        """Yield SQL conditions that together find rows colliding with the new row in `index`.
+
+        The conditions are written so that SQLite can use the index to evaluate them.
+        """
         definition = index.definition if isinstance(index.definition, tree.CreateIndex) else None
         where = None
         if definition is not None and definition.where is not None:

@@ -161,7 +161,10 @@ class IdempotencyKey:
 
 
 class IdempotencyKeys:
-    """A thread-safe pool of this process's free slots, and the latest known generation."""
+    """Issues this process's idempotency keys. This class is thread-safe.
+
+    It keeps the slots that are free for reuse, and the latest generation that the server reported.
+    """
 
     _lock: Any
 
@@ -186,7 +189,10 @@ class IdempotencyKeys:
         self._renewed_at = None
 
     def take(self) -> IdempotencyKey:
-        """Return a new key. If its outcome stays unknown, its slot is never used again."""
+        """Return the key for a new write, reusing a free slot if possible.
+
+        The slot is not used again until `release` reports the write's outcome.
+        """
         generation = self.generation
         try:
             last, released_at = self._free.pop()

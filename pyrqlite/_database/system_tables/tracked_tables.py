@@ -59,7 +59,10 @@ class TrackedNames:
 
     @classmethod
     def read(cls, result: WireResult) -> TrackedNames:
-        """Parse the result of CLOCK_AND_NAMES. Nothing is tracked without a version table."""
+        """Build an instance from the result of the CLOCK_AND_NAMES query.
+
+        If the query failed because there is no version table, no names are tracked.
+        """
         return cls() if result.error is not None else cls(result.values[0][1])
 
     @cached_property
@@ -73,7 +76,7 @@ class TrackedNames:
 
     @property
     def has_all(self) -> bool:
-        """Whether new tables are tracked."""
+        """Whether all tables are tracked, including tables that are created later."""
         return _ALL in self.states
 
     @property
@@ -142,7 +145,11 @@ def with_tracking(statement: Statement) -> str:
 
 
 def reset_before(statement: Statement) -> str | None:
-    """Return an UPDATE that marks a table as reset if this DDL can cause unlogged changes."""
+    """Return an UPDATE to run before `statement` that marks the affected table as reset.
+
+    Some DDL can change a table's rows without the change log recording it, so readers must reload
+    the table. Return None for all other statements.
+    """
     if statement.verb in ("ALTER", "CREATE", "DROP"):
         match statement.tree:
             case tree.AlterTable(name=table) | tree.Drop(kind="table", name=table):
@@ -247,7 +254,6 @@ def _wanted(schema: Schema, names: TrackedNames) -> dict[str, Table]:
 
 
 def _outdated(schema: Schema, names: TrackedNames, wanted: dict[str, Table]) -> dict[str, Table]:
-    """Return the `wanted` tables that need new triggers."""
     is_log_intact = has_log(schema)
     return {
         name: table
@@ -268,9 +274,9 @@ def _gone(names: TrackedNames, wanted: dict[str, Table]) -> list[str]:
 
 
 def _keeps_unused_log(schema: Schema, names: TrackedNames, unwanted: Sequence[str]) -> bool:
-    """Return whether the change log is needed even though no existing table is logged.
+    """Return whether to keep the change log when no existing table needs it.
 
-    It is kept for tracked tables that may be created later.
+    The log is kept if a table that is created later may be tracked.
     """
     return names.has_all or (CHANGES in schema.tables and names.has_any and not unwanted)
 
@@ -290,7 +296,10 @@ def _start_logging(schema: Schema, tables: dict[str, Table]) -> Iterator[str]:
 
 
 def _prepare_log(schema: Schema, key_length: int) -> Iterator[str]:
-    """Yield DDL for the change log, its triggers, and `key_length` key columns."""
+    """Yield the statements that create any missing parts of the change log.
+
+    These are the log table, its triggers, and enough columns for a key of `key_length` columns.
+    """
     log = schema.tables.get(CHANGES)
     if log is None:
         yield create(CHANGES)

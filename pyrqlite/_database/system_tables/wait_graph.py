@@ -68,7 +68,10 @@ def may_overtake(ticket: int) -> WireStatement:
 
 
 def overtake(ticket: int) -> WireStatement:
-    """Return the statement that moves a ticket to the front if only soft cycles block it."""
+    """Return a statement that breaks a wait cycle by moving `ticket` to the front of the queue.
+
+    The statement has no effect unless the conditions in the module docstring are met.
+    """
     front = f"(SELECT min(number) - 1 FROM {QUEUE})"
     return [f"UPDATE {QUEUE} SET number = {front} WHERE ticket = ?1 AND ({_MAY_OVERTAKE})", ticket]
 

@@ -170,7 +170,10 @@ def wait_for_queue(session: Session, timeout: float | None) -> Flow[None]:
 
 
 def _may_be_stale_schema(session: Session, error: ProgrammingError) -> bool:
-    """Return whether a missing table or column may be due to SQL generated from a stale schema."""
+    """Return whether `error` reports a missing table or column while a schema is cached.
+
+    The driver generates SQL from the cached schema, so reloading it may fix the error.
+    """
     has_schema = session.database.schema_cache.schema is not None
     return has_schema and any(text in str(error) for text in _MISSING)
 
@@ -178,7 +181,11 @@ def _may_be_stale_schema(session: Session, error: ProgrammingError) -> bool:
 def _attempt_returning(
     session: Session, plan: WritePlan, schema: Schema | None, rows: Rows, options: CallOptions
 ) -> Flow[CursorResult]:
-    """Attempt a write with RETURNING. If only the new rowid is requested, omit the clause."""
+    """Make one attempt at a write that has a RETURNING clause.
+
+    If the clause only asks for the new rowid, the write is sent without it, and the returned row is
+    built from `lastrowid`.
+    """
     plain = None if options.multi_row_sql else plan.without_returning
     if plain is not None or options.queue:
         cursor_result = yield from _attempt(session, plain or plan, schema, rows, options)
@@ -297,7 +304,10 @@ def _probe_level(options: CallOptions, *, is_poll: bool) -> str:
 
 
 def _with_counts(cursor_result: CursorResult, plan: WritePlan, runs: int) -> CursorResult:
-    """Fill in the change counters and rowid that follow from the result's row count."""
+    """Complete a write's result by deriving its change counters and rowid status.
+
+    `runs` is the number of parameter sets that were executed.
+    """
     counts = plan.counts
     cursor_result.infer_changes(counts, runs)
     if cursor_result.lastrowid is None:
@@ -308,7 +318,10 @@ def _with_counts(cursor_result: CursorResult, plan: WritePlan, runs: int) -> Cur
 
 
 def _check_schema_before_queuing(session: Session, plan: WritePlan) -> Flow[None]:
-    """Raise OldSchemaError if the plan is stale. A queued write cannot report this itself."""
+    """Raise OldSchemaError if the schema has changed since the write was planned.
+
+    A queued write returns no errors, so the check needs a separate request.
+    """
     if (yield from has_changed(session, _expected(plan))):
         raise OldSchemaError
 
@@ -500,7 +513,10 @@ def _send_when_granted(
 
 
 def invalidate_transactions(session: Session, timeout: float | None) -> Flow[None]:
-    """After a restore, force open transactions to revalidate, and clear the database name."""
+    """Mark all data as changed after a restore, so that open transactions must revalidate.
+
+    This also deletes the stored database name, and tells change log readers to reload every table.
+    """
     session.database.checked_names.clear()
     session.database.recorded_names.clear()
     session = replace(session, options=replace(session.options, name=None))

@@ -60,10 +60,10 @@ def reserve_keys(
     is_recent: bool = False,
     piggyback: Piggyback = NO_PIGGYBACK,
 ) -> Flow[int | None]:
-    """Allocate `count` consecutive keys greater than `after` and all committed keys.
+    """Allocate `count` consecutive keys that are greater than `after` and every committed key.
 
-    Return the first key, or None if the key space is exhausted. Pass `is_recent=True` if `after` is
-    already known to cover the committed keys.
+    Return the first key, or None if the key space is exhausted. Pass `is_recent=True` if no
+    committed key is greater than `after`, to skip looking up the highest key.
     """
     ranges, name = session.database.row_keys, fold(table.name)
     if not is_recent:
@@ -129,7 +129,10 @@ def key_to_follow(session: Session, table: Table, piggyback: Piggyback) -> Flow[
 
 
 def _wait_for_range(session: Session, table: str) -> Flow[None]:
-    """Wait briefly for a reservation that is in flight. Starting another would invalidate it."""
+    """Wait briefly while another thread or task is reserving keys for `table`.
+
+    A second, concurrent reservation would invalidate the first.
+    """
     for seconds in _DELAYS:
         if not session.database.row_keys.is_reserving(table):
             return

@@ -131,7 +131,10 @@ def _packed_statements(
 
 
 def _listed_statements(statement: Statement, rows: Rows, limit: int) -> list[WireStatement]:
-    """Return one statement for each row."""
+    """Return a separate wire statement for each parameter set.
+
+    Raises DataError if their total size exceeds `limit`.
+    """
     wire_statements: list[WireStatement] = []
     size = 0
     for bound in map(bind_stored, rows):

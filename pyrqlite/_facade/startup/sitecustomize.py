@@ -9,7 +9,10 @@ import sys
 
 
 def _refuse_files(paths: "list[str]", reason: str) -> None:
-    """Block access to redirected files if pyrqlite is missing, to prevent local writes."""
+    """Make `sqlite3.connect` raise an error for the redirected `paths`.
+
+    This is used when pyrqlite cannot be imported, so that the child does not write to local files.
+    """
 
     def refuse(event: str, arguments: "tuple[str, ...]") -> None:
         if event == "sqlite3.connect":
