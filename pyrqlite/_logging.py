@@ -79,7 +79,11 @@ class LoggedCall:
 
 
 def _hold(record: logging.LogRecord) -> bool:
-    """Buffer or drop a record if necessary. Return True if it can be emitted immediately."""
+    """Return whether a log record can be emitted immediately.
+
+    A record from a running call or a background thread is buffered instead. A record produced
+    inside a log handler is dropped.
+    """
     if is_in_handler():
         return False
     if (call := _running.get()) is not None:
@@ -100,9 +104,10 @@ def _is_in_call() -> bool:
 
 
 def record_request(body: bytes) -> None:
-    """Remember a request body for `_stores_message`.
+    """Save a request body, to check later whether the current call wrote a log message.
 
-    A call that stores one of the driver's log messages must not be logged itself.
+    A call that writes one of the driver's log messages to the database is not logged, because that
+    could cause an endless loop.
     """
     if _beginnings and (call := _running.get()) is not None:
         call.bodies = [*call.bodies[-3:], body]

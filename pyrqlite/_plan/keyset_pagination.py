@@ -213,7 +213,10 @@ def _pages(
     limit: int,
     offset: int,
 ) -> PaginationPlan:
-    """Build the plan for a key of the first table, adding the key to the result if needed."""
+    """Build a plan that paginates by `key`, which consists of columns of the first FROM table.
+
+    If the query does not select all of these columns, they are prepended to its select list.
+    """
     assert select.from_ is not None
     statement, first = whole.statement, sources[0]
     names = [f"{quote_name(first.alias)}.{quote_name(column.name)}" for column in key]
@@ -253,10 +256,10 @@ def _without_start(
     key: Column,
     is_descending: bool,
 ) -> str:
-    """Return a WHERE term without the bound at which the scan starts, such as `id > 100`.
+    """Return the SQL for a WHERE condition, as it should appear after the first page.
 
-    The bound is redundant after the first page. If it stayed, SQLite might seek to it and rescan
-    all earlier rows for every page.
+    A bound at which the scan starts, such as `id > 100`, is removed. It is redundant by then, and
+    SQLite might seek to it and rescan all earlier rows for every page.
     """
 
     def is_bound(column: tree.Expression, value: tree.Expression) -> bool:
@@ -390,7 +393,11 @@ def _is_descending(query: tree.Query) -> bool:
 
 
 def _finds_nulls(key: list[Column], table: Table, query: tree.Query) -> bool:
-    """Return whether NULL keys are impossible or sort first. `key > ?` never matches NULL."""
+    """Return whether pagination would return all rows whose key contains NULL.
+
+    Later pages use `key > ?`, which never matches NULL. The key must therefore be NOT NULL, or be a
+    single column in ascending order, where NULLs come first.
+    """
     if all(each.not_null or each is table.rowid_column for each in key):
         return True
     return len(key) == 1 and not _is_descending(query)
@@ -410,7 +417,10 @@ def _ordered_value(term: tree.OrderingTerm, select: tree.Select) -> tree.Express
 
 
 def _leading_entries(select: tree.Select) -> Iterator[tree.ResultColumn]:
-    """Yield the result columns before the first `*`. Only their positions are known."""
+    """Yield the result columns before the first `*`.
+
+    The positions of later columns depend on how many columns the `*` expands to.
+    """
     for entry in select.columns:
         if isinstance(entry, tree.Star):
             return

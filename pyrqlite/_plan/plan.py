@@ -159,7 +159,7 @@ class Plan(SharedObject):
 
     @cached_property
     def completed(self) -> Self | None:
-        """The plan after applying the rewrites in `constants`, or None if nothing changes."""
+        """The plan of the rewritten statement in `constants`, or None if no rewrite was needed."""
         statement = self.constants.statement
         return None if statement is self.statement else self.of(statement, self.schema)
 
@@ -259,7 +259,7 @@ class ReadPlan(Plan):
 
     @cached_property
     def shows_columns(self) -> bool:
-        """Whether `columns` needs a schema."""
+        """Whether the query selects a plain column. If so, `columns` needs a schema."""
         return shows_columns(self.statement)
 
     @cached_property
@@ -272,15 +272,18 @@ class ReadPlan(Plan):
         """A cached function `packed(sent, width, asks, long_reals)` that builds a `PackedRead`.
 
         `sent` is the statement after parameter binding, which may change its SQL text. `width` is
-        the column count, if known from an earlier response. If `width` or `asks` is set, column
-        names and types come from the server instead of the schema. Set `long_reals` if the server's
-        JSON functions round REAL values.
+        the column count, if known from an earlier response. Set `asks` to get the column names and
+        types from the server instead of the schema; passing a `width` has the same effect. Set
+        `long_reals` if the server's JSON functions round REAL values.
         """
         return lru_cache(_MAX_FORMS)(partial(_pack, self.statement, self.columns))
 
     @cached_property
     def usual_form(self) -> PackedRead:
-        """The result of `packed` in the common case: unchanged SQL and a recent server."""
+        """The `PackedRead` for the common case, equivalent to `packed` with no special options.
+
+        It applies if parameter binding left the SQL unchanged and the server does not round REALs.
+        """
         return _pack(self.statement, self.columns, self.statement, None, False, False)
 
     @cached_property
@@ -432,10 +435,10 @@ class WritePlan(Plan):
         return changed_columns(self.statement.tree, self.schema, self.rw_sets.wide.written)
 
     def is_certain(self, *, has_own_keys: bool) -> bool:
-        """Return whether the statement has the same result whenever it succeeds.
+        """Return whether the statement's result, if it succeeds, is independent of existing rows.
 
-        Such a result needs no validation. Set `has_own_keys` if the application sees no
-        SQLite-generated keys, for example because the driver supplied them.
+        The commit does not need to validate such a result. Set `has_own_keys` if the application
+        sees no SQLite-generated keys, for example because the driver supplied them.
         """
         insert = self.statement.tree
         if self.schema is None or not isinstance(insert, tree.Insert):

@@ -81,16 +81,18 @@ class Chain(NamedTuple):
         return parts if start + len(self.after) == len(results) else None
 
     def around(self, results: list[Any]) -> list[Any]:
-        """Pad a transaction's JSON results so that they look like the response to this chain.
+        """Add empty results for the chain's own statements around a transaction's JSON `results`.
 
-        An empty result is added for each statement in `before` and `after`, and for the ROLLBACK.
+        The list then has the shape of the server's response to this chain. The added results stand
+        for the statements in `before`, the ROLLBACK, and the statements in `after`.
         """
         return [*[{}] * len(self.before), *results, *[{}] * (1 + len(self.after))]
 
     def results(self, results: list[WireResult]) -> list[WireResult]:
-        """Convert the results of a chain with one transaction to the form that `?transaction` uses.
+        """Return a chained transaction's results as if it had been sent with `?transaction`.
 
-        The chain's own results are removed, and a COMMIT error is attributed to the last statement.
+        The chain must contain a single transaction. The results of the statements that the chain
+        added are removed, and a COMMIT error is attributed to the last statement.
         """
         *own, commit = results[len(self.before) : -1 - len(self.after)]
         return until_error([*own[:-1], commit if commit.error and not own[-1].error else own[-1]])

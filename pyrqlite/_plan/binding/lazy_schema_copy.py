@@ -89,7 +89,7 @@ class LazySchemaCopy:
         self.allow_reads(sorted(names))
 
     def recreate(self, count: int) -> None:
-        """Recreate the objects in `made` from index `count` on, after a rollback removed them."""
+        """Recreate the objects that a rollback removed. The first `count` in `made` still exist."""
         if count < len(self.made):
             self._create([*self.made][count:])
 

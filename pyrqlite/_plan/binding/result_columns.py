@@ -33,7 +33,6 @@ from pyrqlite._sql.text_edits import Edit, splice
 
 
 def _by_type(cases: str) -> str:
-    """Build a packing from WHEN clauses on the value's type. Other types pass through."""
     return f"CASE typeof({{0}}) {cases} ELSE {{0}} END"
 
 
@@ -273,7 +272,11 @@ def _may_refer_to_select_list(
 
 
 def _is_quick(query: tree.Query, schema: Schema) -> bool:
-    """Return whether a key lookup reads at most one row, without functions or subqueries."""
+    """Return whether a key lookup is simple enough to be merged into a `ManyKeys` query.
+
+    It must match at most one row, and must not contain functions, LIKE, subqueries, index hints or
+    a parameter in LIMIT.
+    """
     for node in query.walk(tree.AstNode):
         match node:
             case tree.FunctionCall() | tree.Like() | tree.Subquery() | tree.IndexHint():

@@ -41,7 +41,10 @@ def begins_with_cte(statement: Statement) -> bool:
 
 
 def ignores_schema(statement: Statement) -> bool:
-    """Return whether planning needs no schema: true for PRAGMAs and DDL that copies no rows."""
+    """Return whether a statement can be planned without the schema.
+
+    This is true for PRAGMAs, and for parsed DDL other than CREATE TABLE ... AS.
+    """
     if statement.kind is StatementKind.DDL:
         return not isinstance(statement.tree, tree.CreateTableAs | tree.Unknown)
     return statement.kind is StatementKind.PRAGMA

@@ -208,7 +208,10 @@ class UsedTablesFinder:
         return sets_key or write.verb == "DELETE" or table.resolves_conflicts
 
     def _rekeys(self, write: _AuthorizerAction) -> bool:
-        """Return whether a write sets a rowid column, or is an INSERT inside a trigger."""
+        """Return whether a write may assign a key that the driver did not choose.
+
+        This is true if it updates an INTEGER PRIMARY KEY, or if it is an INSERT inside a trigger.
+        """
         if write.verb == "INSERT":
             return write.is_indirect
         table = self._tables.get(write.table)
@@ -237,7 +240,7 @@ class UsedTablesFinder:
                 return [*self._actions] if is_compiled and not self._is_opaque(written) else None
 
     def _is_opaque(self, written: set[str]) -> bool:
-        """Return whether writing these tables may involve an object missing from the copy."""
+        """Return whether a write to these tables may use an object that the schema copy lacks."""
         for each in self._copy.missing:
             names, table = {fold(each.table)}, self._tables.get(fold(each.name))
             if table is not None and table.kind == "table" and self._enforces_foreign_keys:

@@ -99,7 +99,7 @@ class Scope(NamedTuple):
     def add_terms(self, condition: tree.Expression | None, limited: Sequence[ScopeEntry]) -> None:
         """Attach each equality term in `condition` to the FROM item whose column it restricts.
 
-        Only the items in `limited` receive terms.
+        `limited` lists the FROM items that `condition` filters. Terms on other items are ignored.
         """
         for subject, expressions, is_on_left in _equalities(condition):
             column_ref = self.resolve(subject)
@@ -119,7 +119,11 @@ class Scope(NamedTuple):
 def _equalities(
     condition: tree.Expression | None,
 ) -> Iterator[tuple[tree.Expression, Sequence[tree.Expression], bool]]:
-    """Yield (subject, candidates, is_on_left) for each top-level `=` and IN conjunct."""
+    """Yield (expression, allowed values, is_on_left) for each `=` or IN term joined by AND.
+
+    `is_on_left` is true if the expression is the left operand. `a = b` is yielded in both
+    directions.
+    """
     for part in tree.conjuncts(condition):
         match part:
             case tree.Binary(left, "=", right):
@@ -150,7 +154,7 @@ def without_parentheses(join: tree.From | None) -> list[tree.Source]:
 
 
 def with_inner(entries: Iterable[tree.Source]) -> Iterator[tree.Source]:
-    """Yield FROM items recursively, following each parenthesized join with its contents."""
+    """Yield each FROM item. After a parenthesized join, also yield the items nested in it."""
     for entry in entries:
         yield entry
         if isinstance(entry.relation, tree.From):
@@ -252,7 +256,7 @@ def compare_unconverted(column: Column, other: Column) -> bool:
 
 
 def compare_like_parameter(table: Table, column: Column, other_table: Table, other: Column) -> bool:
-    """Return whether a comparison is unchanged if one column is replaced by a bound value.
+    """Return whether `column = other` behaves like `column = ?` with the value of `other` bound.
 
     This is required to evaluate a join through value lookups. A different collation or affinity
     could match different rows.

@@ -61,12 +61,16 @@ class ConflictRange(str):
 
     @staticmethod
     def vacated_keys(table: str) -> ConflictRange:
-        """Return the range bumped when a write by key deletes a row or sets a unique column."""
+        """Return the range that signals that a unique value may have been removed from the table.
+
+        A write that selects rows by key bumps this range if it deletes a row or sets a unique
+        column.
+        """
         return ConflictRange(f"{table}-any")
 
     @staticmethod
     def sequence(table: str) -> ConflictRange:
-        """Return the range bumped when keys are reserved."""
+        """Return the range that is bumped when a client reserves keys for the table's new rows."""
         return ConflictRange(f"{table}#")
 
 
@@ -84,7 +88,11 @@ def is_bucket(conflict_range: str) -> bool:
 
 
 def is_of_table(conflict_range: str, table: str) -> bool:
-    """Return whether a range covers all of `table` or belongs to its key or lookup partitions."""
+    """Return whether a range is the `whole_table` range of `table` or a bucket of its rows.
+
+    Only the primary key and lookup partitions count. The `unspecified` range of a lookup partition
+    also matches.
+    """
     return conflict_range.startswith((f"{table}*", f"{table}:", f"{table}."))
 
 
@@ -97,18 +105,19 @@ def is_table_range_sql(name: str) -> str:
 
 
 def table_stem_sql(name: str) -> str:
-    """Return SQL that strips the range suffix from the expression `name`.
+    """Return SQL that strips trailing `-`, `*` and `!` characters from the expression `name`.
 
-    A table's name and the ranges that its capture triggers update all reduce to the same string, so
-    the result can be used to match those ranges to their table.
+    The ranges that capture triggers update consist of a table name plus these characters. Stripping
+    both a range and a table name therefore shows whether the range belongs to the table.
     """
     return f"rtrim({name}, '-*!')"
 
 
 def row_name(table: Table, key: Sequence[Value]) -> str:
-    """Return a row's lock name, which sorts directly after the row's conflict range.
+    """Return the lock name for the row with primary key `key`.
 
-    Keys that SQLite considers equal produce the same name.
+    The name starts with the row's conflict range, so the two sort together. Keys that SQLite
+    considers equal produce the same name.
     """
     values: list[Value] = []
     for column, value in zip(table.primary_key, key, strict=True):
@@ -129,7 +138,7 @@ def is_row_name(name: str) -> bool:
 
 
 def enclosing_names(row: str) -> tuple[str, str]:
-    """Extract the `key_prefix` and conflict range from a row's lock name."""
+    """Return the partition prefix and the conflict range of a row, given the row's lock name."""
     conflict_range = row.partition(" [")[0]
     return conflict_range.rstrip("0123456789"), conflict_range
 
@@ -162,7 +171,7 @@ class Partition:
 
     @staticmethod
     def by_key(table: str, columns: tuple[Column, ...] = ()) -> Partition:
-        """Partition by primary key. Any write to a row bumps its bucket."""
+        """Return the table's primary key partition. Any write to a row bumps the row's bucket."""
         return Partition(key_prefix(table), columns)
 
     @staticmethod
@@ -200,7 +209,11 @@ class Partition:
 
 
 def short_write_set(conflict_ranges: frozenset[ConflictRange]) -> frozenset[ConflictRange]:
-    """Shrink a write set by replacing each oversized partition's buckets with `unspecified`."""
+    """Shrink a write set that has too many buckets.
+
+    If the set has more than MAX_BUCKETS ranges from one partition, they are replaced with that
+    partition's `unspecified` range.
+    """
     for prefix, buckets in _oversized_partitions(conflict_ranges):
         conflict_ranges = conflict_ranges.difference(buckets) | {Partition(prefix).unspecified}
     return conflict_ranges

@@ -52,9 +52,10 @@ def picker_of(operands: Sequence[Operand]) -> Picker:
 
 
 class Predicate(NamedTuple):
-    """The rows of a table where `columns` equal `values`, or where `condition` holds.
+    """A description of a set of rows in one table.
 
-    If both are empty, the predicate matches all rows.
+    The rows are selected either by `columns`, which must equal `values`, or by the SQL in
+    `condition`. A predicate with no columns and no condition matches all rows.
     """
 
     table: str  # folded
@@ -104,9 +105,9 @@ class PredicateShape:
 def _partition_entries(
     layout: TableLayout, key: Partition, columns: Collection[str]
 ) -> list[Partition]:
-    """Return partitions that together detect every newly matching row.
+    """Return the partitions to watch for rows that start to match a predicate on `columns`.
 
-    Return [] if no combination of partitions can do so.
+    Return [] if no combination of partitions would detect every such row.
     """
     if {*columns}.issuperset(key.names):
         return [key]
@@ -219,7 +220,7 @@ class TableLayout:
         return [(key, self.picker(key)) for key in self.keys]
 
     def key_values(self, row: Row) -> Row:
-        """Return a row's identity, followed by its values for every unique key."""
+        """Return one flat tuple of the row's `identity` and its values in each unique key."""
         return *self.identity(row), *[value for _, pick in self.key_pickers for value in pick(row)]
 
     def predicates_of(self, row: Row) -> list[Predicate]:
@@ -260,7 +261,7 @@ class TableLayout:
 
     @cached_property
     def move(self) -> str:
-        """An UPDATE that changes a row's implicit rowid from ?1 to ?1 + ?2."""
+        """The UPDATE statement that adds an offset (?2) to the implicit rowid of one row (?1)."""
         rowid = self.implicit_rowid
         return f"UPDATE {quote_name(self.name)} SET {rowid} = ?1 + ?2 WHERE {rowid} = ?1"
 

@@ -60,7 +60,10 @@ def ranges_of(layout: TableLayout, predicate: Predicate, rows: Sequence[Row]) ->
 
 
 def predicate_of_keys(table: Table, keys: range) -> tuple[Predicate, set[ConflictRange]]:
-    """Return a predicate for these rowids, and the ranges bumped by inserting any of them."""
+    """Return a predicate for the rows whose rowids are in `keys`, and its conflict ranges.
+
+    Inserting a row with any of these rowids bumps one of the ranges.
+    """
     assert table.rowid_column is not None
     name = fold(table.name)
     key = Partition.by_key(name)
@@ -114,7 +117,7 @@ def match_of(entry: ScopeEntry, layout: TableLayout) -> Match | None:
 
 
 class _KeyColumns(NamedTuple):
-    """The key query columns that determine one conflict range."""
+    """A group of result columns in the key query. Their values select a bucket of `partition`."""
 
     partition: Partition
     column_refs: Sequence[ResolvedColumn]
@@ -123,12 +126,15 @@ class _KeyColumns(NamedTuple):
 def key_query(
     tables: Mapping[ScopeEntry, TableLayout], match: Match
 ) -> tuple[str, tuple[Partition, ...]] | None:
-    """Return the key query and its columns' partitions, or None if a table cannot be narrowed.
+    """Build the query that finds the keys of the rows that a statement reads.
+
+    Return its SQL and the partitions that its result columns belong to. If there are no partitions,
+    the statement already specifies all keys and the query is unnecessary. Return None if a table is
+    not joined by its primary key, an index or a foreign key.
 
     `match` applies to the first table, and its operands become the query's parameters. The other
     tables are LEFT JOINed, so the query returns every row that may contribute, plus join values
-    that have no match yet. If no partitions are returned, the statement already specifies all keys
-    and the query is unnecessary.
+    that have no match yet.
     """
     (first, first_layout), *joined = tables.items()
     columns = _missing_key(first, first_layout, match.partition)

@@ -152,7 +152,7 @@ def promises_order(statement: Statement, schema: Schema | None) -> bool:
 
 
 def _orders_result(node: tree.AstNode) -> bool:
-    """Return whether a node has ORDER BY, ignoring IN subqueries, whose results are unordered."""
+    """Return whether a node contains an ORDER BY outside of `IN (SELECT ...)` subqueries."""
     terms = {*node.walk(tree.OrderingTerm)}
     in_sets = (each.among.walk(tree.OrderingTerm) for each in node.walk(tree.In))
     return bool(terms and terms.difference(*in_sets))

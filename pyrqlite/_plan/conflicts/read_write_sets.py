@@ -142,7 +142,10 @@ def plan_rw_sets(statement: Statement, schema: Schema | None) -> ReadWriteSetsPl
 
 
 def rw_sets_of_key_check(child: str, schema: Schema | None) -> ReadWriteSets:
-    """Return the sets for PRAGMA foreign_key_check, which reads `child` and its parent tables."""
+    """Return the read and write sets for `PRAGMA foreign_key_check(child)`.
+
+    The PRAGMA reads the table `child` and its parent tables, and writes nothing.
+    """
     if schema is None or (table := schema.tables.get(fold(child))) is None:
         return UNKNOWN
     tables = frozenset({fold(child), *(key.parent for key in table.foreign_keys)})
@@ -204,7 +207,10 @@ def _narrow(
 
 
 class _PartitionEntry(NamedTuple):
-    """A partition that a new or updated row enters. Bumping it lets lookups detect phantoms."""
+    """A partition in which a write adds a row to a bucket, by inserting or updating the row.
+
+    The write bumps that bucket, so that concurrent lookups detect the new row.
+    """
 
     partition: Partition
     pick: Picker  # extracts the partition values that the statement specifies

@@ -113,10 +113,11 @@ def _literals(names: Iterable[str]) -> str:
 
 
 def _new_actions(schema: Schema, parents: set[str]) -> Fingerprint | None:
-    """Return a condition that detects new CASCADE or SET actions referencing `parents`.
+    """Return an SQL condition that detects new foreign key actions on the tables in `parents`.
 
-    Comparing sizes is not enough, because RESTRICT and SET NULL have the same length. A new foreign
-    key without an action can only make a write fail.
+    These actions are CASCADE, SET NULL and SET DEFAULT. A new foreign key without an action can
+    only make a write fail. The condition compares whole table definitions instead of their lengths,
+    because RESTRICT and SET NULL have the same length.
     """
     search = ActionSearch(parents)
     known = [table.sql for table in schema.tables.values() if search.may_find(table.sql)]

@@ -87,7 +87,7 @@ def guard_computed_times(statement: Statement, schema: Schema | None) -> Stateme
 def _guards(
     root: tree.Write | tree.CreateTableAs, schema: Schema | None
 ) -> Iterator[tuple[tree.Expression, _Guard]]:
-    """Yield the arguments that need a guard, each with its guard."""
+    """Yield (argument, guard) for each date function argument that needs a guard."""
     exempt = set(_exempt_calls(root, schema)) if isinstance(root, tree.Write) else set()
     for call in root.walk(tree.FunctionCall):
         if call not in exempt:

@@ -177,7 +177,11 @@ def _freeze_randoms(
 def _freeze_bound_clocks(
     statement: Statement, calls: VolatileCalls, rows: list[list[Value]], context: Context
 ) -> list[Edit]:
-    """Replace parameters such as 'now' in `rows` in place, and return any required SQL edits."""
+    """Replace parameter values that mean the current time, such as 'now', with a timestamp.
+
+    `rows` is modified in place. Return any edits that the SQL also needs, for example when a
+    parameter is used outside a date function too and so must keep its value.
+    """
     edits: list[Edit] = []
     for values in rows:
         for call, time, meaning in _bound_clocks(calls, tuple(values)):
@@ -307,9 +311,10 @@ def _bound_clocks(
 
 
 def _show_milliseconds(call: tree.FunctionCall, meaning: TimeArgument) -> list[Edit]:
-    """Append a 'subsec' modifier when replacing the time value 'subsec', to keep milliseconds.
+    """Return an edit that adds the 'subsec' modifier to a call such as `datetime('subsec')`.
 
-    The modifier goes last, because some other modifiers must come first.
+    Without it, the call would drop the milliseconds once its time value is replaced with a
+    constant. The modifier goes last, because some other modifiers must come first.
     """
     is_needed = meaning is TimeArgument.SUBSECOND and call.function != "timediff"
     return [_add_argument(call, "'subsec'")] if is_needed else []

@@ -45,7 +45,11 @@ class RelationScope(NamedTuple):
         return scope
 
     def inside(self, name: str, defined: RelationScope) -> RelationScope:
-        """Return the scope inside a CTE or view, masking its name to stop recursion."""
+        """Return the scope for resolving the body of the CTE or view `name`.
+
+        `defined` is the scope of its definition. `name` is marked as unresolvable, so that a
+        recursive definition is not expanded forever.
+        """
         entered = {each: None for each, found in self.ctes.items() if found is None}
         return defined._replace(ctes={**defined.ctes, **entered, name: None})
 
@@ -125,7 +129,7 @@ class Closure:
     terms: set[object] = field(default_factory=set)  # the signatures of equal expressions
 
     def has(self, column_ref: RelationColumn, collation: str) -> bool:
-        """Return whether the two rows agree on a column under `collation`."""
+        """Return whether both rows are known to have equal values in a column under `collation`."""
         return column_ref.relation in self.relations or not self.column_refs.isdisjoint(
             [(column_ref, "BINARY"), (column_ref, collation)]
         )
@@ -310,7 +314,10 @@ class ResolvedQuery:
                     closure.column_refs.add((column_ref, collation))
 
     def is_same(self, value: tree.Expression, closure: Closure, collation: str = "BINARY") -> bool:
-        """Return whether the two rows agree on an expression under `collation`."""
+        """Return whether two rows that agree on `closure` also agree on the expression `value`.
+
+        The expression's values are compared under `collation`.
+        """
         if column_ref := self.column_ref(value):
             return closure.has(column_ref, collation)
         if self._signature(value) in closure.terms and self.collation(value) in (
@@ -408,7 +415,10 @@ class ResolvedQuery:
         )
 
     def shows_only(self, terms: Sequence[tree.Expression]) -> bool:
-        """Return whether `terms` determine every result column, which makes ties harmless."""
+        """Return whether rows that tie on `terms` are also equal in every result column.
+
+        If so, it does not matter which of the tied rows SQLite picks.
+        """
         if self.results is None:
             return False
         if self.query.operators:  # the first SELECT's conditions do not apply to the others
@@ -466,14 +476,14 @@ def _derived(
 
 
 def _has_key(relation: Relation, closure: Closure) -> bool:
-    """Return whether the known values determine one row of a relation."""
+    """Return whether two rows that agree on `closure` must come from one row of `relation`."""
     if relation.resolved is not None:
         return _determines_derived_row(relation, relation.resolved, closure)
     return relation.table is not None and _determines_table_row(relation, relation.table, closure)
 
 
 def _determines_derived_row(relation: Relation, resolved: ResolvedQuery, closure: Closure) -> bool:
-    """Return whether a view, CTE or subquery has at most one row with the known values."""
+    """Return whether the columns in `closure` identify a single row of a view, CTE or subquery."""
     match resolved.query.limit and resolved.query.limit.count:
         case tree.Literal(0 | 1):
             return True
@@ -499,7 +509,11 @@ def _determines_table_row(relation: Relation, table: Table, closure: Closure) ->
 
 
 def _determines_entry(relation: Relation, table: Table, index: Index, closure: Closure) -> bool:
-    """Return whether every column of a unique index is known and non-NULL. NULLs can repeat."""
+    """Return whether the columns in `closure` identify a single row through a unique index.
+
+    `closure` must include every column of the index. The columns must also be non-NULL, because a
+    unique index allows duplicate NULLs.
+    """
     return all(
         (column := table.column(name or "")) is not None
         and closure.has(
@@ -521,7 +535,6 @@ def _explicit_collation(expression: tree.Expression) -> str:
 
 
 def _plain(value: object) -> object:
-    """Convert a field to a value for `_signature`, ignoring the contents of child nodes."""
     if isinstance(value, tree.Name):
         return value.folded
     return len(value) if isinstance(value, list) else isinstance(value, tree.AstNode) or value

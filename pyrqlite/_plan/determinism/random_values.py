@@ -79,7 +79,10 @@ def _parts(root: tree.AstNode) -> Iterator[tuple[tree.AstNode, _Loop | None]]:
 
 
 def _is_target_hidden(update: tree.Update) -> bool:
-    """Return whether a CTE would shadow the target table in the guard's count query."""
+    """Return whether the UPDATE has a CTE with the same name as its target table.
+
+    The guard's `SELECT count(*)` would then read the CTE instead of the table.
+    """
     ctes = update.with_.tables if update.with_ else ()
     return any(table.name.folded == update.target.name.folded for table in ctes)
 
@@ -100,7 +103,10 @@ def _filters_by_alias(select: tree.Select) -> bool:
 
 
 def _single_calls(part: tree.AstNode) -> set[tree.FunctionCall]:
-    """Return the function calls in a clause, excluding subqueries that read rows."""
+    """Return the function calls that run at most once each time a clause is evaluated.
+
+    Calls inside a subquery that has FROM or WITH are left out, because they may run for many rows.
+    """
     readers = (query for query in part.walk(tree.Query) if query.has(tree.From) or query.with_)
     return set(part.walk(tree.FunctionCall)).difference(
         *(query.walk(tree.FunctionCall) for query in readers)

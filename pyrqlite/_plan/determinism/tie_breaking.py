@@ -252,7 +252,11 @@ class _IndexScan(NamedTuple):
 def _scan_of(
     resolved: ResolvedQuery, relation: Relation, table: Table, index: Index
 ) -> _IndexScan | None:
-    """Match an index to the query's ORDER BY, or to its conditions if it is unordered."""
+    """Describe how SQLite could scan `index` for this query. Return None if it would not help.
+
+    An index helps a query with ORDER BY if it provides at least the start of that order. It helps
+    any other query if it narrows the rows to search.
+    """
     if _lacks_condition_of(index, resolved):
         return None
     constant = {column_ref for column_ref, _ in resolved.closure(()).column_refs}
@@ -275,7 +279,10 @@ def _scan_of(
 
 
 def _lacks_condition_of(index: Index, resolved: ResolvedQuery) -> bool:
-    """Return whether a partial index filters on a column absent from the query's conditions."""
+    """Return whether `index` is a partial index that the query cannot use.
+
+    This is assumed if the index's WHERE clause uses a column that the query's conditions do not.
+    """
     definition = index.definition
     used = {name.folded for each, _ in resolved.conditions for name in each.walk(tree.Name)}
     where = definition.where if isinstance(definition, tree.CreateIndex) else None
@@ -287,7 +294,7 @@ def _lacks_condition_of(index: Index, resolved: ResolvedQuery) -> bool:
 def _varying_order(
     resolved: ResolvedQuery, constant: set[RelationColumn]
 ) -> list[tuple[RelationColumn | None, bool]]:
-    """Return (column, is_descending) for each ORDER BY term that is not a `constant` column.
+    """Return (column, is_descending) for each ORDER BY term, skipping the columns in `constant`.
 
     The column is None if the term is an expression.
     """

@@ -50,8 +50,9 @@ _NONE = VolatileCalls()
 
 
 def calls_in(statement: Statement) -> VolatileCalls:
-    """Return a statement's volatile calls. Calls that DDL only stores for later are ignored.
+    """Return the volatile calls that a statement evaluates when it runs.
 
+    Calls in a definition, such as a trigger body or a DEFAULT, run later and are not included.
     Raises the error built by `refusal` if the statement may need freezing but cannot be parsed.
     """
     if not may_have_calls(statement.text):

@@ -224,7 +224,7 @@ def _of_defaults(insert: tree.Insert, table: Table) -> Iterator[Cause]:
 
 
 def _takes_any_order(insert: tree.Insert, table: Table | None) -> bool:
-    """Return whether an INSERT ... SELECT depends on row order without specifying it."""
+    """Return whether an INSERT ... SELECT has no ORDER BY or LIMIT but depends on row order."""
     query = insert.query
     if query is None or query.order or has_limit(query) or has_one_row(insert):
         return False  # `find_ties` covers ORDER BY and LIMIT

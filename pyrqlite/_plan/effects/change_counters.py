@@ -135,7 +135,11 @@ def reads_rowid(calls: VolatileCalls) -> bool:
 
 
 def needs_own_rowid(statement: Statement) -> bool:
-    """Return whether a script containing this statement must begin with `set_rowid`."""
+    """Return whether a statement is an upsert with DO UPDATE, or calls `last_insert_rowid()`.
+
+    Either could expose a rowid left by another client, so a script that contains the statement must
+    begin with `set_rowid`.
+    """
     node = statement.tree
     return (isinstance(node, tree.Insert) and node.has_update) or reads_rowid(calls_in(statement))
 

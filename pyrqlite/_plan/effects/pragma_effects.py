@@ -111,9 +111,9 @@ def _fires_itself(schema: Schema, trigger: Trigger) -> bool:
 
 
 def definition_with_like(statement: Statement, schema: Schema) -> str | None:
-    """Return the name of a schema object that makes the statement run a case-dependent LIKE.
+    """Find a stored LIKE that the statement may run and that `case_sensitive_like` affects.
 
-    Return None if there is no such object.
+    Return the name of the schema object that contains it, or None if there is no such LIKE.
     """
     used = [*_run_by_writes(statement, schema)]
     if ddl_may_run_like(statement.tree):
@@ -153,7 +153,10 @@ def may_read_view(node: tree.AstNode, schema: Schema) -> bool:
 
 
 def ddl_may_run_like(node: tree.AstNode) -> bool:
-    """Return whether a node is DDL whose outcome may depend on running LIKE on existing rows."""
+    """Return whether a DDL statement may evaluate LIKE on existing rows.
+
+    Only uses that can affect the outcome count, such as a LIKE in a new unique index.
+    """
     if isinstance(node, tree.CreateIndex):
         return node.is_unique and depends_on_case(node)
     if isinstance(node, tree.AlterTable):

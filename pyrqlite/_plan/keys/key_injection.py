@@ -134,7 +134,10 @@ def _trigger_reads_key(table: Table, key: str) -> bool:
 def _with_key_placeholders(
     statement: Statement, insert: tree.Insert, table: Table, key: str
 ) -> UnkeyedInsert | None:
-    """Add a placeholder for column `key` to each row, or return None if that is impossible."""
+    """Rewrite an INSERT so that each row takes its `key` column from a placeholder.
+
+    Return None if the statement cannot be rewritten.
+    """
     given = statement.placeholders.count
     place, keys, edits = _key_slots(insert, table, key, given)
     if not keys or given + len(keys) > _MAX_PLACEHOLDERS:
@@ -165,9 +168,10 @@ def _with_key_placeholders(
 def _key_slots(
     insert: tree.Insert, table: Table, key: str, given: int
 ) -> tuple[int, list[_Slot], list[Edit]]:
-    """Return the key's column index, its slot in each row, and the edits to the column list.
+    """Find where the key goes in each row of an INSERT.
 
-    `given` is the statement's existing placeholder count.
+    Return the key's position in the column list, one `_Slot` per row, and the edits that add the
+    key to the column list if it is missing. `given` is the statement's existing placeholder count.
     """
     if not insert.rows:  # DEFAULT VALUES
         source = insert.source
@@ -195,7 +199,10 @@ def _placeholder_edits(
     *,
     is_numbered: bool,
 ) -> list[Edit]:
-    """Return the edits that write a placeholder into every slot in `keys` and `others`."""
+    """Return the edits that add the key placeholders and rewrite the existing placeholders.
+
+    `keys` are the slots for the keys, and `others` are the statement's other placeholders.
+    """
     placeholder = ("?{}" if is_numbered else "?").format
     may_miss_taken_key = _resolves_conflicts(insert, table) or any(
         each.ignores for each in table.triggers
@@ -248,7 +255,10 @@ def has_plain_rows(insert: tree.Insert, table: Table, columns: Sequence[str]) ->
 
 
 def _may_take_other_keys(statement: Statement, table: Table, schema: Schema) -> bool:
-    """Return whether an upsert or trigger may use a key that is reserved for another row."""
+    """Return whether an upsert or trigger may assign keys in `table`.
+
+    Such a key could collide with a key that the driver has reserved for another row.
+    """
     found = used_tables(statement, schema)
     return found is None or fold(table.name) in found.rekeyed
 
@@ -317,9 +327,10 @@ def next_key(table: Table) -> str:
 
 
 def key_past_reserved(table: Table) -> str:
-    """Return SQL like `next_key` that yields NULL if no reserved key exceeds the largest key.
+    """Return SQL for a new row's key that avoids the reserved keys.
 
-    NULL lets SQLite generate the key, so a skipped row leaves no gap.
+    If any reserved key exceeds the table's largest key, the SQL evaluates to `next_key`. Otherwise
+    it evaluates to NULL, which lets SQLite generate the key, so a skipped row leaves no gap.
     """
     return f"nullif({next_key(table)}, {_largest_key(table)} + 1)"
 

@@ -123,9 +123,9 @@ def _keeps_orphans(
     *,
     only_aborts: bool,
 ) -> bool:
-    """Return whether a violation of this foreign key would persist until the end of the batch.
+    """Return whether packing would still detect every violation of this foreign key.
 
-    SQLite checks foreign keys at the end of a statement. If a later row could repair the violation,
+    SQLite checks foreign keys at the end of a statement. If a later row could repair a violation,
     the packed INSERT would succeed where separate INSERTs fail.
     """
     if any(may_remove_parent(schema, key, change) for change in changes):

@@ -56,7 +56,10 @@ CAPTURED_TEXT = (
 
 
 def captured_rows(text: str) -> list[list[str]]:
-    """Split the result of CAPTURED_TEXT into the input for `PackedReturning.rows`."""
+    """Split the string that CAPTURED_TEXT returns into rows, each a list of JSON arrays.
+
+    `PackedReturning.rows` decodes these rows.
+    """
     return [row.split("\n") for row in text.split("\t") if row]
 
 

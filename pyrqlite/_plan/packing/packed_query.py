@@ -254,7 +254,11 @@ def columns_query(
 
 
 def _co_routine(statement: Statement, width: int) -> str:
-    """Prepare a query for use as a subquery, preventing flattening and affinity conversion."""
+    """Return a query's SQL in a form that can be used as a subquery without changing its values.
+
+    This form keeps SQLite from flattening the subquery and from applying an affinity to its
+    columns.
+    """
     query, text = statement.tree, _without_affinity(statement, width)
     # ORDER BY or LIMIT already stops SQLite from flattening the query into the outer aggregate.
     # Another wrapper would make SQLite compute the sort columns twice.

@@ -34,7 +34,7 @@ _MAX_LIMIT = 1 << 32
 
 
 class Prefix(Predicate):
-    """A predicate for the first `length` rows of a set."""
+    """A predicate that matches only the first `length` of the rows that a query selects."""
 
     whole: Predicate | None  # the predicate for the complete set, if there is one
     length: int
@@ -164,7 +164,7 @@ def excerpt(value: tree.Expression, text: str, arguments: list[Operand]) -> str:
 
 
 def _shows_only(select: tree.Select, *values: tree.Expression) -> bool:
-    """Return whether every column reference in the select list is inside one of `values`."""
+    """Return whether the select list uses columns only within the expressions in `values`."""
     allowed = {each for value in values for each in value.walk(tree.Reference)}
     return all(
         isinstance(each, tree.ResultColumn) and allowed.issuperset(each.walk(tree.Reference))
@@ -188,7 +188,10 @@ def _ordered_value(term: tree.OrderingTerm, select: tree.Select) -> tree.Express
 
 
 def _is_sortable(value: tree.Expression, scope: Scope) -> bool:
-    """Return whether a sort expression depends only on the row, and not on the select list."""
+    """Return whether a sort expression can be computed from the table's row alone.
+
+    It must refer to at least one column, and must not use an alias from the select list.
+    """
     references = [*value.walk(tree.Reference)]
     may_be_alias = any(not each.table and each.name.folded in scope.aliases for each in references)
     return bool(references) and not may_be_alias and is_row_local(value, scope.sources[0], scope)

@@ -44,7 +44,10 @@ from pyrqlite._sql.statement import Statement
 
 
 class ResultScope(enum.Enum):
-    """The data that a successful statement's result depends on, and that the commit validates."""
+    """The data on which a successful statement's result depends.
+
+    The commit checks that this data has not changed.
+    """
 
     NOTHING = enum.auto()  # INSERT ... VALUES: the result is the same whenever the commit succeeds
     # An UPDATE by key, or an upsert that found its row: the result depends only on the row's
@@ -89,7 +92,7 @@ class SandboxPlan:
         return any(scan.links for scan in self.scans)
 
     def accepts_all(self, rows: Sequence[Row]) -> bool:
-        """Return whether this INSERT is certain to succeed for `rows` if its keys are unused."""
+        """Return whether the only way this INSERT can fail for `rows` is a duplicate key."""
         if self.target is None or not self.plain_rows:
             return False
         required = [fold(each.name) for each in self.target.table.columns if each.not_null]

@@ -56,7 +56,7 @@ ORDER_OF_ROWS = "its effect may depend on the order of rows"
 
 
 class Link(NamedTuple):
-    """A join dependency: the values of `column` in an earlier scan's rows."""
+    """A join condition that restricts a scan to the values of `column` in an earlier `scan`."""
 
     scan: Scan
     column: str  # folded
@@ -102,9 +102,10 @@ class Scan:
 
     @cached_property
     def pick(self) -> Picker:
-        """A function that maps the statement's parameters to the scan's predicate values.
+        """A function that takes the parameters and returns the value to look up in each column.
 
-        If any term is a link or has several operands, the function returns no values.
+        The values are in the order of `columns`. The function returns no values if any column has
+        several allowed values or depends on another scan.
         """
         terms = map(self.terms.__getitem__, self.columns)
         operands = [term[0] for term in terms if not isinstance(term, Link) and len(term) == 1]
@@ -126,7 +127,10 @@ class Scan:
         return [term for term in self.terms.values() if isinstance(term, Link)]
 
     def only_predicate(self, values: Row) -> Predicate | None:
-        """Return the scan's predicate if the parameters select a single key, otherwise None."""
+        """Return the predicate for the single row that the scan looks up by a unique key.
+
+        Return None if the scan is not such a lookup, or if a key value is NULL or a float.
+        """
         if self.is_by_key and (found := tuple(self.pick(values))):
             for value in found:
                 if value is None or type(value) is float:
@@ -136,12 +140,14 @@ class Scan:
 
 
 class Scans:
-    """The scans for a statement or trigger step. Raises NeedsServer if it cannot run locally.
+    """Collects the scans for a statement, or for one statement in a trigger's body.
 
-    `text` is the SQL that `node` was parsed from. `fired_on` is the trigger's table.
+    The constructor raises NeedsServer if the statement cannot run in the sandbox. `text` is the SQL
+    that `node` was parsed from. `fired_on` is the trigger's table.
 
-    With `narrows`, joins and subqueries also get conditions, and scans may be limited to their
-    `first` rows. Use it only for a transaction's top-level statements, whose clocks are frozen.
+    Set `narrows` to fetch fewer rows: scans in joins and subqueries then also get conditions, and a
+    scan may stop after its leading rows. This is safe only for a transaction's top-level
+    statements, in which the current time has been replaced with a constant.
     """
 
     def __init__(
@@ -351,7 +357,11 @@ class Scans:
     def _link_to_subquery(
         self, source: ScopeEntry, where: tree.Expression | None, scope: Scope
     ) -> None:
-        """Treat `indexed_columns IN (SELECT ...)` as a join, if the subquery is selective."""
+        """Narrow a table's scan using a condition such as `column IN (SELECT ...)`.
+
+        As in a join, the scan then fetches only the rows that match the subquery's rows. The
+        subquery must be uncorrelated and selective, and the columns must form a key or lookup.
+        """
         scan = self._scan_of.get(source)
         known = {term.name for term in source.terms if term.operands is not None or term.partner}
         if not self._narrows or scan is None or any(map(known.issuperset, scan.layout.keys)):
@@ -409,7 +419,7 @@ class Scans:
         *,
         beside_terms: bool = False,
     ) -> None:
-        """Have the server filter the fetched rows by the WHERE conjuncts that use only this table.
+        """Add the WHERE conditions that use only this table to its scan, so it fetches fewer rows.
 
         A scan that already has equality terms is left alone unless `beside_terms` is set. Fetching
         by those terms gives narrow conflict ranges, which a general condition does not.
@@ -452,9 +462,9 @@ def _is_self_contained(query: tree.Query, schema: Schema) -> bool:
 
 
 def _constant_keys(write: tree.Update | tree.Delete) -> dict[str, Sequence[Operand] | Link]:
-    """Map each key column of a split write to the values listed in its VALUES clause.
+    """Return the keys that a constant write lists, as a mapping from column name to values.
 
-    Return {} for any other write.
+    Constant writes are built by `write_splitting`. Return {} for any other write.
     """
     match constant_rows(write):
         case tree.Query(cores=[tree.Values(rows)]) if write.where:

@@ -220,7 +220,10 @@ def _meets_own_column(
 
 
 def _ignores_column(value: tree.AstNode, user: tree.AstNode, column: Column, table: Table) -> bool:
-    """Return whether the parent node `user` is unaffected by the column's affinity or collation."""
+    """Return whether a column's affinity and collation are irrelevant to how `value` is used.
+
+    `value` is a reference to `column`, and `user` is the node that contains the reference.
+    """
     if not (operands := compared(user)):
         return isinstance(user, tree.Assignment | tree.Binary | tree.FunctionCall | tree.Like)
     kinds = str if column.affinity == "TEXT" else (int, float)

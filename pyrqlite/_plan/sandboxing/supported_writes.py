@@ -77,7 +77,10 @@ def depends_on_order(table: Table, assigned: set[str], scans: Scans) -> bool:
 
 
 def keeps_rows(ddl: tree.AstNode) -> bool:
-    """Return whether the server's rows can still be loaded after this uncommitted DDL."""
+    """Return whether the sandbox can still load the server's rows after running this DDL.
+
+    Until the commit, the server's rows follow the old schema.
+    """
     match ddl:
         case tree.AlterTable(action="ADD COLUMN", new=tree.ColumnDefinition() as column):
             return _has_one_default(column) and all(
@@ -102,7 +105,10 @@ def _has_one_default(column: tree.ColumnDefinition) -> bool:
 
 
 def redefined_table(ddl: tree.AstNode) -> str | None:
-    """Return the folded name of the table whose server rows this DDL makes unusable, or None."""
+    """Return the folded name of the table that this DDL drops or changes incompatibly, or None.
+
+    The sandbox can no longer load that table's rows from the server. See `keeps_rows`.
+    """
     return (
         ddl.name.folded
         if isinstance(ddl, tree.AlterTable | tree.Drop) and not keeps_rows(ddl)
