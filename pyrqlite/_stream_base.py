@@ -58,7 +58,10 @@ class BaseStream(Generic[R]):
             yield from self._batches.fetch()
 
     def _peek(self) -> list[tuple[Any, ...]]:
-        """Return the next converted batch (empty at the end). Call `_fetch` first."""
+        """Return the next batch of converted rows without consuming it. Call `_fetch` first.
+
+        Return an empty list if there are no more rows.
+        """
         if self._rows:
             return self._values[-len(self._rows) :]
         return [] if self._batches is None else self._cursor._convert_batch(self._batches.peek())

@@ -51,9 +51,10 @@ _VIOLATION = re.compile("<<(a row of .*)>>")
 
 
 def is_expected(result: WireResult) -> bool:
-    """Return whether `result` holds the deliberate error that `FAIL` raises.
+    """Return whether `result` is the deliberate error raised by the `FAIL` statement.
 
-    RECORD_SETTING and RESTORE_SETTING use this error to skip SQL, so it is not a real failure.
+    RECORD_SETTING and RESTORE_SETTING raise this error to skip the rest of a wire statement, so it
+    is not a real failure.
     """
     return _FAILURE in (result.error or "")
 

@@ -143,7 +143,10 @@ class Spool:
                 self._error = error  # raised later, or the transport would blame the node
 
     def _split(self, data: bytes) -> None:
-        """Append `data` to the file, and copy everything except long strings to the outline."""
+        """Write a chunk of the response to the temporary file, and add it to the outline.
+
+        In the outline, each long string is replaced by its position in the file.
+        """
         offset = self._file.append(data).start
         joined = self._last_bytes + data
         self._has_replacement |= any(each in joined for each in _REPLACEMENTS)

@@ -18,7 +18,9 @@ def fail_with_value(expression: str) -> str:
 
 
 def fail_with(message: str) -> str:
-    """Return an SQL expression that raises an error containing `message`, which has no quotes.
+    """Return an SQL expression that raises an error containing `message`.
+
+    `message` must not contain quotes.
 
     >>> print(f"SELECT {fail_with('overdrawn')} FROM account WHERE balance < 0")
     SELECT json_extract('{}', 'overdrawn') FROM account WHERE balance < 0

@@ -106,7 +106,10 @@ def leader_schema(session: Session) -> Flow[tuple[int, bool]]:
 
 
 def _prepare_database(session: Session) -> Flow[Schema]:
-    """Track all tables and create all system tables, since later DDL would force a new download."""
+    """Enable tracking on all tables and create any missing system tables. Return the schema.
+
+    This is done before the download, because running the DDL later would force another download.
+    """
     schema = yield from renewed_schema(session)
     if not session.database.schema_cache.tracked_names.has_all:
         schema = yield from track(session)
@@ -118,10 +121,12 @@ def _prepare_database(session: Session) -> Flow[Schema]:
 
 
 def download(session: Session, path: str, addresses: Collection[str]) -> Flow[DatabaseCopy | None]:
-    """Enable tracking on all tables and download the leader's database.
+    """Enable tracking on all tables and download the leader's database to `path`.
 
-    Returns None if the change log was dropped in the meantime. A backup resets `schema_version`, so
-    the version is read beforehand and must be confirmed by the first poll.
+    Return None if the downloaded database has no change log because it was dropped meanwhile.
+
+    rqlite's backup does not preserve `schema_version`. The version is therefore read before the
+    download, and the first poll must confirm it.
     """
     schema = yield from _prepare_database(session)
     texts, timeout = [*SERVER_QUERIES.values()], session.options.timeout

@@ -56,7 +56,11 @@ def try_fast_read(
 
 
 def _needs_engine(session: EngineSession) -> bool:
-    """Return whether the connection has state or a pending check that requires the engine."""
+    """Return whether this connection's queries must go through the engine.
+
+    They must if it has local state, such as emulated settings or open streams, or if a check of the
+    cluster's identity is due.
+    """
     has_own = session.state.settings or (session.client and not session.client.is_empty)
     if has_own or session.streams or session.interrupted_writes:
         return True

@@ -111,7 +111,7 @@ class ReplicaFreshness:
         return not had_poller
 
     def request_download(self) -> None:
-        """Wake the poller to start a download that it postponed until a read needed the replica."""
+        """Wake the poller and ask it to start a postponed download, because a read needs the replica."""
         with self._lock:
             self.download_awaits_read, self._is_download_requested = False, True
             self.wake.put(None)
@@ -150,10 +150,10 @@ class ReplicaFreshness:
         return max(monotonic() - self.asked_at, wall_clock() - self._asked_at_wall)
 
     def has_polled_commits(self, scope_began: float, options: CallOptions) -> bool:
-        """Return whether the last poll covered every commit that a read must see.
+        """Return whether the last poll is recent enough to include every commit that a read must see.
 
-        These are the writes made on this machine and, unless `options` allows stale reads, all
-        commits made before the monotonic time `scope_began`.
+        A read must always see the writes made on this machine. Unless `options` allows stale reads,
+        it must also see all commits made before the monotonic time `scope_began`.
         """
         return (
             self.mark.memory[MARK] == self._polled_mark
@@ -175,9 +175,9 @@ class ReplicaFreshness:
 
     @property
     def has_polled_own_writes(self) -> bool:
-        """Whether the last poll began after every write counted in `untimed_writes`.
+        """Whether the last poll began after all of this process's untimed writes.
 
-        These are the writes by this process whose logical time is unknown.
+        A write is untimed if the driver does not know its logical time.
         """
         return self._polled_writes == self.untimed_writes
 
@@ -193,7 +193,8 @@ class ReplicaFreshness:
         """Record a completed poll.
 
         `untimed_writes` is the value of `self.untimed_writes` before the poll, and `epoch` comes
-        from `clock_epoch`. `serves` is true if the poll satisfies this round's readers.
+        from `clock_epoch`. `serves` is true if the poll is recent enough for the readers that are
+        waiting for this round.
         """
         with self._lock:
             self.database, self._polled_writes = database, untimed_writes
@@ -202,7 +203,7 @@ class ReplicaFreshness:
             self._has_served = serves
 
     def expect(self, writes: frozenset[ConflictRange]) -> None:
-        """Record the conflict ranges of a write that this process is about to send."""
+        """Tell the poller which conflict ranges this process is about to write to."""
         self.write_sets.append(writes)
 
     def record_write(self, *, knows_time: bool) -> None:
@@ -213,10 +214,10 @@ class ReplicaFreshness:
         self.mark.change()
 
     def ask(self, time: int) -> Future[bool]:
-        """Request a poller round that brings the replica up to the logical time `time`.
+        """Ask the poller to bring the replica up to the logical time `time`.
 
-        The future resolves to True if the round covered this machine's earlier writes and the
-        requirements recorded by `want_poll`.
+        Return a future for the round. It resolves to True if the round's poll included this
+        machine's earlier writes and was as recent as `want_poll` requested.
         """
         with self._lock:
             self.wanted_time = max(self.wanted_time, time)
@@ -228,7 +229,7 @@ class ReplicaFreshness:
     def give_up(self, awaited: Future[bool]) -> None:
         """Record that a reader timed out while waiting for a poller round.
 
-        From now until the poller next calls `report`, other readers skip the wait.
+        Other readers then stop waiting for the poller until it next calls `report`.
         """
         with self._lock:
             if not awaited.done() and self.problem is None:
@@ -245,7 +246,10 @@ class ReplicaFreshness:
         self.is_cut_off = is_cut_off and self.stored is not None
 
     def begin_round(self) -> int | None:
-        """Start a round. Return the logical time that readers need, or None if none is waiting."""
+        """Start a poller round, and return the logical time that the replica must reach.
+
+        Return None if no reader is waiting for this round.
+        """
         with self._lock:
             self.wake = SimpleQueue()
             self._has_served = False

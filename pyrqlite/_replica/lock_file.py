@@ -149,15 +149,18 @@ class WriteMark:
         self.unmap()
 
     def unmap(self) -> None:
-        """Drop the mapping. It is not closed, since another thread may be reading it."""
+        """Stop using the lock file's memory map.
+
+        The map is not closed explicitly, because another thread may still be reading it.
+        """
         self.memory: mmap.mmap | bytearray = bytearray(_SIZE)
         self._mapped: os.stat_result | None = None
 
     def refresh(self) -> bytes:
         """Return the current write mark.
 
-        The lock file is mapped first if it has been created or replaced since the last call. Raises
-        OSError if that fails.
+        If the lock file has been created or replaced since the last call, memory-map it first.
+        Raise OSError if it cannot be mapped.
         """
         path = self._replica + SUFFIX
         with suppress(FileNotFoundError):  # the next poll creates it
@@ -171,7 +174,11 @@ class WriteMark:
         return bytes(self.memory[MARK])
 
     def change(self) -> None:
-        """Signal a write to other processes, even if they still map a deleted lock file."""
+        """Change the write mark, to tell other processes that this process has written.
+
+        Both the mapped file and the current lock file are updated. They differ if the lock file was
+        deleted and recreated, and other processes may be using either.
+        """
         self.memory[MARK] = os.urandom(_MARK_BYTES)
         mark_write(self._replica)
 

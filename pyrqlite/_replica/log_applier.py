@@ -189,9 +189,10 @@ class LogApplier:
         return {node.netloc for node in (*nodes.seeds, *nodes.known)}
 
     def _check(self, found: CopyState | None) -> CopyState | None:
-        """Return `found` if it is a copy of the leader's current database, otherwise None.
+        """Check that the replica is a copy of the leader's current database.
 
-        Raises InterfaceError if the replica belongs to another cluster.
+        Return the replica's state, `found`, if the check passes, and None otherwise. Raise
+        InterfaceError if the replica belongs to another cluster.
         """
         if found and self._origin and self._replica.stored is None:
             raise InterfaceError(
@@ -204,9 +205,10 @@ class LogApplier:
     def _is_enough(
         self, progress: SyncProgress, found: CopyState, began: float, wanted: int | None
     ) -> bool:
-        """Return whether this round can skip polling.
+        """Return whether the last poll is recent enough for this round to skip polling.
 
-        `wanted` is the logical time that readers need the replica to reach.
+        `wanted` is the logical time that waiting readers need the replica to reach. It is None if
+        no reader is waiting.
         """
         if progress.needs_download or progress.polled_at <= began - POLL_SECONDS:
             return False
@@ -216,7 +218,7 @@ class LogApplier:
         return found.clock >= wanted and self._is_confirmed(progress)
 
     def _is_confirmed(self, progress: SyncProgress) -> bool:
-        """Return whether a linearizable poll covered all commits that waiting readers must see."""
+        """Return whether the last linearizable poll is recent enough for the waiting readers."""
         if progress.confirmed_at < max(self._writes_seen_at, self._wanted_poll):
             return False
         return progress.polled_mark == self._wanted_mark or progress.confirmed_at >= self._began
@@ -258,7 +260,8 @@ class LogApplier:
     ) -> Flow[float | None]:
         """Apply all pending changes from the change log.
 
-        Returns the time at which the last page was requested, or None if a download is needed.
+        Return the monotonic time at which the log's last page was requested. Return None if the
+        replica must be downloaded again instead.
         """
         if self._reader is None or self._reader[0] != found.download:
             self._reader = found.download, LogReader(copy.origin().tables)
@@ -290,7 +293,11 @@ class LogApplier:
         return None
 
     def _may_download(self, progress: SyncProgress, found: CopyState | None) -> Flow[bool]:
-        """Return whether a pending download may start. `progress` is from before this round."""
+        """Return whether a pending download may start now.
+
+        The backoff must have expired, the leader's schema must be stable, and the replica must be
+        in use. `progress` is the sync state from before this round.
+        """
         if monotonic() < progress.downloaded_at + progress.backoff:
             return False
         version, has_tables = yield from leader_schema(self._session)
@@ -353,7 +360,10 @@ class LogApplier:
         return RETRY_SECONDS
 
     def _publish(self, progress: SyncProgress, found: CopyState, writes: int) -> float:
-        """Report the replica's freshness to readers. Return the seconds until the next round."""
+        """Tell this process's readers how fresh the replica is, and end the round.
+
+        Return the number of seconds until the next round.
+        """
         replica = self._replica
         if found.clock < replica.time:
             # A restore moved the logical clock back. Close the reader, so that it discards the

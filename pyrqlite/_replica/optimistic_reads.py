@@ -63,7 +63,10 @@ _BYTES_PER_ROW = 100
 
 @dataclass(slots=True)
 class OptimisticReads:
-    """The queries served by the replica, their results, and the cost of rerunning them."""
+    """A record of the queries that a transaction ran on the replica.
+
+    It also holds their results and the estimated cost of rerunning them.
+    """
 
     reads: list[ReplicaRead] = field(default_factory=list)
     results: list[Rows] = field(default_factory=list)
@@ -125,9 +128,10 @@ class TransactionReads:
         query: ParameterizedStatement,
         options: CallOptions,
     ) -> Flow[ReplicaSnapshot | None]:
-        """Return the transaction's snapshot if it is usable.
+        """Return the transaction's replica snapshot, taking a snapshot if it has none yet.
 
-        Freshness is checked only when a new snapshot is taken.
+        Return None if no usable snapshot is available. The replica's freshness is checked only when
+        a new snapshot is taken.
         """
         replica = freshness_of(session)
         self._snapshot = self._snapshot or take_snapshot(session, options)
@@ -185,7 +189,10 @@ class TransactionReads:
 def _reaches(
     session: Session, log: StatementLog, snapshot: ReplicaSnapshot, options: CallOptions
 ) -> bool:
-    """Return whether all earlier reads are valid in `snapshot`, rerunning them if necessary."""
+    """Return whether the transaction's earlier reads would return the same rows in `snapshot`.
+
+    If that is not known yet, try to find out by rerunning them on the replica.
+    """
     if not log.read_set.holds_at(snapshot.time):
         query_replica(
             session, freshness_of(session), log, (), options, needs_consistent_snapshot=True
@@ -249,9 +256,10 @@ def read_replica(
 def _whole_row_read(
     replica: ReplicaFreshness, plan: ReadPlan, query: ParameterizedStatement
 ) -> ReplicaRead | None:
-    """Return a query for the full rows that `query` selects, or None if they cannot be cached.
+    """Return a query that fetches every column of the rows that `query` selects.
 
-    A writing transaction often updates the rows it reads, and the sandbox then needs every column.
+    A transaction often updates the rows it reads, and the sandbox then needs every column. Return
+    None if no such query is needed or its rows cannot be cached.
     """
     cached_read = plan.cached_read
     if not cached_read or cached_read.row is not None:
@@ -321,7 +329,11 @@ def log_deferred(session: Session, log: StatementLog) -> None:
 
 
 def find_consistent_snapshot(session: Session, log: StatementLog) -> None:
-    """Try to prove locally that a read-only transaction saw a consistent snapshot."""
+    """Try to show that a read-only transaction's reads all belong to one snapshot.
+
+    The reads are rerun on the replica if necessary, and the outcome is recorded in the read set.
+    The leader is not contacted.
+    """
     own: Any = log.replica_reads
     if own.deferred:
         time = own.deferred[0][2]
@@ -349,7 +361,10 @@ def _merge_deferred(log: StatementLog) -> None:
 
 
 def _plan_of(log: StatementLog, query: ReplicaQuery) -> ReadPlan:
-    """Return a deferred read's plan, and record its schema dependencies in the transaction."""
+    """Return the plan for a deferred read.
+
+    Also record that the transaction depends on the schema objects that the read uses.
+    """
     assert query.plan is not None
     plan = ReadPlan.of(query.plan.statement, log.schema.base)
     log.schema.use(plan.asserted_names, log.schema.base)
@@ -425,7 +440,7 @@ def query_replica(
 def _record(
     session: Session, log: StatementLog, reads: Sequence[ReplicaRead], replica_result: ReplicaResult
 ) -> None:
-    """Record replica reads and their logical time in the transaction."""
+    """Record in the transaction's log that `reads` ran on the replica, and at which logical time."""
     _remember(log, reads, replica_result.results, replica_result.vm_steps)
     log.mark_follower_read()
     take_time(
@@ -440,7 +455,11 @@ def _record(
 def _remember(
     log: StatementLog, reads: Sequence[ReplicaRead], results: Sequence[Rows], vm_steps: int
 ) -> None:
-    """Keep reads for local revalidation, unless rerunning them would cost too much."""
+    """Store replica reads and their results, so that they can later be rerun on the replica.
+
+    If rerunning all the stored reads would cost too much, the transaction stops revalidating its
+    reads locally.
+    """
     own: Any = log.replica_reads
     if (earlier := own.replica_reads) is not None:
         earlier.reads += reads

@@ -26,7 +26,10 @@ class BaseReplicaStatus:
         self._connection = connection
 
     def _in_use(self) -> ReplicaFreshness:
-        """Mark the replica as in use, so that a status check alone starts the first download."""
+        """Mark the replica as in use, start its poller, and return its freshness state.
+
+        This lets a status check trigger the first download, even if no query has run yet.
+        """
         session = self._connection._session
         replica = freshness_of(session)
         replica.is_used = True

@@ -61,7 +61,7 @@ _STEPS = 2000
 
 
 class ReplicaState(NamedTuple):
-    """Identifies the database that a replica copies, and the version that it has reached."""
+    """A replica's database ID, logical time and schema version."""
 
     database: int  # the random database ID
     time: int  # the logical time, from the version table
@@ -139,7 +139,10 @@ class ReplicaReader:
         with_lock(self, ReplicaReader._close_in_child)
 
     def _close_in_child(self) -> None:
-        """Close connections left open by a fork that bypassed `_close_files`."""
+        """In a forked child process, close any connections inherited from the parent.
+
+        This is needed only if `_close_files` did not run before the fork.
+        """
         for snapshot in self.snapshots:
             with_lock(snapshot)  # a parent thread may have held the old lock
         self.close()
@@ -441,9 +444,10 @@ def _max_seconds() -> float:
 
 
 def _call(plain: apsw.Connection, function: str, *arguments: Any) -> Any:
-    """Evaluate a built-in function on `plain`, a connection that does not override it.
+    """Call a built-in SQL function, and check that the server would return the same result.
 
-    Raises NeedsServer if the server might return a different result.
+    Raise NeedsServer if the result might differ. The call runs on `plain`, a separate connection on
+    which the function is not overridden.
     """
     marks = ",".join("?" * len(arguments))
     result = plain.execute(f'SELECT "{function}"({marks})', arguments).get
@@ -501,7 +505,10 @@ def release(file: ReplicaReader) -> None:
 
 
 def _close_files() -> list[Any]:
-    """Lock and close all readers before a fork. Return the locks, which are still held."""
+    """Lock and close all readers before a fork.
+
+    Return the acquired locks, which the caller must release.
+    """
     files = [*_files.values()]
     for file in files:
         file._lock.acquire()

@@ -96,7 +96,11 @@ def schema_if_cut_off(session: Session) -> Flow[Schema | None]:
 
 
 def result_if_cut_off(session: Session, text: str, options: CallOptions) -> Flow[WireResult | None]:
-    """Return a stored SERVER_QUERIES result if the level is "none" and no leader is reachable."""
+    """Answer a server metadata query from the replica while no leader is reachable.
+
+    This applies only to the queries in SERVER_QUERIES, at read level "none". Return None in all
+    other cases.
+    """
     if not options.allows_replica or text.lower() not in SERVER_QUERIES:
         return None
     stored = yield from _stored_if_cut_off(session, options.level)
@@ -211,7 +215,10 @@ def required_time(session: Session, replica: ReplicaFreshness, options: CallOpti
 
 
 def _takes_any_age(options: CallOptions) -> bool:
-    """Return whether a read accepts any staleness: level "none" without `freshness`."""
+    """Return whether a read accepts data of any age.
+
+    This is true at level "none" when the `freshness` option is not set.
+    """
     return options.allows_stale and options.max_age is None
 
 
@@ -247,10 +254,10 @@ def refresh_for(
     *,
     for_snapshot: bool = False,
 ) -> Flow[CallOptions | None]:
-    """Wait for a poller round if the replica is too stale for a query.
+    """Wait for a poller round if the replica is too stale to serve a query.
 
-    Returns the options for retrying the read, or None if there was no wait. `query` is None for
-    driver-generated queries.
+    After waiting, return the options with which to retry the read. Return None if the function did
+    not wait. For a query that the driver generated, pass None as `query`.
     """
     # A query that must go to a node anyway need not wait for a poll.
     waits = query is None or not replica.database or replica.reader.query_for(query) is not None
@@ -261,9 +268,10 @@ def refresh_for(
 
 
 def options_after(session: Session, options: CallOptions) -> CallOptions:
-    """Return options that make a read from a node at least as fresh as a replica read.
+    """Return the options for a read that goes to a node instead of the replica.
 
-    Level "weak" is not enough, because a new leader may respond before it has applied all writes.
+    The options ensure that the node's data is at least as fresh as the replica's. Level "weak"
+    alone does not, because a new leader may respond before it has applied all writes.
     """
     replica, clock = freshness_of(session), session.database.clock
     replaces_file = options.allows_replica and not _takes_any_age(options)

@@ -51,7 +51,10 @@ class ReplicaSnapshot(ReplicaReader):
     """
 
     def __init__(self, shared: ReplicaReader) -> None:
-        """`shared` must be open, and the caller must hold its lock."""
+        """Open a dedicated connection to the same replica as the reader `shared`.
+
+        `shared` must be open, and the caller must hold its lock.
+        """
         super().__init__(shared.path)
         # Sharing the schema and generation lets the shared reader rerun this snapshot's queries.
         self._shared, self._schema, self.generation = shared, shared._schema, shared.generation

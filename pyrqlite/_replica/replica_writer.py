@@ -153,7 +153,10 @@ class DatabaseCopy:
         return True
 
     def _can_write(self, table: LoggedTable) -> bool:
-        """Return False if the table or its indexes require a server-side SQLite extension."""
+        """Return whether the client's SQLite can write to the table.
+
+        It cannot if the table or an index needs an extension that only the server has.
+        """
         marks = ["NULL"] * max(len(table.columns), len(table.key))
         try:
             for text in (_delete(table, marks), _insert(table, marks)):
@@ -196,7 +199,7 @@ class DatabaseCopy:
             )
 
     def _run(self, write: _Writer, table: LoggedTable, rows: Sequence[tuple[Any, ...]]) -> None:
-        """Run `_delete` or `_insert` for each row."""
+        """Execute a DELETE or INSERT once for each row. `write` builds the statement's SQL."""
         if not rows:
             return
         try:
@@ -238,7 +241,10 @@ class ReplicaFile:
     _lock: Any
 
     def __init__(self, path: str, on_other_file: Callable[[], None]) -> None:
-        """`on_other_file` is called before a new or replaced file is opened."""
+        """Set up access to the replica at `path`, without opening it yet.
+
+        `on_other_file` is a callback that runs before a new or replaced file is opened.
+        """
         self.path = path
         self._on_other_file = on_other_file
         self._copy: DatabaseCopy | None = None

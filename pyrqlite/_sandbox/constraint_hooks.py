@@ -57,7 +57,10 @@ _MAX_HOOK_ARGUMENTS = 127  # SQLite's limit on function arguments before 3.48
 
 
 class Hook(NamedTuple):
-    """The table scans whose rows a trigger requests by calling the SQL function `_pyrqlite_need`."""
+    """A description of the rows that a trigger needs, as a list of table scans.
+
+    The trigger requests these rows by calling the SQL function `_pyrqlite_need`.
+    """
 
     scans: Sequence[Scan]
     is_check: bool  # the rows can make the write fail, but do not affect the written values
@@ -110,7 +113,11 @@ class Hooks:
     # Constraints
 
     def _for_constraints(self, layout: TableLayout) -> Iterator[tuple[str, str]]:
-        """Yield the event and the SELECT body for each constraint hook."""
+        """Yield an (event, body) pair for each hook that the table's constraints need.
+
+        The event is a trigger event such as "BEFORE INSERT". The body is the SQL that follows
+        SELECT in the trigger.
+        """
         table, name = layout.table, quote_string(layout.name)
         if rowid := layout.implicit_rowid:
             call = f"{NEW_ROWID}({name}, new.{rowid})"
@@ -145,9 +152,10 @@ class Hooks:
     def _for_replaced_rows(
         self, layout: TableLayout, related: Sequence[_HookCall], *, has_only_keys: bool
     ) -> str:
-        """Return a SELECT body that requests the parents and children of rows deleted by REPLACE.
+        """Return the body of a hook for the rows that REPLACE is about to delete.
 
-        REPLACE does not fire DELETE triggers, but it does enforce foreign keys.
+        The hook requests the parents and children of those rows. REPLACE does not fire DELETE
+        triggers, but it does enforce foreign keys.
         """
         if not has_only_keys:
             return f"{_refusal('it replaces rows that have foreign keys')} WHERE {MAY_REPLACE}()"
@@ -178,7 +186,7 @@ class Hooks:
                 yield _HookCall(Hook([scan], is_check=True), key.columns, others)
 
     def _key_columns(self, table: Table) -> list[str]:
-        """Return the table's columns that are in its primary key or on either side of a foreign key."""
+        """Return the table's primary key columns, foreign key columns and referenced columns."""
         names = [name for key in table.foreign_keys for name in key.columns]
         for _, key in self._schema.references.get(fold(table.name), ()):
             names += [name.folded for name in key.parent_columns]
@@ -210,10 +218,11 @@ class Hooks:
         return splice(trigger.sql, edits)
 
     def _part(self, node: tree.AstNode, trigger: Trigger, table: Table) -> tuple[str, str | None]:
-        """Rewrite a trigger's WHEN clause or one statement of its body.
+        """Rewrite a trigger's WHEN clause, or one statement of its body, for the sandbox.
 
-        Returns `(call, sql)`. `call` is the SQL expression to evaluate first, normally a hook call.
-        `sql` replaces the original text, or is None if that text must be left out.
+        Return `(call, sql)`. `call` is an SQL expression that must run first, normally a hook call
+        that requests the rows. `sql` is the rewritten clause or statement, or None if it must be
+        omitted from the trigger.
         """
         if isinstance(node, tree.Write) and is_search_index(
             self._schema.table(node.target.name.folded)
@@ -241,7 +250,10 @@ class Hooks:
 
 
 def removal(layout: TableLayout, statements: Sequence[str]) -> Iterator[str]:
-    """Yield the DDL that reverts `statements`, as returned by `Hooks.triggers`."""
+    """Yield the DDL that removes a table's hooks and restores its original triggers.
+
+    `statements` is the DDL that installed the hooks, as returned by `Hooks.triggers`.
+    """
     own = layout.table.triggers
     for trigger in own:
         yield from (f"DROP TRIGGER {quote_name(trigger.name)}", trigger.sql)
@@ -346,9 +358,10 @@ def _index_lookup(layout: TableLayout, index: Index) -> _HookCall:
 
 
 def _ignores_affinity(expression: tree.Expression) -> bool:
-    """Return whether an expression is independent of column affinity.
+    """Return whether an expression's value is independent of column affinity.
 
-    This holds if it contains no comparison. Its columns can then be replaced by parameters.
+    Affinity matters only in comparisons. In an expression without comparisons, columns can safely
+    be replaced by parameters.
     """
     for each in expression.walk(tree.Expression):
         match each:

@@ -103,9 +103,9 @@ def _tables(sqlite: apsw.Connection) -> set[str]:
 
 
 def _run_and_watch(sqlite: apsw.Connection, statement: Statement) -> tuple[set[str], bool]:
-    """Run a statement under an authorizer.
+    """Run a statement, using SQLite's authorizer to find out which objects it accesses.
 
-    Returns the object names that SQLite reported, and whether a view or trigger was involved.
+    Return the names of those objects, and whether any access came from a view or trigger.
     """
     names: set[str] = set()
     inside: set[str | None] = set()

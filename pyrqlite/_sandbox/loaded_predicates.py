@@ -145,9 +145,10 @@ class LoadedPredicates:
     def _look_for_all(
         self, attempt: SandboxRun, scan: Scan, values: Row, predicates: list[Predicate]
     ) -> None:
-        """Add the missing predicates of one scan to the attempt.
+        """Add the predicates that `scan` needs but that are not loaded to `attempt.missing`.
 
-        This is the general case of `look`: any number of predicates, a condition, or a table changed by DDL.
+        `look` handles simple scans itself. It calls this method for the rest, such as scans with
+        several predicates, with a condition, or on a table changed by DDL.
         """
         layout = scan.layout
         missing = [
@@ -167,7 +168,10 @@ class LoadedPredicates:
         attempt.missing.update(dict.fromkeys(missing))
 
     def _narrowed(self, scan: Scan, values: Row) -> Predicate | None:
-        """Return a predicate for the scan's condition, or None if the server cannot evaluate it."""
+        """Return a predicate that fetches only the rows that satisfy the scan's condition.
+
+        Return None if the scan has no condition or the server cannot evaluate it.
+        """
         if not scan.condition or self._added_columns(scan.layout):
             return None
         return _with_condition(scan, scan.condition, scan.arguments, values)
@@ -194,9 +198,10 @@ class LoadedPredicates:
         return prefix
 
     def _prefix(self, scan: Scan, values: Row, predicates: Sequence[Predicate]) -> Prefix | None:
-        """Return a predicate to fetch instead of `predicates` if the scan needs only its first rows.
+        """Return a predicate for just the first rows of a scan that stops early, as with LIMIT.
 
-        Returns None if `predicates` must be fetched in full.
+        The caller fetches it instead of `predicates`. Return None if the scan needs all the rows of
+        `predicates`.
         """
         # `is_exact` means that one predicate matches exactly the scan's rows. A scan with too many
         # values also has one predicate, but that predicate is the whole table.
@@ -217,7 +222,10 @@ class LoadedPredicates:
         return prefix
 
     def record_write(self, attempt: SandboxRun) -> None:
-        """Count the rows that a write may have changed."""
+        """Add the number of rows that a write may have changed to each written table's total.
+
+        A later scan with LIMIT fetches that many extra rows.
+        """
         plan = attempt.plan
         for layout in () if plan.only_inserts else plan.written:
             # SQLite does not count rows deleted by REPLACE: up to one per unique index, plus one
@@ -250,7 +258,10 @@ class LoadedPredicates:
         return [Predicate(name, columns, each) for each in itertools.product(*choices)]
 
     def _added_columns(self, layout: TableLayout) -> list[str]:
-        """Return the columns added by uncommitted DDL, which a fetch cannot refer to."""
+        """Return the columns that uncommitted DDL has added to the table.
+
+        The server does not have these columns yet, so a fetch must not refer to them.
+        """
         old = self._schema.tables.get(layout.name, layout.table)
         if old is layout.table:
             return []
@@ -281,11 +292,11 @@ class LoadedPredicates:
         return False
 
     def _check_unchanged(self, layout: TableLayout, predicate: Predicate) -> None:
-        """Check that a predicate on a stale table still matches no rows.
+        """Check that a predicate that matched no rows is unaffected by writes outside the sandbox.
 
-        A table is stale after a write that ran only on the server. Raises NeedsServer if that write
-        may have inserted rows or updated the predicate's columns, or if a row in the sandbox
-        matches the predicate.
+        The predicate's table must be stale, meaning that a write to it ran only on the server.
+        Raise NeedsServer if that write may have inserted rows or updated the predicate's columns,
+        or if a row in the sandbox matches the predicate.
         """
         changed = self.stale[predicate.table]
         if (

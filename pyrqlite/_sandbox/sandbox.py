@@ -106,9 +106,10 @@ class Sandbox:
 
     @contextmanager
     def without_actions(self, table: Table, *, needs_parents: bool = True) -> Iterator[None]:
-        """Temporarily disable triggers and foreign keys, if the table has any.
+        """Disable the table's triggers and foreign key checks for the duration of the block.
 
-        This invalidates all prepared statements.
+        The settings apply to the whole connection, and changing them invalidates all prepared
+        statements. They are therefore changed only if `table` requires it.
         """
         options = []
         if needs_parents and self._needs_parents(table):
@@ -148,6 +149,10 @@ def truncate(entries: dict[Any, None], length: int) -> None:
 
 
 def _take_columns(columns: Columns, runs: bool, cursor: apsw.Cursor, *_: Any) -> bool:
-    """Capture the columns before execution, because apsw cannot describe an empty result later."""
+    """Store a statement's result columns in `columns`. This is an apsw execution tracer.
+
+    The columns are captured before execution, because apsw cannot describe an empty result
+    afterwards. The statement is executed only if `runs` is true.
+    """
     columns[:] = [(name, (declared or "").lower()) for name, declared in cursor.get_description()]
     return runs

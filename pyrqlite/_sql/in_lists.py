@@ -47,13 +47,20 @@ def pad_lists(sql: str, parameters: object) -> tuple[Statement, list[object]] | 
 
 
 def parse_padded(sql: str) -> Statement:
-    """Parse `sql` for inspection only. The result may have extra placeholders from padding."""
+    """Parse `sql` with its IN lists padded, so that similar statements share a cache entry.
+
+    The result may have more placeholders than `sql`, so use it only to inspect the statement.
+    """
     padded = _pad_text(sql)
     return padded[0] if padded else parse(sql)
 
 
 def _pad_text(sql: str) -> tuple[Statement, list[tuple[int, int]]] | None:
-    """Return the padded statement and a (parameter position, padding count) pair for each list."""
+    """Pad the IN lists in `sql` with extra placeholders. Return None if padding does not apply.
+
+    Otherwise return the parsed statement and a (position, count) pair for each list, meaning that
+    `count` values must be inserted into the parameters at index `position`.
+    """
     if not MIN_PADDED_LENGTH <= sql.count("?") <= _MAX_PARAMETERS:
         return None
     parts, insertions, start, position = list[str](), list[tuple[int, int]](), 0, 0

@@ -57,7 +57,7 @@ _rewrite_cached = sized_cache(_rewrite)
 
 
 def _edits(node: tree.AstNode) -> list[Edit]:
-    """Return the edits for one node, excluding its descendants."""
+    """Return the edits that rewrite `node` as GLOB, if it is a LIKE operator or like() call."""
     match node:
         case tree.Like(operand, is_negated, "LIKE", pattern, escape):
             before, after = _around_pattern(escape)
@@ -96,10 +96,11 @@ def _around_pattern(escape: tree.Expression | None) -> tuple[str, str]:
 
 
 def _with_escape(escape: str, signs: list[tuple[str, str]]) -> list[tuple[str, str]]:
-    """Return the replacements for a pattern that has an ESCAPE clause.
+    """Return the (old, new) replacements that convert a LIKE pattern with ESCAPE to GLOB.
 
-    Escaped wildcards are temporarily replaced with control characters. A trailing escape character
-    is dropped, whereas in SQLite such a pattern matches nothing.
+    Escaped wildcards are temporarily replaced with control characters, so that they are not
+    converted. Unlike in SQLite, where a pattern that ends in the escape character matches nothing,
+    a trailing escape character is ignored.
     """
     kept = [
         (quote_string(escape + sign), f"char({n})") for n, sign in enumerate((escape, "%", "_"), 1)

@@ -245,7 +245,11 @@ def int_too_large() -> OverflowError:
 
 
 def apply_templates(text: str, placeholders: Placeholders, templates: Mapping[int, str]) -> str:
-    """Wrap each placeholder whose number is in `templates` in the corresponding SQL expression."""
+    """Wrap placeholders in the SQL expressions that decode their values.
+
+    `templates` maps a parameter number to a format string for its expression. Other placeholders
+    are left unchanged.
+    """
     if not templates:
         return text
     edits = [

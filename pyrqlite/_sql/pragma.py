@@ -148,7 +148,10 @@ def reads_own_setting(statement: Statement) -> bool:
 
 
 def _integer(value: str) -> int:
-    """Parse an unsigned number and truncate it, as SQLite does. Return 0 for any other string."""
+    """Convert a PRAGMA argument to an integer, dropping any fraction as SQLite does.
+
+    Return 0 if the argument is not an unsigned number.
+    """
     digits = value.partition(".")[0]
     return int(digits) if digits.isdecimal() else 0
 

@@ -150,7 +150,10 @@ class Index:
 
     @cached_property
     def can_refuse_values(self) -> bool:
-        """Whether a function call or JSON operator in the index can make a write fail."""
+        """Whether evaluating the index's expressions could raise an error and fail a write.
+
+        This is assumed for any index that uses a function call or a JSON operator.
+        """
         for node in () if self.definition is None else self.definition.walk(tree.AstNode):
             match node:
                 case tree.FunctionCall() | tree.Binary(operator="->" | "->>") | tree.Unknown():
@@ -277,7 +280,10 @@ class Table:
                     yield column.name.folded, constraint
 
     def _may_hide(self, keyword: str) -> bool:
-        """Return whether the table's DDL failed to parse and contains `keyword`."""
+        """Return whether `keyword` appears in DDL that the driver could not parse.
+
+        If it does, callers must assume that the table uses the corresponding feature.
+        """
         return isinstance(self.definition, tree.Unknown) and keyword in _names_in(self.definition)
 
     @cached_property
@@ -474,11 +480,19 @@ class Schema:
 
     @cached_property
     def keep(self) -> Callable[..., Any]:
-        """A per-schema cache: `keep(function, *arguments)` memoizes a call to a pure function."""
+        """A function that caches results for the lifetime of this schema.
+
+        `keep(function, *arguments)` returns `function(*arguments)`, from the cache if possible.
+        `function` must be pure.
+        """
         return sized_cache(call)
 
     def drop_plans(self) -> None:
-        """Free the `keep` cache now. A reference cycle would keep it alive until the next GC."""
+        """Discard the plans and other values that are cached on this schema.
+
+        The cache is part of a reference cycle, so it would otherwise stay in memory until the next
+        garbage collection.
+        """
         vars(self).pop("keep", None)
 
     def table(self, name: str) -> Table | None:
@@ -522,7 +536,10 @@ class Schema:
 
     @cached_property
     def references(self) -> Mapping[str, Sequence[tuple[str, tree.ForeignKeyClause]]]:
-        """A mapping from each parent table to its (child table, foreign key) pairs, all folded."""
+        """The foreign keys that reference each table, as (child table name, clause) pairs.
+
+        Table names are folded.
+        """
         return _References(self.tables)
 
     def children_of(self, parent: str) -> list[str]:
@@ -538,7 +555,10 @@ class Schema:
 
 
 def _naming(tables: Mapping[str, Table], name: str) -> Iterator[tuple[str, Table]]:
-    """Yield the tables whose DDL may mention the folded `name`, without parsing any DDL."""
+    """Yield a (name, table) pair for each table whose DDL may mention `name`.
+
+    This is a text search, so it may have false positives. `name` must be folded.
+    """
     # Search for the longest part without quote characters, which is spelled the same in every
     # quoting style.
     word = max(re.split("[\"'`]", name), key=len)

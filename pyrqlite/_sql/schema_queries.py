@@ -36,10 +36,10 @@ _MAX_SEARCHED_PARENTS = 20
 
 
 class ActionSearch:
-    """A DDL text search for foreign keys to `parents` that have a CASCADE or SET action.
+    """Searches DDL text for foreign keys that reference `parents` with a CASCADE or SET action.
 
     The search runs on the server, where no syntax tree is available, so it may have false
-    positives. Parent names must be folded.
+    positives. The table names in `parents` must be folded.
     """
 
     def __init__(self, parents: Iterable[str]) -> None:
@@ -141,10 +141,11 @@ def _changes_query() -> str:
 
 
 def _checksum(objects: Sequence[SchemaObject]) -> int:
-    """Return the checksum that `_changes_query` computes for a table's objects.
+    """Return the checksum of a table's schema objects, as `_changes_query` would compute it.
 
-    A full load provides no checksums, so they are computed here. The result differs from the
-    server's if the database uses UTF-16 or overrides NOCASE. The table is then fetched once more.
+    A full schema load does not include checksums, so the client computes them. If the database uses
+    UTF-16 or overrides NOCASE, the client's checksum can differ from the server's. That only causes
+    the table's definition to be fetched once more.
     """
     if objects[0].checksum is not None:
         return objects[0].checksum
@@ -204,7 +205,10 @@ def objects_in(schema_text: str) -> dict[str, Sequence[SchemaObject]]:
 
 
 def describes(objects: str, header: str, schema: Schema) -> bool:
-    """Return whether the results of the first two `SCHEMA_QUERIES` match `schema`."""
+    """Return whether `schema` matches the schema that the server has reported.
+
+    `objects` and `header` are the JSON results of the first two `SCHEMA_QUERIES`.
+    """
     expected = [schema.version, schema.enforces_foreign_keys, schema.size_of_tables]
     return json.loads(header) == expected and objects_in(objects) == schema.objects
 

@@ -191,7 +191,11 @@ def _check_statements(text: mmap.mmap, name: str) -> ScriptFile:
 
 
 def _open_after(opened: list[str | None], sql: str) -> list[str | None]:
-    """Return the savepoint stack after `sql` has run, newest first. None represents BEGIN."""
+    """Return the stack of open transactions and savepoints after `sql` has run.
+
+    `opened` is the stack before `sql`, newest first. Each item is a savepoint name, or None for a
+    transaction started with BEGIN.
+    """
     match parse(sql).tree:
         case tree.Begin() | tree.Unknown():  # a truncated statement cannot end the transaction
             return [None, *opened]
@@ -224,7 +228,7 @@ def _record(script: ScriptFile, sql: str, place: range) -> None:
 
 
 def _statement(text: mmap.mmap, start: int, name: str) -> tuple[str, int]:
-    """Return the uppercase first word and the end offset of the statement at offset `start`."""
+    """Scan the statement at offset `start`, and return (first word in uppercase, end offset)."""
     end = _part_end(text, start, name)
     lead = _LEAD.match(text, start, end)
     if lead is None or lead[1] is None:

@@ -127,12 +127,15 @@ class Statement(SharedObject):
 
     @cached_property
     def is_version_independent(self) -> bool:
-        """Whether all nodes agree on the statement's validity, whatever their SQLite versions."""
+        """Whether every supported SQLite version agrees on whether the statement is valid."""
         return not (self.feature or self.statistics or isinstance(self.tree, tree.Unknown))
 
     @cached_property
     def paddable_lists(self) -> frozenset[int]:
-        """The number of the last parameter in each IN list that is safe to pad. See `in_lists`."""
+        """The IN lists that are safe to pad (see `in_lists`).
+
+        Each list is identified by the parameter number of its last placeholder.
+        """
         if self.placeholders.has_names or not isinstance(self.tree, tree.Query | tree.Write):
             return frozenset()
         if any(not each.alias and each.has(tree.In) for each in self.tree.walk(tree.ResultColumn)):
@@ -145,7 +148,10 @@ class Statement(SharedObject):
         return frozenset(numbers)
 
     def variant(self, text: str) -> Statement:
-        """Parse a rewritten form of this statement, caching it only if `recurs` is true."""
+        """Parse `text`, a rewritten form of this statement.
+
+        The result is cached only if this statement is likely to run again (`recurs`).
+        """
         return parse(text) if self.recurs else parse_once(text)
 
     def text_of(self, node: AstNode) -> str:
@@ -294,9 +300,10 @@ def _parse(sql: str, recurs: bool = True) -> Statement:
 
 @dataclass(eq=False)
 class _CachedText:
-    """A cache entry for one long SQL string.
+    """A cache entry that holds the parsed statement for one long SQL string.
 
-    Strings that differ only in comments share a statement, but each is evicted separately.
+    SQL strings that differ only in comments share a `Statement`. Each has its own entry, so that
+    they can be evicted separately.
     """
 
     statement: Statement
@@ -311,9 +318,10 @@ _huge_statements: WeakValueDictionary[str, Statement] = WeakValueDictionary()
 
 @sized_cache
 def _keep_alive(sql: str, statement: Statement) -> _CachedText:
-    """Cache a long statement.
+    """Keep a long statement in the cache, and return its cache entry.
 
-    `statement` is passed as an argument because `sized_cache` measures an entry by its arguments.
+    `sized_cache` computes an entry's size from the function's arguments, so `statement` must be one
+    of them.
     """
     return _CachedText(statement)
 

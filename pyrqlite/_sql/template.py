@@ -27,7 +27,10 @@ class Template(Protocol):
 
 
 def is_template(operation: object) -> bool:
-    """Return whether `operation` is a template string, by duck typing for Python before 3.14."""
+    """Return whether `operation` is a template string.
+
+    The check uses duck typing, because the `Template` class does not exist before Python 3.14.
+    """
     return hasattr(operation, "interpolations") and hasattr(operation, "strings")
 
 
@@ -107,10 +110,11 @@ def _fragments(template: Template) -> Iterator[tuple[str, str | None, list[objec
 
 @sized_cache
 def _first_misplaced(sql: str, inserted: tuple[tuple[int, str], ...]) -> int | None:
-    """Return the index of the first inserted fragment that is not a whole SQL token.
+    """Check that each fragment in `inserted` forms exactly one token of `sql`.
 
-    If every fragment is a whole token, return None. The exception is SQL that also has a
-    placeholder of its own, for which the result is `len(inserted)`.
+    Return the index of the first fragment that does not, such as one inside quotes. Return
+    `len(inserted)` if the fragments are valid but the template's literal text contains a
+    placeholder. Return None if there is no problem.
     """
     tokens = {token.start: token for token in significant(sql)}
     for index, (start, text) in enumerate(inserted):

@@ -69,7 +69,7 @@ _HINT = re.compile(r"(?<!up)date|time|now|julianday|unixepoch|random|insert_rowi
 
 
 def may_have_calls(sql: str) -> bool:
-    """Return False if a quick text search shows that `sql` calls no volatile functions."""
+    """Return whether `sql` may call a volatile function, based on a quick text search."""
     return _HINT.search(sql.lower()) is not None
 
 
@@ -140,7 +140,10 @@ def bare(argument: tree.Expression) -> tree.Expression:
 
 
 def meaning_of(value: Value) -> TimeArgument:
-    """Classify a date function argument. SQLite reads blobs as text and stops at the first NUL."""
+    """Return the special meaning that `value` has as a date function argument.
+
+    As in SQLite, a blob is read as text, and text ends at the first NUL.
+    """
     text = value.decode("latin-1") if isinstance(value, bytes) else value
     if not isinstance(text, str):
         return TimeArgument.OTHER
@@ -148,7 +151,11 @@ def meaning_of(value: Value) -> TimeArgument:
 
 
 def known_meaning(argument: tree.Expression, values: Sequence[Value] = ()) -> TimeArgument:
-    """Classify a literal or bound date function argument. Any other expression is OTHER."""
+    """Return the special meaning of a date function argument, such as NOW for 'now'.
+
+    Only literals, and parameters bound in `values`, can be classified. Return OTHER for any other
+    expression.
+    """
     match bare(argument):
         case tree.Literal(value):
             return meaning_of(value)
@@ -160,7 +167,11 @@ def known_meaning(argument: tree.Expression, values: Sequence[Value] = ()) -> Ti
 
 
 def is_computed(argument: tree.Expression) -> bool:
-    """Return whether an argument must be evaluated to know if it is a keyword such as 'now'."""
+    """Return whether a date function argument is a computed value that could be a keyword.
+
+    For example, `lower(x)` could evaluate to 'now'. The result is False for literals, parameters
+    and expressions that are known to start with a number.
+    """
     return not (
         isinstance(bare(argument), (tree.Literal, tree.Parameter))
         or known_meaning(argument) is not TimeArgument.OTHER
@@ -172,7 +183,10 @@ _NUMBER = re.compile(r"[-+0-9]|%[-+.0-9]*[dfHJY]")  # a sign, digit or numeric f
 
 
 def _begins_with_number(expression: tree.Expression) -> bool:
-    """Return whether an expression's value is always NULL or starts with a number, like a date."""
+    """Return whether every non-NULL value of the expression is known to start with a number.
+
+    Such a value may be a date, but cannot be a keyword such as 'now'.
+    """
     first = bare(expression)
     while isinstance(first, tree.Binary) and first.operator == "||":
         first = bare(first.left)
@@ -198,9 +212,10 @@ def _begins_with_number(expression: tree.Expression) -> bool:
 
 
 def _may_mean(argument: tree.Expression, *meanings: TimeArgument) -> bool:
-    """Return whether a date function argument may have one of `meanings`, such as 'now'.
+    """Return whether a date function argument could evaluate to a keyword such as 'now'.
 
-    Only the statement's literals and parameters are considered, not strings stored in tables.
+    `meanings` lists the kinds of keyword to look for. Strings stored in tables are assumed not to
+    be keywords.
     """
     if not is_computed(argument):
         return isinstance(bare(argument), tree.Parameter) or known_meaning(argument) in meanings

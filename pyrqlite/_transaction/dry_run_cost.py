@@ -38,17 +38,17 @@ class DryRunCost:
             self._first_writes.setdefault(table, cause)
 
     def add_values(self, values: Sequence[object]) -> None:
-        """Add the size of a write's strings and blobs to the cost, without waiting for a dry run.
+        """Add the size of a write's strings and blobs to the estimated cost.
 
-        After a write with a large blob, even the first dry run is expensive, so the workspace
-        should be allowed to fetch more rows right away.
+        This is done as soon as the write is made. A large blob makes even the first dry run
+        expensive, so the workspace should be allowed to fetch more rows right away.
         """
         for value in values:
             if type(value) is str or type(value) is bytes:
                 self.rows += len(value) // _BYTES_PER_UNIT
 
     def add(self, writes: Sequence[Write]) -> None:
-        """Count a dry run that is about to repeat these writes."""
+        """Add the cost of one dry run of `writes`, and warn if there have been too many dry runs."""
         self.rows += _REQUEST_COST + sum(_WRITE_COST + write.rowcount for write in writes)
         self.count += 1
         if self.count == _MAX_DRY_RUNS:

@@ -32,9 +32,10 @@ from pyrqlite._transport.sans_io import Flow
 
 
 class KeyCheck(NamedTuple):
-    """The foreign key check result for one table.
+    """The result of `PRAGMA foreign_key_check` for one table.
 
-    `time` and `seen_at` record when the dry run happened, as in `LoggedStatement`.
+    `time` is the logical time of the dry run that produced the result, and `seen_at` is its
+    monotonic time.
     """
 
     result: WireResult
@@ -43,7 +44,10 @@ class KeyCheck(NamedTuple):
 
 
 class KeyChecks:
-    """A transaction's current series of foreign key checks. Table names are case-folded."""
+    """Runs a transaction's consecutive foreign key checks and caches their results.
+
+    Table names are case-folded.
+    """
 
     def __init__(self) -> None:
         self._asked: list[str] = []

@@ -40,7 +40,7 @@ class ExpressionRules(TokenReader, ABC):
         """Parse a parenthesized query."""
 
     def expression(self, above: int = 0) -> tree.Expression:
-        """Parse an expression whose operators have a higher precedence than `above`."""
+        """Parse an expression, stopping at the first operator with precedence `above` or lower."""
         first = self.position
         left = self.span(first, self.operand())
         while (level := _PRECEDENCE.get(self.words[self.position], 0)) > above:
@@ -97,7 +97,10 @@ class ExpressionRules(TokenReader, ABC):
         return self._call() if self.peek(1) == "(" else self._reference()
 
     def _value(self) -> tree.Literal | tree.Parameter | None:
-        """Return the next token as a literal or parameter node, or None. Do not consume it."""
+        """Build a literal or parameter node from the next token, without consuming the token.
+
+        Return None for any other kind of token.
+        """
         kind, text, start = self.tokens[self.position]
         match kind:
             case TokenKind.PARAMETER:

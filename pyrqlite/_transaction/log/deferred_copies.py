@@ -34,7 +34,7 @@ class DeferredCopies:
         self._tables |= write.rw_sets.written - {SEQUENCES}
 
     def follow(self, plan: Plan) -> None:
-        """Inspect the next statement. If it may see the copied rows, stop deferring."""
+        """Stop deferring the copies if the statement that is about to run may read the copied rows."""
         match plan.statement.tree:
             case tree.AlterTable(old, "RENAME TO", new=tree.Name() as new):
                 if old.folded in self._tables:

@@ -20,7 +20,7 @@ from pyrqlite._plan.keys.max_key_changes import KeyChanges
 
 
 class GivenKeys(NamedTuple):
-    """The part of `OwnKeys` that a savepoint restores."""
+    """A copy of the `OwnKeys` state at a savepoint, which ROLLBACK TO restores."""
 
     largest: Mapping[str, int]
     unknown: frozenset[str]
@@ -28,7 +28,10 @@ class GivenKeys(NamedTuple):
 
 
 class OwnKeys:
-    """Lower bounds for each table's next key, by case-folded table name."""
+    """Tracks the keys that a transaction has used in each table, so that new keys can be larger.
+
+    Table names are case-folded.
+    """
 
     def __init__(self) -> None:
         # The maximum key that the transaction has written.
@@ -50,11 +53,14 @@ class OwnKeys:
         self._ever_unknown: set[str] = set()  # includes rolled-back writes
 
     def are_known(self, table: str) -> bool:
-        """Return whether `largest` covers every key that the transaction wrote to `table`."""
+        """Return whether the driver knows all the keys that the transaction wrote to `table`.
+
+        If it does, none of them exceeds `largest[table]`.
+        """
         return self._unknown.isdisjoint((table, WRITES_ALL))
 
     def were_known(self, table: str) -> bool:
-        """Return whether all keys written to `table` are known, including rolled-back writes."""
+        """Like `are_known`, but also consider the writes that ROLLBACK TO has undone."""
         return self._ever_unknown.isdisjoint((table, WRITES_ALL))
 
     def first_read_time(self, table: str, now: int) -> int:
@@ -65,7 +71,7 @@ class OwnKeys:
         return self._times.setdefault(table, now)
 
     def add_after_reserved(self, table: str) -> None:
-        """Record that a write asks the server to choose a key for `table` above all reserved keys."""
+        """Record that the server will choose a key for `table` that exceeds all reserved keys."""
         self.after_reserved.add(table)
 
     def add(self, changes: KeyChanges, write_set: frozenset[ConflictRange]) -> None:
@@ -97,7 +103,7 @@ class OwnKeys:
         self.last = {}
 
     def given(self) -> GivenKeys:
-        """Return a copy of the state that `rollback_to` restores, for a savepoint."""
+        """Capture the current state at a savepoint, so that `rollback_to` can restore it."""
         return GivenKeys({**self.largest}, frozenset(self._unknown), {**self.last})
 
     def rollback_to(self, given: GivenKeys) -> None:

@@ -69,7 +69,10 @@ END_UNDONE = ("ROLLBACK TO _pyrqlite_undone", "RELEASE _pyrqlite_undone")
 
 
 def repeated_rows(width: int, results: Sequence[WireResult]) -> ResultRows:
-    """Unpack the rows of a rerun query (`ReadPlan.repetition`) from the last of `results`."""
+    """Return the rows from rerunning a query with `ReadPlan.repetition`.
+
+    The rows are packed into the last item of `results`. `width` is the number of columns.
+    """
     return unpack_spooled(results[-1].check().values[0], [("", "")] * width, "surrogateescape")
 
 
@@ -233,7 +236,10 @@ class Write(LoggedStatement):
         return WRITES_ALL not in self.rw_sets.written
 
     def check(self, results: Sequence[WireResult], *, is_possibly_stale: bool = False) -> None:
-        """Raise an error if the write failed or returned a different result in a dry run."""
+        """Check this write's results from a dry run.
+
+        Raise an error if the write failed, or if its result differs from the original result.
+        """
         for result in results:
             if result.error is not None:
                 raise self.failure(result.error)
@@ -269,7 +275,7 @@ class Write(LoggedStatement):
 
 
 class LoggedSavepoint(NamedTuple):
-    """A savepoint statement, which determines the writes that later statements see."""
+    """A log entry for SAVEPOINT, RELEASE or ROLLBACK TO."""
 
     verb: Literal["SAVEPOINT", "RELEASE", "ROLLBACK TO"]
     name: str

@@ -143,7 +143,7 @@ class ReadSet:
         return self._indexed
 
     def observed_among(self, conflict_ranges: frozenset[ConflictRange]) -> frozenset[ConflictRange]:
-        """Return the subset of `conflict_ranges` that observed results depend on."""
+        """Return the ranges in `conflict_ranges` that a result seen by the application depends on."""
         return conflict_ranges & self._observed
 
     def has_observed(self, conflict_range: ConflictRange) -> bool:
@@ -151,7 +151,7 @@ class ReadSet:
         return conflict_range in self._observed
 
     def entries(self, dependency: Dependency) -> list[LoggedStatement]:
-        """Return the entries whose dependency level is at least `dependency`."""
+        """Return the entries that the transaction depends on at level `dependency` or above."""
         return [
             entry for entry, each in self._index().get(WRITES_ALL, {}).items() if each >= dependency
         ]
@@ -180,9 +180,9 @@ class ReadSet:
         conflict_ranges: Collection[ConflictRange],
         dependency: Dependency,
     ) -> None:
-        """Add conflict ranges for an entry without changing the read set's `time`.
+        """Add an entry's conflict ranges to the read set, leaving `self.time` unchanged.
 
-        The entry must be valid at that time or already be marked as possibly stale.
+        The entry must be valid at `self.time` or already be marked as possibly stale.
         """
         self._additions += 1
         self._unindexed.append((entry, conflict_ranges, dependency))
@@ -208,7 +208,10 @@ class ReadSet:
         ]
 
     def merge(self, entry: LoggedStatement) -> None:
-        """Replace all entries with `entry`, which inherits their ranges and staleness."""
+        """Replace all entries with the single entry `entry`.
+
+        It takes over all their conflict ranges, and is possibly stale if any of them was.
+        """
         entry.time, alone = self.time or 0, {entry: OBSERVED}
         self.to_revalidate = ({}, {}, {entry: None}) if self.to_revalidate else ()
         self._indexed = {conflict_range: {**alone} for conflict_range in self._index()}
@@ -227,7 +230,11 @@ class ReadSet:
         return dict.fromkeys(conflict_ranges, self.time or 0)
 
     def _with_whole_tables(self, conflict_ranges: set[ConflictRange]) -> set[ConflictRange]:
-        """Substitute a whole-table range for each table that has too many predicate ranges."""
+        """Return `conflict_ranges` in a shorter, coarser form.
+
+        If the rows fetched from a table span too many ranges, those ranges are replaced by a single
+        range for the whole table.
+        """
         of_tables: dict[str, set[ConflictRange]] = {}
         for entry in self.entries(Dependency.OBSERVED):
             if type(entry) is LoggedPredicate:
@@ -259,7 +266,10 @@ class ReadSet:
         self.to_revalidate[dependency][entry] = None
 
     def mark_all_possibly_stale(self, *, only_repeatable: bool = False) -> None:
-        """Mark all entries, or only the repeatable entries, as possibly stale."""
+        """Mark all entries as possibly stale.
+
+        With `only_repeatable`, skip the entries whose results are not deterministic.
+        """
         for entry, dependency in self._index().get(WRITES_ALL, {}).items():
             if entry.is_repeatable or not only_repeatable:
                 self._mark_possibly_stale(entry, dependency)
@@ -275,10 +285,10 @@ class ReadSet:
             self.to_revalidate = ()
 
     def mark_constraints_revalidated(self, time: int) -> None:
-        """Record that the buffered writes still succeed, as shown by a dry run at `time`.
+        """Mark CONSTRAINT entries as revalidated after a successful dry run of the buffered writes.
 
-        This revalidates the CONSTRAINT entries that the dry run covered. `time` must be the time of
-        the last `advance`.
+        Only the entries that the dry run covered are marked. `time` is the logical time of the dry
+        run, and must be the time passed to the last `advance` call.
         """
         _, constraints, observed = self.to_revalidate or ((), (), ())
         entries = (entry for entry in constraints if entry.follows_writes and not entry.is_local)

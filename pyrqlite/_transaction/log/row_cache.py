@@ -78,7 +78,7 @@ class RowCache:
             self._bytes -= size
 
     def get(self, predicate: Predicate) -> CachedRows | None:
-        """Return the rows that match a predicate; None if no cached read has them."""
+        """Return the cached rows that match `predicate`, or None on a cache miss."""
         while self._reads:
             self._index(*self._reads.popleft())
         self._known_bytes += self._bytes
@@ -86,10 +86,10 @@ class RowCache:
         return self._known.get(predicate)
 
     def with_siblings(self, predicates: Sequence[Predicate]) -> Sequence[Predicate]:
-        """Extend `predicates` with the keys of other rows from the same query results.
+        """Return `predicates` plus predicates for the other rows that were read by the same queries.
 
         An application that updates one row of a result often updates all of its rows, so the driver
-        prefetches for the whole result at once. Each group of keys is added only once.
+        prefetches for the whole result at once. Each result's rows are added only once.
         """
         if not self._siblings:
             return predicates
