@@ -26,7 +26,10 @@ class PendingSchema(NamedTuple):
     added_names: frozenset[str] = frozenset()
 
     def after(self, ddl: Statement, result: Schema | None) -> PendingSchema:
-        """Return the state after `ddl`. `result` is the resulting schema, if it is known."""
+        """Return a new PendingSchema that includes the effect of the statement `ddl`.
+
+        `result` is the schema after that statement, or None if it is not known.
+        """
         base = self if self.current is None else PendingSchema(earlier=self.current)
         if base.earlier is None or not only_adds(ddl):
             return PendingSchema(result)

@@ -148,7 +148,7 @@ class Transaction:
 
     @cached_property
     def reflection(self) -> ReflectionCache:
-        """The reflection cache for this transaction's uncommitted DDL."""
+        """The cache that answers schema queries after this transaction has run DDL."""
         return ReflectionCache()
 
     @cached_property
@@ -188,7 +188,10 @@ class Transaction:
         return not (self.read_policy.is_explicit or log.writes or log.savepoints or self.error)
 
     def become_block(self) -> None:
-        """Hand this transaction to a `transaction()` block. The commit still validates the earlier reads."""
+        """Turn this implicit transaction into the transaction of a `transaction()` block.
+
+        Reads made before the block are still validated at commit.
+        """
         self.read_policy.is_explicit = self._is_block = True
 
     def postpone(self) -> None:
@@ -200,7 +203,7 @@ class Transaction:
             self.read_policy.is_explicit = False
 
     def resume(self, *, writes: bool) -> Transaction | None:
-        """Start or discard a postponed transaction, depending on whether the statement writes.
+        """Start a postponed transaction if the next statement writes, and discard it otherwise.
 
         Return the transaction, or None if it was discarded.
         """
@@ -340,7 +343,10 @@ class Transaction:
             workspace.close()
 
     def restart_first_statement(self) -> None:
-        """Discard the first statement before its result is returned. Keep locks and savepoints."""
+        """Reset the log and workspace so that the transaction's first statement can be rerun.
+
+        Locks and savepoints are kept. The application must not have seen the statement's result.
+        """
         self._end_snapshot()
         self._close_workspace()
         replica: TransactionReplica | None = self._session.database.replica  # type: ignore[assignment]
@@ -350,7 +356,7 @@ class Transaction:
         self.pending_schema = PendingSchema()
 
     def abort(self, error: Exception) -> Flow[None]:
-        """Fail the transaction and release its locks without waiting for the rollback."""
+        """Mark the transaction as failed, and release its locks now rather than at rollback."""
         self.fail(error)
         yield from self.lock.release()
 
@@ -379,7 +385,7 @@ class Transaction:
     # Client-side tables
 
     def join(self, sandbox: Participant) -> None:
-        """Enlist the connection's sandbox in this transaction."""
+        """Make the connection's local database commit and roll back with this transaction."""
         self.check_usable()
         self.joined, self.read_policy.is_explicit = sandbox, True  # a commit is now required
         sandbox.join(len(self.log.savepoints))
@@ -474,7 +480,10 @@ class Transaction:
 
     @contextmanager
     def validating_reads(self) -> Iterator[None]:
-        """Validate the block's reads even at READ COMMITTED, because a write will store the rows."""
+        """Make the commit validate the queries run in this `with` block, even at READ COMMITTED.
+
+        A split write needs this, because it stores the rows that its query returned.
+        """
         before, self.is_splitting = self.is_splitting, True
         try:
             yield

@@ -146,7 +146,10 @@ def host_line(node: Node) -> str:
 
 
 def _header_lines(headers: Mapping[str, str]) -> tuple[bytes, ...]:
-    """Serialize the headers that follow Content-Length, with and without credentials."""
+    """Serialize the headers that follow Content-Length in a request.
+
+    Return two versions: the first includes the Authorization header, and the second omits it.
+    """
     lines = {name: f"{name}: {value}\r\n" for name, value in headers.items()}
     both = (lines, {**lines, "Authorization": ""})
     return tuple(f"\r\n{''.join(each.values())}\r\n".encode("latin-1") for each in both)
@@ -168,7 +171,10 @@ def _ssl_context(
 
 
 def reason(error: BaseException, awaited: str = "response", seconds: float | None = None) -> str:
-    """Describe a network error for the user. `awaited` names what timed out, if anything."""
+    """Describe a network error for the user.
+
+    For a timeout, `awaited` and `seconds` fill in a message such as "no response within 5 s".
+    """
     import ssl
 
     error = innermost(error)
@@ -208,7 +214,10 @@ def keep_alive(sock: socket.socket) -> None:
 
 
 def is_timeout(error: BaseException) -> bool:
-    """Return whether this is a Python-level timeout. Kernel timeouts have an errno."""
+    """Return whether `error` is a timeout raised by Python rather than by the kernel.
+
+    Both are TimeoutError, but only the kernel's has an errno.
+    """
     return isinstance(error, TimeoutError) and error.errno is None
 
 

@@ -88,7 +88,10 @@ class _NodeConnection:
             self._poll.register(self.sock, select.POLLIN)
 
     def close(self) -> None:
-        """Close the socket directly, because finalizers do not run during interpreter shutdown."""
+        """Close the socket.
+
+        This does not call the finalizer, which would do nothing during interpreter shutdown.
+        """
         self._finalizer.detach()
         close_if_own(self.sock, self._identity)
 
@@ -284,7 +287,10 @@ class BlockingTransport:
         return False
 
     def has_responded_within(self, seconds: float) -> bool:
-        """Return whether a node ran SQL in the last `seconds` and a socket is still open."""
+        """Return whether a node has answered a SQL request in the last `seconds` seconds.
+
+        Return False if the pool has no usable idle connection.
+        """
         return _monotonic.now() - self._responded_at < seconds and self.has_idle_socket
 
     def _close_idle(self) -> None:

@@ -44,7 +44,10 @@ class EmbeddedHandler(Protocol):
         upload: Any,
         is_gone: Callable[[], bool] | None,
     ) -> tuple[int, Mapping[str, str], Generator[bytes, None, None]]:
-        """Return the status, headers and body of the response. `upload` is read after `body`."""
+        """Handle one request, and return the response's status, headers and body.
+
+        The request body consists of `body`, followed by the contents of `upload` if there is one.
+        """
 
     def close(self) -> None:
         """Close the database."""
@@ -155,7 +158,10 @@ class EmbeddedTransport:
             self._replace(server)
 
     def _replace(self, server: _OtherProcess | None) -> _ThisProcess | _OtherProcess:
-        """Open the database file, or connect to the process that now owns it."""
+        """Reconnect to the database, unless another thread has already replaced `server`.
+
+        This process either opens the database file or connects to the process that now owns it.
+        """
         with self._lock:
             if self._is_closed:  # reopening would leak the file
                 raise OperationalError("the database was closed during a request")

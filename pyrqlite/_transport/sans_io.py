@@ -325,9 +325,10 @@ class Interrupted(BaseException):
 
 
 def interrupt(flow: Flow[Any], io_operation: object, cause: BaseException) -> None:
-    """Abort a flow during `io_operation`, for example after a cancellation or KeyboardInterrupt.
+    """Abort a flow that is waiting for `io_operation`, by throwing Interrupted into it.
 
-    If the request had not been sent, the transport sets `cause.__cause__` to a NotSent.
+    `cause` is the original exception, such as CancelledError or KeyboardInterrupt. A request is
+    assumed to have been sent unless the transport has set `cause.__cause__` to a NotSent.
     """
     sent = isinstance(io_operation, Send) and not isinstance(cause.__cause__, NotSent)
     try:

@@ -23,7 +23,7 @@ class _Condition(threading.Condition):
 
 
 class Wakeup(Future[T]):
-    """A future for `Sleep`. Waiters cannot cancel it."""
+    """A future that ends a `Sleep` early when it completes. It cannot be cancelled."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -48,7 +48,7 @@ _LISTING_SECONDS = 1.0
 
 
 def nodes(session: EngineSession, wait: float, timeout: float | None) -> Flow[list[NodeInfo]]:
-    """Return all nodes, allowing each `wait` seconds to respond to the reachability check."""
+    """Return all cluster members. The server waits up to `wait` seconds to reach each member."""
     response = yield from _get(
         session, None, "/nodes", {**LISTING, "timeout": duration(wait)}, timeout
     )
@@ -148,7 +148,10 @@ def _step_down_refused(error: OutcomeUnknownError, to: str | None) -> Exception:
 
 
 def with_origin(error: OperationalError, clearer: E) -> E:
-    """Copy the HTTP status, body and node from `error` to `clearer`, and return `clearer`."""
+    """Copy the HTTP status, body and node from `error` to the exception that replaces it.
+
+    Return that exception, `clearer`.
+    """
     for name in ("http_status", "body", "node"):
         setattr(clearer, name, getattr(error, name))
     return clearer

@@ -32,7 +32,10 @@ class Block:
         self.is_orphaned = False
 
     def join(self) -> None:
-        """Admit the current task, and the tasks that it creates from now on."""
+        """Allow the current task to use the connection while this block is open.
+
+        Tasks that it creates from now on inherit this permission.
+        """
         _joined.set((*(block for block in _joined.get() if block.opener is not None), self))
 
     def admits_current_task(self) -> bool:
@@ -48,7 +51,7 @@ class OpenBlocks(list[Block]):
     """A connection's open blocks, outermost first."""
 
     def admit_current_task(self) -> bool:
-        """Return whether every block admits the current task."""
+        """Return whether all open blocks allow the current task to use the connection."""
         return all(block.admits_current_task() for block in self)
 
     def check(self) -> None:

@@ -35,7 +35,10 @@ class UsedSchema:
         self.versions: set[int] = set()
 
     def use(self, names: Set[str], base: Schema | None) -> None:
-        """Record the objects used by a statement that was planned against `base`."""
+        """Record that a statement uses the schema objects in `names`.
+
+        `base` is the schema that the statement was planned against.
+        """
         self.names |= names
         if base is not self.latest:
             self._compare(names, base)

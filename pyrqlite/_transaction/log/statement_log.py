@@ -134,7 +134,7 @@ class ReplicaReads(Protocol):
         """Try to prove locally that a read-only transaction's reads are valid in one snapshot."""
 
     def stop_revalidating(self) -> None:
-        """Stop validating earlier reads on the replica, and leave validation to the leader."""
+        """Stop rerunning earlier reads on the replica. From now on, the leader validates them."""
 
 
 class TransactionReplica(Replica, Protocol):
@@ -145,7 +145,7 @@ class TransactionReplica(Replica, Protocol):
 
 
 class StatementLog:
-    """A transaction's statements, plus the summaries used to validate them without a rerun."""
+    """The statements that a transaction has run, together with its read set and write set."""
 
     def __init__(self, isolation: Isolation, replica_reads: ReplicaReads | None = None) -> None:
         self.is_serializable = isolation is _SERIALIZABLE
@@ -198,7 +198,7 @@ class StatementLog:
 
     @property
     def is_empty(self) -> bool:
-        """Whether there is nothing to apply, to validate or to roll back to."""
+        """Whether the log has no writes to apply, no reads to validate and no savepoints."""
         return not (self.has_used_data or self.savepoints)
 
     @property
@@ -232,7 +232,10 @@ class StatementLog:
         self.has_read_follower = True
 
     def keep_all(self) -> None:
-        """Disable compaction, because a workspace now holds an index into `entries`."""
+        """Keep all log entries from now on, instead of compacting a long log.
+
+        A workspace tracks its position as an index into `entries`, so no entry may be removed.
+        """
         self._keeps_all = True
 
     # Entries
@@ -249,11 +252,17 @@ class StatementLog:
             self._compact()
 
     def mark_deferred_read(self) -> None:
-        """Record that the replica served a query that `ReplicaReads.flush` will log later."""
+        """Record that a query ran on the replica but has not been logged yet.
+
+        `ReplicaReads.flush` adds the query to the log later.
+        """
         self._has_results = self.has_used_data = self.has_read_follower = True
 
     def merge_reads(self, conflict_ranges: frozenset[ConflictRange], times: Iterable[int]) -> None:
-        """Record reads of `conflict_ranges` at each of `times`, then compact the log."""
+        """Add `conflict_ranges` to the read set, and discard the individual log entries.
+
+        `times` holds the logical times at which the ranges were read.
+        """
         for time in times:
             self.read_set.add(
                 LoggedStatement("", EMPTY_RW_SETS, time=time), conflict_ranges, OBSERVED
@@ -313,13 +322,19 @@ class StatementLog:
             self._write_set[ConflictRange.unspecified_rows(rw_sets.inserted)] = None
 
     def forget_reads(self, start: int) -> None:
-        """Void the reads in `entries[start:]`. The application must not have seen them."""
+        """Mark the reads in `entries[start:]` as void, so that they are not validated.
+
+        This is safe only if their results have not been returned to the application.
+        """
         for entry in self.entries[start:]:
             assert type(entry) is LoggedStatement
             entry.is_void = True
 
     def assume(self, entry: LoggedStatement, conflict_ranges: Collection[ConflictRange]) -> None:
-        """Record that a write's success at `entry.time` depends on `conflict_ranges`."""
+        """Record that a write is certain to succeed only while `conflict_ranges` are unchanged.
+
+        The ranges are added to the read set as of `entry.time`.
+        """
         self.read_set.add(entry, conflict_ranges, CONSTRAINT)
 
     def cache_read(
@@ -353,13 +368,16 @@ class StatementLog:
             self.provisional = provisional_columns(plan, self.provisional)
 
     def shows_volatile(self, rw_sets: ReadWriteSets) -> bool:
-        """Return whether a statement may read nondeterministic values from earlier writes."""
+        """Return whether a statement may read nondeterministic values stored by a buffered write.
+
+        An example is a value from `random()`, which changes each time the write runs.
+        """
         if WRITES_ALL in self._volatile_tables or not rw_sets.has_known_tables:
             return bool(self._volatile_tables)
         return not self._volatile_tables.isdisjoint(rw_sets.tables)
 
     def returns_volatile(self, write: Write) -> bool:
-        """Return whether a new write's RETURNING rows may differ between runs."""
+        """Return whether a write may produce different RETURNING rows each time it runs."""
         if write.steady_table is not None:
             return not self._volatile_tables.isdisjoint((WRITES_ALL, write.steady_table))
         return write.is_volatile or self.shows_volatile(write.rw_sets)
@@ -409,7 +427,7 @@ class StatementLog:
 
     @property
     def dry_run_statements(self) -> list[WireStatement]:
-        """The statements of all writes, for a dry run."""
+        """The SQL statements that replay the buffered writes in a dry run."""
         return [
             wire_statement for write in self.writes for wire_statement in write.dry_run_statements
         ]
@@ -510,10 +528,10 @@ class StatementLog:
                 yield ConflictRange.sequence(name)
 
     def add_keys(self, entry: LoggedStatement, keys: Sequence[Row]) -> None:
-        """Add the keys matched by a rerun query to the read set.
+        """Extend the read set with the keys of the rows that a query matched when it was rerun.
 
-        Raises SerializationError if the query bypassed the buffered writes but now matches rows
-        that they change.
+        Raises SerializationError if the query originally ran without the buffered writes, and now
+        matches rows that those writes change.
         """
         new = self.read_set.lacking(entry, entry.rw_sets.with_keys(keys))
         if entry.skips_writes and not (
@@ -524,9 +542,9 @@ class StatementLog:
             self.read_set.add(entry, new, OBSERVED)
 
     def asserted(self) -> dict[ConflictRange, int]:
-        """Map each conflict range that the commit must check to the highest version it may have.
+        """Return the conflict ranges that the commit must check, each with a maximum version.
 
-        The schema's conflict range is included.
+        The check fails if a range has a newer version. The schema's conflict range is included.
         """
         # Coarse ranges can cause false conflicts, which compacted reads cannot be rerun to resolve.
         conflict_ranges = self.read_set.asserted(is_exact=self.compacted is not None)

@@ -119,7 +119,10 @@ def _reads_sequences(plan: Plan) -> bool:
 
 
 def refuse_sequence_read(log: StatementLog, read: Plan) -> None:
-    """Raise NotSupportedError if a statement would see a key reservation in sqlite_sequence."""
+    """Raise NotSupportedError if a statement reads sqlite_sequence after keys were reserved.
+
+    For an AUTOINCREMENT table, the value that it read would include the reserved keys.
+    """
     taken, schema = log.keys.taken, read.schema
     if not taken or schema is None or not _reads_sequences(read):
         return
@@ -203,9 +206,10 @@ def _may_drop_table(ddl: Statement) -> bool:
 def _key_of_sqlite(
     session: Session, transaction: Transaction, schema: Schema, table: Table, count: int
 ) -> Flow[int | None]:
-    """Return SQLite's next key, or a reserved key if other clients use reservations.
+    """Return the key that SQLite would assign to the next row inserted into `table`.
 
-    Returns None if the choice must be left to SQLite.
+    If other clients reserve keys for this table, reserve `count` keys and return the first instead.
+    Return None if the INSERT must run without a key, so that SQLite generates one.
     """
     log, name = transaction.log, fold(table.name)
     own = log.keys

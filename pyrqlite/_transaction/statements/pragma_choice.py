@@ -65,8 +65,8 @@ def needs_keys_off(
 ) -> Flow[bool]:
     """Return whether the server must turn foreign keys off for these writes.
 
-    `sqlite3` has foreign keys off by default, so its dumps and the applications written for it do
-    not issue a PRAGMA first.
+    This can be necessary even without `PRAGMA foreign_keys = OFF`. `sqlite3` has foreign keys off
+    by default, so its dumps and the applications written for it often omit that PRAGMA.
     """
     wanted = session.state.foreign_keys
     if wanted is False:

@@ -128,9 +128,10 @@ class Committer:
         return validate(self._session, self._log, self._workspace, entries, replays=replays)
 
     def _entries_to_recheck(self) -> list[LoggedStatement]:
-        """Return the entries to rerun even though their versions are unchanged.
+        """Return the log entries to rerun before the commit, even if no version has changed.
 
-        This detects writes by other drivers, which would otherwise be lost updates.
+        Other drivers write without updating versions. Rerunning the entries detects their changes,
+        which the commit could otherwise overwrite.
         """
         log, read_set = self._log, self._log.read_set
         recently = _monotonic.now() - _MAX_UNCHECKED_SECONDS
@@ -159,7 +160,10 @@ class Committer:
         return entries
 
     def _asserted(self, has_waited: bool) -> Flow[dict[ConflictRange, int]]:
-        """Revalidate possibly stale entries, and return the versions that the commit must assert."""
+        """Revalidate the transaction's results if necessary, and return the versions to assert.
+
+        The result maps each conflict range to the newest version that the commit will accept.
+        """
         log = self._log
         needs_recheck = has_waited or not self.conflicts
         entries, replays = self._entries_to_recheck() if needs_recheck else [], needs_replay(log)
@@ -238,9 +242,10 @@ class Committer:
         return expected_definitions(self._log.schema.latest, names)
 
     def _form(self) -> WriteForm:
-        """Describe how to build the commit request.
+        """Return the settings for building the commit request.
 
-        A lock holder skips group commit, because other transactions may be waiting.
+        A transaction that holds a lock does not join a group commit, because other transactions may
+        be waiting for the lock.
         """
         log, schema = self._log, self._session.database.schema_cache.schema
         joins = not (self._lock.tickets or log.checks_keys) and may_join(schema, log.write_set)
@@ -296,14 +301,17 @@ class Committer:
 
 
 def _competing_locks(conflict_ranges: frozenset[ConflictRange]) -> frozenset[str]:
-    """Return the lock names that other writers to `conflict_ranges` would acquire."""
+    """Return the names of the locks that other transactions take to write `conflict_ranges`."""
     # A row lock holds a shared lock on its bucket. Shared table locks from claims are ignored, as
     # they do not justify locking the whole table.
     return conflict_ranges | lock_tickets.shared(filter(is_bucket, conflict_ranges))
 
 
 def _may_meet_new_keys(log: StatementLog) -> bool:
-    """Return whether a foreign key added since a write was planned could affect that write."""
+    """Return whether the buffered writes could be subject to a newly added foreign key.
+
+    This is possible if foreign keys are enforced and a write was planned against another schema.
+    """
     latest = log.schema.latest
     if latest is None or not latest.enforces_foreign_keys:
         return False

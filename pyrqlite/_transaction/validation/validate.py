@@ -60,7 +60,7 @@ def contention_error() -> SerializationError:
 def has_possibly_stale(
     log: StatementLog, workspace: Workspace | None, dependency: Dependency
 ) -> bool:
-    """Return whether a result is known to need validation."""
+    """Return whether a concurrent change has been detected that may affect earlier results."""
     return (
         log.read_set.has_possibly_stale(dependency)
         or log.schema.has_changed
@@ -79,8 +79,9 @@ def validate(
 ) -> Flow[int]:
     """Rerun `entries` and all possibly stale entries until they form a consistent snapshot.
 
-    With `replays`, the whole log is replayed in order in one dry run. Returns the logical time of
-    the last rerun. Raises SerializationError if a result or a schema object in use has changed.
+    If `replays` is true, the whole log is replayed in order in one dry run. Returns the logical
+    time of the last rerun. Raises SerializationError if a result has changed, or if a schema object
+    that the transaction uses has changed.
     """
     read_set = log.read_set
     due = [*entries, *read_set.possibly_stale(dependency)]
@@ -268,7 +269,10 @@ def _arrange(
 
 
 def _add(request: SqlRequest, entry: LoggedStatement | LoggedSavepoint, spools: bool) -> slice:
-    """Add an entry's statements to a request. With `spools`, large results go to a file."""
+    """Append a log entry's statements to `request`, and return the slice that they occupy.
+
+    If `spools` is true, a large result may be written to a temporary file.
+    """
     if isinstance(entry, LoggedSavepoint):
         return request.extend([entry.sql])
     if isinstance(entry, Write):

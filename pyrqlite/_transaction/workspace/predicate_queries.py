@@ -148,7 +148,10 @@ def _by_statement(predicates: Iterable[Predicate]) -> list[list[Sequence[Predica
 
 
 def _for_each(queries: Iterable[str], predicates: Sequence[Predicate]) -> WireStatement:
-    """Build a SELECT that returns one row per predicate and one column per query."""
+    """Build a SELECT that runs each of `queries` with the values of each predicate.
+
+    Its result has one row per predicate and one column per query.
+    """
     width = len(predicates[0].values)
     bound = bind_stored([value for predicate in predicates for value in predicate.values])
     marks = ["?"] * len(bound.values)
@@ -307,7 +310,11 @@ def _parts(text: str) -> Iterator[str]:
 
 
 def _text(predicate: Predicate, result: WireResult, text: Value) -> str:
-    """Check and return a predicate's packed rows. `text` is None if no row matched."""
+    """Return the string of packed rows that was fetched for `predicate`.
+
+    A `text` of None means that no row matched, and gives an empty string. Raises NeedsServer if the
+    fetch failed, exceeded its limits or contained invalid UTF-8.
+    """
     if result.error is not None:
         raise NeedsServer(f"the rows of {predicate.table} cannot be fetched: {result.error}")
     if text is None:

@@ -84,7 +84,11 @@ class KeptRows:
         self.file: ScratchFile | None = None  # created at the first spill
 
     def keep(self, rows: Sequence[Row], size: int) -> Sequence[Row]:
-        """Return `rows`, or a file-backed view if they were spilled. `size` is in bytes."""
+        """Store `rows`, and return a sequence from which to read them back.
+
+        `size` is their size in bytes. Wide rows go to a temporary file once the memory limit is
+        reached.
+        """
         if size <= _WIDE_ROW * len(rows):
             return rows
         self._wide_bytes += size
@@ -182,7 +186,10 @@ class FetchedPredicates:
         return self._log.has_read_follower and not self._avoids_follower
 
     def leave_follower(self) -> list[LoggedPredicate]:
-        """Fetch only from the leader from now on, and return all predicates for revalidation."""
+        """Stop fetching from followers, and discard cached rows that may be out of date.
+
+        Return all fetched predicates, so that the caller can revalidate them.
+        """
         self._avoids_follower = True
         self.table_cache.clear()
         if self._log.has_read_follower:
@@ -253,9 +260,9 @@ class FetchedPredicates:
         return True
 
     def take_if_empty(self, predicate: Predicate) -> bool:
-        """Return whether a unique key is known to match no row.
+        """Return whether `predicate` is a unique key lookup that is known to match no row.
 
-        If so, its predicate is marked as loaded.
+        If so, the predicate is also marked as loaded into the sandbox.
         """
         if predicate in self._refused or not self.is_available(predicate):
             return False
@@ -335,7 +342,11 @@ class FetchedPredicates:
         return time, found
 
     def _predicates_to_fetch(self, missing: Sequence[Predicate]) -> Sequence[Predicate]:
-        """Return `missing` plus siblings, without duplicates or already fetched predicates."""
+        """Return the predicates to fetch for `missing`, skipping any that are already fetched.
+
+        The keys of other rows from the same query results are added, because an application that
+        updates one row of a result often updates the rest.
+        """
         if len(missing) > _MAX_PREDICATES:
             raise NeedsServer("it uses too many rows")
         predicates, entries = self._log.row_cache.with_siblings(missing), self.entries
@@ -357,7 +368,11 @@ class FetchedPredicates:
     def refetch(
         self, entries: Sequence[LoggedPredicate]
     ) -> tuple[list[PredicateBatch], list[WireStatement]]:
-        """Return the batches of predicates and the statements that fetch them again, for `find_changes`."""
+        """Build the statements that fetch the rows of `entries` again.
+
+        Return the batches of predicates, and one statement per batch. `find_changes` examines the
+        results.
+        """
         predicates = [*dict.fromkeys([entry.predicate for entry in entries])]
         return fetch_queries(
             self._layouts, predicates, FOR_VALIDATION, self._session.database.capabilities
@@ -402,9 +417,10 @@ class FetchedPredicates:
 
 
 def _known_from(predicate: Predicate, rows: Sequence[Row]) -> Predicate:
-    """Return the broadest predicate whose rows are all in `rows`.
+    """Return the broadest predicate for which `rows` is a complete result.
 
-    If a fetch of the first N rows of a set returned fewer than N, it returned the whole set.
+    This is usually `predicate` itself. But if `predicate` asks for the first N matching rows and
+    fewer than N came back, `rows` also answers the same predicate without the limit.
     """
     if type(predicate) is Prefix and predicate.whole and len(rows) < predicate.length:
         return predicate.whole

@@ -64,7 +64,10 @@ class Dependencies:
         return table in schema.references or self._log.changes_schema
 
     def add_loaded(self, entry: LoggedPredicate) -> None:
-        """Record that a predicate is loaded, so the next result from its table may depend on it."""
+        """Record that a predicate's rows were loaded into the sandbox.
+
+        The next result that reads the same table may depend on those rows.
+        """
         if not entry.is_observed:
             self._unshown[entry.predicate.table][entry] = None
 
@@ -119,10 +122,10 @@ class Dependencies:
         return reachable(tables, lambda table: self._sources.get(table, ()))
 
     def _existence(self, entry: LoggedStatement, attempt: SandboxRun) -> set[ConflictRange] | None:
-        """Return the conflict ranges for a write whose result shows only that its rows exist.
+        """Return the conflict ranges to validate if a write reveals only that its rows exist.
 
-        The ranges change when a row is deleted or its key changes, so concurrent increments do not
-        conflict. Returns None for any other write.
+        These ranges change only when a row is deleted or its key changes, so concurrent increments
+        do not conflict. Return None if the write may reveal more.
         """
         if attempt.plan.shows is not _EXISTENCE or attempt.error or entry.is_undone:
             return None

@@ -127,14 +127,20 @@ class TableCache:
         self.invalidations = 0
 
     def should_count(self, fetched: int) -> bool:
-        """Return whether to call `count_fetch`, given the number of predicates fetched so far."""
+        """Return whether to start counting fetches in order to decide which tables to cache.
+
+        `fetched` is the number of predicates that the transaction has fetched so far.
+        """
         return fetched >= _PREDICATES_BEFORE_CACHE and self._is_allowed and not self.uses_replica
 
     def _threshold(self, table: str) -> int:
         return _FETCHES_BEFORE_COPY << self._wasted[table]
 
     def count_fetch(self, predicates: Iterable[Predicate]) -> dict[str, FetchLimits]:
-        """Count a request for these predicates. Return the tables to copy now, each with its limits."""
+        """Count one fetch for each table in which `predicates` look up a unique key.
+
+        Return the tables that are now worth caching, each mapped to its fetch limits.
+        """
         self.is_active = True
         due, counted = {}, set()
         for table, columns, _, _, _ in predicates:
@@ -190,13 +196,16 @@ class TableCache:
         self.drop(tables, is_wasted=True)
 
     def follow_lock(self, ticket: object) -> None:
-        """Drop the copies made before the transaction's latest lock."""
+        """Clear the cache if the transaction has acquired another lock since the last call.
+
+        `ticket` identifies the latest lock.
+        """
         if ticket is not self._last_lock:
             self._last_lock = ticket
             self.clear()
 
     def add_unconfirmed(self, entry: LoggedPredicate) -> None:
-        """Record that a predicate's rows came from a copy."""
+        """Record that a predicate's rows came from a cached table and have not been validated."""
         self.unconfirmed.setdefault(entry.predicate.table, []).append(entry)
 
     def leave_copies(self, tables: Sequence[str]) -> list[LoggedPredicate]:

@@ -236,7 +236,10 @@ class Workspace:
         return self._dependencies.observed_tables(entry, attempt)
 
     def accept(self, entry: LoggedStatement, attempt: SandboxRun | None = None) -> None:
-        """Confirm that the statement that just ran was logged, and record its dependencies."""
+        """Tell the workspace that the statement it just ran has been logged as `entry`.
+
+        If `attempt` is given, its result and dependencies are recorded for validation.
+        """
         if attempt is not None:
             observed = attempt.visible_result()  # rows may be large, so keep only their digest
             entry.observed = Digest.of(observed, entry.is_ordered) if attempt.rows else observed
@@ -271,7 +274,11 @@ class Workspace:
         return self._with_sandbox(lambda sandbox: sandbox.whole_tables)
 
     def is_intact(self, table: str) -> bool:
-        """Return whether a table exists on the server and all its writes ran in the sandbox."""
+        """Return whether the sandbox can reproduce the transaction's changes to an existing table.
+
+        This is false if the transaction changed the table with DDL, or with a write that did not
+        run in the sandbox.
+        """
         for entry in self._log.entries[self._examined :]:
             if isinstance(entry, Write) and (entry.changes_schema or not entry.is_local):
                 ddl = entry.definition
@@ -280,7 +287,10 @@ class Workspace:
         return table in self.schema.tables and table not in self._disturbed
 
     def _with_sandbox(self, action: Callable[[TransactionSandbox], T]) -> Flow[T]:
-        """Call `action` on an up-to-date sandbox. If it is interrupted, the sandbox is rebuilt."""
+        """Bring the sandbox up to date, call `action` with it, and return the result.
+
+        If `action` is interrupted, the sandbox is rebuilt before its next use.
+        """
         sandbox = yield from self._catch_up()
         self._extra = True
         try:
@@ -426,7 +436,11 @@ class Workspace:
         return True
 
     def _apply_rows(self, sandbox: TransactionSandbox, bound_plan: BoundPlan) -> bool:
-        """Apply one batch of a write whose result was known in advance or came from a dry run."""
+        """Run a logged write in the sandbox for its next batch of parameter sets.
+
+        Return True if no parameter sets remain. The results are not compared, because the write's
+        original result did not come from the sandbox.
+        """
         rows = bound_plan.rows[self._applied_rows : self._applied_rows + WORK_BEFORE_YIELD]
         attempt = self._attempt(sandbox, bound_plan, rows)
         if attempt.error is not None:  # a PRAGMA may have deferred its foreign keys
@@ -440,10 +454,10 @@ class Workspace:
     def _attempt(
         self, sandbox: TransactionSandbox, bound_plan: BoundPlan, rows: Sequence[Row]
     ) -> SandboxRun:
-        """Run a statement, loading already fetched rows as needed.
+        """Run a statement in the sandbox, loading the fetched rows that it needs.
 
-        Raises _Missing if more rows must be fetched. On return, `_extra` is True and the caller
-        must update it.
+        Raises _Missing if it needs rows that have not been fetched. On return, `_extra` is True,
+        which marks the sandbox as possibly holding unlogged changes. The caller must update it.
         """
         predicates = self.predicates
         self._extra = True

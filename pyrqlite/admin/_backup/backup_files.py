@@ -182,7 +182,10 @@ class FileUpload:
 
 
 class StatementsUpload:
-    """Streams a SQL script as the JSON array `[*before, prefix + script + suffix, *after]`."""
+    """Streams a SQL script as one string within a JSON array of statements.
+
+    The array is `[*before, prefix + script + suffix, *after]`.
+    """
 
     def __init__(
         self,
@@ -455,7 +458,10 @@ def _remove_journals(path: str) -> None:
 
 
 def _recover(path: str) -> None:
-    """Apply pending journals, so that the old database stays intact until it is replaced."""
+    """Make SQLite recover the database at `path` from its WAL or rollback journal.
+
+    The journals can then be removed without damaging the database.
+    """
     import apsw
 
     try:

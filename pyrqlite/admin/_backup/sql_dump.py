@@ -36,7 +36,10 @@ class _DumpObject(NamedTuple):
 
     @property
     def owner(self) -> str:
-        """The table this object is dumped with. A shadow table belongs to its virtual table."""
+        """The name of the table that this object belongs to.
+
+        A shadow table belongs to its virtual table.
+        """
         return self.name.rpartition("_")[0] if self.kind == "shadow" else self.table
 
 

@@ -120,10 +120,10 @@ def _commit(server: _ProbeClient) -> bool:
 
 
 def _passes_chain(server: _ProbeClient, chain: Chain, inside: str, afterwards: str) -> bool:
-    """Check that a failed transaction is rolled back without affecting the next transaction.
+    """Send two transactions in one request, and check that the first can fail on its own.
 
-    The statement `inside` must succeed in the second transaction, and `afterwards` must succeed
-    after it.
+    The first transaction must be rolled back, and the second must succeed. The SQL in `inside` runs
+    in the second transaction, and the SQL in `afterwards` runs after it. Both must succeed.
     """
     wire_statements = chain.wire_statements([[_CREATE, _FAIL], [_ASSERT_UNDONE, inside]])
     server.has_begun = True

@@ -80,7 +80,10 @@ class SurveyedNode:
 
     @property
     def position(self) -> tuple[int, int]:
-        """Raft's applied index, and the index of the last write that SQLite completed."""
+        """The node's progress through the Raft log, as a pair of log indexes.
+
+        The first is Raft's applied index. The second is the last write that SQLite completed.
+        """
         return part(self.store, "raft.applied_index") or 0, self.store.get("fsm_index") or 0
 
 
@@ -114,13 +117,20 @@ class Survey:
 
     @property
     def takes_writes(self) -> bool:
-        """Whether the user can write without disturbing another client's open transaction."""
+        """Whether the survey may send writes.
+
+        The user needs the `query` and `execute` permissions. No node may have an open transaction,
+        because a write could disturb it.
+        """
         if self.gateway is None or any(map(has_open_transaction, self.examined)):
             return False
         return not self.gateway.denied & {"query", "execute"}
 
     def ask(self, asked: Sequence[tuple[Node, Request]]) -> list[Reply]:
-        """Send the requests concurrently and return the replies within `wait` seconds."""
+        """Send the requests concurrently, and return one reply per request.
+
+        If a node does not respond within `self.wait` seconds, its reply is an error message.
+        """
         return self.connection._run(_ask(asked, self.wait)) if asked else []
 
     def ask_each(
@@ -224,7 +234,10 @@ def _ask_seeds(survey: Survey, seeds: list[Node]) -> list[SurveyedNode]:
 
 
 def _ask_advertised(survey: Survey, seeds: list[Node]) -> list[SurveyedNode]:
-    """Return the nodes that respond at the members' advertised addresses."""
+    """Contact the members at their advertised addresses, and return the nodes that respond.
+
+    Addresses in `seeds` are skipped.
+    """
     others = [address for address in _advertised(survey) if address not in seeds]
     found = []
     for address, (status, ping) in survey.ask_each(others, [_STATUS, _PING]):
@@ -246,9 +259,10 @@ def _is_other_cluster(found: list[SurveyedNode], named: list[SurveyedNode]) -> b
 def _members_among(
     survey: Survey, nodes: list[SurveyedNode], seeds: list[Node]
 ) -> list[SurveyedNode]:
-    """Return one node per member, sorted by name, and record the seeds that are not members.
+    """Return the `nodes` that are cluster members, sorted by name.
 
-    If a member appears more than once in `nodes`, the last entry wins.
+    If a member appears more than once, its last entry is used. Seed addresses that lead to a
+    non-member are added to `survey.foreign_nodes`.
     """
     members = {(member.id, member.address) for member in survey.members}
     by_name: dict[str, SurveyedNode] = {}
@@ -261,7 +275,10 @@ def _members_among(
 
 
 def _is_blocked(status: Reply, ping: Reply) -> bool:
-    """Return whether a node is up but /status hangs, as it does during a long SQLite write."""
+    """Return whether a node answered the ping but not the /status request.
+
+    This happens during a long SQLite write.
+    """
     return isinstance(status, str) and isinstance(ping, Response) and ping.status in (401, 405)
 
 

@@ -42,7 +42,10 @@ def read_contents(path: str) -> Contents:
 
 
 def _rows(database: apsw.Connection, table: str) -> apsw.Cursor:
-    """Return the stored values and rowids, encoded so that equality compares types and bytes."""
+    """Return a cursor over a table's stored columns and rowids.
+
+    Each value is encoded, so that two values are equal only if their types and bytes match.
+    """
     found = list[Any](database.execute("SELECT name, hidden FROM pragma_table_xinfo(?)", (table,)))
     columns = [quote_name(name) for name, hidden in found if hidden != 2]  # skip virtual columns
     if not database.execute("SELECT wr FROM pragma_table_list(?)", (table,)).get:

@@ -324,7 +324,10 @@ class _Comparison:
         return found
 
     def _read_copies(self, report: TableReport, query: Sql) -> dict[str, ComparedRows]:
-        """Copy the query result on every node at the same Raft index, and return the copies."""
+        """Make every node store the result of `query` in a scratch table, and read those tables.
+
+        Each node runs the query at the same Raft log index. Return the rows by node ID.
+        """
         self.drop_copy()
         self._copies += 1
         name = f"{self._run}{self._copies}"

@@ -110,7 +110,7 @@ class TableReport:
         return any(counts["missing"] or counts["extra"] for counts in self.nodes.values())
 
     def add(self, row: ComparedRow, maximum: int) -> None:
-        """Count a differing row, and append it to `shown` if that has fewer than `maximum` rows.
+        """Count a differing row. The first `maximum` rows are also kept in `shown`.
 
         :meta private:
         """
@@ -245,7 +245,7 @@ class Report:
         return f"All nodes hold the same data ({counts})."
 
     def _rejoin_advice(self, node: str) -> Iterator[str]:
-        """Yield the commands that rebuild `node` from the leader's data."""
+        """Yield report lines that tell the user how to rebuild `node` from the leader's data."""
         leader = self.nodes[0]
         yield f"To give {node} the leader's data, remove it from the cluster and rejoin it:"
         yield f"    curl -X DELETE {leader.address}/remove -d '{json.dumps({'id': node})}'"

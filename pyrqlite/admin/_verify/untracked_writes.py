@@ -94,7 +94,11 @@ def _read_all(
 def _checksums(
     reader: Connection, table: ComparedTable, key: Partition | None
 ) -> set[tuple[str, int]]:
-    """Return (conflict range, checksum) pairs, grouping rows by their narrowest range."""
+    """Checksum a table's rows, and return (conflict range, checksum) pairs.
+
+    Each row is counted in the range that `key` assigns to it. If there is no such range, the row is
+    counted in the range for the whole table.
+    """
     sums: Counter[str] = Counter()
     name = fold(table.name)
     after: Key | None = None
