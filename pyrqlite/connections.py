@@ -88,9 +88,9 @@ class Connection(connection.Connection):
 
     @property
     def _session(self) -> EngineSession:
-        """The session, which is reopened after `close()`.
+        """The connection's session. Accessing it after `close()` reopens the connection.
 
-        An embedded database is not reopened, because its data may be gone.
+        A connection to an embedded database is not reopened, because its data may be gone.
         """
         if self.closed and not self.options.is_embedded:
             with self._lock:

@@ -208,7 +208,8 @@ class Stream(BaseStream[R]):
     def __arrow_c_stream__(self, requested_schema: object = None) -> Any:
         """Export the remaining rows as an Arrow stream.
 
-        The call itself consumes no rows, because DuckDB calls it twice.
+        Rows are consumed only when the Arrow stream is read. This matters because DuckDB calls this
+        method twice.
         """
         from pyrqlite._arrow import batch_reader
 

@@ -161,17 +161,18 @@ def _check_text(operation: object) -> None:
 
 
 def _values(parameters: Any) -> Any:
-    """Convert str or bytes to a tuple, and return other parameters unchanged.
+    """Treat a str or bytes object as a sequence of parameters, one per character or byte.
 
-    Some applications omit the comma and pass `("1")` when they mean `("1",)`.
+    This supports applications that omit the comma and pass `("1")` instead of `("1",)`. Other
+    objects are returned unchanged.
     """
     return tuple(parameters) if isinstance(parameters, (str, bytes)) else parameters
 
 
 def _has_only_writes(script: str) -> bool:
-    """Return whether every statement is a write that returns no rows.
+    """Return whether every statement in `script` is a write or DDL that returns no rows.
 
-    Running the statements as a script would discard any rows.
+    Only then can the string be run as a script, because scripts discard rows.
     """
     kinds = (StatementKind.WRITE, StatementKind.DDL)
     return all(each.kind in kinds and not each.has_returning for each in map(parse, split(script)))

@@ -206,13 +206,18 @@ class NotReplicatedWarning(UserWarning):
 class PerformanceWarning(UserWarning):
     """A statement is likely to be slower than expected.
 
-    Either the transaction slows down with each statement, or a query has to wait despite SKIP
-    LOCKED or NOWAIT. The message identifies the statement and the reason.
+    This warning has two causes. Either many statements in a transaction need the server to replay
+    the transaction's earlier writes, or a query has to wait for a lock despite SKIP LOCKED or
+    NOWAIT. The message identifies the statement and the cause.
     """
 
 
 class ProvisionalValueWarning(UserWarning):
-    """A result may contain a trigger-generated time or random value that will change at commit."""
+    """A result may contain a value that will change when the transaction commits.
+
+    Triggers run again at commit time, so a timestamp or random number set by a trigger may be
+    stored with a different value than the one you read.
+    """
 
 
 class RowcountWarning(UserWarning):

@@ -86,7 +86,7 @@ running_call: ContextVar[Call | None] = ContextVar("running_call", default=None)
 
 
 def record_statement(statement: str) -> None:
-    """Attach the SQL statement to the current call."""
+    """Store `statement` in the `Call` that is being recorded, if there is one."""
     call = running_call.get()
     if call is not None:
         call.statement = statement

@@ -98,9 +98,10 @@ def column_converter(name: str, declared: str, detect_types: int) -> Converter |
 
 
 def _convert_time(value: Any, converter: Converter) -> Any:
-    """Call `converter` with a time in rqlited's format, such as `2024-01-02T03:04:05.6Z`.
+    """Format a stored time as rqlited would, pass it to `converter` and return the result.
 
-    Values that are not times are returned unchanged.
+    rqlited's format looks like `2024-01-02T03:04:05.6Z`. If `value` is not a time, it is returned
+    unchanged and `converter` is not called.
     """
     nanoseconds = ""
     try:

@@ -51,7 +51,10 @@ def begin_consistency_scope(connection: BaseConnection[Any]) -> None:
 
 
 def keep_snapshot(connection: BaseConnection[Any]) -> None:
-    """Make an implicit transaction read from one replica snapshot, like an explicit transaction."""
+    """Make the current implicit transaction serve all its replica reads from one snapshot.
+
+    Explicit transactions do this by default.
+    """
     connection._session.request_snapshot()
 
 
@@ -72,14 +75,17 @@ def set_lock_timeout(connection: BaseConnection[Any], seconds: float) -> None:
 def use_sqlite3_interface(connection: BaseConnection[Any]) -> None:
     """Make the connection behave like a `sqlite3` connection.
 
-    This turns foreign keys off by default, and affects ATTACH, SQL functions, `lastrowid` and type
-    codes.
+    Foreign key enforcement starts out disabled. ATTACH, SQL functions, `lastrowid` and the type
+    codes in `cursor.description` also follow the conventions of `sqlite3`.
     """
     connection._use_sqlite3_interface()
 
 
 def database_key(connection: BaseConnection[Any]) -> object:
-    """Return an opaque key for caching facts about the database in a `WeakKeyDictionary`."""
+    """Return an opaque object that identifies the connection's database.
+
+    Use it as the key in a `WeakKeyDictionary` to cache information per database.
+    """
     return connection._session.database
 
 
@@ -90,9 +96,10 @@ def has_private_tables(connection: BaseConnection[Any]) -> bool:
 
 
 def has_responded_within(connection: BaseConnection[Any], seconds: float) -> bool:
-    """Return whether a node responded in the last `seconds` and a socket is still open.
+    """Return whether the connection can be assumed to work without pinging the cluster.
 
-    The result is False if the transport does not track this, as with a custom HTTP session.
+    This requires an open socket, and a response from a node within the last `seconds` seconds.
+    Return False if the transport does not track responses, as with a custom HTTP session.
     """
     check = getattr(connection._session.cluster.transport, "has_responded_within", None)
     return check is not None and bool(check(seconds))
@@ -101,13 +108,14 @@ def has_responded_within(connection: BaseConnection[Any], seconds: float) -> boo
 def affected_foreign_keys(
     connection: BaseConnection[Any], *, min_rows: int
 ) -> list[tuple[str, str, str, str]] | None:
-    """Return the foreign keys whose child or parent table the open transaction has written to.
+    """Return the foreign keys that the open transaction's writes could have violated.
 
-    Each key is a `(child table, column, parent table, parent column)` tuple.
+    A key is included if the transaction wrote to its child table or its parent table. Each key is a
+    `(child table, column, parent table, parent column)` tuple.
 
     Return None if the caller should use `PRAGMA foreign_key_check` instead. This happens if the
-    transaction wrote fewer than `min_rows` rows, changed the schema or cannot be queried locally.
-    It also happens if a key is composite or its parent table does not exist.
+    transaction wrote fewer than `min_rows` rows, changed the schema, or made a write that needs a
+    dry run. It also happens if a key is composite or its parent table does not exist.
     """
     transaction = connection._session.transaction
     schema = connection._session.database.schema_cache.schema

@@ -208,7 +208,11 @@ class LocalCluster:
             self._wait(lambda node=node: _is_ready(node))  # type: ignore[misc]
 
     def _check_flags(self, is_new: bool) -> None:
-        """Reject flag changes that would alter the data when a node replays its Raft log."""
+        """Raise OperationalError if `-fk` or `-extensions-path` has been added or removed.
+
+        A node that replays its Raft log with different flags can end up with different data. For a
+        new cluster, save the flags so that later starts can be checked.
+        """
         names = {f"-{flag.lstrip('-').partition('=')[0]}" for flag in self._flags}
         given = " and ".join(name for name in ("-fk", "-extensions-path") if name in names)
         file = self._directory / "flags"

@@ -414,9 +414,10 @@ class Options(Generic[R]):
         return self.scheme == "https" or bool(self._tls_options)
 
     def shared_by(self) -> tuple[Any, ...] | None:
-        """Return a key that is equal for connections that can share sockets and caches.
+        """Return the key that determines which connections share sockets and caches.
 
-        Return None for an unnamed in-memory database, which is never shared.
+        Connections with equal keys can share them. The key is None for an unnamed in-memory
+        database, which is never shared.
         """
         if self.is_embedded:
             path = self.embedded_path
@@ -438,11 +439,14 @@ def is_database_name(name: object) -> bool:
 
 
 def allow_foreign_keys(target: str, options: dict[str, Any]) -> dict[str, Any]:
-    """Return `options` with the server's `fk` setting on by default, if `target` is embedded.
+    """Return connection options that let the application enable foreign key enforcement.
 
-    A connection can turn foreign key enforcement on only if the server has `fk` set. Connections
-    that use the `sqlite3` interface still start with enforcement off, until the application runs
-    `PRAGMA foreign_keys = ON`.
+    If `target` is an embedded database, the server's `fk` setting defaults to True in the result.
+    Without that setting, a connection cannot turn enforcement on. For other targets, `options` is
+    returned unchanged.
+
+    Connections that use the `sqlite3` interface still start with enforcement off, until the
+    application runs `PRAGMA foreign_keys = ON`.
     """
     settings = options.get("embedded") or {}
     if target.startswith((":memory:", "file:")) and isinstance(settings, Mapping):
@@ -451,7 +455,10 @@ def allow_foreign_keys(target: str, options: dict[str, Any]) -> dict[str, Any]:
 
 
 class Secret(str):
-    """A string with a masked `repr`, which keeps it out of error reports that print containers."""
+    """A string whose `repr` is `'***'`.
+
+    This hides a password when an error report prints a dict or tuple that contains it.
+    """
 
     __slots__ = ()
 
@@ -502,7 +509,10 @@ def _normalize(name: str, value: Any) -> Any:
 
 
 def make_options(*args: Any, **kwargs: Any) -> Options[Any]:
-    """Return the resolved options for the arguments of `connect`. Raises TypeError or InterfaceError."""
+    """Build an `Options` object from the arguments of `connect`, including options in the URL.
+
+    Raise TypeError for an unknown keyword, and InterfaceError for an invalid URL or option value.
+    """
     try:
         hash((*args, *kwargs.values()))
     except TypeError:
@@ -556,7 +566,10 @@ def _from_url(url: str) -> Mapping[str, Any]:
 
 
 def split_password(url: str) -> tuple[str, str | None]:
-    """Return a URL without its password, and the password. Raises InterfaceError if the URL is not valid."""
+    """Remove the password from a URL, and return `(url, password)`.
+
+    The password is None if the URL has none. Raise InterfaceError if the URL is invalid.
+    """
     password = _from_url(url).get("password")
     if password is None:
         return url, None

@@ -71,10 +71,10 @@ def TimestampFromTicks(ticks: float) -> datetime.datetime:
 
 
 class TypeCode(UserString):
-    """A declared type in `cursor.description`. It compares equal to the lowercase type name.
+    """A column's declared type, as reported in `cursor.description`.
 
-    It is not a `str`, because polars would then cast the column, and an SQLite column can hold
-    values of any type.
+    It compares equal to the lowercase type name, but is not a `str`. If it were, polars would cast
+    the column to that type, although an SQLite column can hold values of any type.
     """
 
 
@@ -180,7 +180,11 @@ def _plain(value: Value) -> Value:
 
 
 def converter_names(name: str, declared: str, detect_types: int) -> Iterator[str]:
-    """Yield a column's candidate converter names in order of precedence."""
+    """Yield the type names under which to look up a column's converter.
+
+    The `[type]` suffix of the column name comes first, followed by the first word of the declared
+    type. Each is included only if `detect_types` enables it.
+    """
     if detect_types & PARSE_COLNAMES and "[" in name:
         yield name.partition("[")[2].partition("]")[0].upper()
     if detect_types & PARSE_DECLTYPES and declared:

@@ -37,10 +37,11 @@ def is_allowed(
     running: bool,
     trigger: str,
 ) -> bool:
-    """Return whether to allow an operation. The positional arguments come from SQLite.
+    """Return whether a client statement may perform an operation.
 
-    `running` is true for operations that a statement such as VACUUM performs internally while it
-    executes. `trigger` is the name in the most recent CREATE TRIGGER.
+    The first four arguments are the values that SQLite passes to an authorizer callback. `running`
+    is true if the statement is already executing, as when VACUUM runs SQL internally. `trigger` is
+    the name of the trigger in the most recent CREATE TRIGGER statement.
     """
     if operation == apsw.SQLITE_PRAGMA:
         name = (first or "").lower()

@@ -146,10 +146,11 @@ def _inserts(connection: apsw.Connection, table: str) -> Iterator[str]:
 
 
 def _literals(connection: apsw.Connection, table: str) -> Iterator[Any]:
-    """Yield the table's rows with each value as an SQL literal, except that BLOBs remain bytes.
+    """Yield the rows of a table for an SQL dump.
 
-    If a row contains invalid UTF-8, reading resumes at that row. From then on, strings are
-    hex-encoded unless they are entirely printable ASCII.
+    BLOBs are returned as bytes, and all other values as SQL literals. If a row contains invalid
+    UTF-8, that row and all later rows are read with a query that hex-encodes every string that is
+    not printable ASCII.
     """
     columns = [_quote(str(row[1])) for row in connection.execute(f"PRAGMA table_info({table})")]
     done = 0

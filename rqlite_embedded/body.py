@@ -114,9 +114,10 @@ def _item(text: str, start: int, limit: float) -> tuple[Any, int]:
 
 
 def _long_value(text: str, start: int, left: Iterator[float]) -> tuple[Any, int]:
-    """Decode a large JSON value incrementally, and return it with its end offset.
+    """Decode the large JSON value at `start` piece by piece. Return `(value, end offset)`.
 
-    `left` counts down the number of values still allowed. A BLOB counts as one value.
+    `left` is a countdown that advances once per decoded value. TooLarge is raised when it drops
+    below zero. A list of bytes that represents a BLOB counts as one value.
     """
     if next(left) < 0:
         raise TooLarge("too many arguments in one statement")

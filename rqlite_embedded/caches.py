@@ -37,7 +37,7 @@ class PlanCache:
         self.get = self._plans.get
 
     def put(self, key: Hashable, sql: str, plan: StatementInfo) -> None:
-        """Store the plan of `sql`, unless the string is too long."""
+        """Cache `plan` under `key`. Do nothing if `sql` is too long to cache."""
         if len(sql) > _MAX_SQL_LENGTH or key in self._plans:
             return
         size = _PLAN_BYTES + 2 * sys.getsizeof(sql) + _PARAMETER_BYTES * plan.parameters
@@ -65,9 +65,10 @@ class StatementBudget:
         self.release = weakref.finalize(self, _compiled_bytes.pop, id(self), None)
 
     def admits(self, sql: str, values: Sequence[object]) -> bool:
-        """Return whether a statement may be cached.
+        """Return whether a statement is small enough to cache and the budget has room for it.
 
-        The size of `values` matters because a cached statement keeps its last parameters in memory.
+        The size of `values` is checked too, because a cached statement keeps its most recent
+        parameter values in memory.
         """
         length = 0
         for value in values:
@@ -76,7 +77,7 @@ class StatementBudget:
         return self._has_room and length <= _MAX_VALUE_LENGTH and len(sql) <= _MAX_SQL_LENGTH
 
     def enforce(self) -> None:
-        """Measure the connection's statements, and evict them if they exceed its share."""
+        """Evict all of the connection's compiled statements if they use too much memory."""
         others = sum(_compiled_bytes.copy().values()) - _compiled_bytes.get(id(self), 0)
         room = max(0, min(_MAX_CONNECTION_BYTES, _MAX_COMPILED_BYTES - others))
         used = max(0, self._measure() - self._fixed_bytes)

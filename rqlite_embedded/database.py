@@ -108,7 +108,7 @@ class EmbeddedDatabase:
         self._state.write_address(f"{url} {password}")
 
     def leave_to_parent(self) -> None:
-        """Close the inherited lock file in a forked child, which must not use the database."""
+        """Close a forked child's copy of the lock file. The child must not use the database."""
         self._state.abandon()
 
     @contextmanager
@@ -204,16 +204,21 @@ class EmbeddedDatabase:
         self._schema_token = object()
 
     def checkpoint(self, call: StatementBatch) -> bool:
-        """Checkpoint the WAL, and return whether the log index grew since the last checkpoint.
+        """Checkpoint the write-ahead log.
 
-        Raises BatchError if the writer stays busy past the time limit of `call`.
+        Return True if the Raft log index has advanced since the previous checkpoint. Raise
+        BatchError if the time limit of `call` expires while waiting for the write connection.
         """
         self.writer.exclusively(lambda session: session.connection.wal_checkpoint(), call)
         before, self._checkpointed = self._checkpointed, self.index
         return before != self._checkpointed
 
     def close(self, timeout: float = -1) -> None:
-        """Close the database, waiting up to `timeout` seconds (-1: no limit) for a write."""
+        """Close the database.
+
+        If a write is running, wait up to `timeout` seconds for it to finish. A `timeout` of -1
+        waits indefinitely.
+        """
         if self._closed:
             return
         self._closed = True
@@ -255,9 +260,10 @@ class EmbeddedDatabase:
 
 
 class StateFile:
-    """A lock file that grants exclusive use of the database and stores the log index.
+    """A lock file that gives one server exclusive use of the database.
 
-    Indexes are reserved in blocks before use, so the index never decreases, even after a crash.
+    The file also stores the emulated Raft log index. It records a range of indexes as reserved
+    before they are used, so the index never decreases, even after a crash.
     """
 
     def __init__(self, path: str, *, is_durable: bool = True) -> None:
@@ -285,7 +291,10 @@ class StateFile:
         os.write(self._file, address.encode())
 
     def abandon(self) -> None:
-        """Close the file in a forked child without writing to it. The parent keeps the lock."""
+        """Close a forked child's copy of the file descriptor.
+
+        The file is not modified, and the parent process keeps the lock.
+        """
         os.close(self._file)
 
     def next_index(self) -> int:

@@ -75,7 +75,7 @@ PendingResponse = ServerResponse | Callable[[], ServerResponse]
 
 
 def complete(pending_response: PendingResponse) -> ServerResponse:
-    """Return the response, after waiting for it if necessary."""
+    """Resolve a pending response to a `ServerResponse`, blocking until it is ready."""
     return pending_response() if callable(pending_response) else pending_response
 
 

@@ -43,7 +43,10 @@ class StatementBatch:
                 raise BatchError("disallowed pragma")
 
     def start_clock(self, session: SqliteSession) -> None:
-        """Start the batch's time limit on `session`. Raises BatchError if already expired."""
+        """Apply the batch's time limit and result format to `session`.
+
+        Raise BatchError if the limit has already expired or the client has disconnected.
+        """
         seconds = self.db_timeout or inf
         session.shape = self.shape
         exact = seconds != inf or (self.is_direct and self.is_gone is not None)

@@ -34,7 +34,10 @@ def add_functions(connection: apsw.Connection) -> None:
 
 
 def _regexp(connection: apsw.Connection, *arguments: Any) -> bool | None:
-    """Evaluate `value REGEXP pattern`. Uses `regex` because, unlike `re`, it releases the GIL."""
+    """Implement the SQL operator `value REGEXP pattern`.
+
+    This uses the `regex` package because the standard `re` module holds the GIL while it searches.
+    """
     pattern, value = arguments
     if pattern is None or value is None:
         return None

@@ -26,7 +26,11 @@ def hide_functions(connection: apsw.Connection) -> None:
 
 
 def error_text(error: Exception) -> str:
-    """Return the error's message, reporting hidden functions as "no such function"."""
+    """Return the message to report for an SQLite error.
+
+    Calling a function that `hide_functions` disabled fails with "wrong number of arguments". That
+    message is replaced with "no such function", which is what rqlited reports.
+    """
     text = str(error)
     match = _HIDDEN.fullmatch(text)
     if match is not None and match[1].lower() in _NAMES:

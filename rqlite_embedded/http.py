@@ -157,9 +157,9 @@ class HttpServer:
         self.workers.add(client, connection.run())
 
     def _make_room(self) -> bool:
-        """Close the longest-idle connection, so idle clients cannot lock out new clients.
+        """Make room for a new client by closing the connection that has been idle the longest.
 
-        Return False if all connections are busy.
+        Return False if no connection is idle.
         """
         waiting = [connection for connection in list(self._connections) if not connection.busy]
         if waiting:
@@ -212,7 +212,11 @@ class ClientConnection:
         self._server.workers.add(self._socket, None)  # shutdown does not wake poll() on every OS
 
     def is_gone(self) -> bool:
-        """Return whether the client has disconnected or the server is interrupting requests."""
+        """Return whether the current request should be interrupted.
+
+        This is the case if the client has disconnected, or if the server is shutting down and has
+        stopped waiting for requests.
+        """
         # A client may half-close the socket and still expect a response to a short request.
         if self._server.stopping or not _HANG_UP or monotonic() < self.since + _HALF_CLOSED:
             return self._server.interrupting
@@ -302,7 +306,10 @@ class ClientConnection:
                 self._refuse(413, _REASONS[413])
 
     def _ignore_upgrade(self, rest: bytes) -> None:
-        """Reparse an Upgrade request as plain HTTP/1.1. Some clients always ask for HTTP/2."""
+        """Parse a request again without its Upgrade header, so that it is served as HTTP/1.1.
+
+        Some clients ask to upgrade every connection to HTTP/2, which this server does not support.
+        """
         message = self._complete.pop()
         if "upgrade" not in message.headers:  # CONNECT
             self._refuse(400, _REASONS[400])
@@ -315,7 +322,10 @@ class ClientConnection:
         self._feed("\r\n".join([*lines, "", ""]).encode("latin-1") + rest)
 
     def _refuse(self, status: int, reason: str) -> None:
-        """Queue an error response for an unreadable request, and disable keep-alive."""
+        """Reject a request that cannot be parsed.
+
+        The error response is queued, and the connection is closed after it has been sent.
+        """
         message = self._message or Message()
         if isinstance(message.pending_response, ServerRequest):
             message.pending_response.close()
@@ -474,7 +484,11 @@ class ClientConnection:
         self.deadline = inf
 
     def _linger(self) -> Task:
-        """Drain input before closing. Unread input would cause a reset and lose the response."""
+        """Read and discard the client's remaining input before the socket is closed.
+
+        Closing a socket that has unread input resets the connection, so the client could lose the
+        response.
+        """
         self.busy, self.deadline = False, monotonic() + _LINGER
         socket.socket.shutdown(self._socket, socket.SHUT_WR)
         while not self._server.stopping:

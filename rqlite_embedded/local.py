@@ -52,7 +52,10 @@ class Handler:
         _sharing.add(self)
 
     def stop_sharing(self) -> None:
-        """Finish running requests from other processes and reject new requests."""
+        """Stop serving the database to other processes.
+
+        Their running requests get a short time to finish, and new requests are rejected.
+        """
         if self._server is not None:
             _sharing.discard(self)
             self._server.stop()
@@ -190,11 +193,14 @@ def open_database(
 
 
 def _open_in_new_process(path: str, settings: Mapping[str, Any]) -> NoReturn:
-    """Start a helper process to serve the file, then raise DatabaseInUse with its address.
+    """Start a helper process that serves the database file on behalf of a forked child.
 
-    A forked child inherits SQLite's record of the parent's locks, but not the locks themselves. If
-    the child reopened the file, it could wait forever for a write in the parent, and other
-    applications could delete the write-ahead log. The helper exits when this process does.
+    This function always raises. On success the exception is DatabaseInUse, which holds the address
+    to connect to. The helper exits when this process does.
+
+    The child cannot safely open the file itself, because it inherits SQLite's record of the
+    parent's locks but not the locks themselves. It could wait forever for a write in the parent,
+    and other applications could delete the write-ahead log.
     """
     while True:
         StateFile(f"{path}-lock").close()  # raises DatabaseInUse if any process serves the file

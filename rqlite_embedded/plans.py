@@ -115,7 +115,11 @@ def wrap_as_blobs(sql: str, width: int) -> str:
 
 
 def is_plain(sql: str) -> bool:
-    """Return True only if `sql` is certain to be a single query or DML statement."""
+    """Return whether `sql` is a single query or DML statement, judging by its text alone.
+
+    The check is conservative. For example, it returns False if a string literal contains a
+    semicolon.
+    """
     return ";" not in sql.rstrip(_BLANKS + ";") and _keyword(sql) in _DATA_KEYWORDS
 
 

@@ -52,7 +52,7 @@ class WriteQueue:
         self._thread: Thread | None = None
 
     def put(self, entry: QueueEntry) -> int:
-        """Add an entry, waiting while the queue is full; returns its sequence number."""
+        """Queue an entry and return its sequence number. Block while the queue is full."""
         with self._changed:
             if self._thread is None:
                 self._thread = Thread(target=self._serve, name="rqlite-queue", daemon=True)
@@ -68,7 +68,7 @@ class WriteQueue:
             return self._last_number
 
     def wait(self, entry: QueueEntry, timeout: float) -> bool:
-        """Return whether the entry was written within `timeout` seconds."""
+        """Wait up to `timeout` seconds for `entry` to be written. Return False on timeout."""
         with self._changed:
             return self._changed.wait_for(lambda: entry.written, timeout)
 

@@ -44,10 +44,10 @@ class ResultFormat:
 
 
 class StoredRows:
-    """A large result's JSON-encoded rows, stored in a temporary file.
+    """The rows of a large result, encoded as JSON and stored in a temporary file.
 
-    All results in a request share one file. The first result creates and closes the file, and later
-    results receive that result as their `first` argument.
+    All results of a request share one file. The request's first `StoredRows` owns the file, and
+    must be passed as `first` when the others are created.
     """
 
     def __init__(self, columns: list[str], shape: ResultFormat, first: StoredRows | None) -> None:
@@ -119,9 +119,10 @@ Result = QueryResult | ExecuteResult | ErrorResult
 
 
 def encode_results(results: Sequence[Result], shape: ResultFormat) -> str:
-    """Encode `results` as a JSON list, with a NUL placeholder for each `StoredRows`.
+    """Encode `results` as a JSON list.
 
-    Raises OverflowError if a value is infinite.
+    Rows that are stored in a temporary file are represented by a NUL character, which
+    `finish_stored` later replaces. Raises OverflowError if a value is infinite.
     """
     return "[" + ",".join(["{" + ",".join(_members(each, shape)) + "}" for each in results]) + "]"
 
@@ -134,7 +135,10 @@ def encode_response(
     sequence_number: int = 0,
     raft_index: int = 0,
 ) -> str:
-    """Wrap encoded `results` in the response object, omitting empty and zero fields."""
+    """Return the JSON text of a response. `results` must already be encoded as JSON.
+
+    The other fields are omitted if they are empty or zero.
+    """
     text = '{"results":' + results
     if error:
         text += ',"error":' + encode_string(error)
@@ -156,7 +160,10 @@ def finish(text: str, *, pretty: bool = False) -> bytes:
 
 
 def finish_stored(text: str, results: Iterable[Result]) -> Chunks:
-    """Stream a JSON response, replacing each NUL placeholder with its stored rows."""
+    """Yield a JSON response in chunks, including the rows that are stored in a temporary file.
+
+    Each NUL character in `text` marks the place where one result's stored rows are inserted.
+    """
     first, *others = text.split("\0")
     yield finish(first)
     stored = [

@@ -57,7 +57,10 @@ class Service:
         upload: BinaryIO | None,
         is_gone: Callable[[], bool] | None = None,
     ) -> tuple[int, dict[str, str], Chunks]:
-        """Handle one request in the calling thread. `upload` holds the remainder of `body`."""
+        """Handle one request in the calling thread, and return `(status, headers, chunks)`.
+
+        If `upload` is given, the request body starts in `body` and continues in that file.
+        """
         lowered = {name.lower(): value for name, value in headers.items()}
         pending_response = self.admit(method, target, lowered)
         if isinstance(pending_response, ServerRequest):
@@ -178,7 +181,10 @@ class Service:
 
 
 def _name(address: str) -> str:
-    """Return the host part of HOST:PORT, or "" for an IPv6 address."""
+    """Return the lowercase host from a `host:port` string.
+
+    Return an empty string if the host is an IPv6 address.
+    """
     return "" if address.startswith("[") else address.partition(":")[0].lower()
 
 
@@ -186,7 +192,8 @@ def _name(address: str) -> str:
 class Route:
     """An endpoint's handler and access rules.
 
-    `methods=None` allows every method. `content_type` is used for 401 and 405 responses.
+    If `methods` is None, every HTTP method is allowed. `content_type` is the Content-Type of the
+    endpoint's 401 and 405 responses.
     """
 
     handler: Callable[[Service, ServerRequest], PendingResponse]

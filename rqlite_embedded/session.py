@@ -127,7 +127,11 @@ class SqliteSession:
 
     @contextmanager
     def keeping_foreign_keys(self) -> Iterator[None]:
-        """Restore `PRAGMA foreign_keys` if the request is interrupted after changing it."""
+        """Return a context manager that protects the `PRAGMA foreign_keys` setting.
+
+        If the block raises an exception, times out or is interrupted, the setting is restored to
+        its previous value.
+        """
         before, is_complete = self.connection.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, -1), False
         try:
             yield
@@ -145,11 +149,13 @@ class SqliteSession:
         *,
         exact: bool = False,
     ) -> None:
-        """Set a time limit of `seconds` from now. With no arguments, clear the limit.
+        """Interrupt statements that are still running `seconds` from now.
 
-        Statements are also interrupted once `is_gone` returns True. Normally another thread
-        enforces this through `stop_if_late`. If `exact` is true, SQLite's progress handler enforces
-        it, which is more precise but slower.
+        Statements are also interrupted once `is_gone` returns True. Calling this method with no
+        arguments clears both conditions.
+
+        Normally another thread checks the conditions by calling `stop_if_late`. If `exact` is true,
+        SQLite's progress handler checks them, which is more precise but slower.
         """
         with self._limiting:
             self._deadline, self._is_gone = perf_counter() + seconds, is_gone
@@ -160,7 +166,10 @@ class SqliteSession:
         self._result_size, self._first_stored = 0, None
 
     def stop_if_late(self) -> None:
-        """Interrupt on timeout or client disconnect. Another thread calls this periodically."""
+        """Interrupt the running statement if it has timed out or its client has disconnected.
+
+        Another thread calls this method periodically.
+        """
         with self._limiting:
             if self._is_late():
                 self._is_stopped = True
@@ -221,9 +230,10 @@ class SqliteSession:
         return (seen if seen and seen.data_only else self.plan(sql)).readonly
 
     def _plan_to_run(self, sql: str, arguments: int, runs_all: bool) -> StatementInfo:
-        """Like `plan`, but use cached metadata if the statement is about to run.
+        """Return metadata for the first statement in `sql`, from the cache if possible.
 
-        Running the statement reports any prepare error, so it need not be prepared twice.
+        The cache is used only for a statement that is about to run, because running it reveals any
+        prepare error. Other statements are prepared here so that their errors are raised.
         """
         seen = PLANS.get(sql)
         runs = seen and seen.parameters <= arguments and (runs_all or not seen.tail)
@@ -267,7 +277,11 @@ class SqliteSession:
     def _parts(
         self, statement: RequestStatement, *, runs_all: bool
     ) -> Iterator[tuple[StatementInfo, int]]:
-        """Yield `(metadata, argument offset)` for each statement, preparing them lazily."""
+        """Split an SQL string into statements, and yield `(metadata, offset)` for each statement.
+
+        `offset` is the index of the statement's first argument. A statement is not prepared until
+        the caller asks for it.
+        """
         if statement.binding_error:
             raise StatementError(statement.binding_error)
         self.check_limit()
@@ -292,7 +306,10 @@ class SqliteSession:
         return change
 
     def _run_script(self, sql: str) -> ExecuteResult:
-        """Run a long script in one call. Splitting off each statement would take quadratic time."""
+        """Pass a long script to APSW in a single call.
+
+        Splitting the script into statements first would take quadratic time.
+        """
         cursor = self.connection.cursor()
         self._first = False
         self._scripting = True
@@ -406,9 +423,10 @@ class SqliteSession:
         return cursor
 
     def _is_compile_error(self, plan: StatementInfo, error: Exception) -> bool:
-        """Return whether preparing the statement again fails with the same message as `error`.
+        """Return whether `error` was caused by compiling the statement rather than by running it.
 
-        A cached statement can become invalid, for example when a schema change is rolled back.
+        To find out, prepare the statement again and compare the error messages. A cached statement
+        can stop compiling, for example when a schema change is rolled back.
         """
         try:
             self._prepare(plan.sql).close(True)
@@ -430,7 +448,10 @@ class SqliteSession:
     def _authorize(
         self, operation: int, first: str | None, second: str | None, database: str | None, _: object
     ) -> int:
-        """Authorize an operation while SQLite compiles a statement, and track schema changes."""
+        """Allow or deny an operation. This is the connection's SQLite authorizer callback.
+
+        It also increments `generation` if the operation may change the schema.
+        """
         if operation != apsw.SQLITE_PRAGMA:  # table-valued PRAGMAs recompile on every run
             self._has_compiled = self._has_recompiled = True
         if operation in ALWAYS_ALLOWED or (
@@ -457,7 +478,10 @@ class SqliteSession:
         return StatementError(error_text(error))
 
     def _invalid_strings(self, plan: StatementInfo, values: Sequence[Value]) -> Iterator[Row]:
-        """Rerun a query whose result has invalid UTF-8, yielding strings as memoryviews."""
+        """Run a query again to fetch strings that are not valid UTF-8, and yield its rows.
+
+        Every string in the rows is a memoryview of its undecoded bytes.
+        """
         width = len(self._description)
         wrapped = plan._replace(sql=wrap_as_blobs(plan.sql, width))
         for row in self._start(wrapped, values):

@@ -46,8 +46,10 @@ def replace_invalid_utf8(data: bytes) -> str:
 def convert_rows(rows: list[Row], types: list[str], *, first: bool = True) -> list[Row]:
     """Convert the dates, booleans and BLOBs in `rows` to rqlited's representation.
 
-    If `first` is true, empty entries in `types` are filled in from the first row. Raises
-    ValueConversionError for a date outside the years 0 to 9999.
+    `types` lists the declared column types. If `first` is true, `rows` is the start of the result,
+    and any missing types are inferred from its first row and stored in `types`.
+
+    Raises ValueConversionError for a date outside the years 0 to 9999.
     """
     if not rows:
         return rows

@@ -44,9 +44,10 @@ class Workers:
         threading.Thread(target=self._watch, name="rqlite-watch", daemon=True).start()
 
     def add(self, client: socket.socket, task: Task | None, event: int = EVENT_READ) -> None:
-        """Resume `task` when `client` is ready for `event`.
+        """Schedule `task` to resume when `event` occurs on the socket `client`.
 
-        If `task` is None, immediately resume the task that is already waiting on `client`.
+        Pass None as `task` to wake the task that is already waiting on that socket, even if its
+        event has not occurred.
         """
         self._arrivals.append((client.fileno(), task, event))
         if self._polling.locked():

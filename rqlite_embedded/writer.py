@@ -93,10 +93,13 @@ class Writer:
         return job
 
     def wait(self, job: Job, *, ignore_time_limit: bool = False) -> None:
-        """Block until `job` finishes, running queued jobs in this thread if the writer is free.
+        """Block until `job` finishes.
 
-        An earlier write may be uninterruptible, so a job that is still queued fails when its time
-        limit expires or its client disconnects. `ignore_time_limit` disables both checks.
+        If the write connection is free, the calling thread runs the queued jobs itself.
+
+        A job that is still queued fails when its time limit expires or its client disconnects,
+        because the write ahead of it may be impossible to interrupt. Pass `ignore_time_limit=True`
+        to keep waiting in both cases.
         """
         start = monotonic()
         while not job.finished:
@@ -119,7 +122,7 @@ class Writer:
                     return
 
     def _end_turn(self) -> None:
-        """Release the connection and wake the thread whose job is first in the queue."""
+        """Release the write connection, and wake the thread that submitted the next queued job."""
         self._session.limit()
         self._turn.release()
         with suppress(IndexError):
@@ -131,7 +134,10 @@ class Writer:
         return len(self._waiting)
 
     def inspect(self, action: Callable[[SqliteSession], _T], default: _T) -> _T:
-        """Return `action(session)`, or `default` if the connection is busy."""
+        """Call `action` with the writer's session and return the result.
+
+        If the session is in use, return `default` immediately instead.
+        """
         if not self._turn.acquire(blocking=False):
             return default
         try:

@@ -149,7 +149,11 @@ class AdaptedRqliteConnection(AdaptedConnection):
 
 
 class AdaptedModule:
-    """The driver's module, with a blocking `connect` for greenlets."""
+    """The DB-API module that SQLAlchemy sees when it uses the asyncio dialect.
+
+    It exposes the attributes of `pyrqlite`, but its `connect` opens an asyncio connection and
+    suspends the calling greenlet until the connection is ready.
+    """
 
     def __getattr__(self, name: str) -> Any:
         return getattr(pyrqlite, name)

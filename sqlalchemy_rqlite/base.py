@@ -90,10 +90,10 @@ class RqliteCompiler(SQLiteCompiler):
     """
 
     def visit_select(self, select_stmt: Any, *args: Any, **kw: Any) -> str:
-        """Compile a SELECT, keeping FOR UPDATE on the outermost query.
+        """Compile a SELECT, adding FOR UPDATE back to the outermost query if the ORM moved it.
 
-        For `joinedload()` with a limit and `of=`, the ORM moves the clause into a subquery, where
-        it would lock nothing.
+        The ORM moves the clause into a subquery when `joinedload()` is combined with a limit and
+        `with_for_update(of=...)`. The driver does not lock rows for subqueries.
         """
         text: str = super().visit_select(select_stmt, *args, **kw)
         lock = None if self.stack else select_stmt._for_update_arg
@@ -185,10 +185,10 @@ class DriverTimestamp(DATETIME):
 
 
 class _InsertedKeys(Sequence[Any]):
-    """A one-item sequence that computes an inserted row's primary key on demand.
+    """A one-item sequence that holds an inserted row's primary key, computed only when it is read.
 
-    After an upsert in a transaction, reading `lastrowid` costs a round trip and makes the
-    transaction conflict with concurrent inserts.
+    Computing the key may require `lastrowid`. After an upsert in a transaction, reading `lastrowid`
+    costs a round trip and makes the transaction conflict with concurrent inserts.
     """
 
     def __init__(self, make_key: Callable[..., Any], parameters: Any, cursor: DBAPICursor) -> None:
@@ -233,7 +233,10 @@ class RqliteExecutionContext(SQLiteExecutionContext):
             keep_snapshot_if_begun(self.root_connection)
 
     def post_exec(self) -> None:
-        """With `stream_results`, prevent fetching from a statement that has no result set."""
+        """Stop SQLAlchemy from buffering rows after a statement that has no result set.
+
+        With `stream_results`, SQLAlchemy would otherwise try to fetch from the cursor.
+        """
         if self.execution_options.get("stream_results") and self.cursor.description is None:
             # SQLAlchemy switches to a buffered fetch strategy only if the strategy is still its
             # default instance. Assigning a new instance prevents that.
@@ -247,8 +250,9 @@ class RqliteExecutionContext(SQLiteExecutionContext):
     def fetchall_for_returning(self, cursor: DBAPICursor) -> Sequence[Any]:
         """Return the rows produced by a RETURNING clause.
 
-        Raises InvalidRequestError if SQLite generated random keys, because SQLAlchemy relies on
-        ascending keys to match rows to objects.
+        After a bulk INSERT, SQLAlchemy matches the rows to objects by assuming that generated keys
+        ascend. Raise InvalidRequestError if SQLite chose random keys instead, which it does once
+        the table contains the largest possible rowid.
         """
         rows: Sequence[Any] = super().fetchall_for_returning(cursor)
         many = getattr(self.compiled, "_insertmanyvalues", None)
@@ -330,9 +334,10 @@ class RqliteDialect(Reflection):
 
     @classmethod
     def engine_created(cls, engine: Engine) -> None:
-        """Register the engine's event listeners.
+        """Register event listeners on a new engine.
 
-        Each checkout begins a consistency scope, and `dispose()` closes an in-memory database.
+        One listener begins a consistency scope whenever a connection is checked out of the pool. If
+        the database is in memory, another listener closes it when the engine is disposed.
         """
         event.listen(engine, "checkout", _begin_consistency_scope)
         if engine.url.database == MEMORY:
@@ -389,7 +394,11 @@ class RqliteDialect(Reflection):
     def do_execute(
         self, cursor: DBAPICursor, statement: str, parameters: Any, context: Any = None
     ) -> None:
-        """Run a statement. Alembic's batch mode statements are deferred until commit."""
+        """Run a statement.
+
+        If it is part of a table rebuild in Alembic's batch mode, it runs in the rebuild's
+        transaction and is not applied until that transaction commits.
+        """
         if context is not None:
             connection, element = context.root_connection, None
             if context.isddl or context.isinsert:
@@ -457,17 +466,27 @@ class RqliteDialect(Reflection):
 
 
 class Sqlite3Levels(RqliteDialect):
-    """Provides `sqlite3`-style isolation levels and REGEXP for the `sqlite+rqlite://` dialects."""
+    """The base class of the `sqlite+rqlite://` dialects.
+
+    It provides the same isolation levels and REGEXP function as SQLAlchemy's `sqlite://` dialect.
+    """
 
     @hides_locals
     def connect(self, *arguments: Any, **options: Any) -> DBAPIConnection:
-        """Open a connection, allowing `PRAGMA foreign_keys = ON` on an embedded server."""
+        """Open a connection.
+
+        An embedded server gets the `fk` setting by default, so that the application can enable
+        foreign keys with `PRAGMA foreign_keys = ON`.
+        """
         if arguments:
             options = allow_foreign_keys(str(arguments[0]), options)
         return super().connect(*arguments, **options)
 
     def on_connect(self) -> Callable[[DBAPIConnection], None]:
-        """Return a connect hook that defines REGEXP in Python, as `sqlite://` does."""
+        """Return a hook that adds a Python REGEXP function to each new connection.
+
+        SQLAlchemy's `sqlite://` dialect does the same.
+        """
 
         def define(connection: Any) -> None:
             connection.create_function("regexp", 2, _regexp, deterministic=True)
@@ -475,7 +494,7 @@ class Sqlite3Levels(RqliteDialect):
         return define
 
     def get_isolation_level(self, dbapi_connection: DBAPIConnection) -> IsolationLevel:
-        """Return AUTOCOMMIT, or SERIALIZABLE for `sqlite3`-style implicit transactions."""
+        """Return "AUTOCOMMIT" if the connection autocommits, and "SERIALIZABLE" otherwise."""
         level = dbapi_connection.isolation_level
         return "AUTOCOMMIT" if level in (None, "AUTOCOMMIT") else "SERIALIZABLE"
 

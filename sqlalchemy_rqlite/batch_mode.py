@@ -55,7 +55,7 @@ def is_step(connection: Connection, statement: object) -> bool:
 
 
 def mark_migration(connection: Connection, statement: object) -> None:
-    """Mark the transaction as a migration if the statement comes from Alembic."""
+    """Tell the driver that the transaction is a migration, if Alembic issued `statement`."""
     is_alter = type(statement).__module__.startswith("alembic.")
     if not (is_alter or _is_in_revision(connection)):
         return
@@ -101,7 +101,11 @@ def _table_of(statement: object) -> str:
 
 @contextmanager
 def step(connection: Connection, statement: object) -> Iterator[None]:
-    """Wrap one statement of a table rebuild, beginning and committing a transaction as needed."""
+    """Return a context manager in which to run one statement of a table rebuild.
+
+    The first statement, CREATE TABLE, begins a transaction if none is open. If the connection would
+    normally commit DDL immediately, the last statement commits that transaction.
+    """
     dbapi: Any = connection.connection
     driver = dbapi.driver_connection
     sequence_of = None

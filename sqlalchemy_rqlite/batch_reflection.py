@@ -26,7 +26,10 @@ _DEFINITIONS = (
 
 
 def running_batch() -> Any:
-    """Return the `BatchOperationsImpl` on the call stack, or None. Alembic has no hook for this."""
+    """Return the Alembic `BatchOperationsImpl` that is currently running, or None.
+
+    Alembic has no API for this, so the object is found by searching the call stack.
+    """
     if _BATCH_MODULE in sys.modules:
         for frame, _ in walk_stack(currentframe()):
             if frame.f_code.co_name == "flush" and frame.f_globals["__name__"] == _BATCH_MODULE:

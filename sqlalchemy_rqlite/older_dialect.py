@@ -11,7 +11,7 @@ OLDER = "sqlalchemy-rqlite"
 
 
 def refuse_older_dialect() -> None:
-    """Raise ImportError if the older distribution is installed too."""
+    """Raise ImportError if a `sqlalchemy-rqlite` distribution older than version 3 is installed."""
     try:
         found = version(OLDER)
     except PackageNotFoundError:

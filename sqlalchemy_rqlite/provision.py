@@ -21,7 +21,7 @@ from sqlalchemy.testing.provision import (
 @create_db.for_db("rqlite")
 @drop_db.for_db("rqlite")
 def _nothing(config: Any, engine: Engine, ident: str) -> None:
-    """Do nothing, because each test worker has its own server."""
+    """Skip creating or dropping a test database, because each test worker has its own server."""
 
 
 @follower_url_from_main.for_db("rqlite")
@@ -31,7 +31,7 @@ def _same(url: URL, ident: str) -> URL:
 
 @run_reap_dbs.for_db("rqlite")
 def _reap(url: URL, idents: object) -> None:
-    """Do nothing, because each server exits with its test worker."""
+    """Skip the cleanup of test databases, because each server exits with its test worker."""
 
 
 @stop_test_class_outside_fixtures.for_db("rqlite")

@@ -50,9 +50,10 @@ class Scalar(NamedTuple):
 
 
 class TableInfoCache:
-    """Cached table and view metadata, passed to the SQLite dialect instead of a connection.
+    """A cache of table and view metadata that stands in for a SQLAlchemy connection.
 
-    It queries the server only on a cache miss.
+    The SQLite dialect's reflection methods receive this object as their connection. It queries the
+    server only on a cache miss.
     """
 
     def __init__(self, connection: Connection, names: Iterable[str] = ()) -> None:
@@ -72,9 +73,10 @@ class TableInfoCache:
         return self._rows.get((pragma, name))
 
     def exec_driver_sql(self, statement: str, parameters: tuple[str] | None = None) -> Any:
-        """Run a statement, or return its cached result.
+        """Run a statement for the SQLite dialect, answering DDL lookups from the cache.
 
-        The SQLite dialect passes a parameter only when it looks up an object's DDL by name.
+        A statement with a parameter is treated as a DDL lookup, and the parameter as the object's
+        name. The dialect passes parameters to no other statement.
         """
         if parameters is not None:
             (name,) = parameters
@@ -105,7 +107,10 @@ class TableInfoCache:
 
 
 def _is_of_cluster(connection: Any, schema: str | None) -> bool:
-    """Return whether names in `schema` always resolve to the cluster, never to a TEMP table."""
+    """Return whether every table name in `schema` is certain to refer to a table on the cluster.
+
+    If `schema` is None, a name could instead refer to a TEMP table or a table in an attached file.
+    """
     if schema is not None or isinstance(connection, TableInfoCache):
         return schema in MAIN
     return not hooks.has_private_tables(connection.connection.driver_connection)
@@ -191,7 +196,7 @@ class Reflection(SQLiteDialect):
 
     @reflection.cache
     def _tables(self, connection: Connection, names: frozenset[str], **kw: Any) -> TableInfoCache:
-        """Return metadata for the named tables and views, cached per inspector."""
+        """Load the metadata of the named tables and views. The inspector caches the result."""
         return TableInfoCache(connection, names)
 
     def has_multi_table(

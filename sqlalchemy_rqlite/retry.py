@@ -83,7 +83,10 @@ def run_transaction(
 
 
 def new_attempts() -> Attempts:
-    """Return the retry state for one `run_transaction` call, tracking writes on all engines."""
+    """Create the object that tracks the attempts of one `run_transaction` call.
+
+    This also installs the event listeners that detect writes made through any engine.
+    """
     _listen_to_engines()
     return Attempts(_translate_conflict)
 
@@ -96,10 +99,10 @@ def _translate_conflict(error: SerializationError) -> OperationalError:
 
 @contextmanager
 def recording_commit(argument: Any, attempts: Attempts) -> Iterator[None]:
-    """Prevent further retries once the session commits inside this block.
+    """Return a context manager that disables retries if the session commits inside the block.
 
-    This applies even if the session wrote nothing. Otherwise, a conflict in one `after_commit` hook
-    would cause a retry, and the other hooks would run twice.
+    Retries are disabled even if the session wrote nothing. Otherwise, a conflict in one
+    `after_commit` hook would cause a retry, and the other hooks would run twice.
 
     If the application caught a conflict that rolled the transaction back, entering the block
     re-raises it. SQLAlchemy would otherwise skip the commit silently after a failed flush.

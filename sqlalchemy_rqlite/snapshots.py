@@ -31,7 +31,10 @@ def _record_origin(_: Session, transaction: SessionTransaction, connection: Conn
 
 
 def keep_snapshot_if_begun(connection: Connection) -> None:
-    """Pin the replica snapshot if the transaction is explicit. Call this before each statement."""
+    """Make the transaction read from one replica snapshot if the application began it explicitly.
+
+    Call this before each statement.
+    """
     root = connection.get_transaction()
     if root is not None and (
         connection._trans_context_manager is root or root in _begun_by_sessions

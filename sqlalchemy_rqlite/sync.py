@@ -61,7 +61,11 @@ class RqliteDialect_sqlite3(Sqlite3Levels, RqliteDialect_pyrqlite):
 
     @hides_locals
     def connect(self, *arguments: Any, **options: Any) -> DBAPIConnection:
-        """Open a connection, converting the host options to the URL `pyrqlite.sqlite3` expects."""
+        """Open a connection.
+
+        `pyrqlite.sqlite3.connect` requires a URL as its first argument. If none is given, the URL
+        is built from the `scheme`, `host` and TLS options.
+        """
         if not arguments:
             names = ("scheme", "host", *TLS_OPTIONS)
             address = resolve(Options(**{name: options[name] for name in names if name in options}))

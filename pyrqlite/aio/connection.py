@@ -153,7 +153,11 @@ class AsyncConnection(BaseConnection[R]):
                 self._pass_on_records()
 
     def _run_in_loop(self, session: EngineSession, flow: Flow[T]) -> Awaitable[T]:
-        """Run a flow with the sockets of the running loop."""
+        """Run a flow, sending its requests through a transport that suits the current event loop.
+
+        Sockets cannot be shared between event loops. On any loop other than the connection's first,
+        the flow borrows that loop's transport.
+        """
         self._loop = loop = asyncio.get_running_loop()
         if loop is self._first_loop or self.options.is_embedded:
             return run(flow, self._transport.send)
