@@ -12,6 +12,7 @@ from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.discovery import update_nodes
 from pyrqlite._cluster.failover import _Failover, send_request
 from pyrqlite._cluster.node_pool import NodePool
+from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import (
     NodeSkipped,
     NodeUnresponsive,
@@ -34,7 +35,7 @@ from tests.unit.cluster.fake_cluster import (
     made,
     play,
 )
-from tests.unit.nodes import CannedReply, Nodes, Reply, redirect
+from tests.unit.nodes import CannedReply, Nodes, Reply, no_leader, redirect
 
 
 class TestWrites:
@@ -174,6 +175,22 @@ class TestWrites:
         assert nodes.hosts == ["b", "c"]
         assert nodes.sent[-1].request.wants_redirect
         assert known.nodes.proxy is None
+
+    def test_request_leaves_an_isolated_leader_that_another_thread_has_replaced(self) -> None:
+        """The search finds `a` just before it loses its quorum. Another thread then finds `b`."""
+        known = made()
+        fake_cluster = FakeCluster({"a": NodeState(leads=True)})
+
+        def respond(node: Node, _: Request) -> Reply:
+            return OK if node.host == "b" else no_leader()
+
+        def find_new_leader(_: float) -> None:
+            known.nodes.set_leader(known.nodes.seeds[1])
+
+        nodes = Nodes(*[respond] * 50, together=fake_cluster.together)
+        response = run(send_request(known, WRITE), nodes.send, find_new_leader, nodes.look)
+        assert response.node.host == "b"
+        assert known.nodes.leader == response.node
 
     def test_proxy_period_doubles(self) -> None:
         known = made(host="b")
