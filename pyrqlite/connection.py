@@ -575,13 +575,13 @@ def policy_of(
     connection: BaseConnection, retry: tenacity.Retrying | None, *, is_async: bool
 ) -> tenacity.Retrying:
     """Validate the arguments of `run_transaction` and return the retry policy to use."""
-    if not isinstance(connection, BaseConnection):
+    if not hasattr(connection, "transaction"):  # a pool's wrapper around a connection is accepted
         raise TypeError(
             f"run_transaction needs a pyrqlite connection, not {type(connection).__name__}. "
             "With SQLAlchemy, write sqlalchemy_rqlite.run_transaction(engine, function), or "
             "sqlalchemy_rqlite.aio.run_transaction for asyncio. With Django, use @django_rqlite.retry_on_conflict"
         )
-    if is_async == isinstance(connection, Connection):
+    if isinstance(connection, BaseConnection) and is_async == isinstance(connection, Connection):
         helper = "pyrqlite" if is_async else "await pyrqlite.aio"
         raise TypeError(
             f"this run_transaction does not accept {type(connection).__name__} objects: "

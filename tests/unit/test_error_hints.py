@@ -111,6 +111,15 @@ def test_engine_in_place_of_a_connection() -> None:
         pyrqlite.run_transaction(engine, print)
 
 
+def test_run_transaction_accepts_a_pooled_connection() -> None:
+    engine = create_engine("rqlite:///:memory:")
+    pooled: Any = engine.raw_connection()
+    pooled.rollback()
+    assert pyrqlite.run_transaction(pooled, lambda each: each.in_transaction)
+    pooled.close()
+    engine.dispose()
+
+
 def test_run_transaction_of_the_other_interface() -> None:
     async def work(connection: object) -> None:
         pass
