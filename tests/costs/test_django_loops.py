@@ -92,8 +92,9 @@ def test_loop_cost_is_linear(
 
     with catalog.django_at(url):
         inserts = step not in (save, increment, delete)
-        # update_or_create locks its first rows, then escalates to the database lock.
-        entries = MAX_TICKETS + 2 if step is update_or_create else 1
+        # update_or_create locks existing rows, and the conditions that found no row. Each kind gets
+        # up to MAX_TICKETS tickets, and then the transaction takes the database lock.
+        entries = 2 * MAX_TICKETS + 2 if step is update_or_create else 1
         assert_linear(
             loop, size, reserves_keys=inserts and model is catalog.Article, entries=entries
         )
