@@ -82,7 +82,10 @@ class Wire:
                         return
 
     def _pass(self, source: socket.socket, target: socket.socket) -> bool:
-        data = source.recv(CHUNK_SIZE)
+        try:
+            data = source.recv(CHUNK_SIZE)
+        except ConnectionResetError:  # the driver resets a connection when it abandons a request
+            data = b""
         self._wait_repaired(holding=bool(data))
         # Deliver the data even if the client has timed out in the meantime.
         if data:
