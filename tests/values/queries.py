@@ -70,6 +70,12 @@ def database(choose: Chooser) -> Database:
     return made
 
 
+def _finite_value(choose: Chooser) -> Value:
+    """Return a value other than infinity, whose string SQLite 3.53 and 3.55 convert differently."""
+    chosen = value(choose)
+    return None if str(chosen) in ("inf", "-inf") else chosen
+
+
 def _add_table(made: Database, choose: Chooser, name: str, invalid: bool) -> None:
     names: list[str] = []
     for column in choose.some(NAMES, 1, 4):
@@ -83,7 +89,7 @@ def _add_table(made: Database, choose: Chooser, name: str, invalid: bool) -> Non
     )
     marks = ", ".join("?" * len(columns))
     for row in range(choose.between(0, 7)):
-        values = [value(choose) for _ in columns]
+        values = [_finite_value(choose) for _ in columns]
         values = [
             "" if each is None and "NOT NULL" in columns[n][1] else each
             for n, each in enumerate(values)
@@ -120,7 +126,7 @@ class _Builder:
 
     def constant(self) -> str:
         """A literal or a placeholder."""
-        chosen = value(self.choose)
+        chosen = _finite_value(self.choose)
         if self.choose.chance(30):
             self.values.append(chosen)
             return "?"
