@@ -375,7 +375,7 @@ class _Pager:
         return read(session, page.bind(), self._options)
 
     def _has_passed_end(self) -> bool:
-        """Return whether the stream has reached the key that was last when paging began.
+        """Return whether the stream has reached the final key, as recorded when paging began.
 
         Any rows beyond that key are new.
         """

@@ -3,8 +3,9 @@
 Before a write can run in the sandbox, the affected rows must be loaded. An ORM has usually just
 selected them, so caching that result saves a round trip.
 
-Cached rows are valid until their query is marked possibly stale or is rerun at a later time. The
-cache is bounded because a read-only connection may never commit. A miss only costs a fetch.
+Cached rows become invalid when their query is marked possibly stale, or is rerun on a newer
+snapshot. The cache is bounded because a read-only connection may never commit. A miss only costs a
+fetch.
 """
 
 from __future__ import annotations
