@@ -95,7 +95,7 @@ def resolve_interrupted_writes(session: EngineSession, flow: Flow[T]) -> Flow[T]
         if key is None:
             raise OutcomeUnknownError(
                 "a write was interrupted and may have been applied, or may still be "
-                "applied later. This statement was not run. Check whether the write took effect "
+                "applied later. The current statement was not run. Check whether the write took effect "
                 "before you retry it."
             )
         if key.is_applied is None:
@@ -106,7 +106,8 @@ def resolve_interrupted_writes(session: EngineSession, flow: Flow[T]) -> Flow[T]
         return (yield from flow)
     session.database.record_write(None)
     error = OutcomeUnknownError(
-        "a write was interrupted, but it was applied: do not repeat it. This statement was not run."
+        "a write was interrupted, but it was applied: do not repeat that write. The current "
+        "statement was not run."
     )
     error.applied = True
     raise error

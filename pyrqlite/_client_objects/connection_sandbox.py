@@ -225,8 +225,7 @@ class ConnectionSandbox(Sandbox):
         """Return the object with `main.` added to the name in its CREATE statement.
 
         This keeps the statement from affecting a private database. If the SQL is not a single
-        CREATE statement with an unqualified name, it is dropped and the object is recorded as
-        missing.
+        CREATE statement with an unqualified name, discard the SQL and mark the object as missing.
         """
         if (sql := found.sql) is None:
             return found

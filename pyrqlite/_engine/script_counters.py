@@ -6,7 +6,7 @@ between those statements, so once the script has written, the server's functions
 every node.
 
 If the script needs the rowid from before it started, the driver prepends statements that restore
-that value. Otherwise, the script could see another client's rowid.
+that value. Without them, the script could see another client's rowid.
 """
 
 from __future__ import annotations

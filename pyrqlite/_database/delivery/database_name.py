@@ -56,7 +56,7 @@ def record(session: Session) -> list[WireStatement]:
 
 
 def raise_other_name(session: Session, results: Sequence[WireResult]) -> None:
-    """Raise ProgrammingError if a result reports that the cluster has another database name."""
+    """Raise ProgrammingError if a result shows that the database's name is not the expected name."""
     for result in results:
         if found := _OTHER.search(result.error or ""):
             raise _other_name(session, found[1])

@@ -2,8 +2,9 @@
 
 Every read set contains the conflict range WRITES_ALL. If a row's version is not newer than the
 version of WRITES_ALL, any commit that conflicts with the row also conflicts with WRITES_ALL, so the
-row is redundant. DDL advances WRITES_ALL to the current clock, which makes the rows of all tables
-redundant. Deleting them all leaves little for the next DDL statement to scan.
+row is redundant. DDL sets the version of WRITES_ALL to the current logical time, which makes the
+version rows of every table redundant. Deleting all those rows leaves little for the next DDL
+statement to scan.
 """
 
 from __future__ import annotations
