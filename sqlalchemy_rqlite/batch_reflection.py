@@ -65,8 +65,8 @@ def table_options(ddl: str) -> dict[str, bool]:
     clauses = parse_clauses(ddl)
     return {
         "sqlite_autoincrement": clauses.autoincrement,
-        "sqlite_strict": "STRICT" in clauses.options,
-        "sqlite_with_rowid": "WITHOUT ROWID" not in clauses.options,
+        "sqlite_strict": clauses.strict,
+        "sqlite_with_rowid": not clauses.without_rowid,
     }
 
 

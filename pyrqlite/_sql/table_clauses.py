@@ -14,7 +14,8 @@ class TableClauses:
 
     Attributes:
         autoincrement: Whether the primary key has AUTOINCREMENT.
-        options: The table options, `STRICT` and `WITHOUT ROWID`.
+        strict: Whether the table is STRICT.
+        without_rowid: Whether the table is WITHOUT ROWID.
         collations: The collation of each column that declares one.
         unique: The columns of each UNIQUE constraint.
         foreign_keys: The foreign keys, keyed by (columns, lowercase parent table name).
@@ -22,7 +23,8 @@ class TableClauses:
     """
 
     autoincrement: bool = False
-    options: tuple[str, ...] = ()
+    strict: bool = False
+    without_rowid: bool = False
     collations: dict[str, str] = field(default_factory=dict)
     unique: list[list[str]] = field(default_factory=list)
     foreign_keys: dict[tuple[tuple[str, ...], str], tree.ForeignKeyClause] = field(
@@ -36,7 +38,7 @@ def parse_clauses(sql: str) -> TableClauses:
     found, table = TableClauses(), parse_definition(sql, tree.CreateTable)
     if isinstance(table, tree.Unknown):
         return found
-    found.options = table.options
+    found.strict, found.without_rowid = "STRICT" in table.options, "WITHOUT ROWID" in table.options
     names = {column.name.folded: column.name.text for column in table.columns}
     inline = [([column.name.text], each) for column in table.columns for each in column.constraints]
     for owner, clause in inline + [([], each) for each in table.constraints]:
