@@ -15,6 +15,7 @@ from pyrqlite._sql.parameters import Parameters
 from pyrqlite._sql.template import Template
 from pyrqlite._stream_base import BaseStream
 from pyrqlite._transaction.statements.transaction_write import find_rowid
+from pyrqlite.errors import Error
 from pyrqlite.row import R
 
 if TYPE_CHECKING:
@@ -170,8 +171,14 @@ class Cursor(BaseCursor[R]):
             ~pyrqlite.OutcomeUnknownError: The response was lost, so the script may have been
                 applied.
         """
-        with self._connection._lock:  # the script may create the first TEMP table
-            return self._connection._run(self._executescript(sql_script))
+        try:
+            with self._connection._lock:  # the script may create the first TEMP table
+                return self._connection._run(self._executescript(sql_script))
+        except Error:
+            raise
+        except BaseException:  # an interrupt can also arrive while the lock is released
+            self._connection._record_interruption()
+            raise
 
 
 class Stream(BaseStream[R]):
