@@ -229,21 +229,28 @@ def embedded_server() -> Iterator[Server]:
         yield Server(f"http://{address}", kill_and_restart)
 
 
+# An interrupt is postponed while the server starts, because it would leave the process running.
+starting, interrupted = threading.Lock(), threading.Event()
+
+
 @contextmanager
 def embedded_process(address: str, directory: str) -> Iterator[None]:
     """Start the embedded server, wait until it listens, and kill it when the block ends."""
     command = [sys.executable, "-m", "rqlite_embedded", "-http-addr", address, directory]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
-        try:
-            assert process.stderr is not None
-            output = ""
-            while f"http://{address}" not in output:
-                if not (line := process.stderr.readline()):
-                    sys.exit(f"The embedded server did not start:\n{output}")
-                output += line
-            yield
-        finally:
-            process.kill()
+    with ExitStack() as stack:
+        with starting:
+            process = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
+            stack.enter_context(process)
+            stack.callback(process.kill)
+        if interrupted.is_set():
+            raise KeyboardInterrupt
+        assert process.stderr is not None
+        output = ""
+        while f"http://{address}" not in output:
+            if not (line := process.stderr.readline()):
+                sys.exit(f"The embedded server did not start:\n{output}")
+            output += line
+        yield
 
 
 def say(message: str) -> None:
@@ -252,7 +259,9 @@ def say(message: str) -> None:
 
 def interrupt(number: int, frame: object) -> None:
     signal.signal(number, signal.SIG_IGN)  # a second Ctrl-C must not abort the cleanup
-    raise KeyboardInterrupt
+    interrupted.set()
+    if not starting.locked():
+        raise KeyboardInterrupt
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -101,6 +102,22 @@ def test_interrupt(process: subprocess.Popen[str], moment: str, how: str, tmp_pa
     else:
         process.terminate()  # unlike Ctrl-C, this does not reach the servers
     assert assert_clean_exit(process, tmp_path).endswith("Interrupted.\n")
+
+
+def test_interrupt_while_the_server_starts(
+    demo: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    process = mock.MagicMock()
+
+    def start(*arguments: object, **options: object) -> object:
+        demo.interrupt(signal.SIGTERM, None)
+        return process
+
+    monkeypatch.setattr(signal, "signal", mock.Mock())
+    monkeypatch.setattr(subprocess, "Popen", start)
+    with pytest.raises(KeyboardInterrupt), demo.embedded_process("127.0.0.1:1", str(tmp_path)):
+        pass
+    process.kill.assert_called_once()
 
 
 @pytest.mark.slow
