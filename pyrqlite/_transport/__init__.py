@@ -193,7 +193,9 @@ def connect_error(error: BaseException, seconds: float | None = None) -> NotSent
     """Build the error for a failed connection attempt. `seconds` is the connect timeout."""
     import ssl
 
-    is_cut = isinstance(innermost(error), (ConnectionResetError, ssl.SSLEOFError))
+    # Some Python builds, such as Debian's 3.11.2, report an early EOF as SSLZeroReturnError.
+    cuts = (ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError)
+    is_cut = isinstance(innermost(error), cuts)
     return (HandshakeAborted if is_cut else NotSent)(reason(error, "connection", seconds))
 
 

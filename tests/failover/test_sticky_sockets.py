@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import itertools
+import ssl
 from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
+from pyrqlite._transport import connect_error
+from pyrqlite._transport.sans_io import HandshakeAborted
 from rqlite_embedded import TLS, EmbeddedServer, Options
 from tests.failover.partitions import CAN_TELL_NODES_APART, Network
 from tests.failover.silence import USERS
@@ -24,6 +27,12 @@ def test_a_handshake_that_is_cut(io_mode: IOMode, files: Files) -> None:  # noqa
         closing(io_mode.connect(f"https://{balancer.address}", ca_cert=files.ca)) as connection,
     ):
         assert connection.execute("SELECT 1").fetchall() == [(1,)]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("error", [ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError])
+def test_errors_that_mean_an_aborted_handshake(error: type[OSError]) -> None:
+    assert isinstance(connect_error(error()), HandshakeAborted)
 
 
 @pytest.mark.cluster
