@@ -62,8 +62,11 @@ def interrupts(
     seen: set[object] = set()
     raised: list[BaseException] = []
 
-    def hook(frame: FrameType, event: str, _: object) -> None:
+    def hook(frame: FrameType, event: str, function: object) -> None:
         if event not in ("call", "c_return"):
+            return
+        # Python 3.14 reports this point in `with lock:`, where no Python code can release the lock.
+        if getattr(function, "__name__", "") == "__enter__":
             return
         code, caller = frame.f_code, frame.f_back or frame
         point = id(code), frame.f_lasti, id(caller.f_code), caller.f_lasti
