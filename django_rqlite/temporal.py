@@ -101,9 +101,9 @@ def truncate_to_time(kind: str, sql: str, params: tuple[object, ...], zones: Zon
     """Return SQL that truncates the time of day to the hour, minute or second."""
     if _steps(zones):
         return _localized(sql, params, _known(_TIMES, kind), zones)
-    # The first 19 characters of a datetime exclude the fraction of a second, but those of a plain
-    # time include it. SQLite 3.46 could round that fraction up to the next second. Inserting a zero
-    # after the decimal point prevents this.
+    # Taking 19 characters drops the fraction of a second from a datetime, but not from a plain time.
+    # SQLite 3.46 could round that fraction up to the next second. Inserting a zero after the decimal
+    # point prevents this.
     seconds = f"replace(substr({_VALUE},1,19),'.','.0')"
     return _over(sql, params, _known(_TIMES, kind).format(x=seconds))
 

@@ -174,7 +174,7 @@ class WriteRequest:
         )
 
     def results_in(self, batch_result: BatchResult) -> list[WireResult]:
-        """Return the results of the write, skipping those of the statements from `_head_of`.
+        """Return the results of the write, without the results of the statements from `_head_of`.
 
         If one of those statements failed, return a list that holds only its error result.
         """
