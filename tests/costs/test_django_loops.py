@@ -90,7 +90,7 @@ def test_loop_cost_is_linear(
                 step(model.objects, n)
                 done.append(n)
 
-    with catalog.django_at(url):
+    with catalog.django_at(url, transaction_mode="DEFERRED"):
         inserts = step not in (save, increment, delete)
         # update_or_create locks existing rows, and the conditions that found no row. Each kind gets
         # up to MAX_TICKETS tickets, and then the transaction takes the database lock.

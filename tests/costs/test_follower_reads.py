@@ -50,7 +50,7 @@ def test_checkout_round_trips(url: str, options: dict[str, Any], expected: int) 
                 Article.objects.create(name=f"line {n} of {maker.pk}", maker=maker)
             Article.objects.filter(pk=3).update(stock=F("stock") + 1)
 
-    with catalog.django_at(url, **options):
+    with catalog.django_at(url, transaction_mode="DEFERRED", **options):
         costs = [measure(checkout) for _ in range(5)]
         assert round_trips(costs[-1]) <= expected
         if options:  # only the first checkout reserves keys; by default, a new process reserves few at a time

@@ -24,6 +24,7 @@ from django.db.models import F, signals
 from django.test import RequestFactory
 from django.utils import timezone
 
+from django_rqlite import retry_on_conflict
 from tests.costs.meter import measure
 from tests.django.shop.models import Customer, Order
 from tests.django.test_transactions import in_a_thread, names
@@ -184,7 +185,7 @@ def test_handlers_run_once_for_each_change() -> None:
 
 def test_update_or_create_waits_for_a_locked_row(monkeypatch: pytest.MonkeyPatch) -> None:
     with transaction.atomic():
-        counter = Customer.objects.select_for_update().get(name="counter")
+        counter = Customer.objects.select_for_update(nowait=True).get(name="counter")
         monkeypatch.setitem(connection.settings_dict["OPTIONS"], "lock_timeout", 0)
         with pytest.raises(OperationalError, match="database is locked"):
             in_a_thread(lambda: Customer.objects.update_or_create({"balance": 9}, name="counter"))
@@ -269,11 +270,10 @@ def save_session(n: int) -> None:
             1,
             id="bulk_create",
         ),
-        pytest.param(lambda n: Group.objects.get_or_create(name=n), 1, id="get_or_create"),
         pytest.param(save_session, 2, id="session"),
         pytest.param(lambda n: Group.objects.filter(name=n).delete(), 0, id="delete nothing"),
         pytest.param(lambda n: User(pk=1).groups.add(), 0, id="add nothing"),
-        pytest.param(transaction.atomic(lambda n: count_up()), 1, id="block of the program"),
+        pytest.param(retry_on_conflict(lambda n: count_up()), 1, id="retried block"),
     ],
 )
 def test_call_that_needs_no_lock_takes_none(call: Callable[[int], object], entries: int) -> None:

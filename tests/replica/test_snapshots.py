@@ -194,7 +194,8 @@ def test_sqlalchemy(site: Site, change: Change) -> None:
 DJANGO = """
 import sys, django, pyrqlite
 from django.conf import settings
-from django.db import connection, models, transaction
+from django.db import models
+from django_rqlite import retry_on_conflict
 from pyrqlite._replica import replica_reads
 from tests.replica.sites import from_replica
 
@@ -210,11 +211,13 @@ class T(models.Model):
 
 other = pyrqlite.connect(url, replica=path, autocommit=True)
 from_replica(other)
-with transaction.atomic():
+@retry_on_conflict
+def report():
     print(T.objects.get(pk=1).n)
     other.execute("UPDATE t SET n = 5")
     from_replica(other)
     print(T.objects.aggregate(n=models.Sum("n"))["n"], T.objects.filter(n=5).count())
+report()
 print(T.objects.get(pk=1).n)
 """
 

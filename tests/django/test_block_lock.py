@@ -1,0 +1,251 @@
+"""An atomic block locks the database, unless it can be retried or only displays a page."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+from asgiref.sync import async_to_sync
+from django.db import DatabaseError, OperationalError, connection, transaction
+from django.db.models import F
+from django.db.utils import ConnectionHandler
+from django.http import HttpResponse
+from django.test import AsyncClient, Client, override_settings
+from django.urls import path
+
+import pyrqlite
+from django_rqlite import SerializationError, base, retry_on_conflict
+from rqlite_embedded import EmbeddedServer, Options
+from tests.django.conftest import make_tables, use
+from tests.django.shop.models import Customer
+from tests.django.test_transactions import in_a_thread, names
+
+customers = Customer.objects
+
+
+@pytest.fixture(autouse=True)
+def _ann(shop: Any, url: str) -> None:
+    use("default", url, lock_timeout=0)
+    customers.create(name="ann", balance=100)
+
+
+def balance() -> int:
+    return int(customers.get(name="ann").balance)
+
+
+def deposit(alias: str = "default") -> None:
+    customers.using(alias).filter(name="ann").update(balance=F("balance") + 1)
+
+
+def is_locked() -> bool:
+    """Return whether another client's write would have to wait."""
+    url = connection.settings_dict["NAME"]
+    with closing(pyrqlite.connect(url, autocommit=True, lock_timeout=0)) as other:
+        try:
+            other.execute("DELETE FROM shop_order")
+        except pyrqlite.OperationalError as error:
+            if str(error) != "database is locked":
+                raise
+            return True
+    return False
+
+
+@pytest.mark.parametrize(
+    ("first", "locks"),
+    [
+        (lambda: None, False),
+        (balance, True),
+        (deposit, True),
+        (lambda: customers.create(name="bob"), True),
+        (lambda: customers.bulk_create([Customer(name="bob"), Customer(name="cy")]), False),
+        (lambda: customers.select_for_update().get(), True),
+        (lambda: (customers.select_for_update(nowait=True).get(), deposit()), False),
+        (transaction.atomic(lambda: customers.select_for_update(skip_locked=True).first()), False),
+    ],
+    ids=["empty", "read", "update", "create", "bulk", "row lock", "nowait", "nested skip_locked"],
+)
+def test_first_query_decides(first: Callable[[], object], locks: bool) -> None:
+    with transaction.atomic():
+        first()
+        assert is_locked() == locks
+    assert not is_locked()
+
+
+def test_retried_block_does_not_lock() -> None:
+    assert retry_on_conflict(lambda: (balance(), is_locked()))() == (100, False)
+
+
+def test_deferred_applies_to_the_blocks_of_django(url: str) -> None:
+    use("default", url, transaction_mode="DEFERRED")
+    customers.update_or_create({"balance": is_locked}, name="ann")
+    assert balance() == 0
+
+
+def test_block_does_not_overtake_the_holder_of_a_row() -> None:
+    @transaction.atomic
+    def rival() -> None:
+        names()
+        customers.select_for_update().get(name="ann")
+
+    with transaction.atomic():
+        customers.select_for_update(nowait=True).get(name="ann")
+        with pytest.raises(OperationalError, match="database is locked"):
+            in_a_thread(rival)
+
+
+def test_second_alias_reads_but_cannot_write(url: str) -> None:
+    use("other", url, lock_timeout=0)
+    try:
+        with transaction.atomic():
+            deposit()
+            with transaction.atomic("other"):
+                assert customers.using("other").get().balance == 100
+            with pytest.raises(OperationalError, match="database is locked"):
+                deposit("other")
+            transaction.on_commit(lambda: deposit("other"))
+    finally:
+        use("other", ":memory:")
+    assert balance() == 102
+
+
+def test_user_who_may_only_read(tmp_path: Path) -> None:
+    permissions = {"owner": ["all"], "reader": ["query"]}
+    users = [
+        {"username": name, "password": "p", "perms": permissions[name]} for name in permissions
+    ]
+    (tmp_path / "users").write_text(json.dumps(users))
+    with EmbeddedServer(None, Options(auth=tmp_path / "users")) as server:
+        make_tables(use("default", server.url.replace("//", "//owner:p@")))
+        customers.create(name="ann", balance=7)
+        use("default", server.url.replace("//", "//reader:p@"))
+        with transaction.atomic():
+            assert (balance(), names()) == (7, ["ann"])
+        with pytest.raises(DatabaseError, match="401"), transaction.atomic():
+            deposit()
+        connection.close()
+
+
+def test_query_only_connection_does_not_lock(url: str) -> None:
+    use("default", url, init_command="PRAGMA query_only = ON")
+    with transaction.atomic():
+        assert (balance(), is_locked()) == (100, False)
+
+
+@pytest.mark.parametrize("fails", [False, True])
+@pytest.mark.parametrize(
+    ("mode", "seconds", "warns"),
+    [(None, 6, True), (None, 4, False), ("IMMEDIATE", 6, True), ("DEFERRED", 6, False)],
+)
+def test_slow_block_is_logged(
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    mode: str | None,
+    seconds: int,
+    warns: bool,
+    fails: bool,
+) -> None:
+    use("default", connection.settings_dict["NAME"], transaction_mode=mode)
+    elapsed: list[int] = []
+    monkeypatch.setattr(base, "monotonic", lambda: sum(elapsed))
+    sql = "SELECT balance FROM shop_customer WHERE name = %s"
+    with suppress(ZeroDivisionError), transaction.atomic(), transaction.atomic():
+        connection.cursor().execute(sql, ["ann"])
+        elapsed.append(seconds)
+        deposit()
+        transaction.on_commit(lambda: elapsed.append(60))
+        if fails:
+            raise ZeroDivisionError
+    transaction.atomic(deposit)()
+    expected = f"an atomic block locked the database for 6.0 s. It began with: {sql}"
+    assert caplog.messages == [expected] * warns
+
+
+def test_engine_alias(url: str) -> None:
+    handler = ConnectionHandler({"default": {"ENGINE": "django_rqlite.sqlite3", "NAME": url}})
+    with closing(handler["default"]) as aliased:
+        assert aliased.cursor().execute("SELECT name FROM shop_customer").fetchall() == [("ann",)]
+
+
+def visitor_middleware(get_response: Any) -> Any:
+    def middleware(request: Any) -> Any:
+        customers.update_or_create(name="visitor")
+        with transaction.atomic():
+            assert (balance(), is_locked()) == (100, True)
+        return get_response(request)
+
+    return middleware
+
+
+class TestAtomicRequests:
+    @pytest.fixture(autouse=True, params=["wsgi", "asgi"])
+    def _site(self, request: pytest.FixtureRequest) -> Iterator[None]:
+        self.is_asgi = request.param == "asgi"
+        connection.settings_dict["ATOMIC_REQUESTS"] = True
+        yield
+        connection.settings_dict["ATOMIC_REQUESTS"] = False
+
+    def call(self, method: str, *steps: Callable[[], object], exempt: bool = False) -> list[object]:
+        """Run the steps in a view, and return their results."""
+        results: list[object] = []
+
+        def view(request: Any) -> HttpResponse:
+            results.extend(step() for step in steps)
+            return HttpResponse()
+
+        class Urls:
+            own_block = transaction.non_atomic_requests(transaction.atomic(view))
+            urlpatterns = (path("café/", own_block if exempt else view),)
+
+        with override_settings(ROOT_URLCONF=Urls):
+            if self.is_asgi:
+                async_to_sync(AsyncClient().request)(method=method, path="/café/", headers=[])
+            else:
+                Client().generic(method, "/café/")
+        return results
+
+    def test_post_locks_at_its_first_read(self) -> None:
+        assert self.call("POST", balance, is_locked) == [100, True]
+
+    @pytest.mark.parametrize("method", ["GET", "HEAD"])
+    def test_page_neither_locks_nor_conflicts(self, method: str) -> None:
+        assert self.call(method, balance, lambda: in_a_thread(deposit), balance) == [100, None, 101]
+
+    def test_page_does_not_wait(self) -> None:
+        with transaction.atomic():
+            deposit()
+            assert in_a_thread(lambda: self.call("GET", balance)) == [100]
+
+    @pytest.mark.parametrize(
+        "step",
+        [deposit, transaction.atomic(balance), lambda: customers.select_for_update().get()],
+        ids=["write", "inner block", "row lock"],
+    )
+    def test_get_locks_late_and_validates_its_reads(self, step: Callable[[], object]) -> None:
+        assert self.call("GET", balance, step, is_locked)[-1]
+        before = balance()
+        with pytest.raises(SerializationError):
+            self.call("GET", balance, lambda: in_a_thread(deposit), step)
+        assert balance() == before + 1
+
+    def test_get_commits_a_write_made_through_the_driver(self) -> None:
+        sql = "UPDATE shop_customer SET balance = balance + 1"
+        self.call("GET", lambda: connection.connection.execute(sql), balance)
+        self.call("GET", balance, lambda: connection.connection.execute(sql))
+        assert balance() == 102
+
+    def test_blocks_of_middleware_are_not_taken_for_the_view(self) -> None:
+        with override_settings(MIDDLEWARE=[f"{__name__}.visitor_middleware"]):
+            assert self.call("GET", balance, is_locked) == [100, False]
+
+    def test_own_block_of_an_exempt_view_locks(self) -> None:
+        assert self.call("GET", balance, is_locked, exempt=True) == [100, True]
+
+    def test_block_after_the_request_locks(self) -> None:
+        self.is_asgi = False  # unlike a server, AsyncClient ends the request in another thread
+        self.call("GET")
+        with transaction.atomic("default"):
+            assert (balance(), is_locked()) == (100, True)
