@@ -39,6 +39,7 @@ if TYPE_CHECKING:
         RowcountWarning,
         SerializationError,
         UncommittedWarning,
+        UniqueConflictError,
         UnreachableError,
         Warning,
     )
@@ -116,6 +117,7 @@ __all__ = [
     "Timestamp",
     "TimestampFromTicks",
     "UncommittedWarning",
+    "UniqueConflictError",
     "UnreachableError",
     "Warning",
     "adapters",

@@ -9,10 +9,10 @@ from typing import Any, TypeVar, overload
 
 import tenacity
 from sqlalchemy import Connection, Engine, event
-from sqlalchemy.exc import DBAPIError, OperationalError
+from sqlalchemy.exc import DBAPIError, IntegrityError, InvalidRequestError, OperationalError
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
-from pyrqlite import Attempts, SerializationError, conflict_retry
+from pyrqlite import Attempts, SerializationError, UniqueConflictError, conflict_retry
 from sqlalchemy_rqlite.base import RqliteDialect
 
 S = TypeVar("S", bound=Session)
@@ -39,6 +39,7 @@ def run_transaction(
 
     If another client changes data that the transaction read, the transaction is rolled back and
     `function` is called again. It should therefore have no side effects outside the transaction.
+    From the fourth attempt, the transaction locks the database, and all other writers wait for it.
 
     To avoid duplicate writes, retries stop once the function or a commit hook has committed a write
     through any engine, or has left an uncommitted write on another connection. See also
@@ -58,6 +59,7 @@ def run_transaction(
     Raises:
         sqlalchemy.exc.OperationalError: The last permitted attempt ended in a conflict. The
             exception's `orig` attribute is the `pyrqlite.SerializationError`.
+        sqlalchemy.exc.InvalidRequestError: `bind` already has an open transaction.
 
     Example:
         >>> from sqlalchemy import create_engine, text
@@ -70,11 +72,12 @@ def run_transaction(
         1
         >>> engine.dispose()
     """
-    attempts = new_attempts()
+    attempts = new_attempts(bind)
 
     def attempt() -> T:
         with attempts.attempt(), ExitStack() as committing, bind.begin() as begun:
             argument = begun if isinstance(bind, (Engine, sessionmaker)) else bind
+            committing.enter_context(preventing_starvation(argument, attempts))
             result = function(argument)
             committing.enter_context(recording_commit(argument, attempts))
             return result
@@ -82,19 +85,48 @@ def run_transaction(
     return attempts.limit(conflict_policy(retry))(attempt)
 
 
-def new_attempts() -> Attempts:
+def new_attempts(bind: Any) -> Attempts:
     """Create the object that tracks the attempts of one `run_transaction` call.
 
     This also installs the event listeners that detect writes made through any engine.
     """
+    owner = bind.registry() if hasattr(bind, "registry") else bind  # a scoped session
+    if hasattr(owner, "in_transaction") and owner.in_transaction():
+        raise InvalidRequestError(
+            "run_transaction cannot retry a transaction that is already open, even if it has only "
+            "run a SELECT: call rollback() first, or commit() to keep its writes"
+        )
     _listen_to_engines()
     return Attempts(_translate_conflict)
 
 
-def _translate_conflict(error: SerializationError) -> OperationalError:
-    translated = OperationalError(None, None, error)
+def _translate_conflict(error: SerializationError) -> DBAPIError:
+    error_class = IntegrityError if isinstance(error, UniqueConflictError) else OperationalError
+    translated = error_class(None, None, error)
     translated.__cause__ = error
     return translated
+
+
+@contextmanager
+def preventing_starvation(argument: Any, attempts: Attempts) -> Iterator[None]:
+    """Return a context manager in which a late attempt locks the database.
+
+    `argument` is the connection or session that is being retried.
+    """
+
+    def after_begin(_session: object, _transaction: object, connection: Connection) -> None:
+        if _is_rqlite(connection):
+            attempts.prevent_starvation(connection.connection.driver_connection)
+
+    owner = argument() if callable(argument) else argument  # a scoped session is a registry
+    session = getattr(owner, "sync_session", owner)
+    with ExitStack() as stack:
+        if isinstance(session, Session):  # it chooses a connection only when it needs one
+            event.listen(session, "after_begin", after_begin)
+            stack.callback(event.remove, session, "after_begin", after_begin)
+        else:
+            after_begin(None, None, getattr(owner, "sync_connection", owner))
+        yield
 
 
 @contextmanager

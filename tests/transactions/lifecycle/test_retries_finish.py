@@ -1,0 +1,76 @@
+"""A retried transaction locks the database from its fourth attempt, so it cannot starve."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection, ProgrammingError
+from rqlite_embedded import EmbeddedServer, Options
+from tests.support.io_modes import IOMode
+from tests.transactions.clients import Connect, as_another_client, query, write_unless_locked
+
+INSERT = "INSERT INTO t (a) VALUES (0)"
+
+
+@pytest.mark.parametrize("clause", ["", "FOR UPDATE"])
+def test_fourth_attempt_blocks_plain_writers(
+    clause: str, one: Connection, connect: Connect, io_mode: IOMode
+) -> None:
+    rival, bystander, overtaken = connect(autocommit=True, lock_timeout=0), connect(), []
+
+    def work(connection: Connection) -> None:
+        query(bystander, "SELECT * FROM u")  # the lock must not go to this connection
+        bystander.rollback()
+        keys = query(connection, f"SELECT id FROM t WHERE a = 0 {clause}")
+        overtaken.append(write_unless_locked(rival, INSERT))
+        connection.execute("INSERT INTO k VALUES ('pending', ?)", [len(keys)])
+
+    io_mode.run_transaction(one, work)
+    assert overtaken == [True, True, True, False]
+    assert query(one, "SELECT value FROM k") == [(3,)]
+    assert write_unless_locked(rival, INSERT)
+
+
+def report_overtaken_five_times(rival: Connection) -> Callable[[Connection], int]:
+    def report(connection: Connection) -> int:
+        count = len(query(connection, "SELECT * FROM t"))
+        if count < 5:
+            as_another_client(rival.execute, INSERT)
+        query(connection, "SELECT count(*) FROM t")
+        return count
+
+    return report
+
+
+def test_query_only_connection_takes_no_lock(
+    one: Connection, connect: Connect, io_mode: IOMode
+) -> None:
+    one.execute("PRAGMA query_only = ON")
+    rival = connect(autocommit=True, lock_timeout=0)
+    assert io_mode.run_transaction(one, report_overtaken_five_times(rival)) == 5
+
+
+def test_user_who_may_only_read_keeps_retrying(tmp_path: Path) -> None:
+    users = [{"username": name, "password": "secret", "perms": [name]} for name in ("all", "query")]
+    (tmp_path / "users.json").write_text(json.dumps(users))
+    with (
+        EmbeddedServer(None, Options(auth=str(tmp_path / "users.json"))) as server,
+        closing(pyrqlite.connect(server.url, user="all", password="secret")) as rival,
+        closing(pyrqlite.connect(server.url, user="query", password="secret")) as reader,
+    ):
+        rival.autocommit = True
+        rival.execute("CREATE TABLE t (a)")
+        assert pyrqlite.run_transaction(reader, report_overtaken_five_times(rival)) == 5
+        assert not reader._session.database.locks.has_pending_deletes
+
+
+def test_error_after_a_select_names_the_remedy(one: Connection, io_mode: IOMode) -> None:
+    query(one, "SELECT * FROM t")
+    with pytest.raises(ProgrammingError, match=r"call rollback\(\) first"):
+        io_mode.run_transaction(one, lambda connection: None)
