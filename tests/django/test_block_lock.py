@@ -19,6 +19,7 @@ from django.urls import path
 
 import pyrqlite
 from django_rqlite import SerializationError, base, retry_on_conflict
+from pyrqlite import hooks
 from rqlite_embedded import EmbeddedServer, Options
 from tests.django.conftest import make_tables, use
 from tests.django.shop.models import Customer
@@ -124,6 +125,7 @@ def test_user_who_may_only_read(tmp_path: Path) -> None:
         use("default", server.url.replace("//", "//reader:p@"))
         with transaction.atomic():
             assert (balance(), names()) == (7, ["ann"])
+        assert not connection.connection._session.database.locks.has_pending_deletes
         with pytest.raises(DatabaseError, match="401"), transaction.atomic():
             deposit()
         connection.close()
@@ -149,17 +151,17 @@ def test_slow_block_is_logged(
     fails: bool,
 ) -> None:
     use("default", connection.settings_dict["NAME"], transaction_mode=mode)
-    elapsed: list[int] = []
-    monkeypatch.setattr(base, "monotonic", lambda: sum(elapsed))
+    times: list[float] = []
+    monkeypatch.setattr(base, "monotonic", lambda: sum(times))
     sql = "SELECT balance FROM shop_customer WHERE name = %s"
     with suppress(ZeroDivisionError), transaction.atomic(), transaction.atomic():
         connection.cursor().execute(sql, ["ann"])
-        elapsed.append(seconds)
+        times += [hooks.locked_since(connection.connection) or 0, seconds]
         deposit()
-        transaction.on_commit(lambda: elapsed.append(60))
+        transaction.on_commit(lambda: times.append(60))
         if fails:
             raise ZeroDivisionError
-    transaction.atomic(deposit)()
+    transaction.atomic(lambda: None)()  # the next block does not repeat the warning
     expected = f"an atomic block locked the database for 6.0 s. It began with: {sql}"
     assert caplog.messages == [expected] * warns
 
@@ -236,6 +238,15 @@ class TestAtomicRequests:
         self.call("GET", lambda: connection.connection.execute(sql), balance)
         self.call("GET", balance, lambda: connection.connection.execute(sql))
         assert balance() == 102
+
+    def test_failed_get_undoes_a_block_of_the_driver(self) -> None:
+        def write() -> None:
+            with connection.connection.transaction():
+                connection.connection.execute("UPDATE shop_customer SET balance = 0")
+
+        with pytest.raises(ZeroDivisionError):
+            self.call("GET", balance, write, lambda: 1 / 0)
+        assert balance() == 100
 
     def test_blocks_of_middleware_are_not_taken_for_the_view(self) -> None:
         with override_settings(MIDDLEWARE=[f"{__name__}.visitor_middleware"]):
