@@ -7,26 +7,24 @@ database is destroyed.
 
 from __future__ import annotations
 
-import threading
 from typing import Any
 
 import pyrqlite
 
 _kept: dict[str, pyrqlite.Connection] = {}
-_kept_lock = threading.Lock()
 
 
 def keep_in_memory(conn_params: dict[str, Any]) -> None:
     """Hold an extra connection to an in-memory database to keep it alive."""
     target = conn_params["target"]
-    with _kept_lock:
-        if target not in _kept:
-            _kept[target] = pyrqlite.connect(**conn_params, autocommit=True)
+    if target not in _kept:
+        connection = pyrqlite.connect(**conn_params, autocommit=True)
+        if _kept.setdefault(target, connection) is not connection:  # another thread was faster
+            connection.close()
 
 
 def drop_from_memory(target: str) -> None:
     """Close the extra connection, so the database is deleted once all others are closed."""
-    with _kept_lock:
-        kept = _kept.pop(target, None)
+    kept = _kept.pop(target, None)
     if kept is not None:
         kept.close()

@@ -10,11 +10,11 @@ import logging
 import selectors
 import socket
 import threading
+import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from selectors import EVENT_READ
-from time import sleep
 
 # A task yields a socket and an event to wait for, or None to let other tasks run. It may block.
 Task = Iterator[tuple[socket.socket, int] | None]
@@ -121,7 +121,7 @@ class Workers:
                 elif not self._closed:
                     self._active.wait()
             self._progress = False
-            sleep(_TICK)
+            time.sleep(_TICK)
         while self._idle:
             self._wake()
 
@@ -133,4 +133,4 @@ class Workers:
             threading.Thread(target=self._work, name="rqlite-http", daemon=True).start()
         except RuntimeError as exc:  # the system allows no more threads
             logger.warning("cannot start a worker thread, so requests will be delayed: %s", exc)
-            sleep(0.1)
+            time.sleep(0.1)
