@@ -90,11 +90,12 @@ def test_loop_cost_is_linear(
                 step(model.objects, n)
                 done.append(n)
 
-    with catalog.django_at(url, transaction_mode="DEFERRED"):
+    mode = "DEFERRED" if step is update_or_create else None
+    with catalog.django_at(url, transaction_mode=mode):
         inserts = step not in (save, increment, delete)
         # update_or_create locks existing rows, and the conditions that found no row. Each kind gets
         # up to MAX_TICKETS tickets, and then the transaction takes the database lock.
-        entries = 2 * MAX_TICKETS + 2 if step is update_or_create else 1
+        entries = 2 * MAX_TICKETS + 2 if step is update_or_create else 2
         assert_linear(
             loop, size, reserves_keys=inserts and model is catalog.Article, entries=entries
         )
@@ -122,6 +123,6 @@ def test_loaddata(url: str, model: Any, size: int, rows: int, tmp_path: Path) ->
 
     # The models do not belong to an installed app.
     with catalog.django_at(url), mock.patch.object(apps, "get_model", return_value=model):
-        # Django ends with a check of the foreign keys, which only the server can do.
-        assert_linear(load, size, reserves_keys=False, entries=3)
+        # Django takes the lock, and ends with a foreign key check, which only the server can do.
+        assert_linear(load, size, reserves_keys=False, entries=4)
     assert catalog.count_changes(url, table, rows) == len(done)

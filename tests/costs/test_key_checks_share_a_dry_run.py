@@ -70,7 +70,7 @@ def test_django_loaddata(url: str) -> None:
     with catalog.django_at(url):
         with pytest.raises(db.IntegrityError, match="'Kind 7' with primary key '2' has an invalid"):
             load(ORPHAN)
-        assert measure(load).entries <= 4
+        assert measure(load).entries <= 5  # including the database lock
 
 
 def test_results_follow_writes_and_savepoints(one: Connection) -> None:

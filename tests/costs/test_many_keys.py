@@ -103,7 +103,7 @@ def test_cascading_delete_by_key_list(one: Connection, other: Connection, kind: 
 @pytest.mark.slow
 def test_django_queryset(url: str) -> None:
     catalog.create(url, "article", 2 * KEYS)
-    with catalog.django_at(url):
+    with catalog.django_at(url, transaction_mode="DEFERRED"):
         articles = catalog.Article.objects.filter(pk__in=range(1, KEYS + 1))
         catalog.Article.objects.filter(pk=2 * KEYS).update(stock=5)  # creates the system tables
         assert_small(measure(transaction.atomic()(articles.delete)), 6)
