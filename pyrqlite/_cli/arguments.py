@@ -74,7 +74,8 @@ def parse_url_command(parser: argparse.ArgumentParser, words: Sequence[str]) -> 
     # is the next argument, as in `status store.raft`.
     if ":" not in (options.url or ""):
         options = parser.parse_intermixed_args([_default_url(options), *words])
-    options.url = with_scheme(options.url)
+    # With an application's URL, a command must not download a replica or install its triggers.
+    options.url = re.sub(r"(?<=[?&])replica=[^&@]*(&|$)", "", with_scheme(options.url))
     return options
 
 

@@ -55,3 +55,9 @@ def test_commands(template: str, server: RunningServer, tmp_path: Path) -> None:
     assert main(["nodes", url]) == 0
     assert main(["check", url]) == 0
     assert main(["backup", url, str(tmp_path / "shop.db")]) == 0
+
+
+def test_command_leaves_the_replica_alone(server: RunningServer, tmp_path: Path) -> None:
+    url = f"{server.url.replace('http', 'rqlite')}/?replica={tmp_path}/replica.db&timeout=30"
+    assert main(["verify", url]) == 0
+    assert list(tmp_path.iterdir()) == []
