@@ -64,7 +64,7 @@ def is_locked() -> bool:
         (lambda: customers.create(name="bob"), True),
         (lambda: customers.bulk_create([Customer(name="bob"), Customer(name="cy")]), False),
         (lambda: customers.select_for_update().get(), True),
-        (lambda: (customers.select_for_update(nowait=True).get(), deposit()), False),
+        (lambda: (customers.select_for_update(nowait=True).get(), balance()), False),
         (transaction.atomic(lambda: customers.select_for_update(skip_locked=True).first()), False),
     ],
     ids=["empty", "read", "update", "create", "bulk", "row lock", "nowait", "nested skip_locked"],
@@ -119,7 +119,7 @@ def test_user_who_may_only_read(tmp_path: Path) -> None:
         {"username": name, "password": "p", "perms": permissions[name]} for name in permissions
     ]
     (tmp_path / "users").write_text(json.dumps(users))
-    with EmbeddedServer(None, Options(auth=tmp_path / "users")) as server:
+    with EmbeddedServer(None, Options(auth=str(tmp_path / "users"))) as server:
         make_tables(use("default", server.url.replace("//", "//owner:p@")))
         customers.create(name="ann", balance=7)
         use("default", server.url.replace("//", "//reader:p@"))
