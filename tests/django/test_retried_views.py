@@ -25,6 +25,7 @@ from django.utils.functional import SimpleLazyObject
 
 from django_rqlite import SerializationError, retry_on_conflict
 from django_rqlite.base import DatabaseWrapper
+from tests.django.conftest import use
 from tests.django.shop.models import Customer
 from tests.django.test_transactions import in_a_thread
 
@@ -182,7 +183,8 @@ def test_moved_upload(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("writes", [False, True])
-def test_conflict_after_the_commit(writes: bool) -> None:
+def test_conflict_after_the_commit(writes: bool, url: str) -> None:
+    use("default", url, transaction_mode="DEFERRED")  # the callback's block can then conflict
     mails: list[int] = []
 
     @retry_on_conflict
