@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 from asgiref.sync import async_to_sync
+from django.core.cache import cache
+from django.core.management import call_command
 from django.db import DatabaseError, OperationalError, connection, transaction
 from django.db.models import F
 from django.db.utils import ConnectionHandler
@@ -215,6 +217,20 @@ class TestAtomicRequests:
     @pytest.mark.parametrize("method", ["GET", "HEAD"])
     def test_page_neither_locks_nor_conflicts(self, method: str) -> None:
         assert self.call(method, balance, lambda: in_a_thread(deposit), balance) == [100, None, 101]
+
+    def test_cache_write_does_not_conflict_with_another_key(self) -> None:
+        def rival(execute: Any, sql: str, *args: Any) -> Any:
+            result = execute(sql, *args)
+            if sql.startswith("SELECT COUNT"):
+                in_a_thread(lambda: cache.set("other", 2))
+            return result
+
+        backend = {"BACKEND": "django.core.cache.backends.db.DatabaseCache", "LOCATION": "pages"}
+        with override_settings(CACHES={"default": backend}):
+            call_command("createcachetable")
+            with connection.execute_wrapper(rival):
+                assert self.call("GET", lambda: cache.get_or_set("page", 1)) == [1]
+            assert self.call("GET", lambda: cache.get("page"), is_locked) == [1, False]
 
     def test_page_does_not_wait(self) -> None:
         with transaction.atomic():
