@@ -1,0 +1,136 @@
+"""Run third-party applications under load, and kill the leader. See CONTRIBUTING.md."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from pathlib import Path
+from uuid import uuid4
+
+import pyrqlite
+from pyrqlite.local_cluster import find_rqlited
+from tests.load.users import Customer, Member, User, Write
+from tests.support.rqlited import (
+    NodeOptions,
+    RqlitedCluster,
+    free_port,
+    running_cluster,
+    wait_until,
+)
+
+ROOT = Path(__file__).parents[2]
+APPLICATIONS: dict[str, type[User]] = {"oscar": Customer, "flaskbb": Member}
+USERNAMES = [f"user{number}" for number in range(8)]
+
+
+def start_python(arguments: list[str], url: str, folder: Path) -> subprocess.Popen[bytes]:
+    """Start an application process that uses the database at `url`."""
+    environment = {
+        **os.environ,
+        "DATABASE_URL": url,
+        "PYTHONPATH": str(ROOT),
+        "XDG_RUNTIME_DIR": str(folder),  # for gunicorn's control socket
+    }
+    with (folder / "application.log").open("ab") as log:
+        return subprocess.Popen(
+            [sys.executable, *arguments], env=environment, cwd=folder, stdout=log, stderr=log
+        )
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@contextmanager
+def running_site(site: str, url: str, folder: Path) -> Iterator[str]:
+    """Serve the site with gunicorn, and yield its address."""
+    port = free_port()
+    address = f"127.0.0.1:{port}"
+    arguments = ["-m", "gunicorn", "--preload", "--workers=4", f"--bind={address}", site]
+    with start_python(arguments, url, folder) as server:
+        try:
+            wait_until(lambda: is_listening(port), what="gunicorn listens", seconds=120)
+            yield address
+        finally:
+            server.terminate()
+
+
+def run_users(users: list[User], visits: int, cluster: RqlitedCluster) -> Counter[Write]:
+    """Run the users in parallel, kill the leader, and return the accepted writes."""
+    accepted: list[Write] = []
+    writing = threading.Event()
+
+    def browse(user: User) -> None:
+        user.log_in()
+        for _ in range(visits):
+            for write in user.visit(uuid4().hex):
+                accepted.append(write)
+                writing.set()
+
+    with ThreadPoolExecutor(len(users)) as pool:
+        futures = [pool.submit(browse, user) for user in users]
+        # The users advance together, so the others are writing when the first write is accepted.
+        wait_until(
+            lambda: writing.is_set() or all(future.done() for future in futures),
+            what="a write is accepted",
+            seconds=300,
+        )
+        cluster.leader().kill()
+        for future in futures:
+            future.result()
+    return Counter(accepted)
+
+
+def run_application(name: str, visits: int, cluster: RqlitedCluster, folder: Path) -> None:
+    """Install an application, and test it first without a replica, then with a replica."""
+    user_class = APPLICATIONS[name]
+    url = user_class.database_url.format(
+        hosts=",".join(node.http_address for node in cluster.nodes)
+    )
+    status = start_python(["-m", user_class.site, *USERNAMES], url, folder).wait()
+    assert status == 0, "the installation failed"
+    accepted: Counter[Write] = Counter()
+    for mode, query in {"no replica": "", "replica": "?replica=replica.db"}.items():
+        cluster.revive()
+        with running_site(user_class.site, url + query, folder) as address:
+            users = [user_class(username, address) for username in USERNAMES]
+            accepted += run_users(users, visits, cluster)
+        database = pyrqlite.connect(cluster.leader().url, autocommit=True, level="strong")
+        with closing(database):
+            stored = Counter(user_class.stored_writes(database))
+        assert stored == accepted, f"lost: {accepted - stored}, unexpected: {stored - accepted}"
+        assert (folder / "replica.db").exists() == bool(query), "the replica option had no effect"
+        times = [seconds for user in users for seconds in user.response_times]
+        print(f"  {mode}: passed, {len(times)} requests, slowest {max(times):.1f} s", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--only", choices=APPLICATIONS, help="run only this application")
+    parser.add_argument("--visits", type=int, default=2, help="visits per user (default: 2)")
+    parser.add_argument("--no-fk", action="store_true", help="start rqlited without -fk")
+    args = parser.parse_args()
+    rqlited = find_rqlited()
+    if rqlited is None:
+        parser.error("rqlited was not found: put it on PATH, or set RQLITED_PATH")
+    options = NodeOptions(foreign_keys=not args.no_fk, raft_timeout="1s")
+    for name in [args.only] if args.only else APPLICATIONS:
+        folder = ROOT / ".cache/load" / name
+        shutil.rmtree(folder, ignore_errors=True)
+        print(f"{name} (logs in {folder})", flush=True)
+        with running_cluster(rqlited, folder, options=options) as cluster:
+            run_application(name, args.visits, cluster, folder)
+
+
+if __name__ == "__main__":
+    main()
