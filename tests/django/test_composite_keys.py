@@ -10,6 +10,7 @@ from django.apps.registry import Apps
 from django.db import models, transaction
 
 import pyrqlite
+from tests.django.conftest import use
 from tests.django.test_django_6 import create, model
 
 
@@ -23,6 +24,7 @@ def seat(shop: Any) -> Any:
 
 
 def test_lock_does_not_block_another_row(seat: Any, url: str) -> None:
+    use("default", url, transaction_mode="DEFERRED")
     with closing(pyrqlite.connect(url, lock_timeout=0)) as other, transaction.atomic():
         seat.objects.select_for_update().get(pk=(1, 1))
         lock = "SELECT number FROM shop_seat WHERE price = 1 AND +number = ? FOR UPDATE"

@@ -267,7 +267,7 @@ def test_writes_need_no_dry_run(kind: str) -> None:
             sample.objects.filter(pk=first).update(start=F("start") + DAY, x=f.Floor("x"))
 
     write(1)  # the driver creates its own tables
-    assert measure(lambda: write(10)).entries == 1
+    assert measure(lambda: write(10)).entries == 2  # the lock and the commit
 
 
 def test_defaults() -> None:

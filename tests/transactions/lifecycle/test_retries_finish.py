@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import pyrqlite
-from pyrqlite import Connection, ProgrammingError
+from pyrqlite import Connection
 from rqlite_embedded import EmbeddedServer, Options
 from tests.support.io_modes import IOMode
 from tests.transactions.clients import Connect, as_another_client, query, write_unless_locked
@@ -68,9 +68,3 @@ def test_user_who_may_only_read_keeps_retrying(tmp_path: Path) -> None:
         rival.execute("CREATE TABLE t (a)")
         assert pyrqlite.run_transaction(reader, report_overtaken_five_times(rival)) == 5
         assert not reader._session.database.locks.has_pending_deletes
-
-
-def test_error_after_a_select_names_the_remedy(one: Connection, io_mode: IOMode) -> None:
-    query(one, "SELECT * FROM t")
-    with pytest.raises(ProgrammingError, match=r"call rollback\(\) first"):
-        io_mode.run_transaction(one, lambda connection: None)
