@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from pyrqlite._cli import main
 from pyrqlite.admin import check
 from pyrqlite.admin._diagnosis.server_assumptions import BEHAVIOURS
 from pyrqlite.local_cluster import LocalCluster
-from tests.admin.check.staged import kinds
+from tests.admin.check.staged import kinds, post
 from tests.support.rqlited import running_cluster, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.cluster]
@@ -31,3 +32,32 @@ def test_nodes_that_differ_and_fail(rqlited_binary: Path, tmp_path: Path) -> Non
         assert "down" in kinds(check(leader.url, wait=2))
         second.kill()
         wait_until(lambda: "leader" in kinds(check(leader.url, wait=2)), what="no leader")
+
+
+@pytest.mark.parametrize("fk", [True, False])
+def test_remedy_for_changed_foreign_keys(rqlited_binary: Path, tmp_path: Path, fk: bool) -> None:
+    flags = dict.fromkeys(range(3), ("-fk",) if fk else ())
+    with running_cluster(rqlited_binary, tmp_path, per_node=flags) as cluster:
+        url, (first, second) = cluster.leader().url, cluster.followers()
+        schema = (
+            "CREATE TABLE shelf (id INTEGER PRIMARY KEY); CREATE TABLE book (s REFERENCES shelf)"
+        )
+        post(url, "/db/execute", [f"PRAGMA foreign_keys = {not fk}", schema])
+        assert [finding.kind for finding in check(url).errors] == ["foreign-keys"]
+        for node in (first, second):
+            node.send("POST", "/snapshot")
+        post(url, "/db/execute", ["INSERT INTO book VALUES (99)"])
+        first.kill()
+        first.restart()
+        assert main(["verify", url]) == 1
+
+        copy = str(tmp_path / "copy.db")
+        assert main(["backup", url, copy]) == 0
+        assert main(["load", url, copy, "--yes"]) == 0
+        second.kill()
+        second.restart()
+        (result,) = post(url, "/db/execute", ["INSERT INTO book VALUES (98)"])["results"]
+        assert ("error" in result) is fk
+        # The leader can still list a node as unreachable just after its restart.
+        wait_until(lambda: not check(url).errors, what="a healthy cluster")
+        assert main(["verify", url]) == 0
