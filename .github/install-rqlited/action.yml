@@ -2,7 +2,7 @@ name: install rqlited
 description: Download rqlited and set RQLITED_PATH for the tests
 inputs:
   version:
-    description: The rqlite release tag
+    description: The rqlite release tag, or "latest"
     default: v10.2.7
 runs:
   using: composite
@@ -10,7 +10,11 @@ runs:
     - shell: bash
       env:
         VERSION: ${{ inputs.version }}
+        GH_TOKEN: ${{ github.token }}
       run: |
+        if [ "${VERSION}" = latest ]; then
+          VERSION=$(gh release view --repo rqlite/rqlite --json tagName --jq .tagName)
+        fi
         name="rqlite-${VERSION}-linux-amd64"
         curl --fail --silent --show-error --location --retry 3 \
           "https://github.com/rqlite/rqlite/releases/download/${VERSION}/${name}.tar.gz" \

@@ -1,4 +1,4 @@
-# Test weekly against the newest dependencies to catch breakage early. Failures do not block merges.
+# Test weekly against the newest rqlite and dependencies. Failures do not block merges.
 name: latest
 
 on:
@@ -27,6 +27,8 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - uses: ./.github/install-rqlited
+        with:
+          version: latest
       - run: python -m pip install tox-uv
       - run: python -m tox run ${{ matrix.select }}
         env:
