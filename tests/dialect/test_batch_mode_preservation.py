@@ -29,7 +29,6 @@ TYPES: dict[str, Any] = {
 }
 ONLY_ALEMBIC = [
     ("text", "paid", "enum", "paid"),
-    ("text", "lost", "enum", FAILS),
     ("text", str(KEY), "native_uuid", KEY),
     ("text", "00000000-0000-0000-0000-000000000001", "native_uuid", FAILS),
 ]
@@ -66,6 +65,19 @@ def test_type_change(engine: sa.Engine, old: str, value: Any, new: str, expected
         assert sa.inspect(connection).get_table_names() == ["bill"]
         assert connection.execute(table.select()).all() == [(1, expected), (2, None)]
         assert connection.scalar(sa.select(table.c.id).where(table.c.value == expected)) == 1
+
+
+def test_rows_can_be_updated_after_an_enum_changes(engine: sa.Engine) -> None:
+    table = bill("enum")
+    with engine.begin() as connection:
+        table.create(connection)
+        connection.execute(table.insert().values(value="paid"))
+    with engine.begin() as connection:
+        with batch(connection) as operations:
+            operations.alter_column("value", type_=sa.Enum("open", "settled"))
+        connection.exec_driver_sql("UPDATE bill SET value = 'settled' WHERE value = 'paid'")
+    with engine.connect() as connection:
+        assert connection.scalar(sa.text("SELECT value FROM bill")) == "settled"
 
 
 @pytest.mark.parametrize("level", ["SERIALIZABLE", "AUTOCOMMIT"])

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import date, datetime, timedelta
-from decimal import Decimal
+from decimal import ROUND_HALF_UP, Decimal
+from random import Random
 from typing import Any
 
 import pytest
@@ -38,6 +39,7 @@ ONLY_DJANGO = [
     ("float", 0.1 + 0.2, "decimal", Decimal("0.30")),
     ("text", "1.125", "decimal", Decimal("1.13")),
     ("float", 99.999, "price", FAILS),
+    ("float", 999999.995, "decimal", FAILS),
     ("text", "1 day", "duration", FAILS),
     ("duration", timedelta(hours=1), "time", FAILS),
 ]
@@ -80,6 +82,41 @@ def test_type_change(old: str, value: Any, new: str, expected: Any) -> None:
         state = apply(state, change)
     assert [bill.value for bill in objects(state).order_by("id")] == [expected, None]
     assert objects(state).filter(value=expected).count() == 1
+
+
+def test_integer_conversion_keeps_cents() -> None:
+    state = create_bill(FIELDS["decimal"])
+    objects(state).create(value="12.34")
+    change = migrations.AlterField("Bill", "value", FIELDS["integer"])
+    with pytest.raises(DataError, match=r"12\.34 \(scale or round the values in an earlier step"):
+        apply(state, change)
+    scale = migrations.RunSQL("UPDATE billing_bill SET value = round(value * 100)")
+    assert objects(apply(state, scale, change)).get().value == 1234
+
+
+def assert_rounds_half_up(values: list[Decimal], places: int) -> None:
+    state = create_bill(models.DecimalField(max_digits=60, decimal_places=40))
+    bills = objects(state)
+    bills.bulk_create(bills.model(value=value) for value in values)
+    field = models.DecimalField(max_digits=50, decimal_places=places)
+    bills = objects(apply(state, migrations.AlterField("Bill", "value", field)))
+    expected = [value.quantize(Decimal(10) ** -places, ROUND_HALF_UP) for value in values]
+    assert list(bills.order_by("id").values_list("value", flat=True)) == expected
+    assert bills.filter(value__in=expected).count() == len(values)
+
+
+def test_half_cents_round_away_from_zero() -> None:
+    assert_rounds_half_up([Decimal(mills) / 1000 for mills in range(-49995, 50000, 10)], 2)
+
+
+@pytest.mark.parametrize("places", [2, 0, 1, 4, 8, 18, 24])
+def test_near_ties_of_every_magnitude(places: int) -> None:
+    random, values = Random(0), []
+    for digits in list(range(18)) * 20:
+        tie = random.randint(-(10**digits), 10**digits) + Decimal("0.5")
+        last_digit = Decimal(10) ** (tie.adjusted() - 14)  # Django reads 15 significant digits
+        values += [tie.quantize(last_digit.normalize()) + step * last_digit for step in (-1, 0, 1)]
+    assert_rounds_half_up([value.scaleb(-places) for value in values], places)
 
 
 def test_failure_changes_nothing_without_atomic() -> None:
@@ -129,6 +166,14 @@ def test_datetime_default_follows_the_new_type(field: Any) -> None:
     assert first.value is not None
     bills.bulk_create([bills.model(), bills.model(value=first.value)])
     assert [type(bill.value) for bill in bills.all()] == [type(first.value)] * 3
+
+
+def test_concurrent_inserts_are_rounded(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    state = create_bill(FIELDS["float"])
+    insert = "INSERT INTO billing_bill (value) VALUES (coalesce(2.675, ?))"
+    with busy_writer(monkeypatch, url, insert, True) as traffic:
+        state = apply(state, migrations.AlterField("Bill", "value", FIELDS["decimal"]))
+    assert objects(state).filter(value="2.68").count() == traffic.inserts
 
 
 def test_concurrent_inserts_are_converted(url: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,8 +14,8 @@ FAILS = object()
 # (type, sample value, expected value for each target type). Unlisted conversions must fail.
 _VALUES: list[tuple[str, Any, dict[str, Any]]] = [
     ("integer", 7, {"text": "7", "float": 7.0, "decimal": Decimal(7), "boolean": True, "json": 7}),
-    ("float", 2.75, {"text": "2.75", "integer": 3, "decimal": Decimal("2.75"), "json": 2.75}),
-    ("decimal", Decimal("2.25"), {"text": "2.25", "integer": 2, "float": 2.25, "json": 2.25}),
+    ("float", 2.75, {"text": "2.75", "decimal": Decimal("2.75"), "json": 2.75}),
+    ("decimal", Decimal("2.25"), {"text": "2.25", "float": 2.25, "json": 2.25}),
     ("boolean", True, {"text": "1", "integer": 1, "float": 1.0, "decimal": Decimal(1), "json": 1}),
     ("date", date(2024, 5, 6), {"text": "2024-05-06", "datetime": datetime(2024, 5, 6)}),
     ("datetime", MOMENT, {"text": str(MOMENT), "date": MOMENT.date(), "time": MOMENT.time()}),
@@ -44,6 +44,8 @@ CHANGES: list[tuple[str, Any, str, Any]] = [
     ("text", '{"a": 1}', "json", {"a": 1}),
     ("json", True, "boolean", True),
     ("json", 5, "integer", 5),
+    ("float", -3.0, "integer", -3),
+    ("decimal", Decimal("12.00"), "integer", 12),
     ("float", 1e30, "integer", FAILS),
     ("binary", b"plain\n", "text", "plain\n"),
 ]
