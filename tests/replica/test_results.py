@@ -116,6 +116,21 @@ def test_results_match_server(site: Site) -> None:
     assert not by_node.intersection(BY_REPLICA.splitlines())
 
 
+@pytest.mark.parametrize("day", ["2026-01-01 24:00", "2023-02-29", "2026-04-31", "-0004-01-01"])
+def test_server_evaluates_unusual_dates(site: Site, day: str) -> None:
+    site.writer.executescript(TABLES)
+    site.writer.execute("UPDATE item SET day = ?", (day,))
+    connection, _ = site.warm()
+    from_replica(connection)
+    reader = replica_of(connection).reader
+    before = reader.hits
+    for argument, values in (("day", ()), (f"'{day}'", ()), ("?", (day,))):
+        sql = f"SELECT strftime('%F', {argument}) FROM item"
+        expected = site.writer.execute(sql, values).fetchall()
+        assert connection.execute(sql, values).fetchall() == expected
+    assert reader.hits == before
+
+
 @pytest.mark.parametrize("key", [b"\x00\xff", b"", "x'00ff'", "é'", 2.5, math.inf])
 def test_writes_find_their_rows_by_any_key(any_site: Site, key: object) -> None:
     """Some values are encoded differently for the server and for the replica."""
