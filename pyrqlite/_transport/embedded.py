@@ -18,7 +18,6 @@ from pyrqlite._fork_safety import fork_barrier, with_lock
 from pyrqlite._transport import TransportOptions, reason
 from pyrqlite._transport.sans_io import (
     Download,
-    LocalFailure,
     NotSent,
     Request,
     Response,
@@ -53,14 +52,22 @@ class EmbeddedHandler(Protocol):
         """Close the database."""
 
 
+def _is_database_failure(error: Exception) -> bool:
+    """Return whether the server or its file caused `error`, rather than a signal handler."""
+    if isinstance(error, OSError) and error.errno is not None:
+        return True
+    is_from_server = type(error).__module__.startswith(("apsw", "rqlite_embedded"))
+    return is_from_server or isinstance(error, UnicodeError)  # corrupt text
+
+
 def _take(chunks: Iterable[bytes], download: Download) -> None:
     download.begin(None)
     try:
         for chunk in chunks:
             download.write(chunk)
-    except LocalFailure:
-        raise
-    except Exception as error:  # a corrupt database can raise anything
+    except Exception as error:
+        if not _is_database_failure(error):
+            raise
         raise ResponseLost(
             f"copying the database failed: {error}; check the free disk space"
         ) from error
@@ -110,9 +117,9 @@ class _ThisProcess:
                 request.upload,
                 request.is_cancelled,
             )
-        except LocalFailure:
-            raise
-        except Exception as error:  # a corrupt database can raise anything
+        except Exception as error:
+            if not _is_database_failure(error):
+                raise
             raise OperationalError(
                 f"the database cannot be used: {reason(error)}; check the file, or restore a backup"
             ) from error
@@ -184,7 +191,9 @@ class EmbeddedTransport:
             return _ThisProcess(self._options, open_database(self._path, **self._settings))
         except (TypeError, ExtensionError) as error:
             raise InterfaceError(f"invalid value for the embedded option: {error}") from error
-        except Exception as error:  # from the operating system or SQLite
+        except Exception as error:
+            if not _is_database_failure(error):
+                raise
             if isinstance(error, DatabaseInUse) and error.password:
                 return _OtherProcess(self._options, error.url, error.password)
             raise OperationalError(
