@@ -142,6 +142,7 @@ class TestSecured:
         caplog: pytest.LogCaptureFixture,
     ) -> None:
         caplog.set_level(logging.DEBUG)
+        caplog.set_level(logging.DEBUG, "pyrqlite")
         place = secured.followers()[0].http_address
         url = f"https://keeper:{quote(PASSWORD, safe='')}@{place}/?ca_cert={files.ca}"
         connection = connect(url, client_cert=files.client, log_values=True, **transport)

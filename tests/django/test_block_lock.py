@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from pathlib import Path
@@ -21,11 +22,12 @@ from django.urls import path
 
 import pyrqlite
 from django_rqlite import SerializationError, base, retry_on_conflict
-from pyrqlite import hooks
+from pyrqlite import events, hooks
 from rqlite_embedded import EmbeddedServer, Options
 from tests.django.conftest import make_tables, use
 from tests.django.shop.models import Customer
 from tests.django.test_transactions import in_a_thread, names
+from tests.events.test_log_handlers import Writer
 
 customers = Customer.objects
 
@@ -166,6 +168,31 @@ def test_slow_block_is_logged(
     transaction.atomic(lambda: None)()  # the next block does not repeat the warning
     expected = f"an atomic block locked the database for 6.0 s. It began with: {sql}"
     assert caplog.messages == [expected] * warns
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_log_handler_saves_models_after_the_block(
+    monkeypatch: pytest.MonkeyPatch, fails: bool
+) -> None:
+    in_transaction: list[bool] = []
+
+    def save(line: str) -> None:
+        customers.create(name=f"log {len(in_transaction)}")
+        in_transaction.append(connection.connection.in_transaction)
+
+    monkeypatch.setattr(logging.getLogger("pyrqlite"), "handlers", [Writer(save)])
+    monkeypatch.setattr(base, "_SLOW_BLOCK_SECONDS", 0)
+    listener = events.log_slow_calls(0)
+    with suppress(ZeroDivisionError), transaction.atomic():
+        deposit()
+        if fails:
+            raise ZeroDivisionError
+    events.listeners.remove(listener)
+    deposit()
+    connection.close()
+    assert balance() == (101 if fails else 102)
+    assert set(in_transaction) == {False}
+    assert customers.count() == 1 + len(in_transaction)
 
 
 def test_engine_alias(url: str) -> None:
