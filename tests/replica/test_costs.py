@@ -74,7 +74,7 @@ def test_order_entry(site: Site, monkeypatch: pytest.MonkeyPatch, fake_clock: Fa
         order(each)
     sent = counting(ours)
     order(ours)
-    assert sent.paths == ["/db/query", "/db/query", "/db/execute"]  # the first is a poll
+    assert sent.paths == ["/db/query", "/db/execute"]  # the first is a poll
     sent = counting(theirs)
     order(theirs)
     assert len(sent.paths) > 3

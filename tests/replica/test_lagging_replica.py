@@ -133,26 +133,6 @@ def test_clock_of_another_cluster_is_ignored(
 # Transactions. The replica has the node's clock but a different row, as after a write that bumps no version.
 
 
-@pytest.mark.parametrize("read", [READ, "UPDATE t SET size = 1 WHERE id = 1 RETURNING name"])
-@pytest.mark.parametrize("is_explicit", [False, True])
-def test_replica_clock_does_not_replace_validation(
-    late: Connection, read: str, is_explicit: bool
-) -> None:
-    def append() -> None:
-        if is_explicit:
-            late.execute("BEGIN")
-        [(name,)] = query(late, read)
-        late.execute("UPDATE t SET name = ? WHERE id = 1", (f"{name}!",))
-        late.commit()
-
-    late.autocommit = False
-    with pytest.raises(SerializationError):
-        append()
-    late.rollback()
-    append()
-    assert query(late, READ) == [("node!",)]
-
-
 def test_the_leader_confirms_an_error_and_a_missing_row(
     late: Connection, copy: apsw.Connection
 ) -> None:

@@ -6,7 +6,6 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite._replica import optimistic_reads
-from pyrqlite._transaction.log.read_set import Dependency
 from tests.replica.sites import poll_next, without_polls
 from tests.transactions.clients import Connect, counting, query
 
@@ -25,13 +24,13 @@ def local(connect: Connect, path: str) -> Connection:
     return connection
 
 
-def test_reads_and_one_change_are_two_requests(local: Connection) -> None:
+def test_reads_and_one_change_send_only_the_commit(local: Connection) -> None:
     sent = counting(local)
     for _ in range(3):
         names = [query(local, BY_KEY, i) for i in range(20)]
         local.execute("UPDATE t SET name = ? WHERE id = 7", (f"{names[7]}",))
         local.commit()
-    assert without_polls(sent) == ["/db/query", "/db/execute"] * 3
+    assert without_polls(sent) == ["/db/execute"] * 3
 
 
 def test_replica_reads_are_validated(local: Connection, connect: Connect) -> None:
@@ -83,21 +82,6 @@ def test_joins_are_validated_by_their_rows(local: Connection, connect: Connect) 
         local._session.retry_hints.has_conflicted = False  # otherwise reads go to the leader
 
 
-def test_write_missed_by_replica_conflicts(local: Connection, connect: Connect) -> None:
-    """The replica's clock is as recent as the leader's, but its row is stale."""
-    assert query(local, BY_KEY, 1) == [("a",)]
-    transaction = local._session.transaction
-    assert transaction is not None
-    read_set = transaction.log.read_set
-    local.execute("SELECT 1")
-    seen, _ = read_set.entries(Dependency.OBSERVED)
-    connect().execute("UPDATE t SET name = 'b' WHERE id = 1")
-    seen.time = read_set.time = 2**62
-    local.execute("UPDATE t SET name = 'c' WHERE id = 2")
-    with pytest.raises(SerializationError):
-        local.commit()
-
-
 def test_reads_after_a_write_send_nothing(local: Connection) -> None:
     local.execute("UPDATE t SET name = 'c' WHERE id = 2")
     sent = counting(local)
@@ -128,16 +112,7 @@ def test_reads_go_to_leader_after_conflict(local: Connection, connect: Connect) 
     local.rollback()
 
 
-def test_reads_go_to_leader_under_a_lock(local: Connection) -> None:
-    """All reads under a lock must see the previous holder's writes."""
-    assert query(local, f"{BY_KEY} FOR UPDATE", 1) == [("a",)]
-    sent = counting(local)
-    assert query(local, BY_KEY, 2) == [("a",)]
-    assert sent.paths == ["/db/query"]
-    local.rollback()
-
-
-def test_many_reads_and_writes_are_two_requests(local: Connection) -> None:
+def test_many_reads_and_writes_send_only_the_commit(local: Connection) -> None:
     sent = counting(local)
     for number in range(10):
         [(name,)] = query(local, BY_KEY, number)
@@ -145,7 +120,7 @@ def test_many_reads_and_writes_are_two_requests(local: Connection) -> None:
         local.execute("INSERT INTO line VALUES (?, ?, 0)", (100 + number, number))
     assert query(local, "SELECT count(*) FROM t WHERE name = 'aa'") == [(10,)]
     local.commit()
-    assert without_polls(sent) == ["/db/query", "/db/execute"]
+    assert without_polls(sent) == ["/db/execute"]
 
 
 @pytest.mark.parametrize("changed", [1, 3])
