@@ -13,12 +13,14 @@ import sys
 from collections import Counter
 from contextlib import ExitStack, closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 import pyrqlite
 from tests.replica import bank
 from tests.replica.sites import ROWS, Site, from_replica
+from tests.support.fake_clock import FakeClock
 from tests.support.plain_http import send_once
 from tests.support.rqlited import NodeOptions, wait_until
 from tests.support.servers import ClusterFactory
@@ -98,3 +100,23 @@ def test_eight_processes(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
         assert from_replica(reader, "SELECT n FROM total") == [(seen["increment"] + WRITES,)]
         assert from_replica(reader, "SELECT sum(n) FROM account") == [(0,)]
         assert len(from_replica(reader, "SELECT DISTINCT ward FROM doctor WHERE on_duty")) == 2
+
+
+@pytest.mark.parametrize("level", [None, "weak"])
+def test_a_commit_notices_a_restore_after_the_download(
+    level: Any, site: Site, fake_clock: FakeClock
+) -> None:
+    """The restore undoes only another driver's write, so the watermark does not reveal it."""
+    site.writer.execute("CREATE TABLE visit (n)")
+    other, _ = site.warm()
+    backup = send_once(site.url, "GET", "/db/backup").body
+    site.without_driver("UPDATE t SET n = 1")
+    site.assert_same(other)
+    connection = site.connect(autocommit=False)
+    assert connection.execute(ROWS, level=level).fetchall() == [(1, 1)]
+    send_once(site.url, "POST", "/db/load", backup)
+    site.without_driver("INSERT INTO visit VALUES (1), (2), (3)")
+    fake_clock.advance(1)
+    site.assert_same(other)
+    with pytest.raises(pyrqlite.SerializationError), connection:
+        connection.execute("UPDATE t SET n = 2 WHERE id = 1")
