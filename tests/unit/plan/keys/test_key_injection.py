@@ -258,3 +258,10 @@ class TestRanges:
             os._exit(0 if ranges.take(self.TABLE, 1, 0) is None else 1)
         assert os.waitpid(child, 0)[1] == 0
         assert ranges.take(self.TABLE, 1, 0) == 5
+
+
+def test_only_the_latest_predictions_are_kept() -> None:
+    ranges = KeyRanges()
+    for kind in range(1000):
+        ranges.predict(kind, {"sale": 1})
+    assert list(ranges.predictions) == list(range(1000 - 256, 1000))
