@@ -44,6 +44,13 @@ def test_one_reservation_and_no_gaps(one: Connection, rival: Connection) -> None
     assert sent.paths == [RESERVE, COMMIT]
 
 
+def test_small_sale_does_not_slow_down_the_next(one: Connection) -> None:
+    sell(one, 1)
+    sent = counting(one)
+    sell(one, 3)
+    assert sent.paths == [RESERVE, COMMIT]
+
+
 def test_wrong_predictions_keep_keys_in_order(one: Connection, rival: Connection) -> None:
     keys = [key for n in (1, 5, 0, 40, 2) for client in (one, rival) for key in sell(client, n)]
     assert query(one, "SELECT id FROM line WHERE id >= ?", keys[0]) == [(key,) for key in keys]
