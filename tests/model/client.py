@@ -77,6 +77,8 @@ class Client:
                         connection.execute(sql)
             case "queue":
                 write_by_queue(connection, step.sql, step.parameters)
+            case "begin" if step.sql == "immediate":
+                connection.execute("BEGIN IMMEDIATE")
             case "begin" if self._uses_blocks:
                 self.block = ExitStack()
                 self.block.enter_context(connection.transaction())

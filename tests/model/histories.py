@@ -72,7 +72,8 @@ def with_replica(program: Program, seed: int) -> Program:
     for step in program.steps:
         if random.random() < 0.1:
             steps.append(Step(0, "lag" if random.random() < 0.25 else "follow"))
-        steps.append(step)
+        locks = step.call == "begin" and step.client == 0 and random.random() < 0.2
+        steps.append(step._replace(sql="immediate") if locks else step)
     return program._replace(steps=tuple(steps), replica=True)
 
 

@@ -61,6 +61,8 @@ def history(mode: Mode, *lines: str) -> Program:
             steps.append(
                 Step(int(who), "execute", f"INSERT INTO t (tag) VALUES ({tag})", (), keys, True)
             )
+        elif sql == "immediate":
+            steps.append(Step(int(who), "begin", sql))
         elif sql.islower():
             steps.append(Step(int(who), cast(Call, sql)))
         else:

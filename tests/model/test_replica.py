@@ -1,4 +1,4 @@
-"""Model checks with a stale or incorrect replica, showing that each replica rule is necessary."""
+"""Model checks with a lagging replica, showing that each replica rule is necessary."""
 
 from __future__ import annotations
 
@@ -25,23 +25,50 @@ OTHER = "SELECT n FROM t WHERE id = 2"
 def on_replica(mode: Mode, *lines: str) -> Program:
     """Return a program whose `lines` run after the replica is in use."""
     program = history(mode, f"1 {RAISE}", f"1 {GET}", f"1 {GET}", *lines)
-    counter = "CREATE TABLE counter (id INTEGER PRIMARY KEY AUTOINCREMENT)"
-    setup = (*program.setup, counter, "INSERT INTO counter VALUES (7)")
+    counter = "CREATE TABLE counter (id INTEGER PRIMARY KEY AUTOINCREMENT, tag INT)"
+    untrackable = "CREATE TABLE search (n, rowid, oid, _rowid_)"
+    setup = (*program.setup, untrackable, counter, "INSERT INTO counter (id) VALUES (7)")
     return program._replace(setup=setup, replica=True)
 
 
+def restored_after(write: str, *lines: str) -> Program:
+    """Return a program whose replica contains `write`, which a restore in `lines` undoes."""
+    return on_replica("serializable", "0 backup", f"shell {write}", "0 follow", *lines)
+
+
+MANY_ROWS = (
+    "REPLACE INTO t (id, n) WITH RECURSIVE s (i) AS"
+    " (VALUES (1) UNION ALL SELECT i + 1 FROM s WHERE i < 1500) SELECT i, 9 FROM s"
+)
 MUTATIONS = {
-    "its reads run again at the leader": Mutation(
-        "_transaction.validation.commit.Committer._entries_to_recheck",
-        returns([]),
-        on_replica("serializable", "0 miss", f"shell {RAISE}", f"0 {GET}", f"0 {WORD}", "0 commit"),
+    "reads run again after a poll notices a restore": Mutation(
+        "_replica.optimistic_reads.TransactionReads.is_following",
+        returns(True),
+        restored_after(RAISE, f"0 {GET}", f"0 {WORD}", "0 restore", "0 follow", "0 commit"),
     ),
-    "so do its fetches": Mutation(
+    "so do fetches": Mutation(
         "_transaction.log.statement_log.StatementLog.mark_follower_read",
         returns(None),
+        restored_after(RAISE, f"0 {RAISE} RETURNING n", "0 restore", "0 follow", "0 commit"),
+    ),
+    "the watermark reveals a restore before any poll": Mutation(
+        "_database.system_tables.version_table.Clock.expect_watermark",
+        returns(None),
+        restored_after(MANY_ROWS, f"0 {GET}", f"0 {WORD}", "0 restore", "0 commit"),
+    ),
+    "reads of untracked tables run again": Mutation(
+        "_transaction.validation.commit.Committer._are_versioned",
+        returns(True),
         on_replica(
-            "serializable", "0 miss", f"shell {RAISE}", f"0 {RAISE} RETURNING n", "0 commit"
+            "serializable",
+            *(f"0 {GET}", "0 SELECT n FROM search", f"0 {WORD}"),
+            *("shell INSERT INTO search (n) VALUES (1)", "0 commit"),
         ),
+    ),
+    "only writes after the transaction's first read are ignored": Mutation(
+        "_replica.optimistic_reads.TransactionReads._without_second_poll",
+        lambda reads, session, log, options: options.replace(has_polled=True),
+        on_replica("serializable", f"1 {RAISE}", f"0 {RAISE} RETURNING n"),
     ),
     "reads that wait become steps": Mutation(
         "_replica.optimistic_reads.TransactionReads.flush",
@@ -64,7 +91,7 @@ MUTATIONS = {
         (),
         on_replica(
             "autocommit",
-            "1 INSERT INTO counter VALUES (8)",
+            "1 INSERT INTO counter (id) VALUES (8)",
             "1 DELETE FROM counter",
             "0 SELECT seq FROM sqlite_sequence",
         ),
@@ -76,15 +103,10 @@ MUTATIONS = {
             "serializable", f"1 {WORD}", "0 follow", "0 lag", "shell DELETE FROM word", f"0 {WORD}"
         ),
     ),
-    "the leader serves reads under a lock": Mutation(
-        "_transaction.read_policy.ReadPolicy.may_read_replica",
-        returns(True),
-        on_replica(
-            "sqlite3",
-            # The first lock creates a table, and the resulting download would include the missed row.
-            *(f"0 {WORD}", "0 rollback"),
-            *("0 miss", f"shell {RAISE}", f"0 {WORD}", f"0 {GET}"),
-        ),
+    "a lock comes with the leader's clock": Mutation(
+        "_database.leases.CLOCK",
+        "SELECT 0, 0",
+        on_replica("autocommit", f"shell {RAISE}", "0 immediate", f"0 {GET}"),
     ),
 }
 
