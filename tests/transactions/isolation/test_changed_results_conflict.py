@@ -14,6 +14,7 @@ from pyrqlite import Connection, SerializationError
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
 from tests.transactions.clients import counting, query, without_validation
+from tests.transactions.with_replica import nodes_only
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
@@ -425,6 +426,7 @@ def test_success_of_rolled_back_insert_is_validated(
 
 
 @pytest.mark.usefixtures("fake_clock")
+@nodes_only  # counts requests
 def test_a_read_by_key_and_the_clock_are_one_statement(one: Connection, other: Connection) -> None:
     other.execute("INSERT INTO t VALUES (1, 2, 'x')")
     sql = "SELECT a, b, id FROM t WHERE id = ?"  # selecting fewer columns would also fetch the row

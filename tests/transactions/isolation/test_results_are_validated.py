@@ -17,6 +17,7 @@ from tests.support.io_modes import sync_only
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
 from tests.transactions.clients import Connect, counting, query
+from tests.transactions.with_replica import nodes_only
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 pytestmark = [
@@ -130,14 +131,17 @@ def test_clocks_and_random_numbers_do_not_conflict(
     ],
 )
 def test_half_a_transfer_is_never_shown(
-    one: Connection, other: Connection, sql: str, reads: int
+    one: Connection, other: Connection, sql: str, reads: int, has_replica: bool
 ) -> None:
     one.execute("BEGIN")
     for key in (1, *range(3, reads)):
         query(one, BALANCE, key)
     other.execute(TRANSFER)
-    with pytest.raises(SerializationError):
-        one.execute(sql)
+    if has_replica and not sql.startswith("DELETE"):  # the replica still has the earlier state
+        assert query(one, sql) == [("1" if "json" in sql else 50,)]
+    else:
+        with pytest.raises(SerializationError):
+            one.execute(sql)
 
 
 def test_reads_in_implicit_transaction_do_not_fail(one: Connection, other: Connection) -> None:
@@ -146,6 +150,7 @@ def test_reads_in_implicit_transaction_do_not_fail(one: Connection, other: Conne
     assert query(one, BALANCE, 2) == [(80,)]
 
 
+@nodes_only  # counts requests
 def test_a_read_validates_in_its_own_small_request(one: Connection, other: Connection) -> None:
     one.execute("BEGIN")
     query(one, BALANCE, 1)
@@ -192,6 +197,7 @@ def test_one_dry_run_validates_all(one: Connection, other: Connection) -> None:
         ("DELETE FROM account WHERE id = (SELECT id FROM account LIMIT 1)", 1),
     ],
 )
+@nodes_only  # counts requests
 def test_only_unusual_statements_are_replayed(one: Connection, sql: str, replays: int) -> None:
     one.execute("INSERT INTO u (name) VALUES ('makes the table of keys')")
     one.commit()
@@ -226,7 +232,7 @@ def test_a_block_after_a_read_shows_one_state(one: Connection, other: Connection
     with suppress(SerializationError), one.transaction():
         query(one, BALANCE, 1)
         other.execute(TRANSFER)
-        pytest.fail(f"it has seen {query(one, BALANCE, 2)}")
+        assert query(one, BALANCE, 2) == [(50,)]
 
 
 def test_a_key_that_was_taken_is_not_free_in_a_dry_run(one: Connection, other: Connection) -> None:
@@ -241,6 +247,7 @@ def test_a_key_that_was_taken_is_not_free_in_a_dry_run(one: Connection, other: C
         one.execute("INSERT INTO tag VALUES ('a')")
 
 
+@nodes_only  # counts requests
 def test_a_migration_is_replayed_once(one: Connection) -> None:
     for number in range(10):
         one.execute(f"CREATE TABLE new{number} (id INTEGER PRIMARY KEY, n)")
@@ -309,6 +316,7 @@ def test_slow_increment_detects_external_writes(
         one.commit()
 
 
+@nodes_only  # reads another connection's later write
 def test_an_increment_does_not_fetch_other_rows_again(one: Connection, other: Connection) -> None:
     one.execute(WITHDRAW, (1,))
     other.execute(WITHDRAW, (1,))

@@ -14,7 +14,9 @@ from tests.support.io_modes import asyncio_is_slow
 from tests.support.servers import RunningServer
 from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, counting, query
+from tests.transactions.with_replica import replica_is_quick
 
+has_replica = replica_is_quick
 io_mode = asyncio_is_slow
 ADD = "INSERT INTO outbox (n) VALUES (?)"
 
@@ -48,26 +50,31 @@ def test_later_rows_have_larger_keys(
 
 
 def test_keys_follow_deleted_and_explicit_ones(
-    outbox: str, one: Connection, independent_client: Connection, other: Connection
+    outbox: str,
+    one: Connection,
+    independent_client: Connection,
+    other: Connection,
+    has_replica: bool,
 ) -> None:
     assert [add(one, n) for n in range(4)] == [1, 2, 3, 4]
     other.execute("INSERT INTO outbox (id) VALUES (5)")
     assert add(one, 4) == 6
-    assert add(independent_client, 5) == 8
+    free = 33 if has_replica else 8  # with a replica, the first reservation is larger
+    assert add(independent_client, 5) == free
     other.execute("DELETE FROM outbox")
-    assert add(one, 6) == 9
+    assert add(one, 6) == (65 if has_replica else 9)
 
 
 @pytest.mark.parametrize("outbox", ["AUTOINCREMENT"], indirect=True)
 @pytest.mark.parametrize("condition", ["id = 6", "n IS NULL"])
 def test_autoincrement_never_repeats_a_key_that_was_given_and_deleted(
-    outbox: str, one: Connection, independent_client: Connection, condition: str
+    outbox: str, one: Connection, independent_client: Connection, condition: str, has_replica: bool
 ) -> None:
     assert [add(one, n) for n in range(4)] == [1, 2, 3, 4]  # 5 to 7 are reserved too
     for sql in "INSERT INTO outbox (id) VALUES (6)", f"DELETE FROM outbox WHERE {condition}":
         independent_client.execute(sql)
         independent_client.commit()
-    assert add(one, 4) == 8
+    assert add(one, 4) == (33 if has_replica else 8)
 
 
 def test_deleting_an_older_row_leaves_no_gap(
@@ -78,11 +85,14 @@ def test_deleting_an_older_row_leaves_no_gap(
     assert add(one, 4) == 5
 
 
-def test_a_single_client_seldom_reserves(outbox: str, one: Connection) -> None:
+def test_a_single_client_seldom_reserves(outbox: str, one: Connection, has_replica: bool) -> None:
     add(one, 1)
     transport = counting(one)
     assert [add(one, n) for n in range(2, 32)] == [*range(2, 32)]
-    assert sum(path in ("/db/execute", "/db/request") for path in transport.paths) == 30 + 4
+    reservations = 0 if has_replica else 4
+    assert (
+        sum(path in ("/db/execute", "/db/request") for path in transport.paths) == 30 + reservations
+    )
 
 
 @pytest.mark.parametrize("verb", ["INSERT", "INSERT OR IGNORE"])
@@ -112,14 +122,14 @@ def test_scripts_and_pipelines_avoid_reserved_keys(
 
 
 def test_a_script_learns_of_the_first_reservation(
-    one: Connection, independent_client: Connection
+    one: Connection, independent_client: Connection, has_replica: bool
 ) -> None:
     independent_client.execute("DELETE FROM t")
     independent_client.commit()
     one.execute("INSERT INTO t (a) VALUES (1)")
     independent_client.executescript("INSERT INTO t (a) VALUES (2)")
     one.commit()
-    assert query(one, "SELECT id, a FROM t") == [(1, 1), (2, 2)]
+    assert query(one, "SELECT id, a FROM t") == [(1, 1), (33 if has_replica else 2, 2)]
 
 
 def test_triggers_and_upserts_do_not_cause_key_conflicts(

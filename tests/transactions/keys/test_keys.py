@@ -72,22 +72,26 @@ def test_bulk_insert_avoids_reserved_keys(verb: str, one: Connection, other: Con
 
 @pytest.mark.parametrize(("value", "queue"), [("(SELECT ?)", False), ("?", True)])
 def test_unpacked_rows_avoid_reserved_keys(
-    value: str, queue: bool, one: Connection, other: Connection
+    value: str, queue: bool, one: Connection, other: Connection, has_replica: bool
 ) -> None:
     one.execute("INSERT INTO t(a) VALUES (0)")
     other.executemany(f"INSERT INTO t(a) VALUES ({value})", [(1,), (2,)], queue=queue)
     if queue:  # an awaited write comes after all queued ones
         other.execute("DELETE FROM t WHERE 0", queue=True, wait=True)
     one.commit()
-    assert query(other, "SELECT id, a FROM t") == [(1, 0), (2, 1), (3, 2)]
+    free = 33 if has_replica else 2  # with a replica, the first reservation is larger
+    assert query(other, "SELECT id, a FROM t") == [(1, 0), (free, 1), (free + 1, 2)]
 
 
-def test_unpackable_values_avoid_reserved_keys(one: Connection, other: Connection) -> None:
+def test_unpackable_values_avoid_reserved_keys(
+    one: Connection, other: Connection, has_replica: bool
+) -> None:
     one.execute("INSERT INTO t(a) VALUES (0)")
     values = ["a\0b", b"1", float("inf")]
     other.executemany("INSERT INTO t(a) VALUES (?)", [(value,) for value in values])
     one.commit()
-    assert query(other, "SELECT id, a FROM t") == [*enumerate([0, *values], 1)]
+    free = 33 if has_replica else 2  # with a replica, the first reservation is larger
+    assert query(other, "SELECT id, a FROM t") == [(1, 0), *enumerate(values, free)]
 
 
 def test_a_single_client_counts_from_one(one: Connection) -> None:
@@ -162,12 +166,17 @@ def test_reserved_keys_used_by_another_client_are_skipped(
     assert query(other, "SELECT count(a), count(*) FROM t") == [(10, 18)]
 
 
-def test_concurrent_row_is_not_mistaken_for_own_insert(one: Connection, other: Connection) -> None:
+def test_concurrent_row_is_not_mistaken_for_own_insert(
+    one: Connection, other: Connection, has_replica: bool
+) -> None:
     """SQLite generates this key, and would generate a different key once it is taken."""
     key = one.execute("INSERT INTO t(a) SELECT 1").lastrowid
     other.execute("INSERT INTO t(id, a) VALUES (?, 2)", (key,))
+    read = f"SELECT a FROM t WHERE id = {key}"
+    if has_replica:
+        assert query(one, read) == [(1,)]
     with pytest.raises(SerializationError):
-        query(one, "SELECT a FROM t WHERE id = ?", key)
+        one.execute("COMMIT" if has_replica else read)
     one.rollback()
 
 
