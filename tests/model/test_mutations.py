@@ -56,11 +56,12 @@ def history(mode: Mode, *lines: str) -> Program:
         who, sql = line.split(" ", 1)
         if who == "shell":
             steps.append(Step(0, "shell", sql))
-        elif sql == "add":
-            keys = NewKeys("t", (tag,), f"INSERT INTO t (id, tag) VALUES (new_key(0), {tag})")
-            steps.append(
-                Step(int(who), "execute", f"INSERT INTO t (tag) VALUES ({tag})", (), keys, True)
-            )
+        elif sql.startswith("add"):
+            table = sql.partition(" to ")[2] or "t"
+            with_key = f"INSERT INTO {table} (id, tag) VALUES (new_key(0), {tag})"
+            insert = f"INSERT INTO {table} (tag) VALUES ({tag})"
+            keys = NewKeys(table, (tag,), with_key)
+            steps.append(Step(int(who), "execute", insert, (), keys, True))
         elif sql == "immediate":
             steps.append(Step(int(who), "begin", sql))
         elif sql.islower():

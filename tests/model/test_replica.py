@@ -70,6 +70,16 @@ MUTATIONS = {
         lambda reads, session, log, options: options.replace(has_polled=True),
         on_replica("serializable", f"1 {RAISE}", f"0 {RAISE} RETURNING n"),
     ),
+    "a read discards prefetched keys": Mutation(
+        "_transaction.statements.key_choice._is_current",
+        returns(True),
+        on_replica(
+            "serializable",
+            *("0 add to counter", "0 add", "0 commit"),
+            *("0 add to counter", "1 INSERT INTO t (id) VALUES (500)", "0 follow"),
+            *("0 SELECT id FROM t", "0 add", "0 commit"),
+        ),
+    ),
     "reads that wait become steps": Mutation(
         "_replica.optimistic_reads.TransactionReads.flush",
         returns(None),
