@@ -6,6 +6,7 @@ import argparse
 import sys
 
 from benchmarks import change_log, everyday, peers, scale
+from benchmarks.latency import compare as latency
 from benchmarks.postgres import compare
 from benchmarks.replica import compare as replica
 
@@ -14,6 +15,7 @@ BENCHMARKS = {
     "scale": scale,
     "everyday": everyday,
     "postgres": compare,
+    "latency": latency,
     "replica": replica,
     "change_log": change_log,
 }

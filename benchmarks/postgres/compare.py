@@ -40,11 +40,11 @@ def run(options: argparse.Namespace) -> None:
     if options.before and not (options.before / "pyrqlite").is_dir():
         sys.exit(f"{options.before} is not a checkout of pyrqlite")
     with ExitStack() as stack:
-        server = _start_rqlite(stack)
+        server = start_rqlite(stack)
         if options.before:
-            other, url = "before", _start_rqlite(stack).url
+            other, url = "before", start_rqlite(stack).url
         else:
-            other, url = _start_postgres(stack)
+            other, url = start_postgres(stack)
         systems = {
             "pyrqlite": stack.enter_context(running_system(server.url, ROOT)),
             other: stack.enter_context(running_system(url, options.before or ROOT)),
@@ -65,14 +65,15 @@ def run(options: argparse.Namespace) -> None:
         print("Consistency checks passed.")
 
 
-def _start_rqlite(stack: ExitStack) -> Server:
+def start_rqlite(stack: ExitStack) -> Server:
+    """Start three nodes that enforce foreign keys, and return the leader."""
     if (binary := find_rqlited()) is None:
         sys.exit("this benchmark requires rqlited: put it on PATH, or set RQLITED_PATH")
     directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="benchmarks-")))
     return stack.enter_context(rqlited(binary, directory, 3, foreign_keys=True))
 
 
-def _start_postgres(stack: ExitStack) -> tuple[str, str]:
+def start_postgres(stack: ExitStack) -> tuple[str, str]:
     """Start PostgreSQL and return a label such as "PostgreSQL 15.18" and the primary's URL."""
     if (programs := find_programs()) is None:
         sys.exit("this benchmark requires PostgreSQL: put `postgres` on PATH")

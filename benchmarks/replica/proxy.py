@@ -29,7 +29,8 @@ def with_latency(url: str, seconds: float) -> Iterator[str]:
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
         _start(accept, listener)
-        yield f"http://127.0.0.1:{listener.getsockname()[1]}"
+        proxy = f"127.0.0.1:{listener.getsockname()[1]}"
+        yield url.replace(f"{address.hostname}:{address.port}", proxy)
 
 
 def _start(function: Callable[..., None], *arguments: object) -> None:
