@@ -10,7 +10,7 @@ from django.db.backends.base.introspection import TableInfo
 from django.db.backends.sqlite3.introspection import DatabaseIntrospection as SQLiteIntrospection
 
 from django_rqlite.let_expressions import TOKEN
-from pyrqlite import INTERNAL_PREFIX
+from pyrqlite.hooks import INTERNAL_PREFIX
 
 
 class DatabaseIntrospection(SQLiteIntrospection):

@@ -7,14 +7,12 @@ Start with `connect`. This package also exports the exceptions, row factories an
 
 from typing import TYPE_CHECKING
 
-from pyrqlite._fork_safety import fork_barrier as _fork_barrier
+from pyrqlite._runtime.fork_safety import fork_barrier as _fork_barrier
 
 # Names are imported lazily, because every pytest run imports this package to load its plugin.
 if TYPE_CHECKING:
     from pyrqlite._cluster.retry_policies import conflict_retry
-    from pyrqlite._database.delivery.retry_guard import Attempts
-    from pyrqlite._sql.identifiers import fold, quote_name
-    from pyrqlite._sql.schema import INTERNAL_PREFIX
+    from pyrqlite._sql.identifiers import quote_name
     from pyrqlite.connection import Connection, connect, run_transaction
     from pyrqlite.cursor import Cursor, Stream
     from pyrqlite.errors import (
@@ -75,14 +73,12 @@ __version__ = "3.0.0"
 __all__ = [
     "BINARY",
     "DATETIME",
-    "INTERNAL_PREFIX",
     "NUMBER",
     "PARSE_COLNAMES",
     "PARSE_DECLTYPES",
     "ROWID",
     "STRING",
     "AccessDeniedError",
-    "Attempts",
     "Binary",
     "Change",
     "Connection",
@@ -127,7 +123,6 @@ __all__ = [
     "connect",
     "converters",
     "dict_row",
-    "fold",
     "namedtuple_row",
     "paramstyle",
     "quote_name",
@@ -145,9 +140,7 @@ _MODULES = (
     "cursor",
     "connection",
     "_cluster.retry_policies",
-    "_database.delivery.retry_guard",
     "_sql.identifiers",
-    "_sql.schema",
     "feed",  # optional, so it comes last: a lookup imports these modules in order
 )
 

@@ -1,5 +1,5 @@
-"""Constants kept for compatibility with pyrqlite 2."""
+"""For version 2 programs. New code does not need these constants."""
 
-__project__ = "pyrqlite"
+from pyrqlite._version2 import UNLIMITED_REDIRECTS, __project__
 
-UNLIMITED_REDIRECTS = -1
+__all__ = ["UNLIMITED_REDIRECTS", "__project__"]

@@ -1,13 +1,5 @@
-"""The pyrqlite 2 interface: `from pyrqlite import dbapi2; dbapi2.connect(host=..., port=...)`.
+"""For version 2 programs. New code should use `pyrqlite.connect`."""
 
-This module, `connections`, `cursors`, `constants`, `exceptions` and `extensions` form a
-compatibility layer that the rest of the driver never imports. New code should use
-`pyrqlite.connect`.
-"""
-
-import sys
-
-import pyrqlite
 from pyrqlite import (
     BINARY,
     DATETIME,
@@ -45,26 +37,12 @@ from pyrqlite import (
     register_adapter,
     threadsafety,
 )
-from pyrqlite._protocol.capabilities import OLDEST_SQLITE
+from pyrqlite._version2 import UNLIMITED_REDIRECTS, sqlite_version, sqlite_version_info
 from pyrqlite.connections import Connection
-from pyrqlite.constants import UNLIMITED_REDIRECTS
 from pyrqlite.cursors import Cursor, Row
 from pyrqlite.extensions import adapters, converters, register_converter
 
-if not hasattr(sys.modules.get("sqlalchemy_rqlite", pyrqlite), "run_transaction"):
-    # The old sqlalchemy-rqlite dialect imports this module. Refuse to work with it, because it
-    # would silently run transactions in autocommit mode.
-    raise ImportError(
-        "sqlalchemy-rqlite 2 has replaced the SQLAlchemy dialect included in pyrqlite 3. Run "
-        "`pip uninstall sqlalchemy-rqlite`, then run `pip install --force-reinstall --no-deps .` "
-        "in your clone of pyrqlite"
-    )
-
 connect = Connection
-
-# SQLAlchemy's SQLite dialect reads these attributes.
-sqlite_version_info = OLDEST_SQLITE
-sqlite_version = ".".join(map(str, OLDEST_SQLITE))
 
 __all__ = [
     "BINARY",

@@ -1,4 +1,4 @@
-"""The exceptions at their pyrqlite 2 import path. New code should use `pyrqlite.errors`."""
+"""For version 2 programs. New code should use `pyrqlite.errors`."""
 
 from pyrqlite.errors import (
     DatabaseError,

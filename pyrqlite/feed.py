@@ -12,7 +12,7 @@ from pyrqlite._runner import run
 if TYPE_CHECKING:
     from typing import Self
 
-    from pyrqlite._connection_base import BaseConnection
+    from pyrqlite._base.connection_base import BaseConnection
 
 __all__ = ["Change", "Feed"]
 

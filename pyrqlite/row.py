@@ -10,7 +10,7 @@ from collections import namedtuple
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, SupportsIndex
 
-from pyrqlite._cache import sized_cache
+from pyrqlite._runtime.cache import sized_cache
 
 if TYPE_CHECKING:
     from typing import Protocol, Self

@@ -12,7 +12,8 @@ from sqlalchemy import Connection, Engine, event
 from sqlalchemy.exc import DBAPIError, IntegrityError, InvalidRequestError, OperationalError
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
-from pyrqlite import Attempts, SerializationError, UniqueConflictError, conflict_retry
+from pyrqlite import SerializationError, UniqueConflictError, conflict_retry
+from pyrqlite.hooks import Attempts
 from sqlalchemy_rqlite.base import RqliteDialect
 
 S = TypeVar("S", bound=Session)

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from pyrqlite._fork_safety import with_lock
+from pyrqlite._runtime.fork_safety import with_lock
 from pyrqlite._transport import TransportOptions
 from pyrqlite.errors import AccessDeniedError, InterfaceError, hides_locals
 from pyrqlite.options import Options

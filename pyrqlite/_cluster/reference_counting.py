@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Hashable
 from typing import Any, Generic, TypeVar
 
-from pyrqlite._fork_safety import notice_fork, with_lock
+from pyrqlite._runtime.fork_safety import notice_fork, with_lock
 
 T = TypeVar("T")
 MAX_IDLE = 16

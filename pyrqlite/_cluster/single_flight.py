@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
-from pyrqlite._fork_safety import with_lock
+from pyrqlite._runtime.fork_safety import with_lock
 from pyrqlite._transport.sans_io import (
     Flow,
     Sleep,

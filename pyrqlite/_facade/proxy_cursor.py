@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from pyrqlite._facade.c_base_classes import StandardCursor
 from pyrqlite._facade.proxy_classes import driver_connection, forwarding, with_stand_in
-from pyrqlite._fork_safety import fork_barrier
+from pyrqlite._runtime.fork_safety import fork_barrier
 
 if TYPE_CHECKING:
     from pyrqlite._facade import sqlite3_cursor as driver

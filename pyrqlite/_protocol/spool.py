@@ -15,8 +15,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from pyrqlite._fork_safety import cached_property, fork_barrier, with_lock
 from pyrqlite._protocol.messages import WireResult, WireStatement, loads
+from pyrqlite._runtime.fork_safety import cached_property, fork_barrier, with_lock
 from pyrqlite.errors import OperationalError
 
 # Thresholds in bytes. Smaller responses and shorter strings stay in memory.

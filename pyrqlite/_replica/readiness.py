@@ -7,14 +7,14 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from pyrqlite._database.state.session import Session, call_options
-from pyrqlite._fork_safety import lock_owners
 from pyrqlite._replica.freshness import IS_LATE, ReplicaFreshness, freshness_of
 from pyrqlite._replica.poller import start_poller
 from pyrqlite._replica.replica_reads import required_time, wait_for_replica
+from pyrqlite._runtime.fork_safety import lock_owners
 from pyrqlite._transport.sans_io import Flow, Sleep
 
 if TYPE_CHECKING:
-    from pyrqlite._connection_base import BaseConnection
+    from pyrqlite._base.connection_base import BaseConnection
 
 _CHECK_SECONDS = 0.05
 

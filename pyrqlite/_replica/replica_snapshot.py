@@ -19,7 +19,6 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, TypeVar
 
-from pyrqlite._fork_safety import start_thread
 from pyrqlite._replica.replica_reader import (
     ReplicaQuery,
     ReplicaRead,
@@ -28,6 +27,7 @@ from pyrqlite._replica.replica_reader import (
     errors_of_files,
     errors_of_queries,
 )
+from pyrqlite._runtime.fork_safety import start_thread
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite._transport.wakeup import Wakeup
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Protocol
 
-from pyrqlite._cache import sized_cache
+from pyrqlite._runtime.cache import sized_cache
 from pyrqlite._sql.tokenizer import TokenKind, significant
 from pyrqlite.errors import ProgrammingError
 

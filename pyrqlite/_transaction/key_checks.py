@@ -23,9 +23,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from pyrqlite import _monotonic
 from pyrqlite._database.delivery.dry_run import DryRun
 from pyrqlite._protocol.messages import WireResult, WireStatement
+from pyrqlite._runtime import monotonic
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transport.sans_io import Flow
@@ -78,7 +78,7 @@ class KeyChecks:
             # Results stop at the first error.
             for name, result in zip(tables, found.results, strict=False):
                 if result.error is None:
-                    self._results[name] = KeyCheck(result, found.time, _monotonic.now())
+                    self._results[name] = KeyCheck(result, found.time, monotonic.now())
         self._next_entry = place + 1
         return self._results.pop(table)
 

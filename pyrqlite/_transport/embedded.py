@@ -14,7 +14,7 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Any, Protocol
 
-from pyrqlite._fork_safety import fork_barrier, with_lock
+from pyrqlite._runtime.fork_safety import fork_barrier, with_lock
 from pyrqlite._transport import TransportOptions, reason
 from pyrqlite._transport.sans_io import (
     Download,

@@ -6,7 +6,7 @@ and row factories are shared with `pyrqlite`.
 
 from typing import TYPE_CHECKING
 
-from pyrqlite._fork_safety import fork_barrier as _fork_barrier
+from pyrqlite._runtime.fork_safety import fork_barrier as _fork_barrier
 from pyrqlite.aio.connection import AsyncConnection, connect, run_transaction
 from pyrqlite.aio.cursor import AsyncCursor, AsyncStream
 

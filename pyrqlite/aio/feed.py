@@ -13,7 +13,7 @@ from pyrqlite._transport.sans_io import Flow
 if TYPE_CHECKING:
     from typing import Self
 
-    from pyrqlite._connection_base import BaseConnection
+    from pyrqlite._base.connection_base import BaseConnection
 
 __all__ = ["AsyncFeed"]
 

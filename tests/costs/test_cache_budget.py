@@ -15,8 +15,8 @@ import pytest
 
 import pyrqlite
 import pyrqlite.sqlite3
-from pyrqlite import _cache
 from pyrqlite._plan.plan import plan
+from pyrqlite._runtime import cache
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse
 
@@ -101,8 +101,8 @@ def test_the_driver_and_the_embedded_server_stay_under_30_mb(interface: str, wor
 def test_short_statements_with_large_plans_stay_within_the_budget(
     sql: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_cache, "MAX_BYTES", 1_000_000)
-    monkeypatch.setattr(_cache, "_SWEEP_BYTES", 100_000)
+    monkeypatch.setattr(cache, "MAX_BYTES", 1_000_000)
+    monkeypatch.setattr(cache, "_SWEEP_BYTES", 100_000)
     answers = ", ".join(f"answer_{n}" for n in range(200))
     with closing(pyrqlite.connect(":memory:", embedded={"fk": True})) as connection:
         connection.executescript(
@@ -138,8 +138,8 @@ def test_a_recurring_statement_outlives_others(terms: int) -> None:
 
 
 def test_the_comments_of_a_long_statement_are_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_cache, "MAX_BYTES", 1_000_000)
-    monkeypatch.setattr(_cache, "_SWEEP_BYTES", 100_000)
+    monkeypatch.setattr(cache, "MAX_BYTES", 1_000_000)
+    monkeypatch.setattr(cache, "_SWEEP_BYTES", 100_000)
     sql = f"SELECT '{'x' * 20_000}'"
     fill_the_cache()
     statement, before = parse(sql), live_bytes()

@@ -11,9 +11,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import TracebackType
 from typing import NamedTuple
 
-from pyrqlite import INTERNAL_PREFIX
 from pyrqlite._cluster.leader_probe import LEADER_READ
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
+from pyrqlite.hooks import INTERNAL_PREFIX
 from tests.support.plain_http import send_once
 
 SECONDS = 20.0

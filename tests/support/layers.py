@@ -16,7 +16,7 @@ DRIVER = Path(__file__).parents[2] / "pyrqlite"
 # The modules and packages in each layer, lowest layer first. A module may import only from its own
 # layer and lower layers.
 CORE = {
-    "basics": "_cache _fork_safety _monotonic _logging errors types row node selectors events options",
+    "basics": "_runtime errors types row node selectors events options",
     "_sql": "_sql",
     "_protocol": "_protocol",
     "_plan": "_plan",
@@ -26,8 +26,8 @@ CORE = {
     "_database": "_database",
     "_transaction": "_transaction",
     "_engine": "_engine",
-    "runners": "_runner _instrumentation _lease_renewal _arrow",
-    "connections": "_cursor_base _stream_base _connection_base connection cursor aio __init__",
+    "runners": "_runner",
+    "connections": "_base connection cursor aio __init__",
 }
 OPTIONAL_FEATURES = {
     "_feed": "_feed feed aio/feed",
@@ -35,7 +35,7 @@ OPTIONAL_FEATURES = {
     "_client_objects": "_client_objects",
     "admin": "admin aio/admin",
     "_facade": "_facade sqlite3",
-    "version_2": "dbapi2 connections cursors constants exceptions extensions",
+    "version_2": "_version2 dbapi2 connections cursors constants exceptions extensions",
     "contrib": "contrib hooks",
     "test_tools": "local_cluster pytest_plugin",
     "_cli": "_cli __main__",

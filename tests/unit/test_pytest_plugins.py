@@ -30,7 +30,10 @@ def test_the_plugins_import_only_themselves() -> None:
     )
     packages = {plugin.partition(".")[0] for plugin in plugins}
     # This module guards lazy imports against forks, so it cannot be lazy itself.
-    assert set(loaded) == plugins | packages | {"pyrqlite._fork_safety"}
+    assert set(loaded) == plugins | packages | {
+        "pyrqlite._runtime",
+        "pyrqlite._runtime.fork_safety",
+    }
 
 
 def test_lazy_names_are_those_that_type_checkers_see() -> None:

@@ -10,12 +10,12 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from pyrqlite import _monotonic
 from pyrqlite._database.state.session import Session, send_query, send_statements
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._protocol.endpoints import QUERY
 from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._protocol.sql_errors import fail_with_value
+from pyrqlite._runtime import monotonic
 from pyrqlite._sql.minify import one_line
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._transport.sans_io import Flow, RequestKind
@@ -65,7 +65,7 @@ def raise_other_name(session: Session, results: Sequence[WireResult]) -> None:
 def needs_check(session: Session) -> bool:
     """Return whether the connection has a database name that was not verified recently."""
     name = session.options.name
-    return name is not None and session.database.checked_names.get(name, 0.0) <= _monotonic.now()
+    return name is not None and session.database.checked_names.get(name, 0.0) <= monotonic.now()
 
 
 def check(session: Session) -> Flow[None]:
@@ -76,7 +76,7 @@ def check(session: Session) -> Flow[None]:
         and (yield from session.database.replica.offline_schema(session)) is not None
     ):
         # Reads are served offline from the replica, and writes assert the name themselves.
-        session.database.checked_names[name] = _monotonic.now() + _CUT_OFF_SECONDS
+        session.database.checked_names[name] = monotonic.now() + _CUT_OFF_SECONDS
         return
     try:
         # Query any node, so that reads at level `none` work without a leader.
@@ -90,7 +90,7 @@ def check(session: Session) -> Flow[None]:
                 raise _other_name(session, recorded)
     except AccessDeniedError:
         pass  # a write-only user; every write asserts the name anyway
-    session.database.checked_names[name] = _monotonic.now() + TRUSTED_SECONDS
+    session.database.checked_names[name] = monotonic.now() + TRUSTED_SECONDS
 
 
 def _other_in(result: WireResult, name: str | None) -> str | None:

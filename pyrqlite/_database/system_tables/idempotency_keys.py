@@ -24,11 +24,11 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
-from pyrqlite._fork_safety import with_lock
 from pyrqlite._plan.binding.system_table_names import GENERATION, IDEMPOTENCY_KEYS
 from pyrqlite._plan.packing.captured_returning import CAPTURED_TEXT
 from pyrqlite._protocol.messages import WireStatement
 from pyrqlite._protocol.sql_errors import fail_with
+from pyrqlite._runtime.fork_safety import with_lock
 from pyrqlite._sql.minify import one_line
 
 GENERATION_SECONDS = 600

@@ -20,12 +20,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from pyrqlite._cache import sized_cache
 from pyrqlite._plan.binding.result_columns import MAX_ARGUMENTS
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._plan.packing.packed_query import unpack_rows
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._protocol.messages import Rows
+from pyrqlite._runtime.cache import sized_cache
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Column, Schema, Table, View, written_table

@@ -7,7 +7,8 @@ from contextlib import suppress
 
 import pytest
 
-from pyrqlite import Attempts, Connection, IntegrityError, SerializationError
+from pyrqlite import Connection, IntegrityError, SerializationError
+from pyrqlite.hooks import Attempts
 from tests.support.io_modes import IOMode
 from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import Connect, as_another_client, query

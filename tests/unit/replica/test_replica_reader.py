@@ -15,10 +15,10 @@ from typing import Any
 import apsw
 import pytest
 
-from pyrqlite import _fork_safety
 from pyrqlite._plan.binding.system_table_names import VERSIONS, create
 from pyrqlite._replica import replica_reader
 from pyrqlite._replica.replica_reader import POSITION, ReplicaReader, ReplicaState
+from pyrqlite._runtime import fork_safety
 from pyrqlite._sql.parameters import bind
 from pyrqlite._sql.statement import ParameterizedStatement, parse
 from pyrqlite.types import adapt
@@ -371,12 +371,12 @@ def test_two_threads_fork_at_once(file: ReplicaReader, monkeypatch: pytest.Monke
         lock = threading.Semaphore(3)
         patch.setattr(file, "_lock", lock)
         patch.setattr(replica_reader, "_files", {"": file})
-        patch.setattr(_fork_safety, "_forking", threading.Semaphore(2))
-        patch.setattr(_fork_safety, "_barriers", set())
-        _fork_safety._stop_threads()
-        other.submit(_fork_safety._stop_threads).result()
-        _fork_safety._resume_threads()
-        other.submit(_fork_safety._resume_threads).result()
+        patch.setattr(fork_safety, "_forking", threading.Semaphore(2))
+        patch.setattr(fork_safety, "_barriers", set())
+        fork_safety._stop_threads()
+        other.submit(fork_safety._stop_threads).result()
+        fork_safety._resume_threads()
+        other.submit(fork_safety._resume_threads).result()
     assert all(lock.acquire(blocking=False) for _ in range(3))
 
 

@@ -18,7 +18,7 @@ from pyrqlite.errors import ProgrammingError
 from pyrqlite.row import R
 
 if TYPE_CHECKING:
-    from pyrqlite._cursor_base import BaseCursor
+    from pyrqlite._base.cursor_base import BaseCursor
 
 
 class BaseStream(Generic[R]):
@@ -85,7 +85,7 @@ class BaseStream(Generic[R]):
 
     def _arrow_schema(self) -> Flow[Any]:
         """Infer the Arrow schema from the first batch, or from all rows if that is inconclusive."""
-        from pyrqlite._arrow import ColumnTypes
+        from pyrqlite._base.arrow import ColumnTypes
 
         yield from self._fetch()
         types = ColumnTypes(self._cursor._declared_types())
@@ -98,7 +98,7 @@ class BaseStream(Generic[R]):
 
     def _arrow_batch(self, schema: Any) -> Flow[Any]:
         """Return the next RecordBatch, or None at the end."""
-        from pyrqlite._arrow import record_batch
+        from pyrqlite._base.arrow import record_batch
 
         yield from self._fetch()
         if not (rows := self._peek()):

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from typing import Any, TypeVar
 
 from pyrqlite._cluster.node_pool import NodePool
-from pyrqlite._logging import in_listener, logger
 from pyrqlite._protocol.spool import Spool
+from pyrqlite._runtime.logging import in_listener, logger
 from pyrqlite._sql.in_lists import parse_padded
 from pyrqlite._transport.sans_io import Flow, Response, Send, SendAll, SendResult, Sleep
 from pyrqlite.errors import Error, SerializationError

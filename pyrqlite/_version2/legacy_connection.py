@@ -1,0 +1,115 @@
+"""The pyrqlite 2 compatible connection. New code should use `pyrqlite.connect`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from pyrqlite import connection
+from pyrqlite._version2 import UNLIMITED_REDIRECTS
+from pyrqlite._version2.legacy_cursor import Cursor
+from pyrqlite.errors import InterfaceError, ProgrammingError, hides_locals
+from pyrqlite.options import DEFAULT_PORT, make_options
+from pyrqlite.types import PARSE_COLNAMES, PARSE_DECLTYPES
+
+if TYPE_CHECKING:
+    import ssl
+    from collections.abc import Callable
+
+    from pyrqlite._engine.engine_session import EngineSession
+
+
+class Connection(connection.Connection):
+    """A pyrqlite 2 compatible connection, which autocommits and reopens if used after `close()`.
+
+    `scheme` is `http`, `https`, `:memory:` or a URL. `timeout` is in seconds, and `connect_timeout`
+    is an older name for it. Other keyword arguments are the same as for `pyrqlite.connect`, except
+    that `exactly_once` defaults to False.
+    """
+
+    _cursor_class = Cursor
+    _interface = "pyrqlite.dbapi2"
+
+    @hides_locals
+    def __init__(
+        self,
+        scheme: str | None = None,
+        host: str = "localhost",
+        port: int | str | None = DEFAULT_PORT,
+        ssl_context: ssl.SSLContext | None = None,
+        user: str | None = None,
+        password: str | Callable[[], str] | None = None,
+        connect_timeout: float | str | None = None,
+        timeout: float | str | None = None,
+        detect_types: int = 0,
+        max_redirects: int = UNLIMITED_REDIRECTS,
+        **options: Any,
+    ) -> None:
+        self.timeout = self.connect_timeout = connect_timeout or timeout
+        options.setdefault("autocommit", True)
+        if scheme is not None:
+            options["target" if ":" in scheme else "scheme"] = scheme
+        if "exactly_once=" not in (options.get("target") or ""):  # a URL may set it
+            options.setdefault("exactly_once", False)
+        if user is not None and password is not None:
+            options.update(user=user, password=password)
+        seconds = None if self.timeout is None else float(self.timeout)
+        if isinstance(port, str) and not port.strip().isdecimal():
+            # The error from int() would quote the value, which may be a misparsed password.
+            raise InterfaceError("port must be a number from 1 to 65535")
+        # Omit arguments that have their default values, because they would conflict with values in
+        # the URL.
+        if host != "localhost":
+            options["host"] = host
+        if detect_types:
+            options["detect_types"] = detect_types
+        port_of_scheme = 443 if scheme == "https" or ssl_context else 80
+        super().__init__(
+            make_options(
+                port=port_of_scheme if port is None else int(port),
+                ssl_context=ssl_context,
+                timeout=seconds,
+                connect_timeout=seconds,
+                **options,
+            )
+        )
+        if self.options.is_embedded:
+            self.scheme, self.host, self.port = scheme, host, port
+        else:
+            node = self.options.nodes()[0]
+            self.scheme = node.scheme
+            self.host, self.port = (node.host, node.port) if "target" in options else (host, port)
+        self.ssl_context = ssl_context
+        # This limit is stored but not enforced. In version 2, followers forwarded requests instead
+        # of redirecting them, so requests reached the leader even with `max_redirects=0`.
+        self.max_redirects = max_redirects
+        self.detect_types = self.options.detect_types
+        self.parse_decltypes = self.detect_types & PARSE_DECLTYPES
+        self.parse_colnames = self.detect_types & PARSE_COLNAMES
+
+    @property
+    def _session(self) -> EngineSession:
+        """The connection's session. Accessing it after `close()` reopens the connection.
+
+        A connection to an embedded database is not reopened, because its data may be gone.
+        """
+        if self.closed and not self.options.is_embedded:
+            with self._lock:
+                self._session_or_none = self._session_or_none or self._new_session()
+        return super()._session
+
+    def execute(self, *arguments: Any, **options: Any) -> Any:
+        """Execute a statement on a new cursor and return the cursor. See `Cursor.execute`."""
+        return self.cursor().execute(*arguments, **options)
+
+    def ping(self, reconnect: bool = True) -> None:
+        """Check that the cluster is reachable.
+
+        Raises:
+            OperationalError: No node responded.
+            ProgrammingError: The connection is closed and `reconnect` is false.
+        """
+        if self.closed and not reconnect:
+            raise ProgrammingError(
+                "the connection is closed: call ping(reconnect=True) to reopen it"
+            )
+        super().ping()
