@@ -196,7 +196,7 @@ class FeedReader:
             position = FeedPosition(
                 log, self._names, copy, may_be_renumbered=True, anchor=position.anchor
             )
-        return position, LogReader({name: each.logged for name, each in self._tables.items()})
+        return position, LogReader({name: table.logged for name, table in self._tables.items()})
 
     def _check_resets(self, resets: Mapping[str, int]) -> None:
         """Raise NewSchemaError if `resets` includes a table reset that has not been seen before.
@@ -242,7 +242,7 @@ class FeedReader:
         # Each change carries the position just before the next change.
         positions = [*(at(seq - 1, number) for seq, number, _ in entries[1:]), after]
         return [
-            entry.at(each) for (*_, entry), each in zip(entries, positions, strict=False)
+            entry.at(position) for (*_, entry), position in zip(entries, positions, strict=False)
         ], after
 
     def _entries(self, page: LogPage, name: str) -> Iterator[tuple[int, _ChangeEntry]]:

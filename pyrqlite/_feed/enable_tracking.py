@@ -29,15 +29,15 @@ def track(session: Session, table: str | None = None) -> Flow[Schema]:
     """
     schema = yield from renewed_schema(session)
     if table is not None:
-        found = schema.table(table)
-        if found is None and schema.view(table) is None:
+        definition = schema.table(table)
+        if definition is None and schema.view(table) is None:
             raise ProgrammingError(f"no such table: {table}")
-        if found is None or not tracked_tables.can_track(schema, found):
+        if definition is None or not tracked_tables.can_track(schema, definition):
             raise ProgrammingError(
                 f"{table} cannot be tracked: tracking requires an ordinary table with a primary "
                 "key or a rowid. For a view or a virtual table, track the underlying tables"
             )
-        table = found.name
+        table = definition.name
     naming = version_table.name_database(secrets.randbits(53) + 1)
     return (yield from _change_names(session, [*tracked_tables.track(table), naming]))
 

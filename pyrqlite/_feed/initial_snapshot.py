@@ -97,8 +97,8 @@ def read_copy(
 def _query(table: LoggedTable, after: Sequence[Value], packing: str) -> str:
     """Build the query for a page. Each row is a running byte total followed by the columns."""
     source = f"{quote_name(table.name)} AS t"
-    key = [f"t.{quote_name(each)}" for each in table.key]
-    columns = [f"t.{quote_name(each)}" for each in table.columns]
+    key = [f"t.{quote_name(column)}" for column in table.key]
+    columns = [f"t.{quote_name(column)}" for column in table.columns]
     names = key_columns(len(key))
 
     def collated(values: Sequence[str]) -> str:

@@ -77,17 +77,17 @@ class FeedPosition(NamedTuple):
                 copy = CopyProgress(str(table), which, key, int(done), int(digest))
             names = None if tables is None else tuple(map(str, tables))
             anchor = None if anchor is None else Anchor(*map(int, anchor))
-            found = cls(
+            position = cls(
                 LogPosition(*map(int, log)), names, copy, may_be_renumbered, int(handled), anchor
             )
         except (AttributeError, LookupError, TypeError, ValueError):
-            found = None
+            position = None
         # Re-encoding verifies the checksum. A corrupted token could otherwise skip changes.
-        if found is None or found.text() != text.strip():
+        if position is None or position.text() != text.strip():
             raise ProgrammingError(
                 f"{text!r} is not a valid feed position: pass the `position` of a change, or 'now'"
             )
-        return found
+        return position
 
 
 def _value(value: object) -> Value:

@@ -51,8 +51,11 @@ def text_for_replica(statement: Statement, schema: Schema) -> str:
             raise NeedsServer("a view or a generated column uses LIKE or GLOB")
     # In apsw's SQLite build, patterns never match blobs. The server treats blobs as text.
     edits: list[Edit] = []
-    for each in _matched(query):
-        edits += Edit(each.start, each.start, "CAST("), Edit(each.stop, each.stop, " AS TEXT)")
+    for operand in _matched(query):
+        edits += (
+            Edit(operand.start, operand.start, "CAST("),
+            Edit(operand.stop, operand.stop, " AS TEXT)"),
+        )
     if edits and any(_NAMES_PATTERN.search(name.folded) for name in query.walk(tree.Name)):
         raise NeedsServer("rewriting LIKE or GLOB could rename a subquery column")
     return splice(statement.text, edits)
@@ -76,12 +79,12 @@ def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.AstNod
     seen: set[str] = set()
     while waiting:
         yield (node := waiting.pop())
-        ctes = {each.name.folded for each in node.walk(tree.CTE)}
-        for each in node.walk(tree.TableRef):
-            name = each.name.folded
+        ctes = {cte.name.folded for cte in node.walk(tree.CTE)}
+        for reference in node.walk(tree.TableRef):
+            name = reference.name.folded
             table, view = schema.tables.get(name), schema.views.get(name)
             is_plain = table.kind == "table" if table else bool(view) or name in ctes
-            if not is_plain or each.arguments or name.startswith(_INTERNAL):
+            if not is_plain or reference.arguments or name.startswith(_INTERNAL):
                 raise NeedsServer(f"{name} is not an ordinary table")
             if name not in seen and (table or view):
                 seen.add(name)

@@ -94,7 +94,7 @@ def wait_until_ready(session: Session, timeout: float | None) -> Flow[bool]:
 def replica_ages() -> dict[str, float]:
     """Return the age in seconds of each open, synchronized replica, keyed by path."""
     ages: dict[str, float] = {}
-    for each in lock_owners():
-        if isinstance(each, ReplicaFreshness) and each.asked_at and not each.closed.is_set():
-            ages[each.path] = min(each.age, ages.get(each.path, inf))
+    for owner in lock_owners():
+        if isinstance(owner, ReplicaFreshness) and owner.asked_at and not owner.closed.is_set():
+            ages[owner.path] = min(owner.age, ages.get(owner.path, inf))
     return ages

@@ -75,7 +75,7 @@ class ReplicaSnapshot(ReplicaReader):
             snapshot: ReplicaReader | None = shared.idle_snapshots.pop()
         except IndexError:
             with shared._lock:
-                if sum(each._connection is not None for each in shared.snapshots) >= _MAX_OPEN:
+                if sum(reader._connection is not None for reader in shared.snapshots) >= _MAX_OPEN:
                     return None
                 snapshot = shared._run(lambda _: cls(shared), opens=True)
         if not isinstance(snapshot, ReplicaSnapshot):
@@ -107,9 +107,9 @@ class ReplicaSnapshot(ReplicaReader):
     def query_all(self, reads: Sequence[ReplicaRead]) -> Flow[ReplicaResult | None]:
         """Run queries without a time limit. Return None if they must go to a node."""
         if not _are_slow(reads):
-            found = self._run(self._query_all, reads)
-            if found is not None or not _are_slow(reads):
-                return found
+            replica_result = self._run(self._query_all, reads)
+            if replica_result is not None or not _are_slow(reads):
+                return replica_result
         done, result = Wakeup[None](), Future[ReplicaResult | None]()
 
         def work() -> None:
@@ -146,10 +146,10 @@ class ReplicaSnapshot(ReplicaReader):
         self._until = inf
         connection.set_progress_handler(lambda: self._is_closing, _STEPS_IN_THREAD)
         try:
-            found = self._query_all(connection, reads)
+            result = self._query_all(connection, reads)
         finally:
             self._limit_time(connection)
-        return found and ReplicaResult(found.state, found.results, _STEPS_IN_THREAD)
+        return result and ReplicaResult(result.state, result.results, _STEPS_IN_THREAD)
 
     def _run(
         self, work: Callable[..., T | None], *arguments: object, opens: bool = False

@@ -71,14 +71,14 @@ class KeyChecks:
         self._asked.append(table)
         if table not in self._results:
             tables = [table, *self._other_tables(log)] if len(self._asked) == 2 else [table]
-            found = yield from run_after_writes(
+            dry_run = yield from run_after_writes(
                 [f"PRAGMA foreign_key_check({quote_name(name)})" for name in tables]
             )
-            found.results[0].check()
+            dry_run.results[0].check()
             # Results stop at the first error.
-            for name, result in zip(tables, found.results, strict=False):
+            for name, result in zip(tables, dry_run.results, strict=False):
                 if result.error is None:
-                    self._results[name] = KeyCheck(result, found.time, monotonic.now())
+                    self._results[name] = KeyCheck(result, dry_run.time, monotonic.now())
         self._next_entry = place + 1
         return self._results.pop(table)
 

@@ -63,4 +63,4 @@ def _is_by_key(plan: Plan) -> bool:
         return False
     [target] = own_entries(update, plan.schema)
     key = {*target.table.primary_key} if target.table else set()
-    return bool(key) and key <= {each.column for each in target.terms if each.operands is not None}
+    return bool(key) and key <= {term.column for term in target.terms if term.operands is not None}

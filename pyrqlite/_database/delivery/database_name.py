@@ -58,8 +58,8 @@ def record(session: Session) -> list[WireStatement]:
 def raise_other_name(session: Session, results: Sequence[WireResult]) -> None:
     """Raise ProgrammingError if a result shows that the database's name is not the expected name."""
     for result in results:
-        if found := _OTHER.search(result.error or ""):
-            raise _other_name(session, found[1])
+        if match := _OTHER.search(result.error or ""):
+            raise _other_name(session, match[1])
 
 
 def needs_check(session: Session) -> bool:

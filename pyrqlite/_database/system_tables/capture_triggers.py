@@ -109,7 +109,7 @@ def is_intact(schema: Schema, name: str) -> bool:
     expected = triggers_of(schema.tables[name])
     if not expected or schema.tracked.get(name, {}).keys() != expected.keys():
         return False
-    return all(each.name in expected for each in schema.objects[name][-len(expected) :])
+    return all(trigger.name in expected for trigger in schema.objects[name][-len(expected) :])
 
 
 def log_triggers() -> Triggers:
@@ -175,9 +175,9 @@ _known: WeakKeyDictionary[Table, Triggers] = WeakKeyDictionary()
 
 def triggers_of(table: Table) -> Triggers:
     """Return a table's capture triggers, or an empty mapping if it cannot be tracked."""
-    if (found := _known.get(table)) is None:
-        found = _known[table] = _TriggerWriter(table).triggers() if _can_track(table) else {}
-    return found
+    if (triggers := _known.get(table)) is None:
+        triggers = _known[table] = _TriggerWriter(table).triggers() if _can_track(table) else {}
+    return triggers
 
 
 def _can_track(table: Table) -> bool:
@@ -185,7 +185,11 @@ def _can_track(table: Table) -> bool:
     if table.kind != "table" or fold(table.name).startswith((INTERNAL_PREFIX, "sqlite_")):
         return False
     indexes = table.unique_indexes
-    texts = [table.name, *(each.name for each in table.columns), *(each.sql for each in indexes)]
+    texts = [
+        table.name,
+        *(column.name for column in table.columns),
+        *(index.sql for index in indexes),
+    ]
     return (
         bool(table.primary_key or table.rowid_name)
         and "\ufffd" not in "".join(texts)  # U+FFFD may have replaced invalid UTF-8
@@ -226,7 +230,7 @@ class _TriggerWriter:
 
     def triggers(self) -> Triggers:
         table, key = self._table, self._logged.key
-        new, old = ([f"{row}.{each}" for each in self._key] for row in ("new", "old"))
+        new, old = ([f"{row}.{column}" for column in self._key] for row in ("new", "old"))
         of_key = _update_of([*key, *self._rowid_names])
         bodies = [
             self._trigger("AFTER INSERT", self._log(new)),
@@ -276,17 +280,19 @@ class _TriggerWriter:
             source += " AS found"
         select = f"{self._append} SELECT {self._head}, {', '.join(self._key)} FROM {source}"
         lookups = [
-            f"{select} WHERE {join_terms(' AND ', self._collisions(each))}" for each in indexes
+            f"{select} WHERE {join_terms(' AND ', self._collisions(index))}" for index in indexes
         ]
         columns = sorted({name for index in indexes for name in self._table.depends_on(index)})
         if may_be_stale := self._stale_generated_condition(columns):
             lookups.append(f"{select} WHERE {may_be_stale}")
-        is_own = join_terms(" AND ", (f"{each} COLLATE BINARY IS old.{each}" for each in self._key))
+        is_own = join_terms(
+            " AND ", (f"{column} COLLATE BINARY IS old.{column}" for column in self._key)
+        )
         of_indexes = _update_of([*columns, *self._rowid_names])
         return [
             self._trigger("BEFORE INSERT", *lookups),
             self._trigger(
-                f"BEFORE {of_indexes}", *(f"{each} AND NOT ({is_own})" for each in lookups)
+                f"BEFORE {of_indexes}", *(f"{lookup} AND NOT ({is_own})" for lookup in lookups)
             ),
         ]
 
@@ -328,7 +334,9 @@ class _TriggerWriter:
             value = definition.columns[place].value
             text = index.sql[value.start : value.stop]
             used = sorted(self._table.depends_on(index))
-            row = ", ".join(f"{self._new(each)} AS {quote_name(each)}" for each in used) or "1"
+            row = (
+                ", ".join(f"{self._new(column)} AS {quote_name(column)}" for column in used) or "1"
+            )
             # The expression may raise an error for rows outside a partial index.
             of_new = f"SELECT {text} FROM (SELECT {row}) AS {self._name} WHERE {where or 1}"
             yield f"({text}) {collate} = ({of_new})"

@@ -83,7 +83,7 @@ def finds_no_row(
         [f"SELECT 1 WHERE {expected.differs}", *expected.values],
     ]
     batch_result = yield from send_query(session, queries, level)
-    if any(each.values or each.error for each in batch_result.results):
+    if any(result.values or result.error for result in batch_result.results):
         return False
     session.database.notify_replicas()  # later reads must be at least as recent as this check
     return True

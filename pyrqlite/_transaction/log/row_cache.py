@@ -67,9 +67,9 @@ class RowCache:
         """Cache a query's rows, evicting old results if needed. `size` is in bytes."""
         if size > _MAX_BYTES:
             return
-        found = CachedRows(rows[:_MAX_ROWS], read, read.time)
-        self._reads.append((cached_read, values, found, size))
-        self._rows += len(found.rows) or 1
+        cached = CachedRows(rows[:_MAX_ROWS], read, read.time)
+        self._reads.append((cached_read, values, cached, size))
+        self._rows += len(cached.rows) or 1
         self._bytes += size
         if self._bytes + self._known_bytes > _MAX_BYTES:
             self._known, self._siblings, self._known_bytes = {}, {}, 0
@@ -94,28 +94,28 @@ class RowCache:
         """
         if not self._siblings:
             return predicates
-        found = [*predicates]
+        extended = [*predicates]
         for predicate in predicates:
-            for each in self._siblings.get(predicate, ()):
-                self._siblings.pop(each, None)
-                found.append(each)
-        return found
+            for sibling in self._siblings.get(predicate, ()):
+                self._siblings.pop(sibling, None)
+                extended.append(sibling)
+        return extended
 
-    def _index(self, cached_read: CachedRead, values: Row, found: CachedRows, _size: int) -> None:
+    def _index(self, cached_read: CachedRead, values: Row, cached: CachedRows, _size: int) -> None:
         layout = cached_read.scan.layout
-        if not found.rows:
+        if not cached.rows:
             if cached_read.is_only_by_key and (
                 predicate := cached_read.scan.only_predicate(values)
             ):
-                self._known[predicate] = found
+                self._known[predicate] = cached
         elif cached_read.row is not None:
-            for shown in found.rows:
+            for shown in cached.rows:
                 row = tuple(cached_read.row(shown))
-                alone = CachedRows([row], found.read, found.time)
+                alone = CachedRows([row], cached.read, cached.time)
                 for predicate in layout.predicates_of(row):
                     self._known[predicate] = alone
         elif cached_read.key is not None:
-            keys = map(tuple, map(cached_read.key, found.rows))
+            keys = map(tuple, map(cached_read.key, cached.rows))
             predicates = [
                 Predicate(layout.name, layout.keys[0], key) for key in keys if None not in key
             ]

@@ -76,10 +76,14 @@ def classify_script_error(
     try:
         return (yield from script)
     except DatabaseError as error:
-        if _is_from_sqlite(error) and any(each.kind is StatementKind.WRITE for each in statements):
+        if _is_from_sqlite(error) and any(
+            statement.kind is StatementKind.WRITE for statement in statements
+        ):
             schema = yield from _schema_for(session, None, str(error))
-            own = [each.tree for each in statements if each.kind is StatementKind.DDL]
-            if raised_resolutions(str(error), [*trigger_definitions(schema), *own]):
+            script_ddl = [
+                statement.tree for statement in statements if statement.kind is StatementKind.DDL
+            ]
+            if raised_resolutions(str(error), [*trigger_definitions(schema), *script_ddl]):
                 raise trigger_error(str(error)) from None
         raise
 

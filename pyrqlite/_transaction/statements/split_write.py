@@ -70,13 +70,13 @@ def _constants(
 ) -> Flow[tuple[Statement, Row]]:
     """Run the query half of a split write, and return the write half with its parameters."""
     with transaction.validating_reads() if transaction else nullcontext():
-        found = yield from run(split.query, [split.query_values(values)])
-    rows: Sequence[Row] = list(found.rows)  # a large result is still packed
+        selected = yield from run(split.query, [split.query_values(values)])
+    rows: Sequence[Row] = list(selected.rows)  # a large result is still packed
     if size_of(rows) > session.options.max_request_bytes:
         raise too_large(session.options.max_request_bytes)
     packs_reals = session.database.capabilities.has_exact_json_reals
     try:
-        return split.write(values, rows, len(found.columns or ()), packs_reals=packs_reals)
+        return split.write(values, rows, len(selected.columns or ()), packs_reals=packs_reals)
     except NullInKey:
         return (yield from _constants(session, transaction, split.by_rowid, values, run))
 
@@ -103,15 +103,15 @@ def try_split(
         if statement is not split.query and not split.is_random:
             raise NeedsServer("its rowids may differ between nodes")
         try:
-            found = yield from run(statement, values)
-            check_strings(found.rows)
+            selected = yield from run(statement, values)
+            check_strings(selected.rows)
         except OperationalError as error:
             if "UTF-8" in str(error):  # the server can copy invalid UTF-8 but cannot send it
                 raise NeedsServer(str(error)) from None
             raise
-        if split.uses_rowid and len(found.rows) <= 1:
+        if split.uses_rowid and len(selected.rows) <= 1:
             raise NeedsServer("it affects at most one row, so a single constant is enough")
-        return found
+        return selected
 
     try:
         if split.is_random:
