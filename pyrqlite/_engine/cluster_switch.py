@@ -56,7 +56,7 @@ def _leave(session: EngineSession) -> None:
         and (not transaction.log.is_empty or transaction.lock.is_taken)
     ):
         transaction.fail(ClusterMovedError())
-    for reference in [*session.streams]:
+    for reference in list(session.streams):
         if (batches := reference()) is not None and batches.may_see(None):
             batches.fail(
                 OperationalError(

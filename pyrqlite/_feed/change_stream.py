@@ -104,13 +104,13 @@ class FeedReader:
 
     def _continued(self, position: FeedPosition) -> FeedPosition:
         had, names = position.tables, self._names
-        if had is not None and (names is None or not {*names}.issubset(had)):
+        if had is not None and (names is None or not set(names).issubset(had)):
             raise PositionLostError(
                 f"this position comes from a feed that follows only {', '.join(had)} and cannot "
                 "be used for other tables. Pass the same tables, or start a new feed without a "
                 "position"
             )
-        has_same_tables = {*(had or ())} == {*(names or ())}
+        has_same_tables = set(had or ()) == set(names or ())
         return position._replace(tables=names, anchor=position.anchor if has_same_tables else None)
 
     def begin(self, session: Session) -> Flow[None]:

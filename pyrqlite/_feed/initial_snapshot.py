@@ -38,7 +38,7 @@ def parents_first(schema: Schema, names: Collection[str]) -> list[str]:
     Ties go to the older table, so that creating a table does not disturb a snapshot in progress.
     """
     stack = sorted(names, key=lambda name: schema.objects[name][0].place, reverse=True)
-    unseen = {*names}
+    unseen = set(names)
     ordered: dict[str, None] = {}
     while stack:
         unseen.discard(stack[-1])
@@ -49,7 +49,7 @@ def parents_first(schema: Schema, names: Collection[str]) -> list[str]:
             stack.append(parents[0])
         else:
             ordered[stack.pop()] = None
-    return [*ordered]
+    return list(ordered)
 
 
 def in_copy_order(table: Table) -> LoggedTable:
@@ -107,7 +107,7 @@ def _query(table: LoggedTable, after: Sequence[Value], packing: str) -> str:
 
     is_later = "1"
     if len(after) == len(key):
-        is_later = f"({', '.join(key)}) > ({collated([*map(_literal, after)])})"
+        is_later = f"({', '.join(key)}) > ({collated(list(map(_literal, after)))})"
     listed = ", ".join(f"{value} AS {name}" for value, name in zip(key, names, strict=True))
     sized = (
         f"SELECT {listed}, 1 + {log_reader.size_of(columns)} AS size FROM {source}"

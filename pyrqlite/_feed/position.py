@@ -73,7 +73,7 @@ class FeedPosition(NamedTuple):
             log, tables, copy, may_be_renumbered, handled, anchor = json.loads(data)
             if copy is not None:
                 table, which, after, done, digest = copy
-                key = None if after is None else (*map(_value, after),)
+                key = None if after is None else tuple(map(_value, after))
                 copy = CopyProgress(str(table), which, key, int(done), int(digest))
             names = None if tables is None else tuple(map(str, tables))
             anchor = None if anchor is None else Anchor(*map(int, anchor))

@@ -91,7 +91,7 @@ def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.AstNod
                 if view:
                     waiting.append(view.definition)
                 elif table and any(column.generated for column in table.columns):
-                    waiting += [*table.definition.walk(tree.Generated)] or [table.definition]
+                    waiting += list(table.definition.walk(tree.Generated)) or [table.definition]
 
 
 def _matched(root: tree.AstNode) -> Iterator[tree.AstNode]:

@@ -47,7 +47,7 @@ class Migration:
         elif statement.kind in (StatementKind.READ, StatementKind.WRITE):
             if not rw_sets.wide.has_known_tables:
                 return True
-            tables = {*rw_sets.wide.tables}
+            tables = set(rw_sets.wide.tables)
             self._used |= tables
             if rw_sets.narrow is None and rw_sets.wide.read_set and not _is_by_key(plan):
                 return not tables.isdisjoint(before.tables)
@@ -62,5 +62,5 @@ def _is_by_key(plan: Plan) -> bool:
     if not isinstance(update, tree.Update) or plan.schema is None:
         return False
     [target] = own_entries(update, plan.schema)
-    key = {*target.table.primary_key} if target.table else set()
+    key = set(target.table.primary_key) if target.table else set()
     return bool(key) and key <= {term.column for term in target.terms if term.operands is not None}

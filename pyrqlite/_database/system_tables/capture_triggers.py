@@ -222,8 +222,8 @@ class _TriggerWriter:
     def __init__(self, table: Table) -> None:
         self._table, self._logged = table, logged_table(table)
         self._name = quote_name(table.name)
-        self._key = [*map(quote_name, self._logged.key)]
-        self._rowid_names = [*filter(table.is_rowid, ROWID_NAMES)]
+        self._key = list(map(quote_name, self._logged.key))
+        self._rowid_names = list(filter(table.is_rowid, ROWID_NAMES))
         columns = ", ".join(key_columns(len(self._key)))
         self._append = f"INSERT INTO {CHANGES} (stamp, name, {columns})"
         self._head = f"{STAMP}, {quote_string(fold(table.name))}"
@@ -238,7 +238,7 @@ class _TriggerWriter:
             self._trigger("BEFORE DELETE", self._log(old)),
             self._trigger(f"BEFORE {of_key}", self._log(new)),
         ]
-        if [*map(self._new, key)] != new:  # a default may replace the new key
+        if list(map(self._new, key)) != new:  # a default may replace the new key
             bodies.append(self._trigger(f"AFTER {of_key}", self._log(new)))
         constraints = sorted(self._constraints(), key=repr)
         bodies += self._lookups(constraints) if constraints else ()
@@ -264,7 +264,7 @@ class _TriggerWriter:
         table = self._table
         for index in table.unique_indexes:
             # With a collation such as NOCASE, the key 'A' can replace the key 'a'.
-            is_exact = {*map(fold, index.collations)} == {"binary"}
+            is_exact = set(map(fold, index.collations)) == {"binary"}
             if index.origin == "u" or (index.origin == "pk" and not is_exact):
                 yield index
         if table.primary_key and table.rowid_column is None and table.rowid_name is not None:

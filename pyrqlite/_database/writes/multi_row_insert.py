@@ -33,5 +33,5 @@ def can_run_by_row(session: Session, plan: Plan, rows: Rows) -> bool:
 
 def as_written(rows: Rows, options: CallOptions) -> tuple[Statement, Rows, CallOptions]:
     """Return the statement, parameters and options that run `options.multi_row_sql` unchanged."""
-    values = [*chain.from_iterable(rows)]
+    values = list(chain.from_iterable(rows))
     return parse(options.multi_row_sql), [values], options.replace(multi_row_sql="")

@@ -94,7 +94,7 @@ class RowCache:
         """
         if not self._siblings:
             return predicates
-        extended = [*predicates]
+        extended = list(predicates)
         for predicate in predicates:
             for sibling in self._siblings.get(predicate, ()):
                 self._siblings.pop(sibling, None)
