@@ -85,7 +85,8 @@ def renewal() -> list[WireStatement]:
 
     The last result reports the current generation as its rowid, so no read permission is needed.
     """
-    now, first = int(time.time()), _random_bits(_EPOCH_BITS) << _COUNT_BITS | 1
+    now = int(time.time())
+    first = _random_bits(_EPOCH_BITS) << _COUNT_BITS | 1
     return [
         [_FIRST_GENERATION, first, now],
         [_NEXT_GENERATION, now],
