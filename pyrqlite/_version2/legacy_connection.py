@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from pyrqlite import connection
 from pyrqlite._version2 import UNLIMITED_REDIRECTS
 from pyrqlite._version2.legacy_cursor import Cursor
-from pyrqlite.errors import InterfaceError, ProgrammingError, hides_locals
+from pyrqlite.errors import InterfaceError, ProgrammingError, hides_locals, warn
 from pyrqlite.options import DEFAULT_PORT, make_options
 from pyrqlite.types import PARSE_COLNAMES, PARSE_DECLTYPES
 
@@ -28,6 +28,8 @@ class Connection(connection.Connection):
 
     _cursor_class = Cursor
     _interface = "pyrqlite.dbapi2"
+    _has_autocommitted = False  # whether a write was applied since the last `commit()`
+    _has_warned_of_rollback = False
 
     @hides_locals
     def __init__(
@@ -100,6 +102,27 @@ class Connection(connection.Connection):
     def execute(self, *arguments: Any, **options: Any) -> Any:
         """Execute a statement on a new cursor and return the cursor. See `Cursor.execute`."""
         return self.cursor().execute(*arguments, **options)
+
+    def commit(self) -> None:
+        """Commit the transaction, if one is open. Other writes have already been applied."""
+        super().commit()
+        self._has_autocommitted = False
+
+    def rollback(self) -> None:
+        """Roll back the transaction, if one is open.
+
+        Without a transaction, writes since the last `commit()` cannot be undone. The first such
+        call on a connection emits a `UserWarning`.
+        """
+        is_too_late = self._has_autocommitted and not self.in_transaction
+        super().rollback()
+        if is_too_late and not self._has_warned_of_rollback:
+            self._has_warned_of_rollback = True
+            warn(
+                "rollback() cannot undo the writes since the last commit(), because pyrqlite.dbapi2 "
+                "applies each write immediately. Connect with autocommit=False to use transactions",
+                UserWarning,
+            )
 
     def ping(self, reconnect: bool = True) -> None:
         """Check that the cluster is reachable.
