@@ -6,14 +6,14 @@ import re
 
 import pytest
 
-from docs.draw_architecture import PAGE, draw
+from docs.draw_architecture import PICTURE, draw
 from tests.support.layers import DRIVER
 
-TEXT = PAGE.read_text()
+TEXT = PICTURE.with_suffix(".md").read_text()
 
 
 def test_diagram_matches_the_imports() -> None:
-    assert draw() in TEXT, "run: python -m docs.draw_architecture"
+    assert draw() == PICTURE.read_text(), "run: python -m docs.draw_architecture"
 
 
 @pytest.mark.parametrize("name", sorted({*re.findall(r"`([\w/]+\.py)`", TEXT)}))
