@@ -22,7 +22,7 @@ import uvicorn
 
 import pyrqlite
 
-from .generate import generate
+from .generate import add_history, generate
 from .query import HELP, QueryError, parse
 from .receive import Receiver
 from .spool import Spool
@@ -118,6 +118,8 @@ async def run(options: argparse.Namespace) -> None:
 
             kafka = Kafka(options.kafka, options.topic)
         spool = Spool(options.spool, store, options.spool_mb << 20, kafka)
+        if options.generate and not await store.search(parse("since:1h", time.time()), limit=1):
+            add_history(spool)
         # Bind the ports first, so that a second collector fails before it processes the spool.
         receiver = await listeners.enter_async_context(Receiver(spool))
         port = await receiver.listen_tcp(*options.syslog)

@@ -60,9 +60,12 @@ class Spool:
                 self.bytes += path.stat().st_size
                 files.put_nowait(path)
 
-    def add(self, octets: bytes, sender: str) -> None:
-        """Parse a syslog message from the address `sender` and add it to the current batch."""
-        now = time.time_ns() // 1_000
+    def add(self, octets: bytes, sender: str, arrival: float | None = None) -> None:
+        """Parse a syslog message from the address `sender` and add it to the current batch.
+
+        `arrival` is in seconds since 1970, and defaults to the current time.
+        """
+        now = time.time_ns() // 1_000 if arrival is None else int(arrival * 1_000_000)
         message = parse(octets, sender, now / 1_000_000)
         now = self._last_time = now if now > self._last_time else self._last_time + 1
         if now >= self._midnight:  # a batch never spans two days

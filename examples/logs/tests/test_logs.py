@@ -17,6 +17,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Coroutine, Iterator, Sequence
 from contextlib import closing, contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
@@ -48,11 +49,11 @@ def logs(*arguments: str) -> list[str]:
 
 
 @contextmanager
-def running(folder: Path, url: str = "") -> Iterator[tuple[int, int, str]]:
+def running(folder: Path, url: str = "", *options: str) -> Iterator[tuple[int, int, str]]:
     """Run the collector, yield its UDP port, TCP port and page URL, then send it SIGTERM."""
     url, spool = url or f"file:{folder / 'logs.db'}", str(folder / "spool")
     anywhere = ["--syslog", "127.0.0.1:0", "--page", "127.0.0.1:0"]
-    command = logs("run", "--url", url, "--spool", spool, *anywhere)
+    command = logs("run", "--url", url, "--spool", spool, *anywhere, *options)
     with subprocess.Popen(command, cwd=EXAMPLES, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout is not None
@@ -78,6 +79,14 @@ def wait_for(url: str, query: str, count: int) -> list[dict[str, Any]]:
         assert time.monotonic() < deadline, lines
         time.sleep(0.05)
     return lines  # type: ignore[no-any-return]
+
+
+@pytest.mark.slow
+def test_sample_data_has_history_and_live_lines(tmp_path: Path) -> None:
+    with running(tmp_path, "", "--generate", "20") as (_, _, page):
+        started = datetime.now(UTC).isoformat()
+        assert "message" in wait_for(page, "until:30m", 100)[0]
+        assert "message" in wait_for(page, f"since:{started}", 5)[0]
 
 
 @pytest.mark.slow

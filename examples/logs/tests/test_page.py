@@ -78,11 +78,10 @@ def test_search_and_browse_with_the_keyboard(tmp_path: Path, browser: Browser) -
         browser.wait_for("list.children.length === 1 && summary.textContent.startsWith('1 line')")
         assert browser.run("list.querySelector('.message').textContent") == "login <img src=x>"
 
-        browser.press(TAB * 2 + " ")  # Live
         sender.sendall(b"<14>1 - ??? shop - - - login again\n")
         browser.wait_for("list.children.length === 2")
 
-        browser.press(TAB * 3 + ENTER)  # past the help and the histogram, to the first line
+        browser.press(TAB * 5 + ENTER)  # past the form and the histogram, to the first line
         browser.wait_for("list.querySelectorAll('li li').length === 6")
 
         browser.run("histogram.lastElementChild.focus()")
