@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 from django.core.management import call_command
-from django.core.management.commands.migrate import Command
 from django.db import OperationalError
 from django.db.migrations.executor import MigrationExecutor
 from django.db.migrations.recorder import MigrationRecorder
@@ -17,15 +16,7 @@ import pyrqlite
 from django_rqlite import migrate_command
 
 
-@pytest.mark.parametrize("late_import", [False, True])
-def test_migrate_holds_the_lock(
-    shop: Any, url: str, monkeypatch: pytest.MonkeyPatch, late_import: bool
-) -> None:
-    if late_import:  # The command started before the backend could wrap it.
-        monkeypatch.setattr(Command, "handle", migrate_command._django_handle)
-    else:  # Disable the fallback, which would hide a broken patch.
-        monkeypatch.setattr(type(shop), "prepare_database", lambda self: None)
-
+def test_migrate_holds_the_lock(shop: Any, url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     class Checked(Exception):
         pass
 

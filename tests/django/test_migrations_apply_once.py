@@ -47,6 +47,7 @@ from django.core.management import call_command
 database = dict(ENGINE="django_rqlite", NAME=sys.argv[1], OPTIONS=dict(lock_timeout=0, level="none"))
 settings.configure(DATABASES=dict(default=database), INSTALLED_APPS=%r)
 django.setup()
+%s
 call_command("migrate", verbosity=0)
 """
 ALEMBIC = """
@@ -57,8 +58,10 @@ settings.set_main_option("sqlalchemy.url", sys.argv[1].replace("http", "rqlite")
 command.upgrade(settings, "head")
 """
 PROGRAMS = {
-    "django": DJANGO % ["app", "django.contrib.contenttypes", "django.contrib.auth"],
-    "late_import": DJANGO % ["app"],  # without models, the command is the first to load the backend
+    "django": DJANGO % (["app", "django.contrib.contenttypes", "django.contrib.auth"], ""),
+    # Without models, the command is the first to load the backend.
+    "late_import": DJANGO % (["app"], ""),
+    "explicit_import": DJANGO % (["app"], "import django_rqlite.base"),
     "alembic": ALEMBIC,
 }
 
@@ -96,7 +99,7 @@ def start(tmp_path: Path) -> Iterator[Any]:
         ("django", "lives", 8),
         ("django", "dies", 3),
         ("django", "freezes", 3),
-        ("late_import", "lives", 3),
+        ("explicit_import", "lives", 3),
         ("alembic", "lives", 3),
         ("alembic", "dies", 3),
     ],
@@ -129,6 +132,15 @@ def test_concurrent_runs_wait_for_the_lock(
         assert db.execute("SELECT n FROM applied").fetchall() == [(1,)]
 
 
+def test_a_command_that_loads_the_backend_is_refused(
+    start: Any, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    process = start("late_import", str(tmp_path / "site.db"))
+    output, _ = process.communicate(timeout=60)
+    assert (output, process.returncode) == (b"", 1)
+    assert "Import django_rqlite.base" in capfd.readouterr().err
+
+
 def test_the_lock_ends_with_the_command(shop: Any, url: str) -> None:
     call_command("migrate", "sessions", verbosity=0)
     with pytest.raises(CommandError):
@@ -147,4 +159,4 @@ def test_two_migrations_may_replace_the_same_one(start: Any, tmp_path: Path) -> 
             "class Migration(migrations.Migration):\n"
             f"    dependencies, replaces = {before}, [('old_app', '0001_initial')]\n"
         )
-    assert start("late_import", str(tmp_path / "site.db")).wait(60) == 0
+    assert start("explicit_import", str(tmp_path / "site.db")).wait(60) == 0
