@@ -158,6 +158,32 @@ def test_unconverted_default_is_named(engine: sa.Engine, column: str, new: str) 
             second.alter_column("other", type_=TYPES[new], server_default=None)
 
 
+def test_a_warning_raised_as_an_error_keeps_the_table(engine: sa.Engine) -> None:
+    ddl = "CREATE TABLE bill (old INT, code TEXT UNIQUE ON CONFLICT IGNORE)"
+    convention = {"uq": "uq_%(column_0_name)s"}
+    with engine.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
+        connection.exec_driver_sql(ddl)
+        with (
+            pytest.raises(UserWarning, match="ON CONFLICT IGNORE"),
+            batch(connection, naming_convention=convention) as operations,
+        ):
+            operations.drop_column("old")
+        query = "SELECT sql FROM sqlite_schema WHERE name LIKE '%bill'"
+        assert connection.exec_driver_sql(query).all() == [(ddl,)]
+
+
+def test_a_handwritten_copy_is_not_converted(engine: sa.Engine) -> None:
+    old = bill("text")
+    new = bill("integer").to_metadata(old.metadata, name="_alembic_tmp_bill")
+    with engine.begin() as connection:
+        old.create(connection)
+        connection.exec_driver_sql("CREATE TABLE _alembic_tmp_bill (id INT, value INT)")
+        connection.execute(old.insert().values(value="paid"))
+        lengths = sa.select(sa.func.length(old.c.value))
+        connection.execute(new.insert().from_select(["value"], lengths))
+        assert connection.scalar(sa.select(new.c.value)) == 4
+
+
 def test_rebuild_under_a_view(engine: sa.Engine) -> None:
     with engine.begin() as connection:
         run = connection.exec_driver_sql

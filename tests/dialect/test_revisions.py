@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 from alembic import command
 from alembic.config import Config
+from alembic.runtime.environment import EnvironmentContext
+from alembic.script import ScriptDirectory
 from alembic.util import CommandError
 from sqlalchemy import Connection, NullPool, create_engine
 
@@ -34,6 +36,7 @@ STEPS = {
     "add": "op.add_column('sale', sa.Column('new', sa.Integer))",
     "rebuild": "with op.batch_alter_table('sale') as table: table.alter_column('note', nullable=False)",
     "pragma": "op.execute('PRAGMA foreign_keys = OFF')",
+    "rollback": "op.get_bind().rollback()",
     "fail": "1 / 0",
     "named": "op.execute(\"UPDATE sale SET note = upper(note) WHERE note <> 'alembic_version'\")",
     "create": "op.create_table('other', sa.Column('id', sa.Integer))",
@@ -115,6 +118,53 @@ def test_queries_after_a_failed_revision_take_no_lock(
             command.upgrade(config, "b")
         connection.exec_driver_sql("SELECT * FROM sale").all()
         assert (traffic.locks, traffic.is_locked) == (1, False)
+
+
+def test_a_revision_continues_after_a_rollback(
+    tmp_path: Path, connection: Connection, writer: Writer
+) -> None:
+    config = project(tmp_path, connection, "rollback update add")
+    with writer() as traffic:
+        command.upgrade(config, "b")
+        connection.commit()
+    assert traffic.locks == 1
+    assert connection.exec_driver_sql("SELECT note, new FROM sale").first() == ("TEA", None)
+
+
+def test_a_failed_revision_ends_without_a_rollback(
+    tmp_path: Path, connection: Connection, writer: Writer
+) -> None:
+    config = project(tmp_path, connection, "fail")
+    with connection.begin(), pytest.raises(ZeroDivisionError):
+        command.upgrade(config, "b")
+    with writer() as traffic:
+        connection.exec_driver_sql("SELECT * FROM sale").all()
+        assert traffic.locks == 0
+
+
+def test_revisions_run_without_env_py(
+    tmp_path: Path, connection: Connection, writer: Writer
+) -> None:
+    config = project(tmp_path, connection, "update fail")
+    scripts = ScriptDirectory.from_config(config)
+    environment = EnvironmentContext(config, scripts)
+    environment.configure(connection, fn=lambda heads, _: scripts._upgrade_revs("b", heads))
+    with writer() as traffic:
+        with pytest.raises(ZeroDivisionError):
+            environment.run_migrations()
+        connection.exec_driver_sql("SELECT * FROM sale").all()
+        assert (traffic.locks, traffic.is_locked) == (1, False)
+
+
+def test_an_empty_version_table_takes_no_extra_lock(
+    tmp_path: Path, connection: Connection, writer: Writer
+) -> None:
+    config = project(tmp_path, connection, "add")
+    command.stamp(config, "base")
+    connection.commit()
+    with writer() as traffic, connection.begin():
+        command.upgrade(config, "b")
+    assert traffic.locks == (connection.engine.url.drivername == "sqlite+rqlite")
 
 
 def test_queries_after_alembic_check_take_no_lock(

@@ -27,11 +27,17 @@ def test_folder_is_listed(folder: str) -> None:
 
 def test_framework_patches_are_listed_with_existing_tests() -> None:
     page = (ROOT / "CONTRIBUTING.md").read_text()
-    section = page.split("## Framework patches and stack inspection")[1].split("\n## ")[0]
-    patch = re.compile(r"_getframe|currentframe|walk_stack|inspect\.stack|\n *[A-Z]\w+\.\w+ = ")
+    section = page.split("## Framework internals")[1].split("\n## ")[0]
+    patch = re.compile(r"\n *[A-Z]\w+\.\w+ = ")
     modules = [file for file in ROOT.glob("*_rqlite/*.py") if patch.search(file.read_text())]
     assert modules
     for module in modules:
         assert f"| `{module.relative_to(ROOT).as_posix()}` |" in section
+    for module in ROOT.glob("*_rqlite/*.py"):
+        source = module.read_text()
+        assert not re.search(r"_getframe|currentframe|walk_stack|inspect\.stack", source)
+        private_names = set(re.findall(r"(?<!self)(?<!dialect)\.(_[A-Za-z]\w*)", source))
+        for name in private_names - {"_meta"}:  # a public API of Django
+            assert f"{name}`" in section, module
     for file, test in re.findall(r"`(tests/[\w/.]+)(?:::(\w+))?`", section):
         assert f"def {test or 'test_'}" in (ROOT / file).read_text()
