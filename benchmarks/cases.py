@@ -42,7 +42,7 @@ class Case:
     Attributes:
         operations: The number of operations per timing.
         turns: The number of timings per round.
-        given: Builds the input for `run`, before timing starts.
+        make_input: Builds the input for `run`, before timing starts.
         expected: Returns the rows that `run` should read, or write to the `sale` table.
     """
 
@@ -50,7 +50,7 @@ class Case:
     operation: str
     operations: int
     turns: int
-    given: Callable[[int], Sequence[Any]]
+    make_input: Callable[[int], Sequence[Any]]
     run: Callable[[Session, Sequence[Any]], list[Any] | None]
     expected: Callable[[Sequence[Any]], list[data.Row]]
     writes: bool = False

@@ -31,7 +31,7 @@ WRITES: dict[str, Callable[[pyrqlite.Connection], object]] = {
 def cpu_seconds(pid: int) -> float:
     """Return a process's CPU time in seconds, or 0 on systems other than Linux."""
     threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
-    return sum(int(each.read_text().split()[0]) for each in threads) / 1e9
+    return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e9
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -66,6 +66,6 @@ def run(options: argparse.Namespace) -> None:
                     samples.setdefault((name, is_logged), []).append(sample)
     print(f"{'cost ratio with change log':30}{'time':22}server CPU time")
     for name in WRITES:
-        plain, logged = (zip(*samples[name, each], strict=True) for each in (False, True))
+        plain, logged = (zip(*samples[name, is_logged], strict=True) for is_logged in (False, True))
         ratios = [times_faster(*pair) for pair in zip(plain, logged, strict=True) if all(pair[0])]
-        print(f"{name:30}", *(f"{each!s:22}" for each in ratios), sep="")
+        print(f"{name:30}", *(f"{ratio!s:22}" for ratio in ratios), sep="")

@@ -125,7 +125,8 @@ def fetchall(target: str | None) -> Work:
 
 
 WORKLOADS = {
-    each.__name__: each for each in (in_lists, batches, long_inserts, django_tests, fetchall)
+    workload.__name__: workload
+    for workload in (in_lists, batches, long_inserts, django_tests, fetchall)
 }
 EMBEDDED = {"long_inserts", "django_tests"}
 

@@ -24,16 +24,16 @@ def run(options: argparse.Namespace) -> None:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="benchmarks-")))
         server = stack.enter_context(best_server(directory / "server", options.embedded))
         workers = start(stack, server, directory)
-        found = list(check(workers, cases))
+        problems = list(check(workers, cases))
         samples = measure(workers, cases, options.rounds)
-    notes = [f"{worker.name}, {note}" for worker, note in found]
+    notes = [f"{worker.name}, {note}" for worker, note in problems]
     results = Results(server.name, options.rounds, versions(workers), notes, samples)
     results.save(options.output / "results.json")
     print(*results.text(), sep="\n")
     title = f"times as fast as the fastest peer, {server.name}"
     if not plot.draw(results.against_peers(), title, options.output / "results.png"):
         print("\nno plot: pip install matplotlib")
-    if any(worker.subject.kind is Kind.DRIVER for worker, _ in found):
+    if any(worker.subject.kind is Kind.DRIVER for worker, _ in problems):
         sys.exit("the driver returned a wrong result")
 
 

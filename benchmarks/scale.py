@@ -107,5 +107,7 @@ def seconds(work: Callable[[], object]) -> float:
 
 def show(title: str, ours: list[float], theirs: list[float]) -> None:
     """Print the ratio of two series of timings, and their medians."""
-    medians = " against ".join(f"{statistics.median(each) * 1000:.2f}" for each in (ours, theirs))
+    medians = " against ".join(
+        f"{statistics.median(timings) * 1000:.2f}" for timings in (ours, theirs)
+    )
     print(f"  {title:30}{times_faster(theirs, ours)!s:26}{medians} ms")

@@ -53,23 +53,23 @@ def load(session: Session) -> int:
 
 def run(session: Session, case: Case, count: int) -> float:
     """Run `count` operations and return the elapsed seconds."""
-    given = case.given(count)
+    inputs = case.make_input(count)
     if case.writes:
         session.client.execute(data.EMPTY)
     gc.collect()
     start = time.perf_counter()
-    case.run(session, given)
+    case.run(session, inputs)
     return time.perf_counter() - start
 
 
 def check(session: Session, case: Case, count: int) -> Iterator[str]:
     """Run a case and yield a description of each error in its results."""
-    given = case.given(count)
+    inputs = case.make_input(count)
     if case.writes:
         session.client.execute(data.EMPTY)
-    result = case.run(session, given)
+    result = case.run(session, inputs)
     rows = session.client.query(data.WRITTEN) if case.writes else result
-    yield from differences(case.expected(given), rows or [])
+    yield from differences(case.expected(inputs), rows or [])
 
 
 def differences(expected: Sequence[data.Row], rows: Sequence[Sequence[Any]]) -> Iterator[str]:
@@ -86,5 +86,5 @@ def differences(expected: Sequence[data.Row], rows: Sequence[Sequence[Any]]) -> 
         if types:
             kind = type(wanted[0]).__name__
             count = sum(type(want) is not type(got) for want, got in pairs)
-            found = ", ".join(sorted(types))
-            yield f"column {column + 1} has {found} instead of {kind} in {count} of {len(pairs)} rows"
+            type_names = ", ".join(sorted(types))
+            yield f"column {column + 1} has {type_names} instead of {kind} in {count} of {len(pairs)} rows"

@@ -177,9 +177,9 @@ def check_totals(connection: pyrqlite.Connection, transfers: list[Transfer]) -> 
         ("money in all accounts", sum(balances.values()), ACCOUNTS * OPENING_BALANCE),
         ("correct balances", len(balances.items() & expected.items()), ACCOUNTS),
     ]
-    for label, found, wanted in totals:
-        say(f"   {label:24}{found:7,}  (expected {wanted:,})")
-    if any(found != wanted for _, found, wanted in totals):
+    for label, actual, wanted in totals:
+        say(f"   {label:24}{actual:7,}  (expected {wanted:,})")
+    if any(actual != wanted for _, actual, wanted in totals):
         sys.exit("FAILED: the totals are wrong.")
     say("\nNothing was lost or applied twice.")
 

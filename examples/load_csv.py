@@ -33,8 +33,8 @@ def main(url: str, path: str, table: str) -> int:
 
 
 def slices(rows: Iterator[list[str]]) -> Iterator[list[list[str]]]:
-    while found := list(islice(rows, ROWS_AT_ONCE)):
-        yield found
+    while batch := list(islice(rows, ROWS_AT_ONCE)):
+        yield batch
 
 
 def quoted(name: str) -> str:

@@ -35,8 +35,8 @@ def balance(connection: Connection, name: str) -> int:
     row = connection.execute("SELECT balance FROM account WHERE name = ?", (name,)).fetchone()
     if row is None:
         raise KeyError(name)
-    found: int = row[0]
-    return found
+    amount: int = row[0]
+    return amount
 
 
 def set_balance(connection: Connection, name: str, amount: int) -> None:

@@ -88,24 +88,24 @@ def _compare(systems: Mapping[str, System], name: str, options: argparse.Namespa
 
     Return a line of text with the confidence interval and conflict rates.
     """
-    samples: dict[str, list[Sample]] = {each: [] for each in systems}
+    samples: dict[str, list[Sample]] = {label: [] for label in systems}
     for system in systems.values():
         system.begin(name, options.seconds)
     for number in range(options.rounds):
-        for each in sorted(systems, reverse=bool(number % 2)):
-            samples[each].append(systems[each].measure(name, options.seconds))
+        for label in sorted(systems, reverse=bool(number % 2)):
+            samples[label].append(systems[label].measure(name, options.seconds))
     for system in systems.values():
         system.end()
-    seconds = [[each.seconds for each in rounds] for rounds in samples.values()]
-    ratio, (winner, loser) = times_faster(*seconds), (each.split()[0] for each in systems)
+    seconds = [[sample.seconds for sample in rounds] for rounds in samples.values()]
+    ratio, (winner, loser) = times_faster(*seconds), (label.split()[0] for label in systems)
     if ratio.median < 1:
         ratio, winner = times_faster(*seconds[::-1]), loser
     row, (ours, theirs) = ROWS[name], map(_median, samples.values())
     # Latency is the time per operation multiplied by the batch size or the number of clients.
     count = row.case.operations if row.case else row.clients
     rates = [
-        f"{_rounded(1000 * count * each.seconds)} ms ({_rounded(1 / each.seconds)} {row.unit}/s)"
-        for each in (ours, theirs)
+        f"{_rounded(1000 * count * median.seconds)} ms ({_rounded(1 / median.seconds)} {row.unit}/s)"
+        for median in (ours, theirs)
     ]
     entries = _rounded(ours.entries) if ours.entries else ""
     if options.before and entries:

@@ -75,7 +75,7 @@ class Queue:
 
     def work(self, claim: Claim, seconds: float) -> list[tuple[int, int]]:
         """Run all workers for `seconds` and return (jobs claimed, conflicts) for each worker."""
-        futures = [each.submit(_work, self._url, claim, seconds) for each in self._workers]
+        futures = [worker.submit(_work, self._url, claim, seconds) for worker in self._workers]
         shares = [future.result() for future in futures]
         self._claimed += sum(jobs for jobs, _ in shares)
         return shares

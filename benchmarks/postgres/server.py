@@ -24,10 +24,10 @@ _HAS_QUORUM = f"SELECT count(*) = {_STANDBYS} FROM pg_stat_replication WHERE syn
 
 def find_programs() -> Path | None:
     """Find the directory with PostgreSQL's executables, which Debian does not put on the PATH."""
-    if found := shutil.which("postgres"):
-        return Path(found).resolve().parent
+    if executable := shutil.which("postgres"):
+        return Path(executable).resolve().parent
     return max(
-        (each.parent for each in Path("/usr/lib/postgresql").glob("*/bin/postgres")), default=None
+        (path.parent for path in Path("/usr/lib/postgresql").glob("*/bin/postgres")), default=None
     )
 
 

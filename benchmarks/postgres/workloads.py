@@ -59,7 +59,8 @@ def load(client: Client, serial: str) -> None:
 def is_consistent(client: Client, inserts: int) -> bool:
     """Check the totals for lost updates, and the `event` table for exactly `inserts` rows."""
     return client.query("SELECT count(*) FROM event") == [(inserts,)] and all(
-        len({client.query(f"SELECT {each}")[0][0] or 0 for each in group}) == 1 for group in _EQUAL
+        len({client.query(f"SELECT {total}")[0][0] or 0 for total in group}) == 1
+        for group in _EQUAL
     )
 
 

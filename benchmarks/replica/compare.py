@@ -64,7 +64,9 @@ def round_trips(work: Work) -> int:
             work()
     finally:
         listeners.remove(calls.append)
-    sent = [each for call in calls for each in call.requests if each.target.startswith("/db/")]
+    sent = [
+        request for call in calls for request in call.requests if request.target.startswith("/db/")
+    ]
     return len(sent) + polls
 
 
@@ -134,13 +136,13 @@ def django_pages(
             wait_for_replica(partial(shop.Product.objects.using(alias).get, pk=1))
         checkout()
         assert page() == shop.page(first)
-        works, found = (page, checkout, page), []
+        works, medians = (page, checkout, page), []
         times = [[*map(seconds_of, works)] for _ in range(rounds)]
         counts = [[*map(round_trips, works)] for _ in range(min(rounds, 3))]
         for seconds, trips in zip(zip(*times, strict=True), zip(*counts, strict=True), strict=True):
-            found.append((statistics.median(seconds), statistics.median_high(trips)))
-        measured[place, way] = found[0]
-        cells = (f"{seconds * 1000:.1f} ({trips})".rjust(16) for seconds, trips in found)
+            medians.append((statistics.median(seconds), statistics.median_high(trips)))
+        measured[place, way] = medians[0]
+        cells = (f"{seconds * 1000:.1f} ({trips})".rjust(16) for seconds, trips in medians)
         title = f"leader {place}, {way}"
         print(f"{title:48}", *cells, sep="")
     return measured
@@ -192,13 +194,13 @@ def order_entry(url: str, plain_url: str, file: Path, rounds: int) -> None:
     from benchmarks.postgres.clients import connect
 
     address = f"{url}/?replica={file}"
-    for each in (url, plain_url):
-        workloads.load(connect(each, autocommit=True), "INTEGER")
+    for target in (url, plain_url):
+        workloads.load(connect(target, autocommit=True), "INTEGER")
     reader = connect(address, autocommit=True)
     wait_for_replica(partial(reader.query, "SELECT price FROM product WHERE id = 1"))
     ours, theirs = (
-        partial(connect(each, autocommit=False).commit, workloads.order_entry, 0)
-        for each in (address, plain_url)
+        partial(connect(target, autocommit=False).commit, workloads.order_entry, 0)
+        for target in (address, plain_url)
     )
     ratio = paired_speedup(rounds, ours, theirs)
     trips = [statistics.median(round_trips(work) for _ in range(5)) for work in (ours, theirs)]

@@ -129,20 +129,20 @@ async def run(options: argparse.Namespace) -> None:
             await receiver.listen_tcp(host, tls_port, tls_context(options.certificate))
         host = options.page[0]
         family, name = (socket.AF_INET6, f"[{host}]") if ":" in host else (socket.AF_INET, host)
-        door = socket.create_server(options.page, family=family)
+        page_socket = socket.create_server(options.page, family=family)
         app = make_app(store, spool, login or None)
         page = Page(uvicorn.Config(app, log_level="warning", timeout_graceful_shutdown=3))
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(spool.run())
-            tasks.create_task(page.serve([door]))
-            endless = [tasks.create_task(maintain(store, options.keep))]
+            tasks.create_task(page.serve([page_socket]))
+            background_tasks = [tasks.create_task(maintain(store, options.keep))]
             if options.generate:
                 lines = generate(options.syslog[0], port, options.generate, spool.counters)
-                endless.append(tasks.create_task(lines))
-            url = f"http://{name}:{door.getsockname()[1]}"
+                background_tasks.append(tasks.create_task(lines))
+            url = f"http://{name}:{page_socket.getsockname()[1]}"
             print(f"syslog on UDP {udp_port}, TCP {port}, page on {url}", flush=True)
             await stopping.wait()
-            for task in endless:
+            for task in background_tasks:
                 task.cancel()
             await listeners.aclose()
             spool.stop()

@@ -71,12 +71,12 @@ def parse(text: str, now: float) -> Query:
             raise QueryError(f"write {field}:{value}", start, position)
         try:
             if field == "severity":
-                found = _severities(operator, value)
-                severities &= _ALL - found if minus else found
+                selected = _parse_severities(operator, value)
+                severities &= _ALL - selected if minus else selected
             elif field in ("since", "until"):
                 if minus:
                     raise ValueError(f"{field} cannot be excluded")
-                time = min(max(_time(value, now), 0), FOREVER)
+                time = min(max(_parse_time(value, now), 0), FOREVER)
                 since, until = (time, until) if field == "since" else (since, time)
             else:
                 (unwanted if minus else wanted).append(_words(field, value))
@@ -102,7 +102,7 @@ def _words(field: str | None, value: str) -> str:
     return f'{{{field or "host app message"}}} : "{words}"{star}'
 
 
-def _severities(operator: str, value: str) -> frozenset[int]:
+def _parse_severities(operator: str, value: str) -> frozenset[int]:
     name = _ALIASES.get(value.lower(), value.lower())
     if name not in SEVERITIES:
         raise ValueError(f"severity must be one of {', '.join(SEVERITIES)}")
@@ -114,7 +114,7 @@ def _severities(operator: str, value: str) -> frozenset[int]:
     return frozenset([number])
 
 
-def _time(value: str, now: float) -> int:
+def _parse_time(value: str, now: float) -> int:
     if ago := re.fullmatch(r"(\d{1,9})([smhd])", value):
         return round((now - int(ago[1]) * _SECONDS[ago[2]]) * 1_000_000)
     try:

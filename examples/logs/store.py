@@ -113,10 +113,10 @@ class Store:
         except pyrqlite.IntegrityError:
             # Either an earlier attempt succeeded and its response was lost, or another collector
             # has used the same keys.
-            found = await self._writer.execute(
+            cursor = await self._writer.execute(
                 f"SELECT * FROM line_{day} WHERE id = ?", (first,), level="strong"
             )
-            if await found.fetchone() != tuple(rows[0]):
+            if await cursor.fetchone() != tuple(rows[0]):
                 raise
         except pyrqlite.ProgrammingError:
             self._days.discard(day)  # another client has dropped the tables
@@ -161,13 +161,13 @@ class Store:
         counts: list[Row] = []
         left = MAX_COUNTED
         if query.match is None:
-            found = await self._reader.execute(TALLY, (first // MINUTE, last // MINUTE))
-            counts = [row for row in found if row[1] in query.severities]
+            cursor = await self._reader.execute(TALLY, (first // MINUTE, last // MINUTE))
+            counts = [row for row in cursor if row[1] in query.severities]
         else:
             for day in reversed(await self.days(first, last)):
                 parameters = (MINUTE, query.full_match, first, last, left)
-                found = await self._reader.execute(MATCH_TALLY.format(day=day), parameters)
-                rows = await found.fetchall()
+                cursor = await self._reader.execute(MATCH_TALLY.format(day=day), parameters)
+                rows = await cursor.fetchall()
                 counts += rows
                 left -= sum(n for _, _, n in rows)
                 if not left:
@@ -190,10 +190,10 @@ class Store:
 
     async def days(self, first: int = 0, last: int = FOREVER * 8) -> list[str]:
         """Return the stored days that overlap a key range, oldest first."""
-        found = await self._reader.execute(
+        cursor = await self._reader.execute(
             "SELECT substr(name, 6) FROM sqlite_schema WHERE type = 'table' AND name GLOB 'line_[0-9]*' ORDER BY 1"
         )
-        days = [day for (day,) in found]
+        days = [day for (day,) in cursor]
         return [day for day in days if day_of(first) <= day <= day_of(last)]
 
     async def maintain(self, keep: int) -> None:

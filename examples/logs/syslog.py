@@ -57,11 +57,11 @@ def parse(octets: bytes, sender: str, arrival: float) -> Message:
     if not bracket or priority not in _PRIORITIES:
         return Message(_NOTICE, False, None, _USER, sender, "", "", "", "", text)
     facility, severity = _PRIORITIES[priority]
-    if found := _RFC5424.fullmatch(rest):
-        time, host, app, pid, msgid, data, message = found.groups("")
+    if match := _RFC5424.fullmatch(rest):
+        time, host, app, pid, msgid, data, message = match.groups("")
         sent = _rfc3339(time)
-    elif found := _RFC3164.fullmatch(rest):
-        time, host, app, pid, message = found.groups("")
+    elif match := _RFC3164.fullmatch(rest):
+        time, host, app, pid, message = match.groups("")
         sent = _rfc3339(time) if time[0].isdigit() else _without_year(time, arrival // 60 * 60)
         msgid = data = ""
     else:

@@ -71,13 +71,13 @@ def make_app(store: Store, spool: Spool, login: str | None = None) -> Starlette:
         request: Request, respond: Callable[[Request], Awaitable[Response]]
     ) -> Response:
         expected = f"Basic {base64.b64encode((login or '').encode()).decode()}".encode()
-        given = request.headers.get("authorization", "").encode()
+        credentials = request.headers.get("authorization", "").encode()
         host = re.sub(r":\d+$", "", request.headers.get("host", "")).strip("[]")
         response: Response
         if login is None and not is_loopback(host):
             # Protect against DNS rebinding.
             response = PlainTextResponse("set LOGS_LOGIN to allow this host name\n", 400)
-        elif login is None or secrets.compare_digest(given, expected):
+        elif login is None or secrets.compare_digest(credentials, expected):
             response = await respond(request)
         else:
             challenge = {"WWW-Authenticate": 'Basic realm="logs", charset="UTF-8"'}

@@ -52,14 +52,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         return int(options.run(options) or 0)
     except (pyrqlite.Error, OSError) as error:
-        _report(f"{type(error).__name__}: {error}", error)
+        _print_error(f"{type(error).__name__}: {error}", error)
         return 1
     except KeyboardInterrupt as interrupt:
-        _report("Interrupted.", interrupt)
+        _print_error("Interrupted.", interrupt)
         return 130
 
 
-def _report(message: str, error: BaseException) -> None:
+def _print_error(message: str, error: BaseException) -> None:
     print(message, *getattr(error, "__notes__", ()), sep="\n", file=sys.stderr)
 
 

@@ -131,9 +131,9 @@ def connect(url: str) -> contextlib.closing[pyrqlite.Connection]:
 
 def password_of(url: str) -> str | Callable[[], str] | None:
     """Return the password from the URL, RQLITE_PASSWORD or a prompt, in that order."""
-    given = resolve(Options(url))
-    if given.user is None or given.password is not None:
-        return given.password
+    options = resolve(Options(url))
+    if options.user is None or options.password is not None:
+        return options.password
     if "RQLITE_PASSWORD" in os.environ:
         return os.environ["RQLITE_PASSWORD"]
     # Without a terminal getpass would read the standard input, which may hold the file to load.

@@ -78,14 +78,14 @@ def column_converter(name: str, declared: str, detect_types: int) -> Converter |
     candidates = [*types.converter_names(name, declared, detect_types)]
     if declared.upper() in _NATIVE:
         candidates.append(declared.upper())
-    found = next((each for each in candidates if each in converters), None)
-    if found is None:
+    type_name = next((candidate for candidate in candidates if candidate in converters), None)
+    if type_name is None:
         return _to_bool if declared.upper() == "BOOLEAN" else None
-    if found in _TIMES:
-        return partial(_convert_time, converter=converters[found])
-    if found in _NATIVE:
-        return converters[found]
-    return partial(types.convert, converter=converters[found])
+    if type_name in _TIMES:
+        return partial(_convert_time, converter=converters[type_name])
+    if type_name in _NATIVE:
+        return converters[type_name]
+    return partial(types.convert, converter=converters[type_name])
 
 
 def _convert_time(value: Any, converter: Converter) -> Any:

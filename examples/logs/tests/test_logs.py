@@ -57,9 +57,9 @@ def running(folder: Path, url: str = "", *options: str) -> Iterator[tuple[int, i
     with subprocess.Popen(command, cwd=EXAMPLES, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout is not None
-            found = re.search(r"UDP (\d+), TCP (\d+), page on (\S+)", process.stdout.readline())
-            assert found is not None
-            yield int(found[1]), int(found[2]), found[3]
+            ports = re.search(r"UDP (\d+), TCP (\d+), page on (\S+)", process.stdout.readline())
+            assert ports is not None
+            yield int(ports[1]), int(ports[2]), ports[3]
         finally:
             process.send_signal(signal.SIGTERM)
             assert process.wait(20) == 0
@@ -202,12 +202,12 @@ def test_no_lines_are_lost_when_the_leader_dies(
     for node in rqlite_cluster.nodes:
         with closing(pyrqlite.connect(node.url, level="strong", autocommit=True)) as connection:
             tables = connection.execute("SELECT name FROM sqlite_schema WHERE name GLOB 'line_*'")
-            found = [
+            results = [
                 message
                 for (table,) in tables.fetchall()
                 for (message,) in connection.execute(f"SELECT message FROM {table}")
             ]
-            assert found == [f"line {number}" for number in range(30_000)]
+            assert results == [f"line {number}" for number in range(30_000)]
 
 
 def test_unstored_lines_are_sent_after_a_restart(
@@ -280,9 +280,9 @@ def test_daily_rollover_and_retention(tmp_path: Path, monkeypatch: pytest.Monkey
             spool.stop()
             await spool.run()
             assert len(await store.days()) == 3
-            found = await store.search(parse("line", 0), 2)
-            assert [line["message"] for line in found] == ["line 0", "line -1"]
-            older = await store.search(parse("line", 0), 2, before=int(found[1]["id"]))
+            lines = await store.search(parse("line", 0), 2)
+            assert [line["message"] for line in lines] == ["line 0", "line -1"]
+            older = await store.search(parse("line", 0), 2, before=int(lines[1]["id"]))
             assert [line["message"] for line in older] == ["line -86401"]
             await store.maintain(keep=2)
             assert await messages(store) == ["line -1", "line 0"]
@@ -435,10 +435,10 @@ def test_search_paginates_long_lines(tmp_path: Path, text: str) -> None:
             newest = await store.search(query)
             older = await store.search(query, before=int(newest[-1]["id"]))
             oldest = await store.search(query, after=1)
-            found = [
+            pages = [
                 [int(line["message"][:2]) for line in lines] for lines in (newest, older, oldest)
             ]
-            assert found == [[*range(11, 2, -1)], [2, 1, 0], [*range(9)]]
+            assert pages == [[*range(11, 2, -1)], [2, 1, 0], [*range(9)]]
 
     run_with_store(main())
 

@@ -135,8 +135,8 @@ def test_framing_does_not_depend_on_packets(
 def test_long_messages_arrive_in_chunks(head: bytes) -> None:
     long = b"<13>" + b"a" * (MAX_MESSAGE + 5)
     framer = Framer()
-    found = framer.feed(head + long + (b"" if head else b"\n") + b"next\nhalf")
-    assert found == [long[:MAX_MESSAGE], long[MAX_MESSAGE:], b"next"]
+    messages = framer.feed(head + long + (b"" if head else b"\n") + b"next\nhalf")
+    assert messages == [long[:MAX_MESSAGE], long[MAX_MESSAGE:], b"next"]
     assert framer.end() == [b"half"]
 
 

@@ -42,32 +42,32 @@ def _changes(options: argparse.Namespace) -> None:
         feed = connection.changes(after=options.after, tables=tables, follow=options.follow)
         while True:
             while change := feed.poll(options.heartbeat):
-                print(_line(change), flush=options.follow)
+                print(_json_line(change), flush=options.follow)
             if options.heartbeat is not None or options.after == "now":
                 print(json.dumps({"position": feed.position}), flush=True)
             if feed.closed:
                 return
 
 
-def _line(change: pyrqlite.Change) -> str:
+def _json_line(change: pyrqlite.Change) -> str:
     row = "null"
     if change.row is not None:
-        row = _object((name, _value(value)) for name, value in change.row.items())
+        row = _json_object((name, _json_value(value)) for name, value in change.row.items())
     fields = {
-        "table": _value(change.table),
-        "key": f"[{', '.join(map(_value, change.key))}]",
+        "table": _json_value(change.table),
+        "key": f"[{', '.join(map(_json_value, change.key))}]",
         "row": row,
-        "is_reset": _value(change.is_reset),
-        "position": _value(change.position),
+        "is_reset": _json_value(change.is_reset),
+        "position": _json_value(change.position),
     }
-    return _object(fields.items())
+    return _json_object(fields.items())
 
 
-def _object(fields: Iterable[tuple[str, str]]) -> str:
+def _json_object(fields: Iterable[tuple[str, str]]) -> str:
     return "{" + ", ".join(f"{json.dumps(name)}: {text}" for name, text in fields) + "}"
 
 
-def _value(value: object) -> str:
+def _json_value(value: object) -> str:
     """Encode a value as JSON, representing blobs as base64 and infinity as 9e999."""
     if isinstance(value, bytes):
         return json.dumps({"base64": base64.b64encode(value).decode()})
