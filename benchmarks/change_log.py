@@ -60,7 +60,8 @@ def run(options: argparse.Namespace) -> None:
                 connection.execute("DELETE FROM item")
                 connection.execute(INSERT, [0])
                 for name, write in WRITES.items():
-                    cpu, began = cpu_seconds(node.pid), time.perf_counter()
+                    cpu = cpu_seconds(node.pid)
+                    began = time.perf_counter()
                     write(connection)
                     sample = time.perf_counter() - began, cpu_seconds(node.pid) - cpu
                     samples.setdefault((name, is_logged), []).append(sample)

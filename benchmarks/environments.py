@@ -14,7 +14,8 @@ CACHE = Path(__file__).resolve().parent / ".cache"
 
 def python_for(subject: Subject) -> Path:
     """Return the interpreter to run `subject` with, creating its environment if necessary."""
-    name, install = subject.name, subject.install
+    name = subject.name
+    install = subject.install
     if not install:
         return Path(sys.executable)
     folder = CACHE / name

@@ -15,12 +15,14 @@ import pyrqlite
 from pyrqlite.local_cluster import LocalCluster
 
 PICTURE = Path(__file__).with_name("failover.svg")
-SECONDS, KILLED_AFTER = 10.0, 4.0
+SECONDS = 10.0
+KILLED_AFTER = 4.0
 
 
 def measure() -> tuple[list[tuple[float, float]], float]:
     """Return each write's (start, duration) and the time the leader was killed, in seconds."""
-    writes, killed = [], []
+    writes = []
+    killed = []
     with (
         LocalCluster() as cluster,
         closing(pyrqlite.connect(cluster.url, autocommit=True)) as connection,

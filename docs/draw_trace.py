@@ -30,7 +30,9 @@ PICTURE = Path(__file__).with_name("trace.svg")
 
 def measure() -> list[Any]:
     """Return the request's spans, sorted by start time."""
-    app, exporter, provider = FastAPI(), InMemorySpanExporter(), TracerProvider()
+    app = FastAPI()
+    exporter = InMemorySpanExporter()
+    provider = TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     with (
         LocalCluster() as cluster,

@@ -230,7 +230,8 @@ def embedded_server() -> Iterator[Server]:
 
 
 # An interrupt is postponed while the server starts, because it would leave the process running.
-starting, interrupted = threading.Lock(), threading.Event()
+starting = threading.Lock()
+interrupted = threading.Event()
 
 
 @contextmanager

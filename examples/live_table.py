@@ -62,14 +62,15 @@ def make_app(url: str) -> FastAPI:
     @app.get("/events")
     async def events() -> StreamingResponse:
         async def stream() -> AsyncIterator[str]:
-            database, shown = app.state.database, None
+            database = app.state.database
+            shown = None
             async with database.changes(after="now", tables=["message"]) as feed:
                 while True:
                     cursor = await database.execute(LATEST)
                     rows = await cursor.fetchall()
                     if rows != shown:
                         shown = rows
-                        yield f"data: {json.dumps([*map(list, rows)])}\n\n"
+                        yield f"data: {json.dumps(list(map(list, rows)))}\n\n"
                     await anext(feed)
 
         return StreamingResponse(stream(), media_type="text/event-stream")

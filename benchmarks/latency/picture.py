@@ -8,7 +8,12 @@ from pathlib import Path
 # These colors are legible on both light and dark backgrounds.
 _GRAY, _BLUE = "#808080", "#2f81f7"
 _SYSTEMS = {"pyrqlite with a replica": _BLUE, "PostgreSQL": _GRAY}
-_LEFT, _TOP, _PANEL, _MAX_WIDTH, _ROW, _BAR = 230, 84, 190, 130, 40, 15
+_LEFT = 230
+_TOP = 84
+_PANEL = 190
+_MAX_WIDTH = 130
+_ROW = 40
+_BAR = 15
 
 
 def draw(results: Mapping[int, Mapping[str, Sequence[float]]], file: Path) -> None:

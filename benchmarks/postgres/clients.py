@@ -28,7 +28,8 @@ class Transactions(Cursors):
 
     def commit(self, workload: Workload, number: int) -> int:
         """Retry a transaction until it commits, and return the number of conflicts."""
-        seed, conflicts = random(), 0
+        seed = random()
+        conflicts = 0
         while True:
             try:
                 workload(self, Random(seed), number)

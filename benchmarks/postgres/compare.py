@@ -24,7 +24,7 @@ from pyrqlite.local_cluster import find_rqlited
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the options of this benchmark."""
-    names = [*ROWS]
+    names = list(ROWS)
     parser.add_argument("--rounds", type=int, default=19, help="number of rounds (default 19)")
     parser.add_argument(
         "--seconds", type=float, default=0.5, help="seconds per round (default 0.5)"
@@ -42,7 +42,8 @@ def run(options: argparse.Namespace) -> None:
     with ExitStack() as stack:
         server = start_rqlite(stack)
         if options.before:
-            other, url = "before", start_rqlite(stack).url
+            other = "before"
+            url = start_rqlite(stack).url
         else:
             other, url = start_postgres(stack)
         systems = {
@@ -97,10 +98,13 @@ def _compare(systems: Mapping[str, System], name: str, options: argparse.Namespa
     for system in systems.values():
         system.end()
     seconds = [[sample.seconds for sample in rounds] for rounds in samples.values()]
-    ratio, (winner, loser) = times_faster(*seconds), (label.split()[0] for label in systems)
+    ratio = times_faster(*seconds)
+    winner, loser = (label.split()[0] for label in systems)
     if ratio.median < 1:
-        ratio, winner = times_faster(*seconds[::-1]), loser
-    row, (ours, theirs) = ROWS[name], map(_median, samples.values())
+        ratio = times_faster(*seconds[::-1])
+        winner = loser
+    row = ROWS[name]
+    ours, theirs = map(_median, samples.values())
     # Latency is the time per operation multiplied by the batch size or the number of clients.
     count = row.case.operations if row.case else row.clients
     rates = [

@@ -48,7 +48,8 @@ class Queue:
     """The job table and its workers. `serial` is the SQL type for an auto-generated key."""
 
     def __init__(self, url: str, client: Client, serial: str) -> None:
-        self._url, self._client = url, client
+        self._url = url
+        self._client = client
         self._workers: list[ProcessPoolExecutor] = []
         self._added = self._claimed = 0
         client.execute(f"CREATE TABLE job (id {serial} PRIMARY KEY, claims INTEGER, body TEXT)")
@@ -99,7 +100,10 @@ def _disconnect(url: str) -> None:
 
 
 def _work(url: str, claim: Claim, seconds: float) -> tuple[int, int]:
-    connection, end, jobs, conflicts = _connection(url), perf_counter() + seconds, 0, 0
+    connection = _connection(url)
+    end = perf_counter() + seconds
+    jobs = 0
+    conflicts = 0
     while not jobs or perf_counter() < end:
         try:
             if not claim(connection):

@@ -34,7 +34,8 @@ class System:
     """
 
     def __init__(self, url: str) -> None:
-        self._url, self._is_postgres = url, url.startswith("postgresql:")
+        self._url = url
+        self._is_postgres = url.startswith("postgresql:")
         self._session = Session(partial(connect, url, autocommit=True))
         self._loop = asyncio.Runner()
         self._clients: list[Transactions] = []
@@ -49,7 +50,7 @@ class System:
         """Connect and warm up a workload's clients. Raises AssertionError on wrong results."""
         row = ROWS[name]
         if row.case:
-            if wrong := [*worker.check(self._session, row.case, row.case.operations)]:
+            if wrong := list(worker.check(self._session, row.case, row.case.operations)):
                 raise AssertionError(f"{name}: {', '.join(wrong)}")
             return
         for _ in range(row.clients):
@@ -77,7 +78,8 @@ class System:
             return Sample(worker.run(self._session, row.case, count) / count, 0, 0)
         if row.claim:
             self._queue.fill()
-        first_entry, start = self._last_entry(), perf_counter()
+        first_entry = self._last_entry()
+        start = perf_counter()
         if row.claim:
             shares = self._queue.work(row.claim, seconds)
         elif row.has_tasks:
@@ -85,7 +87,7 @@ class System:
         else:
             with ThreadPoolExecutor(row.clients) as pool:
                 work = partial(self._run_thread, row, start + seconds)
-                shares = [*pool.map(work, range(row.clients))]
+                shares = list(pool.map(work, range(row.clients)))
         took = perf_counter() - start
         count, conflicts = map(sum, zip(*shares, strict=True))
         self._inserts += count if row.single is workloads.insert else 0
@@ -93,7 +95,10 @@ class System:
 
     def _run_thread(self, row: TableRow, end: float, number: int) -> tuple[int, int]:
         """Run one client until the time `end` and return (operations, conflicts)."""
-        client, dice, count, conflicts = self._clients[number], Random(), 0, 0
+        client = self._clients[number]
+        dice = Random()
+        count = 0
+        conflicts = 0
         while not count or perf_counter() < end:
             if row.transaction:
                 conflicts += client.commit(row.transaction, number)
@@ -105,7 +110,9 @@ class System:
     async def _run_tasks(self, row: TableRow, end: float) -> list[tuple[int, int]]:
         async def work(number: int) -> tuple[int, int]:
             assert row.single is not None
-            client, dice, count = self._async_clients[number], Random(), 0
+            client = self._async_clients[number]
+            dice = Random()
+            count = 0
             while not count or perf_counter() < end:
                 await client.run(row.single, dice, number)
                 count += 1

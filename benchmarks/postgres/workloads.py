@@ -13,7 +13,11 @@ Workload = Callable[[Client, Random, int], None]
 # Returns a statement and its parameters. The last argument is the client number.
 Single = Callable[[Random, int], tuple[str, Row]]
 
-BRANCHES, ACCOUNTS, SHOPS, PRODUCTS, LINES = 8, 20_000, 8, 500, 10
+BRANCHES = 8
+ACCOUNTS = 20_000
+SHOPS = 8
+PRODUCTS = 500
+LINES = 10
 _TABLES = """
 branch (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL)
 teller (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL)

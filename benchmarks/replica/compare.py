@@ -136,9 +136,10 @@ def django_pages(
             wait_for_replica(partial(shop.Product.objects.using(alias).get, pk=1))
         checkout()
         assert page() == shop.page(first)
-        works, medians = (page, checkout, page), []
-        times = [[*map(seconds_of, works)] for _ in range(rounds)]
-        counts = [[*map(round_trips, works)] for _ in range(min(rounds, 3))]
+        works = (page, checkout, page)
+        medians = []
+        times = [list(map(seconds_of, works)) for _ in range(rounds)]
+        counts = [list(map(round_trips, works)) for _ in range(min(rounds, 3))]
         for seconds, trips in zip(zip(*times, strict=True), zip(*counts, strict=True), strict=True):
             medians.append((statistics.median(seconds), statistics.median_high(trips)))
         measured[place, way] = medians[0]

@@ -5,10 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-NO_REPLICA, REPLICA, FRESHNESS = "no replica", "replica", "replica with freshness"
+NO_REPLICA = "no replica"
+REPLICA = "replica"
+FRESHNESS = "replica with freshness"
 # These colors are legible on both light and dark backgrounds.
 _GRAY, _BLUE = "#808080", "#2f81f7"
-_LEFT, _MAX_WIDTH, _ROW = 290, 270, 28
+_LEFT = 290
+_MAX_WIDTH = 270
+_ROW = 28
 
 
 def draw(pages: Mapping[tuple[str, str], tuple[float, int]], file: Path) -> None:

@@ -71,7 +71,8 @@ def checkout(alias: str) -> None:
     """Create an order with three line items in one transaction."""
     products = Product.objects.using(alias)
     with transaction.atomic(using=alias):
-        user, product = User.objects.using(alias).get(pk=1), products.get(pk=3)
+        user = User.objects.using(alias).get(pk=1)
+        product = products.get(pk=3)
         order = Order.objects.using(alias).create(user=user)
         for _ in range(3):
             Line.objects.using(alias).create(order=order, product=product)

@@ -43,7 +43,8 @@ def _resolve_type(app: Sphinx, env: Any, node: Any, content: Any) -> Any:
             r"\1.", target
         )
         return None
-    name, domain = target.rpartition(".")[2], env.get_domain("py")
+    name = target.rpartition(".")[2]
+    domain = env.get_domain("py")
     for candidate in (name, f"pyrqlite.{name}"):
         if candidate in domain.objects:
             return domain.resolve_xref(
@@ -97,10 +98,8 @@ def _locate_inherited_methods(_app: Sphinx, doctree: Any) -> None:
         if node.parent["objtype"] == "method":
             method = resolve_name(f"{node['module']}.{node['fullname']}")
             if method.__qualname__ != node["fullname"]:
-                node["module"], node["fullname"] = (
-                    method.__module__,
-                    method.__qualname__,
-                )
+                node["module"] = method.__module__
+                node["fullname"] = method.__qualname__
 
 
 def _allow_offline(record: logging.LogRecord) -> bool:

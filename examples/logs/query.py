@@ -53,7 +53,9 @@ def parse(text: str, now: float) -> Query:
     """Parse a query string. Raises `QueryError` if it is invalid."""
     wanted: list[str] = []
     unwanted: list[str] = []
-    severities, since, until = _ALL, 0, FOREVER
+    severities = _ALL
+    since = 0
+    until = FOREVER
     position = 0
     while position < len(text):
         if text[position].isspace():

@@ -43,7 +43,10 @@ class Spool:
     def __init__(
         self, folder: Path, store: Store, max_bytes: int = 1 << 30, kafka: Kafka | None = None
     ) -> None:
-        self._folder, self._store, self._max_bytes, self._kafka = folder, store, max_bytes, kafka
+        self._folder = folder
+        self._store = store
+        self._max_bytes = max_bytes
+        self._kafka = kafka
         self._batches: list[list[Row]] = []  # complete batches not yet written to disk
         self._rows: list[Row] = []  # the current batch
         self._size = 0  # characters in the current batch
@@ -85,7 +88,8 @@ class Spool:
     def _end_batch(self) -> None:
         if self._rows:
             self._batches.append(self._rows)
-            self._rows, self._size = [], 0
+            self._rows = []
+            self._size = 0
             self._batch_is_full.set()
 
     @property

@@ -13,7 +13,8 @@ MAX_MESSAGE = 65_536
 
 _USER, _NOTICE = 1, 5  # RFC 3164 defaults for a message without a priority
 _HALF_A_YEAR = 182 * 86_400
-_EPOCH, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)
+_EPOCH = datetime.fromtimestamp(0, UTC)
+_MICROSECOND = timedelta(microseconds=1)
 _COUNT = re.compile(rb"([1-9]\d{0,8}) (?=<)")
 _PRIORITIES = {f"<{n:0{width}}": divmod(n, 8) for n in range(192) for width in (1, 2, 3)}
 # The possessive quantifiers `++` and `*+` avoid backtracking.
@@ -128,10 +129,13 @@ class Framer:
 
     def feed(self, octets: bytes) -> list[bytes]:
         """Add received bytes and return any complete messages."""
-        buffer, start, messages = self._rest + octets, 0, []
+        buffer = self._rest + octets
+        start = 0
+        messages = []
         while start < len(buffer):
             if not self._due and (count := _COUNT.match(buffer, start)):
-                self._due, start = int(count[1]), count.end()
+                self._due = int(count[1])
+                start = count.end()
             if self._due:
                 end = following = start + (self._due if self._due < MAX_MESSAGE else MAX_MESSAGE)
                 if end > len(buffer):

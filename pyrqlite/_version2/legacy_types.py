@@ -75,7 +75,7 @@ def register_converter(type_string: str, function: Converter) -> None:
 
 def column_converter(name: str, declared: str, detect_types: int) -> Converter | None:
     """Return a column's converter, or None if its values need no conversion."""
-    candidates = [*types.converter_names(name, declared, detect_types)]
+    candidates = list(types.converter_names(name, declared, detect_types))
     if declared.upper() in _NATIVE:
         candidates.append(declared.upper())
     type_name = next((candidate for candidate in candidates if candidate in converters), None)
@@ -100,7 +100,8 @@ def _convert_time(value: Any, converter: Converter) -> Any:
             milliseconds = value if abs(value) > 10**12 else value * 1000  # as rqlited guesses
             time = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=milliseconds)
         elif match := _TIME.fullmatch(value):
-            time, nanoseconds = datetime.fromisoformat(value), match[1] or ""
+            time = datetime.fromisoformat(value)
+            nanoseconds = match[1] or ""
         else:
             return value
     except (TypeError, ValueError, OverflowError):

@@ -136,7 +136,7 @@ def _observe_ages(_: CallbackOptions) -> list[Observation]:
 
 def _attributes(call: Call) -> dict[str, str | int]:
     """Return the low-cardinality, non-sensitive attributes shared by spans and metrics."""
-    attributes: dict[str, str | int] = {**_SYSTEM}
+    attributes: dict[str, str | int] = dict(_SYSTEM)
     if call.operation:
         attributes["db.operation.name"] = call.operation
     node = urlsplit(call.node or "")

@@ -61,5 +61,6 @@ def test_a_client_that_has_failed_is_replaced(monkeypatch: pytest.MonkeyPatch) -
     broken = Mock(produce=Mock(side_effect=confluent_kafka.KafkaException(error)))
     working = Mock(flush=Mock(return_value=0))
     monkeypatch.setattr("logs.kafka.Producer", Mock(side_effect=[broken, working]))
-    kafka, rows = Kafka("broker", "logs"), [(6, "all info", None, 1, "web", "", "", "", "", "line")]
+    kafka = Kafka("broker", "logs")
+    rows = [(6, "all info", None, 1, "web", "", "", "", "", "line")]
     assert [asyncio.run(kafka.send(rows)) for _ in range(2)] == [False, True]

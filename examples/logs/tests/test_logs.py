@@ -51,7 +51,8 @@ def logs(*arguments: str) -> list[str]:
 @contextmanager
 def running(folder: Path, url: str = "", *options: str) -> Iterator[tuple[int, int, str]]:
     """Run the collector, yield its UDP port, TCP port and page URL, then send it SIGTERM."""
-    url, spool = url or f"file:{folder / 'logs.db'}", str(folder / "spool")
+    url = url or f"file:{folder / 'logs.db'}"
+    spool = str(folder / "spool")
     anywhere = ["--syslog", "127.0.0.1:0", "--page", "127.0.0.1:0"]
     command = logs("run", "--url", url, "--spool", spool, *anywhere, *options)
     with subprocess.Popen(command, cwd=EXAMPLES, stdout=subprocess.PIPE, text=True) as process:
@@ -438,7 +439,7 @@ def test_search_paginates_long_lines(tmp_path: Path, text: str) -> None:
             pages = [
                 [int(line["message"][:2]) for line in lines] for lines in (newest, older, oldest)
             ]
-            assert pages == [[*range(11, 2, -1)], [2, 1, 0], [*range(9)]]
+            assert pages == [list(range(11, 2, -1)), [2, 1, 0], list(range(9))]
 
     run_with_store(main())
 

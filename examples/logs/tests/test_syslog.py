@@ -118,17 +118,19 @@ MESSAGES = st.lists(
 def test_framing_does_not_depend_on_packets(
     messages: list[tuple[bool, bytes]], sizes: list[int]
 ) -> None:
-    stream, expected = b"", []
+    stream = b""
+    expected = []
     for is_counted, text in messages:
         text = text if is_counted else text.replace(b"\n", b"")
         expected.append(text)
         stream += b"%d %b" % (len(text), text) if is_counted else text + b"\n"
-    framer, found = Framer(), []
+    framer = Framer()
+    received = []
     while stream:
         for size in sizes:
-            found += framer.feed(stream[:size])
+            received += framer.feed(stream[:size])
             stream = stream[size:]
-    assert found + framer.end() == expected
+    assert received + framer.end() == expected
 
 
 @pytest.mark.parametrize("head", [b"", b"%d " % (MAX_MESSAGE + 9)])
