@@ -201,7 +201,7 @@ class LocalCluster:
         self._check_flags(is_new)
         first.start()
         if is_new:  # an existing cluster needs a quorum before it can elect a leader
-            self._wait(lambda: self.leader is not None)
+            self._wait(lambda: _is_ready(self.nodes[0]))
         for node in others:
             node.start(join=first.raft_address if is_new else None)
         for node in self.nodes:
@@ -281,6 +281,9 @@ class LocalCluster:
 
 def _is_ready(node: LocalNode) -> bool:
     """Return whether the node has a leader and has caught up with it."""
+    with socket.socket() as probe:  # the driver would log a warning until the node listens
+        if probe.connect_ex(("127.0.0.1", int(node.url.rpartition(":")[2]))):
+            return False
     with contextlib.suppress(Error), contextlib.closing(connect(node.url, timeout=2.0)) as asked:
         return bool(asked.admin.ready(sync=True, node=node.url, wait=1.0))
     return False

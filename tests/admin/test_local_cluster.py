@@ -19,6 +19,12 @@ from pyrqlite.local_cluster import LocalCluster, _free_ports, find_rqlited, how_
 
 
 @pytest.mark.cluster
+def test_start_logs_no_failed_nodes(caplog: pytest.LogCaptureFixture) -> None:
+    with LocalCluster(2):
+        assert caplog.messages == []
+
+
+@pytest.mark.cluster
 def test_data_survives_a_killed_leader(rqlite_cluster: LocalCluster) -> None:
     leader = rqlite_cluster.leader
     assert leader is not None
