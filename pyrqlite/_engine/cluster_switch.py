@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 def on_one_cluster(session: EngineSession, flow: Flow[T]) -> Flow[T]:
     """Pin `flow` to the cluster that the DNS name resolves to when the flow starts."""
-    return flow if session.cluster.names is None else _follow(session, flow)
+    return flow if session.cluster.names is None else _resolve_and_run(session, flow)
 
 
 def release_own_locks(session: Session) -> Flow[None]:
@@ -32,7 +32,7 @@ def release_own_locks(session: Session) -> Flow[None]:
     return flow if names is None else names.pinned(flow)
 
 
-def _follow(session: EngineSession, flow: Flow[T]) -> Flow[T]:
+def _resolve_and_run(session: EngineSession, flow: Flow[T]) -> Flow[T]:
     """Resolve the DNS name if a check is due, then run `flow` pinned to the current cluster."""
     cluster = session.cluster
     names = cluster.names
@@ -42,12 +42,12 @@ def _follow(session: EngineSession, flow: Flow[T]) -> Flow[T]:
     if names.has_moved:
         names = cluster.current_names() or names
     if session.names is not None and session.names is not names:
-        _leave(session)
+        _abort_open_work(session)
     session.names = names
     return (yield from names.pinned(flow))
 
 
-def _leave(session: EngineSession) -> None:
+def _abort_open_work(session: EngineSession) -> None:
     """Abort the transaction and streams that were started on the old cluster."""
     transaction = session.transaction
     if (
@@ -67,7 +67,9 @@ def _leave(session: EngineSession) -> None:
     # The new cluster cannot confirm whether an interrupted write was applied on the old cluster.
     session.interrupted_writes = {
         caller: tuple(
-            write if write.key and write.key.is_applied is not None else PendingWrite(None, None)
+            write
+            if write.idempotency_key and write.idempotency_key.is_applied is not None
+            else PendingWrite(None, None)
             for write in writes
         )
         for caller, writes in session.interrupted_writes.copy().items()

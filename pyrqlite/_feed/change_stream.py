@@ -99,10 +99,12 @@ class FeedReader:
         self._known_reset = 0
         self.begins_now = after == NOW
         self.position = (
-            None if after is None or self.begins_now else self._continued(FeedPosition.parse(after))
+            None
+            if after is None or self.begins_now
+            else self._resume_from(FeedPosition.parse(after))
         )
 
-    def _continued(self, position: FeedPosition) -> FeedPosition:
+    def _resume_from(self, position: FeedPosition) -> FeedPosition:
         had, names = position.tables, self._names
         if had is not None and (names is None or not set(names).issubset(had)):
             raise PositionLostError(

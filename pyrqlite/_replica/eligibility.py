@@ -47,11 +47,11 @@ def text_for_replica(statement: Statement, schema: Schema) -> str:
         check_supported(node)
         if any(call.function in CLOCK_KEYWORDS for call in node.walk(tree.FunctionCall)):
             raise NeedsServer("the query reads the clock")
-        if node is not query and any(True for _ in _matched(node)):
+        if node is not query and any(True for _ in _pattern_operands(node)):
             raise NeedsServer("a view or a generated column uses LIKE or GLOB")
     # In apsw's SQLite build, patterns never match blobs. The server treats blobs as text.
     edits: list[Edit] = []
-    for operand in _matched(query):
+    for operand in _pattern_operands(query):
         edits += (
             Edit(operand.start, operand.start, "CAST("),
             Edit(operand.stop, operand.stop, " AS TEXT)"),
@@ -94,7 +94,7 @@ def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.AstNod
                     waiting += list(table.definition.walk(tree.Generated)) or [table.definition]
 
 
-def _matched(root: tree.AstNode) -> Iterator[tree.AstNode]:
+def _pattern_operands(root: tree.AstNode) -> Iterator[tree.AstNode]:
     """Yield both operands of every LIKE and GLOB."""
     for node in root.walk(tree.Expression):
         operands: Sequence[tree.AstNode] = ()

@@ -90,7 +90,7 @@ class ReplicaSnapshot(ReplicaReader):
         self._until = inf
         connection.execute("BEGIN")
         self._check_schema(connection)
-        self._look(connection)
+        self._reload_state(connection)
 
     @property
     def time(self) -> int:

@@ -13,7 +13,7 @@ from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKeys
 
 def test_tickets() -> None:
     queue, names = LocalQueue(), frozenset("a")
-    queue.leave(queue.join(names))
+    queue.remove(queue.join(names))
     assert copy.copy(queue).join(names).id != copy.copy(queue).join(names).id
 
 
