@@ -123,11 +123,9 @@ def classify_response(
     """
     if response.status == 200:
         server_message = request_error_text(response.body)
-        failure = (
-            None
-            if server_message is None
-            else _failure_from_message(server_message, is_forwarded and not kind.repeatable)
-        )
+        if server_message is None:
+            return None
+        failure = _failure_from_message(server_message, is_forwarded and not kind.repeatable)
         return (
             None if failure is None else FailedAttempt(failure, f"200 {server_message}", response)
         )

@@ -121,12 +121,8 @@ class IdempotencyKey:
         slot, sequence = self.slot, self.sequence
         is_used = f"EXISTS (SELECT 1 FROM {IDEMPOTENCY_KEYS} WHERE slot = {slot} AND sequence >= {sequence})"
         row = f"{slot}, {self.generation}, iif({is_used}, NULL, {sequence}), '[-1,null]'"
-        return [
-            _ASSERT_GENERATION,
-            0,
-            0,
-            self.generation,
-        ], f"REPLACE INTO {IDEMPOTENCY_KEYS} VALUES ({row})"
+        check: WireStatement = [_ASSERT_GENERATION, 0, 0, self.generation]
+        return check, f"REPLACE INTO {IDEMPOTENCY_KEYS} VALUES ({row})"
 
     def store_counts(self, makes_rowid: bool) -> WireStatement:
         """Return SQL that stores the preceding statement's row count and rowid with this key.
