@@ -19,7 +19,13 @@ from pyrqlite._transaction.log.digest import Digest
 from pyrqlite._transaction.log.log_entries import LoggedStatement, Write
 from pyrqlite._transaction.log.read_set import Dependency
 from pyrqlite._transaction.log.statement_log import StatementLog
-from pyrqlite.errors import IntegrityError, OperationalError, ProgrammingError, SerializationError
+from pyrqlite.errors import (
+    IntegrityError,
+    OperationalError,
+    ProgrammingError,
+    SerializationError,
+    UniqueConflictError,
+)
 from tests.support.properties import examples
 from tests.unit.plan.plain_sqlite import Database
 
@@ -149,7 +155,7 @@ def test_savepoint_rollback_discards_writes_but_keeps_reads() -> None:
 @pytest.mark.parametrize(
     ("has_result", "text", "kind"),
     [
-        (True, "UNIQUE constraint failed: t.id", SerializationError),
+        (True, "UNIQUE constraint failed: t.id", UniqueConflictError),
         (False, "UNIQUE constraint failed: t.id", IntegrityError),
         (True, "database or disk is full", OperationalError),
     ],
