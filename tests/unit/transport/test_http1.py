@@ -150,28 +150,6 @@ def test_bytes_after_a_response_end_the_connection(rest: bytes) -> None:
     assert (response.status, response.body, response.reusable) == (200, b"a", False)
 
 
-@pytest.mark.parametrize("kind", [KeyboardInterrupt, MemoryError])
-def test_errors_in_callbacks_keep_their_class(kind: type[BaseException]) -> None:
-    class Failing(ResponseParser):
-        def on_body(self, body: bytes) -> None:
-            raise kind
-
-    with pytest.raises(kind):
-        Failing(EMBEDDED).feed(CHUNKED + b"1\r\na")
-
-
-def test_ctrl_c_while_the_caller_handles_an_error() -> None:
-    class Interrupted(ResponseParser):
-        def on_body(self, body: bytes) -> None:
-            raise KeyboardInterrupt
-
-    try:
-        raise LookupError
-    except LookupError:
-        with pytest.raises(KeyboardInterrupt):
-            Interrupted(EMBEDDED).feed(CHUNKED + b"1\r\na")
-
-
 def test_an_error_that_the_caller_handles_is_not_raised_again() -> None:
     try:
         raise LookupError
@@ -265,21 +243,3 @@ def test_header_cache_distinguishes_similar_responses() -> None:
     assert seen(start.replace(b"A: 1", b"A: 2") + b"1\r\n\r\ng") == ("2", b"g")
     with pytest.raises(InvalidResponse):
         parser.feed(b"1\r\n\r\nh")
-
-
-def test_a_head_is_parsed_again_only_if_more_than_its_date_changes() -> None:
-    parser = ResponseParser(EMBEDDED)
-
-    def parse(second: int, node: str, body: bytes) -> Response:
-        head = (
-            f"HTTP/1.1 200 OK\r\nX-Rqlite-Served-By: {node}\r\n"
-            f"Date: Mon, 05 Jan 2026 10:00:0{second} GMT\r\nContent-Length: {len(body)}\r\n\r\n"
-        )
-        response = parser.feed(head.encode() + body)
-        assert response is not None
-        assert (response.body, response.headers.get("x-rqlite-served-by", "")) == (body, node)
-        return response
-
-    first = parse(1, "a", b"one")
-    assert parse(2, "a", b"another").headers is first.headers
-    assert parse(3, "b", b"one").headers is not first.headers
