@@ -16,7 +16,6 @@ import logging  # noqa: F401  (its fork hook must run after ours, which waits fo
 import os
 import sys
 import threading
-import time
 import weakref
 from _thread import RLock as NativeRLock
 from collections.abc import Callable
@@ -69,7 +68,7 @@ def lock_owners() -> list[HasLock]:
 
 # How long a fork waits for a thread. The wait is bounded because a thread running application code,
 # such as a row generator, may itself be waiting for the fork.
-_FORK_SECONDS, _IMPORT_SECONDS = 1.0, 60.0
+_FORK_SECONDS = 10.0
 
 
 class _Barrier:
@@ -80,21 +79,10 @@ class _Barrier:
         # would block each other on gevent's replacement for `threading.RLock`.
         self.lock = NativeRLock()
         self.seconds = seconds
-        self.thread = threading.get_ident()
 
     def close(self) -> bool:
-        """Acquire the barrier's lock before a fork. Return False on a timeout.
-
-        The timeout is extended while the thread that owns the barrier is importing a module.
-        """
-        end = time.perf_counter() + _IMPORT_SECONDS
-        while not self.lock.acquire(timeout=self.seconds):
-            frame = sys._current_frames().get(self.thread)
-            while frame is not None and "importlib" not in frame.f_code.co_filename:
-                frame = frame.f_back
-            if frame is None or time.perf_counter() > end:
-                return self.lock.acquire(timeout=self.seconds)  # an import may just have ended
-        return True
+        """Acquire the barrier's lock before a fork. Return False on a timeout."""
+        return self.lock.acquire(timeout=self.seconds)
 
 
 class _ForkThreadState(threading.local):

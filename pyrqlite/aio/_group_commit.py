@@ -20,6 +20,7 @@ from pyrqlite._database.group_commit import (
     may_wait,
     raise_interruption,
 )
+from pyrqlite._transport.event_loop import complete
 from pyrqlite._transport.sans_io import Request, RequestKind, Response
 from pyrqlite.node import Node
 
@@ -47,7 +48,7 @@ async def send_in_group(
         try:
             while not member.is_done:
                 woken = loop.create_future()
-                member.wake = partial(_wake, woken)
+                member.wake = partial(complete, woken)
                 if is_read and request.until is None:  # the group enforces the same timeout
                     await woken
                 elif (seconds := queues.seconds_to_wait(member)) is not None:
@@ -64,12 +65,6 @@ async def send_in_group(
         return outcome or await send(node, member.alone())
     finally:
         queues.leave(member)
-
-
-def _wake(woken: asyncio.Future[None]) -> None:
-    # The garbage collector may end the tasks of a closed loop.
-    if not (woken.done() or woken.get_loop().is_closed()):
-        woken.set_result(None)
 
 
 def _start_task(

@@ -80,7 +80,9 @@ def test_no_warning_without_uncommitted_writes(url: str) -> None:
         ("start_daemon()", 1),
         ("pyrqlite.register_adapter(set, lambda _: 1)", 1),
         ("os.fork() or sys.exit(); os.wait(); connection.commit()", 0),
-        ("ends.append(connection.commit); start_daemon()", 0),
+        ("atexit.register(connection.commit); start_daemon()", 0),
+        ("ends.append(connection.commit); start_daemon()", 1),
+        ("ends.append(connection.close)", 1),
     ],
 )
 def test_warning_at_interpreter_exit(url: str, end: str, warnings: int) -> None:
@@ -96,4 +98,5 @@ def test_warning_at_interpreter_exit(url: str, end: str, warnings: int) -> None:
     """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert done.stderr.count("UncommittedWarning") == warnings, done.stderr
+    assert done.stderr.count("lost unless a later atexit handler commits") == warnings
     assert "Exception ignored" not in done.stderr
