@@ -99,7 +99,7 @@ class PaginationPlan:
             condition = (
                 f"({','.join(self.key)}) {operator} ({','.join(marks)}) AND {self.later_condition}"
             )
-        order = ",".join(f"{each} DESC" if is_descending else each for each in self.key)
+        order = ",".join(f"{column} DESC" if is_descending else column for column in self.key)
         text = f"{self.head} WHERE {condition} ORDER BY {order} LIMIT {limit} OFFSET {skip}"
         return PageQuery(parse(text), values)
 
@@ -117,8 +117,8 @@ class PaginationPlan:
         """Return the statements that check whether pagination is safe. See `is_confirmed`."""
         queries = (self.whole.bind(), self.after([0] * len(self.key), 1000).bind())
         wire_statements = [
-            wire_statement(f"EXPLAIN QUERY PLAN {each.statement.text}", each.values)
-            for each in queries
+            wire_statement(f"EXPLAIN QUERY PLAN {query.statement.text}", query.values)
+            for query in queries
         ]
         wire_statements.insert(0, self.schema_check())
         # Extensions may define aggregate functions that the driver does not know.
@@ -142,13 +142,13 @@ class PaginationPlan:
         if first_error(results) is not None:
             return False
         schema, whole, page, *aggregates = (result.values for result in results)
-        loops = [found for row in whole + page if (found := _LOOP.fullmatch(row[-1]))]
+        loops = [loop for row in whole + page if (loop := _LOOP.fullmatch(row[-1]))]
         if not (schema[0][0] and page) or any(aggregates) or len(loops) < len(whole + page):
             return False
-        ours, theirs = loops[len(whole)], loops[0]
+        paged, unpaged = loops[len(whole)], loops[0]
         marks = "?" if len(self.key) == 1 else f"({','.join('?' * len(self.key))})"
-        seeks = f"{'<' if self.is_descending else '>'}{marks}" in (ours["range"] or "")
-        return seeks and ours.group("table", "index") == theirs.group("table", "index")
+        seeks = f"{'<' if self.is_descending else '>'}{marks}" in (paged["range"] or "")
+        return seeks and paged.group("table", "index") == unpaged.group("table", "index")
 
 
 class _PagedTable(NamedTuple):
@@ -165,8 +165,8 @@ class _PagedTable(NamedTuple):
         """
         if not isinstance(value, tree.Reference):
             return None
-        is_own = value.table is None or value.table.folded == self.alias
-        return self.table.column(value.name.text) if is_own else None
+        is_this_table = value.table is None or value.table.folded == self.alias
+        return self.table.column(value.name.text) if is_this_table else None
 
 
 def plan_pages(
@@ -191,7 +191,7 @@ def plan_pages(
 def _with_numbered_placeholders(statement: Statement) -> Statement:
     """Number all placeholders, so that page queries can add and omit parameters."""
     numbers = [
-        Edit(each.start, each.stop, f"?{each.number}") for each in statement.placeholders.all
+        Edit(mark.start, mark.stop, f"?{mark.number}") for mark in statement.placeholders.all
     ]
     return statement.variant(splice(statement.text, numbers))
 
@@ -220,8 +220,8 @@ def _pages(
     assert select.from_ is not None
     statement, first = whole.statement, sources[0]
     names = [f"{quote_name(first.alias)}.{quote_name(column.name)}" for column in key]
-    shown = [first.column(entry.value) for entry in _leading_entries(select)]
-    added = [] if all(column in shown for column in key) else names
+    selected = [first.column(entry.value) for entry in _leading_entries(select)]
+    added = [] if all(column in selected for column in key) else names
     entries = statement.text[select.columns[0].start : select.from_.stop]
     later = [
         f"({_without_start(statement, part, first, key[0], is_descending)})"
@@ -233,7 +233,7 @@ def _pages(
         condition=statement.text_of(select.where) if select.where else "1",
         later_condition=join_terms(" AND ", later) or "1",
         key=names,
-        places=range(len(key)) if added else [shown.index(column) for column in key],
+        places=range(len(key)) if added else [selected.index(column) for column in key],
         hidden=len(added),
         is_descending=is_descending,
         limit=max(limit, ALL),
@@ -289,10 +289,12 @@ def _is_row_by_row(query: tree.Query, select: tree.Select) -> bool:
     if any(map(is_aggregate, query.walk(tree.FunctionCall))):
         return False
     # Numbering the placeholder would change the name of an unaliased column.
-    if any(each.has(tree.Parameter) and not each.alias for each in select.walk(tree.ResultColumn)):
+    if any(
+        column.has(tree.Parameter) and not column.alias for column in select.walk(tree.ResultColumn)
+    ):
         return False
     return not (
-        query.has(tree.Subquery) or any(each.has(tree.TableRef) for each in query.walk(tree.In))
+        query.has(tree.Subquery) or any(test.has(tree.TableRef) for test in query.walk(tree.In))
     )
 
 
@@ -301,17 +303,17 @@ def _sources(query: tree.Query, from_: tree.From, schema: Schema) -> list[_Paged
 
     Return [] if any join can match several rows, or if any item is not an ordinary table.
     """
-    if not all(_JOINS.issuperset(each.join) for each in from_.sources):
+    if not all(_JOINS.issuperset(source.join) for source in from_.sources):
         return []
-    entries, found = own_entries(query, schema), list[_PagedTable]()
+    entries, tables = own_entries(query, schema), list[_PagedTable]()
     for place, entry in enumerate(entries):
         if (table := entry.table) is None or table.kind != "table":
             return []
         fixed = _fixed_columns(entry, table, entries[:place])
-        if found and not any(map(fixed.issuperset, _unique_keys(table))):
+        if tables and not any(map(fixed.issuperset, _unique_keys(table))):
             return []
-        found.append(_PagedTable(entry.alias, table, fixed))
-    return found
+        tables.append(_PagedTable(entry.alias, table, fixed))
+    return tables
 
 
 def _fixed_columns(entry: ScopeEntry, table: Table, earlier: Sequence[ScopeEntry]) -> set[Column]:
@@ -344,7 +346,7 @@ def _key(query: tree.Query, select: tree.Select, source: _PagedTable) -> list[Co
     Pages would skip or repeat rows unless the key is unique and a prefix of the sort order.
     """
     table, fixed = source.table, source.fixed
-    keys = [[each for each in key if each not in fixed] for key in _unique_keys(table)]
+    keys = [[column for column in key if column not in fixed] for key in _unique_keys(table)]
     if not all(keys):  # WHERE fixes a whole key, so one page is enough
         return []
     if not (query.order or _is_read_by_primary_key(source)):
@@ -380,7 +382,7 @@ def _row_order(query: tree.Query, select: tree.Select, source: _PagedTable) -> l
             order = source.table.primary_key
     elif _has_one_direction(query):
         order = [source.column(_ordered_value(term, select)) for term in query.order]
-    return [each for each in order if each not in source.fixed]
+    return [column for column in order if column not in source.fixed]
 
 
 def _has_one_direction(query: tree.Query) -> bool:
@@ -398,7 +400,7 @@ def _finds_nulls(key: list[Column], table: Table, query: tree.Query) -> bool:
     Later pages use `key > ?`, which never matches NULL. The key must therefore be NOT NULL, or be a
     single column in ascending order, where NULLs come first.
     """
-    if all(each.not_null or each is table.rowid_column for each in key):
+    if all(column.not_null or column is table.rowid_column for column in key):
         return True
     return len(key) == 1 and not _is_descending(query)
 

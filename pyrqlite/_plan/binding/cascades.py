@@ -45,7 +45,7 @@ def changes_of(write: tree.Write, outer_resolution: str = "") -> Iterator[TableC
     """
     table, chosen = write.target.name.folded, outer_resolution or write.resolution
     columns = frozenset(
-        name.folded for each in write.walk(tree.Assignment) for name in each.columns
+        name.folded for assignment in write.walk(tree.Assignment) for name in assignment.columns
     )
     match write:
         case tree.Insert():
@@ -117,8 +117,8 @@ def actions_after(schema: Schema, change: TableChange) -> Iterator[tuple[str, Fo
 def fired_by(schema: Schema, change: TableChange) -> Iterator[Trigger]:
     """Yield the triggers that a change may fire."""
     for trigger in schema.triggers_on(change.table) if change.fires_triggers else ():
-        known = trigger.definition if isinstance(trigger.definition, tree.CreateTrigger) else None
-        watched = {name.folded for name in known.columns} if known else set()
+        parsed = trigger.definition if isinstance(trigger.definition, tree.CreateTrigger) else None
+        watched = {name.folded for name in parsed.columns} if parsed else set()
         if trigger.fires_on(change.event) and (not watched or change.may_set(watched)):
             yield trigger
 
@@ -126,7 +126,7 @@ def fired_by(schema: Schema, change: TableChange) -> Iterator[Trigger]:
 def writes_of(trigger: Trigger) -> list[tree.Write]:
     """Return a trigger's writes in order, or [] if the trigger could not be parsed."""
     body = trigger.definition.body if isinstance(trigger.definition, tree.CreateTrigger) else []
-    return [each for each in body if isinstance(each, tree.Write)]
+    return [step for step in body if isinstance(step, tree.Write)]
 
 
 def may_replace(schema: Schema, change: TableChange) -> bool:
@@ -139,8 +139,9 @@ def may_replace(schema: Schema, change: TableChange) -> bool:
     return change.resolution == "REPLACE" or (
         table.resolves_conflicts
         and any(
-            isinstance(each, tree.PrimaryKey | tree.Unique) and each.resolution == "REPLACE"
-            for each in table.definition.walk(tree.Constraint)
+            isinstance(constraint, tree.PrimaryKey | tree.Unique)
+            and constraint.resolution == "REPLACE"
+            for constraint in table.definition.walk(tree.Constraint)
         )
     )
 
@@ -158,7 +159,7 @@ def may_remove_parent(schema: Schema, key: ForeignKey, change: TableChange) -> b
     if parent is None or key.parent != change.table:
         return False
     return may_remove(
-        parent, key.parent_columns or [fold(c.name) for c in parent.primary_key], change
+        parent, key.parent_columns or [fold(column.name) for column in parent.primary_key], change
     )
 
 
@@ -166,5 +167,7 @@ def may_remove(table: Table, columns: Sequence[str], change: TableChange) -> boo
     """Return whether a change may delete a row from `table` or modify any of `columns`."""
     if change.event != "UPDATE":
         return change.event == "DELETE"
-    is_generated = any(each.generated and fold(each.name) in columns for each in table.columns)
+    is_generated = any(
+        column.generated and fold(column.name) in columns for column in table.columns
+    )
     return is_generated or change.may_set([*columns, *ROWID_NAMES])

@@ -240,7 +240,7 @@ def _oversized_partitions(
     partitions: dict[str, list[ConflictRange]] = {}
     for conflict_range in conflict_ranges:
         partitions.setdefault(partition_range(conflict_range)[0], []).append(conflict_range)
-    return [each for each in partitions.items() if len(each[1]) > MAX_BUCKETS]
+    return [pair for pair in partitions.items() if len(pair[1]) > MAX_BUCKETS]
 
 
 # Bumped by writes that may change any table. Every read depends on this range.
@@ -323,12 +323,12 @@ def lookup_partitions(table: Table) -> list[Partition]:
     """Return a partition for each foreign key and index prefix, with the most columns first."""
     if (key := key_partition(table)) is None:
         return []
-    found = [
+    partitions = [
         Partition.by_columns(fold(table.name), tuple(filter(None, map(table.column, names))))
-        for names in {tuple(sorted(each)) for each in _lookups(table)}
+        for names in {tuple(sorted(lookup)) for lookup in _lookups(table)}
         if names and not {*names}.issuperset(key.names)
     ]
-    return sorted(found, key=lambda each: (-len(each.columns), each.prefix))
+    return sorted(partitions, key=lambda lookup: (-len(lookup.columns), lookup.prefix))
 
 
 def _lookups(table: Table) -> Iterator[set[str]]:

@@ -138,9 +138,9 @@ def _outline(call: tree.FunctionCall) -> list[object]:
 def _copy(statement: Statement, node: tree.AstNode, edits: Sequence[Edit]) -> str:
     """Return a node's SQL with `edits` applied and its placeholders numbered."""
     numbers = [
-        Edit(each.start, each.stop, f"?{each.number}")
-        for each in statement.placeholders.all
-        if each.text == "?"
+        Edit(mark.start, mark.stop, f"?{mark.number}")
+        for mark in statement.placeholders.all
+        if mark.text == "?"
     ]
     inside = [
         Edit(start - node.start, stop - node.start, text)

@@ -107,7 +107,7 @@ def refusal(unknown: tree.Unknown) -> DatabaseError:
 def _only_times(statement: Statement, calls: Iterable[tree.FunctionCall]) -> frozenset[int]:
     times = (bare(time) for call in calls for time in times_of(call))
     numbers = {time.start: time.number for time in times if isinstance(time, tree.Parameter)}
-    others = {each.number for each in statement.placeholders.all if each.start not in numbers}
+    others = {mark.number for mark in statement.placeholders.all if mark.start not in numbers}
     return frozenset(numbers.values()) - others
 
 
@@ -118,7 +118,11 @@ def unnamed_results(root: tree.AstNode) -> list[tree.ResultColumn]:
     """
     cores = root.query.cores if isinstance(root, tree.Insert) and root.query else []
     stored = {child for core in cores for child in core.children()}
-    return [each for each in root.walk(tree.ResultColumn) if not each.alias and each not in stored]
+    return [
+        column
+        for column in root.walk(tree.ResultColumn)
+        if not column.alias and column not in stored
+    ]
 
 
 def keep_names(

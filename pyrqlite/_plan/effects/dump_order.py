@@ -23,7 +23,7 @@ def filled_before_parents(statements: Sequence[Statement]) -> list[str]:
     script cannot invoke ON DELETE or ON UPDATE actions, so turning foreign keys off does not change
     the resulting data.
     """
-    if not any(each.verb == "CREATE" for each in statements):
+    if not any(statement.verb == "CREATE" for statement in statements):
         return []
     parents: dict[str, set[str]] = {}  # the parent tables of each new table
     needed: set[str] = set()  # the tables referenced by the rows inserted so far
@@ -48,8 +48,8 @@ def filled_before_parents(statements: Sequence[Statement]) -> list[str]:
                 continue
             case _ if statement.kind is not StatementKind.EMPTY and statement.verb != "ANALYZE":
                 return []
-    return [name for name, own in parents.items() if own and is_early]
+    return [name for name, referenced in parents.items() if referenced and is_early]
 
 
 def _replaces(table: tree.CreateTable) -> bool:
-    return any(getattr(each, "resolution", "") == "REPLACE" for each in table.walk(tree.Constraint))
+    return any(getattr(node, "resolution", "") == "REPLACE" for node in table.walk(tree.Constraint))

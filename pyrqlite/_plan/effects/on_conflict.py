@@ -49,16 +49,16 @@ def violation_of(text: str, statement: Statement, schema: Schema) -> Violation:
     changes = consequences(schema, own_changes(statement, schema))
     triggers = [trigger for change in changes for trigger in fired_by(schema, change)]
     raised = raised_resolutions(text, (trigger.definition for trigger in triggers))
-    found = raised or {
+    actions = raised or {
         change.resolution or declared or "ABORT"
         for change in changes
         if change.event != "DELETE" and change.table in schema.tables
         for declared in _declared_resolutions(text, schema.tables[change.table])
     }
-    if "FAIL" in found and _fails_before_any_change(text, statement, schema, changes):
-        found = found - {"FAIL"} | {"ABORT"}
+    if "FAIL" in actions and _fails_before_any_change(text, statement, schema, changes):
+        actions = actions - {"FAIL"} | {"ABORT"}
     # If IGNORE or REPLACE cannot resolve a conflict, SQLite aborts.
-    resolutions = {each if each in ("FAIL", "ROLLBACK") else "ABORT" for each in found}
+    resolutions = {action if action in ("FAIL", "ROLLBACK") else "ABORT" for action in actions}
     return Violation(bool(raised), frozenset(resolutions or {"ABORT"}))
 
 
@@ -75,10 +75,10 @@ def raised_resolutions(text: str, definitions: Iterable[tree.AstNode]) -> set[st
     """Return the resolutions of the RAISE calls that can produce the message `text`."""
     computed = "(?!)" if is_built_in_message(text) else ".*"
     return {
-        each.resolution
+        call.resolution
         for definition in definitions
-        for each in definition.walk(tree.Raise)
-        if each.message is not None and re.fullmatch(_pattern(each.message, computed), text, re.S)
+        for call in definition.walk(tree.Raise)
+        if call.message is not None and re.fullmatch(_pattern(call.message, computed), text, re.S)
     }
 
 
@@ -106,13 +106,13 @@ def _fails_before_any_change(
     node, table = statement.tree, written_table(statement, schema)
     if table is None or not isinstance(node, tree.Write):
         return False
-    own = set(changes_of(node))
+    direct = set(changes_of(node))
     for change in changes:
         for trigger in fired_by(schema, change):
-            is_first = change in own and not trigger.fires_after
+            is_first = change in direct and not trigger.fires_after
             if trigger.writes if is_first else raised_resolutions(text, [trigger.definition]):
                 return False
-        other = None if change in own else schema.tables.get(change.table)
+        other = None if change in direct else schema.tables.get(change.table)
         if other is not None and _declared_resolutions(text, other):
             return False
     if isinstance(node, tree.Insert):
@@ -134,7 +134,7 @@ def names_primary_key(text: str, schema: Schema) -> bool:
     table = schema.tables.get(name)
     if kind != "unique" or table is None:
         return False
-    key = {f"{name}.{fold(each.name)}" for each in table.columns if each.primary_key}
+    key = {f"{name}.{fold(column.name)}" for column in table.columns if column.primary_key}
     return key == set(subject.split(", "))
 
 
@@ -155,22 +155,28 @@ def _declared_resolutions(text: str, table: Table) -> list[str]:
         return []
     return [
         declared
-        for own_kind, columns, declared in _constraints(table)
+        for declared_kind, columns, declared in _constraints(table)
         if declared
-        and own_kind == kind
-        and fold(subject) == ", ".join(f"{fold(table.name)}.{each}" for each in columns)
+        and declared_kind == kind
+        and fold(subject) == ", ".join(f"{fold(table.name)}.{column}" for column in columns)
     ] or [""]
 
 
 def _constraints(table: Table) -> Iterator[tuple[str, list[str], str]]:
     """Yield (kind, folded columns, resolution) for each constraint that supports ON CONFLICT."""
     columns = table.definition.walk(tree.ColumnDefinition)
-    on_column = {each: [column.name.folded] for column in columns for each in column.constraints}
-    for each in table.definition.walk(tree.Constraint):
-        if isinstance(each, tree.NotNull):
-            yield "NOT NULL", on_column[each], each.resolution
-        elif isinstance(each, tree.PrimaryKey | tree.Unique):
-            yield "UNIQUE", on_column.get(each) or [*_listed_columns(each)], each.resolution
+    on_column = {
+        constraint: [column.name.folded] for column in columns for constraint in column.constraints
+    }
+    for constraint in table.definition.walk(tree.Constraint):
+        if isinstance(constraint, tree.NotNull):
+            yield "NOT NULL", on_column[constraint], constraint.resolution
+        elif isinstance(constraint, tree.PrimaryKey | tree.Unique):
+            yield (
+                "UNIQUE",
+                on_column.get(constraint) or [*_listed_columns(constraint)],
+                constraint.resolution,
+            )
 
 
 def _listed_columns(key: tree.PrimaryKey | tree.Unique) -> Iterator[str]:

@@ -65,8 +65,8 @@ def with_recursion(schema: Schema | None) -> Schema | None:
     """Return a copy of the schema for planning writes with recursive triggers enabled."""
     if schema is None or schema.has_recursion:
         return schema
-    kept: Schema = schema.keep(_recursive_copy, schema)
-    return kept
+    cached: Schema = schema.keep(_recursive_copy, schema)
+    return cached
 
 
 def _recursive_copy(schema: Schema) -> Schema:
@@ -106,8 +106,8 @@ def _may_recurse(statement: Statement, schema: Schema) -> bool:
 def _fires_itself(schema: Schema, trigger: Trigger) -> bool:
     if isinstance(trigger.definition, tree.Unknown):
         return fold(trigger.table) in trigger.writes
-    own = (change for write in writes_of(trigger) for change in changes_of(write))
-    return any(trigger in fired_by(schema, each) for each in consequences(schema, own))
+    changes = (change for write in writes_of(trigger) for change in changes_of(write))
+    return any(trigger in fired_by(schema, change) for change in consequences(schema, changes))
 
 
 def definition_with_like(statement: Statement, schema: Schema) -> str | None:
@@ -125,12 +125,12 @@ def definition_with_like(statement: Statement, schema: Schema) -> str | None:
     for table in filter(None, map(schema.tables.get, read)):
         if _may_read_generated(code, table):
             computed = table.definition.walk(tree.Generated)
-            used += [(table.name, each) for each in computed if not each.is_stored]
+            used += [(table.name, clause) for clause in computed if not clause.is_stored]
     return next((name for name, node in used if depends_on_case(node)), None)
 
 
 def _may_read_generated(code: Sequence[tree.AstNode], table: Table) -> bool:
-    generated = {fold(each.name) for each in table.columns if each.generated}
+    generated = {fold(column.name) for column in table.columns if column.generated}
     return bool(generated) and any(
         _reads_unnamed_columns(node) or not generated.isdisjoint(names_in(node)) for node in code
     )
@@ -139,16 +139,16 @@ def _may_read_generated(code: Sequence[tree.AstNode], table: Table) -> bool:
 def _reads_unnamed_columns(node: tree.AstNode) -> bool:
     return (
         node.has(tree.Star)
-        or any("NATURAL" in each.join for each in node.walk(tree.Source))
-        or any(isinstance(each.among, tree.TableRef) for each in node.walk(tree.In))
+        or any("NATURAL" in source.join for source in node.walk(tree.Source))
+        or any(isinstance(test.among, tree.TableRef) for test in node.walk(tree.In))
     )
 
 
 def may_read_view(node: tree.AstNode, schema: Schema) -> bool:
     """Return whether a node refers to a view, or to a relation missing from the schema."""
-    own = {each.name.folded for each in node.walk(tree.CTE)}
-    own |= {each.name.name.folded for each in node.walk(tree.TableRef) if each.arguments}
-    others = relations_in(node).difference(own, schema.tables)
+    non_views = {cte.name.folded for cte in node.walk(tree.CTE)}
+    non_views |= {table.name.name.folded for table in node.walk(tree.TableRef) if table.arguments}
+    others = relations_in(node).difference(non_views, schema.tables)
     return any(not name.startswith("sqlite_") for name in others)
 
 
@@ -166,7 +166,7 @@ def ddl_may_run_like(node: tree.AstNode) -> bool:
 
 def _run_by_writes(statement: Statement, schema: Schema) -> Iterator[tuple[str, tree.AstNode]]:
     for change in _all_changes(statement, schema):
-        yield from ((each.name, each.definition) for each in fired_by(schema, change))
+        yield from ((trigger.name, trigger.definition) for trigger in fired_by(schema, change))
         table = schema.tables.get(change.table)
         if table is not None and change.event != "DELETE":
             yield table.name, table.definition
@@ -180,5 +180,5 @@ def _run_by_writes(statement: Statement, schema: Schema) -> Iterator[tuple[str, 
 def _all_changes(statement: Statement, schema: Schema) -> list[TableChange]:
     changes = own_changes(statement, schema) if statement.kind is StatementKind.WRITE else []
     if isinstance(statement.tree, tree.Unknown):  # it may be a REPLACE
-        changes = [each._replace(resolution="REPLACE") for each in changes]
+        changes = [change._replace(resolution="REPLACE") for change in changes]
     return consequences(schema, changes)

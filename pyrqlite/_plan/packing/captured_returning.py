@@ -76,8 +76,8 @@ class Capture(NamedTuple):
         size = f"{_BYTES_PER_VALUE * len(values)}+" + join_terms(
             "+",
             (
-                f"iif(typeof({each}) IN ('text','blob'),length(CAST({each} AS BLOB)),0)"
-                for each in values
+                f"iif(typeof({value}) IN ('text','blob'),length(CAST({value} AS BLOB)),0)"
+                for value in values
             ),
         )
         row = "||char(10)||".join(self.packed.arrays(packing))
@@ -107,12 +107,12 @@ def plan_capture(statement: Statement, schema: Schema | None) -> Capture | None:
     if table.kind != "table" or table.name.startswith(("sqlite_", INTERNAL_PREFIX)):
         return None
     packed, name = pack_returning(statement, schema), quote_name(table.name)
-    is_plain = all(each.startswith(f"{name}.") for each in packed.values)
+    is_plain = all(value.startswith(f"{name}.") for value in packed.values)
     if not is_plain or _may_be_nested(write, schema):
         return None
     row = "OLD" if isinstance(write, tree.Delete) else "NEW"
-    values = tuple(row + each.removeprefix(name) for each in packed.values)
-    events = tuple(each.event for each in changes_of(write))
+    values = tuple(row + value.removeprefix(name) for value in packed.values)
+    events = tuple(change.event for change in changes_of(write))
     return Capture(name, events, replace(packed, values=values))
 
 
@@ -121,10 +121,10 @@ def _may_be_nested(write: tree.Write, schema: Schema) -> bool:
 
     An example is a DELETE that cascades to other rows of its target table.
     """
-    own = [*changes_of(write)]
-    others = [each for change in own for each in side_effects(schema, change)]
-    triggers = (each for change in own + others for each in fired_by(schema, change))
-    if any(isinstance(each.definition, tree.Unknown) for each in triggers):
+    direct = [*changes_of(write)]
+    others = [effect for change in direct for effect in side_effects(schema, change)]
+    triggers = (trigger for change in direct + others for trigger in fired_by(schema, change))
+    if any(isinstance(trigger.definition, tree.Unknown) for trigger in triggers):
         return True
-    kinds = {(each.table, each.event) for each in own}
-    return any((each.table, each.event) in kinds for each in others)
+    kinds = {(change.table, change.event) for change in direct}
+    return any((change.table, change.event) in kinds for change in others)

@@ -68,8 +68,8 @@ class PackedReturning:
 
 
 @sized_cache
-def _arrays(values: tuple[str, ...], shown: int, packing: str) -> Sequence[str]:
-    packed = [*map(packing.format, values[:shown]), *values[shown:]]
+def _arrays(values: tuple[str, ...], width: int, packing: str) -> Sequence[str]:
+    packed = [*map(packing.format, values[:width]), *values[width:]]
     return [
         f"json_array({','.join(packed[start : start + MAX_ARGUMENTS])})"
         for start in range(0, len(packed), MAX_ARGUMENTS)
@@ -184,7 +184,9 @@ def _output_columns(
             )
         else:
             yield from (
-                _table_output_column(table, each) for each in table.columns if each.hidden != 1
+                _table_output_column(table, column)
+                for column in table.columns
+                if column.hidden != 1
             )
 
 
