@@ -335,8 +335,8 @@ def _unique_keys(table: Table) -> Iterator[list[Column]]:
         yield [table.rowid_column]
     for index in table.indexes:
         columns = [column for name in index.columns if name and (column := table.column(name))]
-        collations = [*map(str.upper, index.collations)]
-        if index.unique and not index.partial and [*map(table.collation, columns)] == collations:
+        collations = list(map(str.upper, index.collations))
+        if index.unique and not index.partial and list(map(table.collation, columns)) == collations:
             yield columns
 
 
@@ -359,7 +359,7 @@ def _key(query: tree.Query, select: tree.Select, source: _PagedTable) -> list[Co
 def _is_read_by_primary_key(source: _PagedTable) -> bool:
     table = source.table
     return bool(
-        table.without_rowid or table.rowid_column or source.fixed & {*table.primary_key[:1]}
+        table.without_rowid or table.rowid_column or source.fixed & set(table.primary_key[:1])
     )
 
 
@@ -407,7 +407,7 @@ def _finds_nulls(key: list[Column], table: Table, query: tree.Query) -> bool:
 
 def _ordered_value(term: tree.OrderingTerm, select: tree.Select) -> tree.Expression | None:
     """Resolve an ORDER BY term, which may be a result column's number or alias."""
-    entries = [*_leading_entries(select)]
+    entries = list(_leading_entries(select))
     match term.value:
         case tree.Literal(int(number)) if 0 < number <= len(entries):
             return entries[number - 1].value

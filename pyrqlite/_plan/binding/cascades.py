@@ -65,7 +65,7 @@ def own_changes(statement: Statement, schema: Schema) -> list[TableChange]:
     table and view it mentions.
     """
     if isinstance(statement.tree, tree.Write):
-        return [*changes_of(statement.tree)]
+        return list(changes_of(statement.tree))
     named = {name.folded for name in statement.tree.walk(tree.Name)}
     return [
         TableChange(table, event, resolution(statement))

@@ -35,7 +35,7 @@ MAX_BUCKETS = 512
 # The multiplier that combines the buckets of a composite key: about 1,024 divided by the golden
 # ratio. It spreads keys made of small integers, such as (1, 2) and (2, 1), across buckets.
 _SPREAD = 633
-_NUMBERS = [*map(str, range(BUCKET_MASK + 1))]
+_NUMBERS = list(map(str, range(BUCKET_MASK + 1)))
 # Matches a superset of the strings that numeric affinity converts to numbers.
 _NUMBER = re.compile(r"\s*+[-+]?[\d.]*+(?:[eE][-+]?\d*+)?\s*+(?:\0|\Z)")
 
@@ -326,7 +326,7 @@ def lookup_partitions(table: Table) -> list[Partition]:
     partitions = [
         Partition.by_columns(fold(table.name), tuple(filter(None, map(table.column, names))))
         for names in {tuple(sorted(lookup)) for lookup in _lookups(table)}
-        if names and not {*names}.issuperset(key.names)
+        if names and not set(names).issuperset(key.names)
     ]
     return sorted(partitions, key=lambda lookup: (-len(lookup.columns), lookup.prefix))
 
@@ -337,9 +337,9 @@ def _lookups(table: Table) -> Iterator[set[str]]:
 
     for index in table.indexes:
         names = [fold(name or "") for name in takewhile(is_usable, index.columns)]
-        yield from ({*names[: last + 1]} for last in range(len(names)))
+        yield from (set(names[: last + 1]) for last in range(len(names)))
     for key in table.foreign_keys:
-        yield {*filter(is_usable, key.columns)}
+        yield set(filter(is_usable, key.columns))
 
 
 def _names(columns: Iterable[Column]) -> tuple[str, ...]:

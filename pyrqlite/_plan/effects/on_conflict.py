@@ -174,7 +174,7 @@ def _constraints(table: Table) -> Iterator[tuple[str, list[str], str]]:
         elif isinstance(constraint, tree.PrimaryKey | tree.Unique):
             yield (
                 "UNIQUE",
-                on_column.get(constraint) or [*_listed_columns(constraint)],
+                on_column.get(constraint) or list(_listed_columns(constraint)),
                 constraint.resolution,
             )
 

@@ -115,7 +115,7 @@ def definition_with_like(statement: Statement, schema: Schema) -> str | None:
 
     Return the name of the schema object that contains it, or None if there is no such LIKE.
     """
-    used = [*_run_by_writes(statement, schema)]
+    used = list(_run_by_writes(statement, schema))
     if ddl_may_run_like(statement.tree):
         used.append(("this statement", statement.tree))
     views = views_in([statement.tree, *(node for _, node in used)], schema)

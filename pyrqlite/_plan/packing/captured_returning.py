@@ -121,7 +121,7 @@ def _may_be_nested(write: tree.Write, schema: Schema) -> bool:
 
     An example is a DELETE that cascades to other rows of its target table.
     """
-    direct = [*changes_of(write)]
+    direct = list(changes_of(write))
     others = [effect for change in direct for effect in side_effects(schema, change)]
     triggers = (trigger for change in direct + others for trigger in fired_by(schema, change))
     if any(isinstance(trigger.definition, tree.Unknown) for trigger in triggers):

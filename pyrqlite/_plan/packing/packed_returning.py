@@ -86,7 +86,7 @@ def pack_returning(statement: Statement, schema: Schema | None) -> PackedReturni
     write = statement.tree
     assert isinstance(write, tree.Write)
     assert write.returning is not None
-    outputs = [*_output_columns(statement, write.returning, table)]
+    outputs = list(_output_columns(statement, write.returning, table))
     values = [output.sql for output in outputs]
     if table and table.kind == "table" and table.rowid_name and makes_rowid(statement, schema):
         values.append(_qualify(table, table.rowid_name))

@@ -48,7 +48,7 @@ class RowWindow(Sequence[tuple[Any, ...]]):
         # again only on success.
         rest, self._rest = self._rest, None
         if start < self._start:
-            start, window, rest = 0, [*self._rows], None
+            start, window, rest = 0, list(self._rows), None
         else:
             rest = rest or islice(self._rows, self._stop, None)
             window = self._window[start - self._start :]
