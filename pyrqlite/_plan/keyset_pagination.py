@@ -29,6 +29,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from pyrqlite._plan.binding.column_values import operand_of
 from pyrqlite._plan.binding.where_terms import ScopeEntry, compare_like_parameter, own_entries
 from pyrqlite._plan.determinism.functional_dependencies import is_aggregate
 from pyrqlite._protocol.messages import WireResult, WireStatement, first_error, wire_statement
@@ -430,11 +431,6 @@ def _leading_entries(select: tree.Select) -> Iterator[tree.ResultColumn]:
 
 
 def _integer(expression: tree.Expression, values: Sequence[Value]) -> int | None:
-    match expression:
-        case tree.Literal(int(number)):
-            return number
-        case tree.Unary("-", tree.Literal(int(number))):
-            return -number
-        case tree.Parameter(number) if isinstance(value := values[number - 1], int):
-            return value
-    return None
+    operand = operand_of(expression)
+    value = None if operand is None else operand.value(values)
+    return value if isinstance(value, int) else None

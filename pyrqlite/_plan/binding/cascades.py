@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
+from pyrqlite._plan.binding.column_values import assigned_names, names_in
 from pyrqlite._plan.binding.statement_shape import resolution
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
@@ -44,9 +45,7 @@ def changes_of(write: tree.Write, outer_resolution: str = "") -> Iterator[TableC
     For a write inside a trigger, `outer_resolution` is the firing statement's conflict resolution.
     """
     table, chosen = write.target.name.folded, outer_resolution or write.resolution
-    columns = frozenset(
-        name.folded for assignment in write.walk(tree.Assignment) for name in assignment.columns
-    )
+    columns = frozenset(assigned_names(write))
     match write:
         case tree.Insert():
             yield TableChange(table, "INSERT", chosen)
@@ -66,10 +65,9 @@ def own_changes(statement: Statement, schema: Schema) -> list[TableChange]:
     """
     if isinstance(statement.tree, tree.Write):
         return list(changes_of(statement.tree))
-    named = {name.folded for name in statement.tree.walk(tree.Name)}
     return [
         TableChange(table, event, resolution(statement))
-        for table in named & {*schema.tables, *schema.views}
+        for table in names_in(statement.tree) & {*schema.tables, *schema.views}
         for event in ("INSERT", "UPDATE", "DELETE")
     ]
 
@@ -114,13 +112,15 @@ def actions_after(schema: Schema, change: TableChange) -> Iterator[tuple[str, Fo
                 yield child, key, action
 
 
-def fired_by(schema: Schema, change: TableChange) -> Iterator[Trigger]:
-    """Yield the triggers that a change may fire."""
-    for trigger in schema.triggers_on(change.table) if change.fires_triggers else ():
-        parsed = trigger.definition if isinstance(trigger.definition, tree.CreateTrigger) else None
-        watched = {name.folded for name in parsed.columns} if parsed else set()
-        if trigger.fires_on(change.event) and (not watched or change.may_set(watched)):
-            yield trigger
+def fired_by(schema: Schema, *changes: TableChange) -> Iterator[Trigger]:
+    """Yield the triggers that each change may fire."""
+    for change in changes:
+        for trigger in schema.triggers_on(change.table) if change.fires_triggers else ():
+            node = trigger.definition
+            columns = node.columns if isinstance(node, tree.CreateTrigger) else ()
+            watched = {name.folded for name in columns}
+            if trigger.fires_on(change.event) and (not watched or change.may_set(watched)):
+                yield trigger
 
 
 def writes_of(trigger: Trigger) -> list[tree.Write]:

@@ -47,7 +47,7 @@ def violation_of(text: str, statement: Statement, schema: Schema) -> Violation:
     FAIL is reported as ABORT if the statement cannot have changed anything before the error.
     """
     changes = consequences(schema, own_changes(statement, schema))
-    triggers = [trigger for change in changes for trigger in fired_by(schema, change)]
+    triggers = fired_by(schema, *changes)
     raised = raised_resolutions(text, (trigger.definition for trigger in triggers))
     actions = raised or {
         change.resolution or declared or "ABORT"

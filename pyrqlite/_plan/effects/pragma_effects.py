@@ -107,7 +107,7 @@ def _fires_itself(schema: Schema, trigger: Trigger) -> bool:
     if isinstance(trigger.definition, tree.Unknown):
         return fold(trigger.table) in trigger.writes
     changes = (change for write in writes_of(trigger) for change in changes_of(write))
-    return any(trigger in fired_by(schema, change) for change in consequences(schema, changes))
+    return trigger in fired_by(schema, *consequences(schema, changes))
 
 
 def definition_with_like(statement: Statement, schema: Schema) -> str | None:

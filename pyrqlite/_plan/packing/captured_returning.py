@@ -123,7 +123,7 @@ def _may_be_nested(write: tree.Write, schema: Schema) -> bool:
     """
     direct = list(changes_of(write))
     others = [effect for change in direct for effect in side_effects(schema, change)]
-    triggers = (trigger for change in direct + others for trigger in fired_by(schema, change))
+    triggers = fired_by(schema, *direct, *others)
     if any(isinstance(trigger.definition, tree.Unknown) for trigger in triggers):
         return True
     kinds = {(change.table, change.event) for change in direct}
