@@ -110,7 +110,8 @@ class PaginationPlan:
 
     def schema_check(self) -> WireStatement:
         """Return a query that yields 1 if the plan's tables and unique indexes are unchanged."""
-        marks, count = ",".join("?" * len(self.definitions)), len(self.definitions)
+        count = len(self.definitions)
+        marks = ",".join("?" * count)
         text = f"SELECT count(*) = {count} FROM main.sqlite_schema WHERE sql IN ({marks})"
         return wire_statement(text, self.definitions)
 
@@ -123,9 +124,8 @@ class PaginationPlan:
         ]
         wire_statements.insert(0, self.schema_check())
         # Extensions may define aggregate functions that the driver does not know.
-        if names := sorted(
-            {call.function for call in self.whole.statement.tree.walk(tree.FunctionCall)}
-        ):
+        calls = self.whole.statement.tree.walk(tree.FunctionCall)
+        if names := sorted({call.function for call in calls}):
             marks = ",".join("?" * len(names))
             text = (
                 f"SELECT 1 FROM pragma_function_list WHERE type <> 's' AND lower(name) IN ({marks})"
@@ -290,9 +290,8 @@ def _is_row_by_row(query: tree.Query, select: tree.Select) -> bool:
     if any(map(is_aggregate, query.walk(tree.FunctionCall))):
         return False
     # Numbering the placeholder would change the name of an unaliased column.
-    if any(
-        column.has(tree.Parameter) and not column.alias for column in select.walk(tree.ResultColumn)
-    ):
+    columns = select.walk(tree.ResultColumn)
+    if any(column.has(tree.Parameter) and not column.alias for column in columns):
         return False
     return not (
         query.has(tree.Subquery) or any(test.has(tree.TableRef) for test in query.walk(tree.In))

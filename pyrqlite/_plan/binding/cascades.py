@@ -26,9 +26,8 @@ class TableChange(NamedTuple):
 
     table: str
     event: str  # INSERT, UPDATE, DELETE
-    resolution: str = (
-        ""  # such as REPLACE; overrides the resolutions declared in constraints and triggers
-    )
+    # Such as REPLACE. It overrides the resolutions declared in constraints and triggers.
+    resolution: str = ""
     columns: frozenset[str] | None = None  # the columns an UPDATE sets; None means any
     fires_triggers: bool = True  # REPLACE deletions fire triggers only with recursive_triggers
 
@@ -158,16 +157,13 @@ def may_remove_parent(schema: Schema, key: ForeignKey, change: TableChange) -> b
     parent = schema.tables.get(key.parent)
     if parent is None or key.parent != change.table:
         return False
-    return may_remove(
-        parent, key.parent_columns or [fold(column.name) for column in parent.primary_key], change
-    )
+    columns = key.parent_columns or [fold(column.name) for column in parent.primary_key]
+    return may_remove(parent, columns, change)
 
 
 def may_remove(table: Table, columns: Sequence[str], change: TableChange) -> bool:
     """Return whether a change may delete a row from `table` or modify any of `columns`."""
     if change.event != "UPDATE":
         return change.event == "DELETE"
-    is_generated = any(
-        column.generated and fold(column.name) in columns for column in table.columns
-    )
-    return is_generated or change.may_set([*columns, *ROWID_NAMES])
+    generated = {fold(column.name) for column in table.columns if column.generated}
+    return not generated.isdisjoint(columns) or change.may_set([*columns, *ROWID_NAMES])

@@ -77,12 +77,7 @@ def resolution(statement: Statement) -> str:
             return resolution
         case tree.Unknown(names=names) if statement.kind is StatementKind.WRITE:
             words = (name.text.upper() for name in names if not name.quote)
-            return next(
-                (
-                    word
-                    for before, word in pairwise(words)
-                    if before == "OR" and word in ("FAIL", "ROLLBACK")
-                ),
-                "",
-            )
+            for before, word in pairwise(words):
+                if before == "OR" and word in ("FAIL", "ROLLBACK"):
+                    return word
     return ""

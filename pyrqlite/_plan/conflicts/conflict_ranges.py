@@ -227,9 +227,8 @@ def short_read_set(conflict_ranges: set[ConflictRange]) -> set[ConflictRange]:
     """
     for prefix, buckets in _oversized_partitions(conflict_ranges):
         if prefix.endswith("-"):
-            conflict_ranges = conflict_ranges.difference(buckets) | {
-                ConflictRange.vacated_keys(prefix[:-1])
-            }
+            vacated = ConflictRange.vacated_keys(prefix[:-1])
+            conflict_ranges = conflict_ranges.difference(buckets) | {vacated}
     return conflict_ranges
 
 
@@ -240,7 +239,7 @@ def _oversized_partitions(
     partitions: dict[str, list[ConflictRange]] = {}
     for conflict_range in conflict_ranges:
         partitions.setdefault(partition_range(conflict_range)[0], []).append(conflict_range)
-    return [pair for pair in partitions.items() if len(pair[1]) > MAX_BUCKETS]
+    return [(prefix, ranges) for prefix, ranges in partitions.items() if len(ranges) > MAX_BUCKETS]
 
 
 # Bumped by writes that may change any table. Every read depends on this range.

@@ -118,11 +118,8 @@ def unnamed_results(root: tree.AstNode) -> list[tree.ResultColumn]:
     """
     cores = root.query.cores if isinstance(root, tree.Insert) and root.query else []
     stored = {child for core in cores for child in core.children()}
-    return [
-        column
-        for column in root.walk(tree.ResultColumn)
-        if not column.alias and column not in stored
-    ]
+    columns = root.walk(tree.ResultColumn)
+    return [column for column in columns if not column.alias and column not in stored]
 
 
 def keep_names(

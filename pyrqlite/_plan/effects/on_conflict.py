@@ -172,11 +172,8 @@ def _constraints(table: Table) -> Iterator[tuple[str, list[str], str]]:
         if isinstance(constraint, tree.NotNull):
             yield "NOT NULL", on_column[constraint], constraint.resolution
         elif isinstance(constraint, tree.PrimaryKey | tree.Unique):
-            yield (
-                "UNIQUE",
-                on_column.get(constraint) or list(_listed_columns(constraint)),
-                constraint.resolution,
-            )
+            names = on_column.get(constraint) or list(_listed_columns(constraint))
+            yield "UNIQUE", names, constraint.resolution
 
 
 def _listed_columns(key: tree.PrimaryKey | tree.Unique) -> Iterator[str]:

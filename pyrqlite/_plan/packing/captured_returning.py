@@ -73,13 +73,8 @@ class Capture(NamedTuple):
     def begin(self, packing: str) -> str:
         """Return the SQL that creates the triggers. `packing` is a `result_columns` template."""
         values = self.packed.values
-        size = f"{_BYTES_PER_VALUE * len(values)}+" + join_terms(
-            "+",
-            (
-                f"iif(typeof({value}) IN ('text','blob'),length(CAST({value} AS BLOB)),0)"
-                for value in values
-            ),
-        )
+        length = "iif(typeof({0}) IN ('text','blob'),length(CAST({0} AS BLOB)),0)"
+        size = f"{_BYTES_PER_VALUE * len(values)}+" + join_terms("+", map(length.format, values))
         row = "||char(10)||".join(self.packed.arrays(packing))
         # In a query with min(), SQLite takes the bare column `sequence` from the row that has the
         # minimum. Slots count down, so that is the most recently captured row.

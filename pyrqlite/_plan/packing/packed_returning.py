@@ -183,11 +183,9 @@ def _output_columns(
                 "nothing was sent: name the columns after RETURNING"
             )
         else:
-            yield from (
-                _table_output_column(table, column)
-                for column in table.columns
-                if column.hidden != 1
-            )
+            for column in table.columns:
+                if column.hidden != 1:
+                    yield _table_output_column(table, column)
 
 
 def _output_column(
