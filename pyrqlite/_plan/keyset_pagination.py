@@ -62,7 +62,8 @@ class PageQuery(NamedTuple):
 
     def bind(self) -> ParameterizedStatement:
         """Bind the parameters without adapters, because they are already SQLite values."""
-        statement, bound = self.statement, bind_stored(self.values)
+        statement = self.statement
+        bound = bind_stored(self.values)
         text = apply_templates(statement.text, statement.placeholders, bound.templates)
         return ParameterizedStatement(statement, statement.variant(text), bound.values)
 
@@ -219,7 +220,8 @@ def _pages(
     If the query does not select all of these columns, they are prepended to its select list.
     """
     assert select.from_ is not None
-    statement, first = whole.statement, sources[0]
+    statement = whole.statement
+    first = sources[0]
     names = [f"{quote_name(first.alias)}.{quote_name(column.name)}" for column in key]
     selected = [first.column(entry.value) for entry in _leading_entries(select)]
     added = [] if all(column in selected for column in key) else names
@@ -305,7 +307,8 @@ def _sources(query: tree.Query, from_: tree.From, schema: Schema) -> list[_Paged
     """
     if not all(_JOINS.issuperset(source.join) for source in from_.sources):
         return []
-    entries, tables = own_entries(query, schema), list[_PagedTable]()
+    entries = own_entries(query, schema)
+    tables: list[_PagedTable] = []
     for place, entry in enumerate(entries):
         if (table := entry.table) is None or table.kind != "table":
             return []

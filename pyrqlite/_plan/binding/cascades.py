@@ -43,7 +43,8 @@ def changes_of(write: tree.Write, outer_resolution: str = "") -> Iterator[TableC
 
     For a write inside a trigger, `outer_resolution` is the firing statement's conflict resolution.
     """
-    table, chosen = write.target.name.folded, outer_resolution or write.resolution
+    table = write.target.name.folded
+    chosen = outer_resolution or write.resolution
     columns = frozenset(assigned_names(write))
     match write:
         case tree.Insert():

@@ -164,7 +164,8 @@ class Partition:
 
     def __init__(self, prefix: str, columns: tuple[Column, ...] = ()) -> None:
         self.prefix = prefix  # a range's name is this prefix plus the bucket number
-        self.columns, self.names = columns, _names(columns)  # their values determine the bucket
+        self.columns = columns  # their values determine the bucket
+        self.names = _names(columns)
         # Bumped by writes whose bucket is unknown. Every bucket reader also reads this range.
         self.unspecified = ConflictRange(f"{prefix.removesuffix(':')}!")
         self._has_text = any(column.affinity == "TEXT" for column in columns)

@@ -103,7 +103,8 @@ def _fails_before_any_change(
     text: str, statement: Statement, schema: Schema, changes: Iterable[TableChange]
 ) -> bool:
     """Return whether this is a single-row write that failed before changing anything."""
-    node, table = statement.tree, written_table(statement, schema)
+    node = statement.tree
+    table = written_table(statement, schema)
     if table is None or not isinstance(node, tree.Write):
         return False
     direct = set(changes_of(node))

@@ -96,12 +96,14 @@ class Capture(NamedTuple):
 
 def plan_capture(statement: Statement, schema: Schema | None) -> Capture | None:
     """Plan the capture of RETURNING rows, or return None if triggers cannot reproduce them."""
-    write, table = statement.tree, written_table(statement, schema)
+    write = statement.tree
+    table = written_table(statement, schema)
     if schema is None or table is None or not isinstance(write, tree.Write):
         return None
     if table.kind != "table" or table.name.startswith(("sqlite_", INTERNAL_PREFIX)):
         return None
-    packed, name = pack_returning(statement, schema), quote_name(table.name)
+    packed = pack_returning(statement, schema)
+    name = quote_name(table.name)
     is_plain = all(value.startswith(f"{name}.") for value in packed.values)
     if not is_plain or _may_be_nested(write, schema):
         return None

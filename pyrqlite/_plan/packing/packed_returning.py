@@ -101,7 +101,8 @@ def pack_returning(statement: Statement, schema: Schema | None) -> PackedReturni
 
 def returns_only_key(statement: Statement, schema: Schema | None) -> bool:
     """Return whether an INSERT returns only its table's INTEGER PRIMARY KEY."""
-    insert, table = statement.tree, written_table(statement, schema)
+    insert = statement.tree
+    table = written_table(statement, schema)
     if not isinstance(insert, tree.Insert) or insert.returning is None:
         return False
     if table is None or table.kind != "table" or table.rowid_column is None:

@@ -18,7 +18,8 @@ class RowWindow(Sequence[tuple[Any, ...]]):
     """
 
     def __init__(self, rows: Sequence[tuple[Any, ...]]) -> None:
-        self._rows, self._count = rows, len(rows)
+        self._rows = rows
+        self._count = len(rows)
         self._start = self._stop = 0
         self._window: list[tuple[Any, ...]] = []
         self._rest: Iterator[tuple[Any, ...]] | None = None  # the rows after the window
