@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from pyrqlite._database.state.transaction_mode import Isolation
 from pyrqlite._plan.conflicts.conflict_ranges import READS_ALL, WRITES_ALL, ConflictRange
-from pyrqlite._plan.plan import rw_sets_of
+from pyrqlite._plan.plan import plan
 from pyrqlite._protocol.messages import WireResult
 from pyrqlite._sql.statement import parse
 from pyrqlite._transaction.log import read_set as read_set_module
@@ -38,12 +38,12 @@ def read(
     def rows_in(results: Any) -> list[tuple[Any, ...]]:
         return [tuple(row) for row in results[-1].check().values]
 
-    rw_sets = rw_sets_of(parse(sql), [()], SCHEMA)
+    rw_sets = plan(parse(sql), SCHEMA).rw_sets_for([()])
     return LoggedStatement(sql, rw_sets, [sql], rows_in, [*rows], time, follows_writes)
 
 
 def write(sql: str, *, has_result: bool = True) -> Write:
-    return Write(sql, rw_sets_of(parse(sql), [()], SCHEMA), [sql], has_result=has_result)
+    return Write(sql, plan(parse(sql), SCHEMA).rw_sets_for([()]), [sql], has_result=has_result)
 
 
 def result(*rows: list[Any], error: str | None = None) -> WireResult:
@@ -126,7 +126,7 @@ def test_result_comparison() -> None:
 
 def test_own_writes_change_what_is_read() -> None:
     log = opened(write("UPDATE t SET x = 1 WHERE id = 3"))
-    assert [log.has_changed(rw_sets_of(parse(sql), [()], SCHEMA).read_set) for sql in (
+    assert [log.has_changed(plan(parse(sql), SCHEMA).rw_sets_for([()]).read_set) for sql in (
         "SELECT * FROM t WHERE id = 3", "SELECT * FROM t", "SELECT * FROM t WHERE id = 4", "SELECT * FROM u"
     )] == [True, True, False, False]  # fmt: skip
     log.add_write(write("CREATE TABLE v(a)"))

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from pyrqlite._plan.binding.used_tables import UsedTablesFinder
 from pyrqlite._plan.conflicts import conflict_ranges, predicate, predicate_ranges
 from pyrqlite._plan.conflicts.predicate import Predicate, layouts_of
-from pyrqlite._plan.plan import rw_sets_of
+from pyrqlite._plan.plan import plan
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
 from tests.support.properties import examples
@@ -96,7 +96,9 @@ def check_covers(seed: int) -> None:
     case = Case(seed)
     seen = [(watched := case.predicate(), case.rows(watched)) for _ in range(24)]
     for write in [case.write() for _ in range(16)]:
-        written = rw_sets_of(parse(write.text), [write.values], case.database.schema).write_set
+        written = (
+            plan(parse(write.text), case.database.schema).rw_sets_for([write.values]).write_set
+        )
         with case.database.rolled_back():
             case.database.show(write)
             for watched, rows in seen:
@@ -164,5 +166,5 @@ def test_different_composite_keys_share_no_conflict_range() -> None:
         "UPDATE till SET next_sale = 2 WHERE shop = 1 AND id = ?",
         "INSERT INTO sale VALUES (1, ?, 1)",
     ):
-        assert read & rw_sets_of(parse(write), [(1,)], database.schema).write_set
-        assert not read & rw_sets_of(parse(write), [(2,)], database.schema).write_set
+        assert read & plan(parse(write), database.schema).rw_sets_for([(1,)]).write_set
+        assert not read & plan(parse(write), database.schema).rw_sets_for([(2,)]).write_set

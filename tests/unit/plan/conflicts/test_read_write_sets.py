@@ -20,7 +20,7 @@ from pyrqlite._plan.conflicts.conflict_ranges import (
 )
 from pyrqlite._plan.conflicts.predicate_ranges import MAX_KEYS
 from pyrqlite._plan.conflicts.read_write_sets import DDL, UNKNOWN, ReadWriteSets
-from pyrqlite._plan.plan import rw_sets_of
+from pyrqlite._plan.plan import plan
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
 from tests.support.properties import examples
@@ -78,18 +78,18 @@ AT_X = f"customers.email:{bucket('x')}"
 def test_read_and_write_sets(
     sql: str, values: tuple[Value, ...], reads: set[str], writes: set[str]
 ) -> None:
-    found = rw_sets_of(parse(sql), [values], SHOP)
+    found = plan(parse(sql), SHOP).rw_sets_for([values])
     assert found.read_set == reads
     assert found.write_set == writes
 
 
 def test_without_a_schema_nothing_is_known() -> None:
-    assert rw_sets_of(parse("SELECT 1"), [()], None) is UNKNOWN
-    assert rw_sets_of(parse("DROP TABLE t"), [()], None) is DDL
+    assert plan(parse("SELECT 1"), None).rw_sets_for([()]) is UNKNOWN
+    assert plan(parse("DROP TABLE t"), None).rw_sets_for([()]) is DDL
 
 
 def test_column_lookup_depends_on_matching_row_keys() -> None:
-    found = rw_sets_of(parse("SELECT * FROM orders WHERE customer = ?"), [(7,)], SHOP)
+    found = plan(parse("SELECT * FROM orders WHERE customer = ?"), SHOP).rw_sets_for([(7,)])
     keys = 'SELECT "orders"."id" FROM "orders" "orders" WHERE "orders"."customer" IN (?) LIMIT 101'
     assert found.keys == [keys, 7]
     assert found.with_keys([[1], [1026]]) == {
@@ -130,20 +130,22 @@ def test_joins(source: str, reads: str) -> None:
 
 
 def test_errors_depend_on_whole_tables() -> None:
-    assert rw_sets_of(parse("DELETE FROM orders WHERE id = 5"), [()], SHOP).wide == {"orders*"}
+    assert plan(parse("DELETE FROM orders WHERE id = 5"), SHOP).rw_sets_for([()]).wide == {
+        "orders*"
+    }
     assert UNKNOWN.wide == {READS_ALL}
 
 
 def test_executemany_combines_the_ranges_of_all_rows() -> None:
     statement = parse("INSERT INTO orders VALUES (?, ?, ?)")
-    found = rw_sets_of(statement, [(1, 7, "a"), (2, None, "b")], SHOP)
+    found = plan(statement, SHOP).rw_sets_for([(1, 7, "a"), (2, None, "b")])
     assert found.read_set == frozenset()
     assert found.write_set == {"orders*", "orders:1", "orders:2", "orders.customer:7"}
-    found = rw_sets_of(statement, [(None, 7, "a")] * 2, SHOP)
+    found = plan(statement, SHOP).rw_sets_for([(None, 7, "a")] * 2)
     assert found.write_set == {"orders*", "orders!", "orders.customer:7"}
-    found = rw_sets_of(statement, [(1, 7, "a")] * (MAX_KEYS + 1), SHOP)
+    found = plan(statement, SHOP).rw_sets_for([(1, 7, "a")] * (MAX_KEYS + 1))
     assert found.write_set == {"orders*", "orders!"}
-    found = rw_sets_of(parse("DELETE FROM orders WHERE id = ?"), [(1,), (2,)], SHOP)
+    found = plan(parse("DELETE FROM orders WHERE id = ?"), SHOP).rw_sets_for([(1,), (2,)])
     assert found.read_set == {"orders!", "orders:1", "orders:2"}
 
 
@@ -152,7 +154,7 @@ def test_executemany_combines_the_ranges_of_all_rows() -> None:
 
 def read_names(database: Database, sql: Sql) -> frozenset[str]:
     """Return a statement's read set for the current data."""
-    found = rw_sets_of(parse(sql.text), [sql.values], database.schema)
+    found = plan(parse(sql.text), database.schema).rw_sets_for([sql.values])
     if found.keys is None:
         return found.read_set
     return found.with_keys(database.fetch(found.keys))
@@ -163,7 +165,7 @@ def check(database: Database, reads: list[Sql], writes: list[Sql]) -> int:
     seen = [(read, read_names(database, read), database.show(read)) for read in reads]
     changes = 0
     for write in writes:
-        found = rw_sets_of(parse(write.text), [write.values], database.schema)
+        found = plan(parse(write.text), database.schema).rw_sets_for([write.values])
         with database.rolled_back():
             done = database.show(write)
             if done.error is not None:
@@ -306,4 +308,4 @@ def test_nocase_ignores_characters_after_a_nul() -> None:
 
 def test_the_rows_of_returning_may_depend_on_other_tables() -> None:
     sql = "INSERT INTO customers(id) VALUES (1) RETURNING (SELECT count(*) FROM orders)"
-    assert rw_sets_of(parse(sql), [()], SHOP).read_set == {"customers*", "orders*"}
+    assert plan(parse(sql), SHOP).rw_sets_for([()]).read_set == {"customers*", "orders*"}
