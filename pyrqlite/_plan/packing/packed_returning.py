@@ -145,7 +145,7 @@ def makes_rowid(statement: Statement, schema: Schema | None) -> bool:
     return not table.without_rowid
 
 
-def makes_key(statement: Statement, schema: Schema | None) -> bool:
+def makes_primary_key(statement: Statement, schema: Schema | None) -> bool:
     """Return whether the inserted rowid is an INTEGER PRIMARY KEY, and so survives VACUUM."""
     table = _inserted_table(statement, schema)
     return table is not None and table.rowid_column is not None

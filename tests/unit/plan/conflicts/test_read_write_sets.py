@@ -207,7 +207,7 @@ MUTATIONS: dict[str, tuple[object, str, object]] = {
         "with_keys",
         lambda found, keys: found.read_set,
     ),
-    "the new values of columns": (read_write_sets, "_enter", lambda *_: None),
+    "the new values of columns": (read_write_sets, "_add_entered_ranges", lambda *_: None),
     "that collations take texts for equal": (conflict_ranges, "bucket", _exact_bucket),
 }
 
