@@ -45,7 +45,7 @@ def _orphan_query(connection: pyrqlite.Connection) -> str | None:
     keys = hooks.affected_foreign_keys(connection, min_rows=_MIN_ROWS)
     if keys is None:
         return None
-    conditions = ["0", *(_has_orphan(*map(_quote, names)) for names in keys)]
+    conditions = ["0", *(_has_orphan(*map(pyrqlite.quote_name, names)) for names in keys)]
     return f"SELECT 1 IN ({', '.join(conditions)})"  # Unlike OR, a list has no depth limit.
 
 
@@ -54,7 +54,3 @@ def _has_orphan(child: str, column: str, parent: str, parent_column: str) -> str
     # https://sqlite.org/foreignkeys.html
     match = f"SELECT 1 FROM main.{parent} AS p WHERE p.{parent_column} = +c.{column}"
     return f"EXISTS (SELECT 1 FROM main.{child} AS c WHERE c.{column} NOT NULL AND NOT EXISTS ({match}))"
-
-
-def _quote(name: str) -> str:
-    return '"{}"'.format(name.replace('"', '""'))

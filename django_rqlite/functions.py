@@ -276,7 +276,7 @@ SUBQUERY_AGGREGATES = frozenset(
 AGGREGATES = SUBQUERY_AGGREGATES | {"ANY_VALUE"}
 RANDOM = frozenset({"RAND", "UUIDV4", "UUIDV7"})
 _EXTENSIONS = {
-    **dict.fromkeys(("REGEXP",), "regexp"),
+    "REGEXP": "regexp",
     **dict.fromkeys(("MD5", "SHA1", "SHA256", "SHA384", "SHA512"), "crypto"),
 }
 

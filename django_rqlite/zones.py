@@ -40,8 +40,8 @@ class Transition:
 
     def sql(self, value: str) -> str:
         """Return SQL for the time of this transition in the same year as `value`."""
-        modifiers = [*self.modifiers, f"{self.seconds} seconds"]
-        return f"datetime(substr({value},1,4)||'-{self.day}','{_joined(modifiers)}')"
+        modifiers = "','".join([*self.modifiers, f"{self.seconds} seconds"])
+        return f"datetime(substr({value},1,4)||'-{self.day}','{modifiers}')"
 
 
 @dataclass(frozen=True)
@@ -89,10 +89,6 @@ class Zone:
     def is_fixed(self) -> bool:
         """Whether the offset has never changed."""
         return not self.moments and self.rule.start is None
-
-
-def _joined(modifiers: Sequence[str]) -> str:
-    return "','".join(modifiers)
 
 
 def _tree(value: str, moments: Sequence[int], results: Sequence[str]) -> str:
