@@ -52,7 +52,7 @@ def _repeated(count: str, text: str) -> str:
     return f"replace(hex(zeroblob({count})),'00',{text})"
 
 
-def _plain(needs: str) -> FunctionTemplate:
+def _server_call(needs: str) -> FunctionTemplate:
     return FunctionTemplate(f"{needs}(%(expressions)s)", frozenset({needs}))
 
 
@@ -65,7 +65,7 @@ def _upper_half(value: str) -> str:
 _SPLITTABLE = "BETWEEN 1e-290 AND 1e290"
 
 
-def _last_digits(value: str, estimate: str) -> str:
+def _refine_root(value: str, estimate: str) -> str:
     """Return SQL that refines an `estimate` of the square root of `value` to full precision.
 
     The estimate must be accurate to eight digits.
@@ -79,7 +79,7 @@ def _root(value: str) -> str:
     return (
         f"(WITH RECURSIVE _root(v,x) AS (SELECT {value}+0.0,max({value}+0.0,1.0) UNION ALL "
         "SELECT v,(x+v/x)/2 FROM _root WHERE (x+v/x)/2<x) "
-        f"SELECT CASE WHEN v {_SPLITTABLE} THEN {_last_digits('v', 'min(x)')} "
+        f"SELECT CASE WHEN v {_SPLITTABLE} THEN {_refine_root('v', 'min(x)')} "
         "WHEN v>0 THEN min(x) WHEN v=0 THEN 0.0 END FROM _root)"
     )
 
@@ -94,7 +94,7 @@ def _root_without_loop() -> FunctionTemplate:
         estimate = f"(({estimate}+a/{estimate})/2)"
     return _with_names(
         "a",
-        f"CASE WHEN a+0 {_SPLITTABLE} THEN {_last_digits('a', estimate)} WHEN a+0=0 THEN 0.0 "
+        f"CASE WHEN a+0 {_SPLITTABLE} THEN {_refine_root('a', estimate)} WHEN a+0=0 THEN 0.0 "
         f"WHEN a+0>0 THEN {_refusal('Sqrt takes no number outside of 1e-290 to 1e290 here')} END",
     )
 
@@ -165,15 +165,13 @@ def reverse_without_loop(longest: int) -> str:
 def _variance(divisor: str, root: bool) -> tuple[FunctionTemplate, ...]:
     """Return templates for variance, or standard deviation if `root` is true. NULLs are ignored."""
     square = f"sum((value-_mean)*(value-_mean))/nullif({divisor},0)"
-    given = f"WITH _given(a) AS (SELECT {_LIST})"
+    cte = f"WITH _given(a) AS (SELECT {_LIST})"
     source = "(SELECT a,(SELECT avg(value) FROM json_each(a)) AS _mean FROM _given),json_each(a)"
     if not root:
-        return (FunctionTemplate(f"({given} SELECT {square} FROM {source})"),)
+        return (FunctionTemplate(f"({cte} SELECT {square} FROM {source})"),)
     return (
-        FunctionTemplate(f"({given} SELECT sqrt({square}) FROM {source})", frozenset({"sqrt"})),
-        FunctionTemplate(
-            f"({given} SELECT {_root('s')} FROM (SELECT {square} AS s FROM {source}))"
-        ),
+        FunctionTemplate(f"({cte} SELECT sqrt({square}) FROM {source})", frozenset({"sqrt"})),
+        FunctionTemplate(f"({cte} SELECT {_root('s')} FROM (SELECT {square} AS s FROM {source}))"),
     )
 
 
@@ -221,7 +219,7 @@ TEMPLATES: dict[str, tuple[FunctionTemplate, ...]] = {
     "PI": (FunctionTemplate(f"({math.pi!r})"),),
     "MOD": (FunctionTemplate(_REMAINDER, has_loop=True), _remainder_without_loop()),
     "SQRT": (
-        _plain("sqrt"),
+        _server_call("sqrt"),
         FunctionTemplate(
             f"(WITH _given(a) AS (SELECT %(expressions)s) SELECT {_root('a')} FROM _given)",
             has_loop=True,
@@ -258,10 +256,10 @@ TEMPLATES: dict[str, tuple[FunctionTemplate, ...]] = {
     # 53 random bits, like Python's random().
     "RAND": (FunctionTemplate("(((random()>>11)&9007199254740991)/9007199254740992.0)"),),
     "COT": (FunctionTemplate("(1.0/tan(%(expressions)s))", frozenset({"tan"})),),
-    "SIGN": (_plain("sign"), _with_names("a", "(a+0>0)-(a+0<0)")),
-    "POWER": (_plain("power"), _plain("pow")),
+    "SIGN": (_server_call("sign"), _with_names("a", "(a+0>0)-(a+0<0)")),
+    "POWER": (_server_call("power"), _server_call("pow")),
     **{
-        name: (_plain(name.lower()),)
+        name: (_server_call(name.lower()),)
         for name in ("ACOS", "ASIN", "ATAN", "ATAN2", "COS", "EXP", "LN", "LOG", "SIN", "TAN")
     },
     **{

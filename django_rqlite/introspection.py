@@ -58,13 +58,13 @@ def _tokens(sql: str) -> Iterator[tuple[str, int]]:
 
 def _outline(sql: str) -> str:
     """Shorten DDL by replacing each deeply nested expression with the names that it contains."""
-    kept: list[str] = []
+    parts: list[str] = []
     names: dict[str, None] = {}
     tokens = [*_tokens(sql), ("", 0)]
     for (token, depth), (following, _) in itertools.pairwise(tokens):
         if depth <= 2:
-            kept += (" ".join(names), token)
+            parts += (" ".join(names), token)
             names = {}
         elif token[0] == '"' or (token.isidentifier() and following != "("):
             names[token] = None
-    return "".join(kept)
+    return "".join(parts)

@@ -69,8 +69,8 @@ def inline(sql: str, params: Sequence[Any], place: Place) -> tuple[str, Sequence
     """
     rewrite = next((cache for length, cache in _CACHES if len(sql) <= length), _inline_text)
     text, numbers = rewrite(sql, place)
-    found = [params[number] for number in numbers]
-    return text, found if isinstance(params, list) else tuple(found)
+    new_params = [params[number] for number in numbers]
+    return text, new_params if isinstance(params, list) else tuple(new_params)
 
 
 def _inline_text(sql: str, place: Place) -> tuple[str, tuple[int, ...]]:
@@ -108,14 +108,14 @@ def _let_expression(head: str, tokens: Iterator[str], place: Place) -> str:
     `head` is its first token, which the caller has already consumed.
     """
     names = head.removeprefix(_HEAD).partition(")")[0]
-    given = [value.strip() for value in _items(tokens, place)]
+    arguments = [value.strip() for value in _items(tokens, place)]
     body = ",".join(_items(tokens, place)).removeprefix(" SELECT ").removesuffix(_TAIL)
-    kept = bind(names, ",".join(given), body)
-    if len(given) != len(names.split(",")):
-        return kept  # let SQLite report the wrong argument count
+    subquery = bind(names, ",".join(arguments), body)
+    if len(arguments) != len(names.split(",")):
+        return subquery  # let SQLite report the wrong argument count
     values = {
         name: value if _COLUMN.fullmatch(value) else f"({value})"
-        for name, value in zip(names.split(","), given, strict=True)
+        for name, value in zip(names.split(","), arguments, strict=True)
     }
     words = TOKEN.findall(body)
     parts = [values.get(word, word) for word in words]
@@ -130,12 +130,12 @@ def _let_expression(head: str, tokens: Iterator[str], place: Place) -> str:
         problem = "would generate a random value several times: use a Python default instead"
     elif length > _MAX_SQL_LENGTH:
         problem = "would be too long: move its subexpressions into separate generated fields"
-    elif place is Place.QUERY and (length > len(kept) + _MAX_GROWTH or "SELECT" in repeated):
-        return kept
+    elif place is Place.QUERY and (length > len(subquery) + _MAX_GROWTH or "SELECT" in repeated):
+        return subquery
     else:
         return f"({''.join(parts)})"
     if place is Place.SCHEMA:
         raise NotSupportedError(
             f"This expression cannot be stored in the schema, because its SQL {problem}"
         )
-    return kept
+    return subquery

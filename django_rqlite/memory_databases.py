@@ -25,6 +25,6 @@ def keep_in_memory(conn_params: dict[str, Any]) -> None:
 
 def drop_from_memory(target: str) -> None:
     """Close the extra connection, so the database is deleted once all others are closed."""
-    kept = _kept.pop(target, None)
-    if kept is not None:
-        kept.close()
+    connection = _kept.pop(target, None)
+    if connection is not None:
+        connection.close()

@@ -31,9 +31,11 @@ class RequestState:
 
     def __init__(self, arguments: Iterable[object]) -> None:
         holders = _holders(arguments)
-        self._requests = [each for each in holders if isinstance(each, HttpRequest)]
+        self._requests = [holder for holder in holders if isinstance(holder, HttpRequest)]
         self._bodies = [(body, body.tell()) for body in map(_recorded_body, self._requests) if body]
-        self._files = [(file, file.tell()) for each in self._requests for file in _files(each)]
+        self._files = [
+            (file, file.tell()) for request in self._requests for file in _files(request)
+        ]
         self._has_saved_session = False
         for request in self._requests:
             if hasattr(messages := getattr(request, "_messages", None), "__dict__"):
@@ -42,7 +44,7 @@ class RequestState:
                 holders.append(session)
                 if not _is_rolled_back(session):
                     self._record_saves(session)
-        self._attributes = [_Attributes(each) for each in holders]
+        self._attributes = [_Attributes(holder) for holder in holders]
 
     def _record_saves(self, session: SessionBase) -> None:
         save = session.save
@@ -66,10 +68,10 @@ class RequestState:
 
         Call this inside the new transaction, so that reloaded objects are validated at commit.
         """
-        kept = [file for file, _ in self._files]
+        original_files = [file for file, _ in self._files]
         for request in self._requests:
             for file in _files(request):
-                if not any(file is each for each in kept):
+                if not any(file is original for original in original_files):
                     file.close()  # the next attempt parses the body again
         for attributes in self._attributes:
             attributes.restore()
@@ -79,18 +81,18 @@ class RequestState:
 
 def _holders(arguments: Iterable[object]) -> list[Any]:
     """Return the requests, class-based views and Django REST framework requests in `arguments`."""
-    found: dict[int, Any] = {}
+    holders: dict[int, Any] = {}
     for value in arguments:
         # Not isinstance, which would evaluate a lazy object.
         if issubclass(type(value), View):
-            found[id(value)] = value
+            holders[id(value)] = value
             value = getattr(value, "request", None)
         inner = getattr(value, "__dict__", {}).get("_request")
         if isinstance(inner, HttpRequest):
-            found[id(inner)] = inner
+            holders[id(inner)] = inner
         if issubclass(type(value), HttpRequest) or isinstance(inner, HttpRequest):
-            found[id(value)] = value
-    return list(found.values())
+            holders[id(value)] = value
+    return list(holders.values())
 
 
 def _is_rolled_back(session: SessionBase) -> bool:
@@ -128,13 +130,13 @@ class _Attributes:
             self._saved.pop("_session_cache", None)
             self._session = copy.deepcopy(holder._session) if holder.modified else None
         # Model instances that lazy attributes returned during earlier attempts.
-        self._used: list[Model] = []
+        self._used_instances: list[Model] = []
 
     def restore(self) -> None:
         attributes = vars(self._holder)
         for value in (*attributes.values(), *self._values.values()):
             if isinstance(used := _evaluated(value), Model):
-                self._used.append(used)
+                self._used_instances.append(used)
         attributes.clear()
         for name, value in self._values.items():
             if name not in _USER_CACHES:
@@ -159,7 +161,7 @@ class _Attributes:
         value = lazy._setupfunc()
         # Middleware may keep its own cache and return the same model instance as in an earlier
         # attempt. That attempt may have modified the instance, so reload it.
-        if any(_evaluated(value) is each for each in self._used):
+        if any(_evaluated(value) is instance for instance in self._used_instances):
             return _reloaded(_evaluated(value))
         return value
 
@@ -235,19 +237,19 @@ class _RecordedStream:
         return False
 
     def read(self, size: int | None = -1, /) -> bytes:
-        return self._continued(self._record.read(-1 if size is None else size), size, "read")
+        return self._read_rest(self._record.read(-1 if size is None else size), size, "read")
 
     def readline(self, size: int | None = -1, /) -> bytes:
         line = self._record.readline(-1 if size is None else size)
-        return line if line.endswith(b"\n") else self._continued(line, size, "readline")
+        return line if line.endswith(b"\n") else self._read_rest(line, size, "readline")
 
-    def _continued(self, known: bytes, size: int | None, method: str) -> bytes:
-        if len(known) == size:
-            return known
-        limit = () if size is None or size < 0 else (size - len(known),)
+    def _read_rest(self, buffered: bytes, size: int | None, method: str) -> bytes:
+        if len(buffered) == size:
+            return buffered
+        limit = () if size is None or size < 0 else (size - len(buffered),)
         rest: bytes = getattr(self._stream, method)(*limit)
         self._record.write(rest)
-        return known + rest
+        return buffered + rest
 
     def close(self) -> None:
         """Do nothing, because the next attempt must be able to read the stream."""

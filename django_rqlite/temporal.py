@@ -72,20 +72,20 @@ AS_STORED = Zones(None, None)
 def extract(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
     """Return SQL that extracts an integer component from a date or datetime."""
     if kind == "microsecond":
-        return _over(sql, params, _fraction(20))
-    return _localized(sql, params, _known(_PARTS, kind), zones)
+        return _bind_value(sql, params, _fraction(20))
+    return _localized(sql, params, _template(_PARTS, kind), zones)
 
 
 def extract_of_time(kind: str, sql: str, params: tuple[object, ...]) -> Sql:
     """Return SQL that extracts an integer component from a time."""
     if kind == "microsecond":
-        return _over(sql, params, _fraction(9))
-    return _over(sql, params, _known(_PARTS, kind).format(x=f"substr({_VALUE},1,8)"))
+        return _bind_value(sql, params, _fraction(9))
+    return _bind_value(sql, params, _template(_PARTS, kind).format(x=f"substr({_VALUE},1,8)"))
 
 
 def truncate_to_date(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
     """Return SQL that truncates a value to the first date of its year, month or other `kind`."""
-    return _localized(sql, params, _known(_DATES, kind), zones)
+    return _localized(sql, params, _template(_DATES, kind), zones)
 
 
 def truncate(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
@@ -93,19 +93,19 @@ def truncate(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> S
     if kind in _TIMES:
         body = f"strftime('%%Y-%%m-%%d {_TIME_FORMATS[kind]}',{{x}})"
     else:
-        body = f"({_known(_DATES, kind)}||' 00:00:00')"
+        body = f"({_template(_DATES, kind)}||' 00:00:00')"
     return _localized(sql, params, body, zones)
 
 
 def truncate_to_time(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
     """Return SQL that truncates the time of day to the hour, minute or second."""
-    if _steps(zones):
-        return _localized(sql, params, _known(_TIMES, kind), zones)
+    if _zone_steps(zones):
+        return _localized(sql, params, _template(_TIMES, kind), zones)
     # Taking 19 characters drops the fraction of a second from a datetime, but not from a plain time.
     # SQLite 3.46 could round that fraction up to the next second. Inserting a zero after the decimal
     # point prevents this.
     seconds = f"replace(substr({_VALUE},1,19),'.','.0')"
-    return _over(sql, params, _known(_TIMES, kind).format(x=seconds))
+    return _bind_value(sql, params, _template(_TIMES, kind).format(x=seconds))
 
 
 def cast_to_date(sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
@@ -119,21 +119,21 @@ def cast_to_time(sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
     return _localized(sql, params, f"({_TIMES['second']}||{fraction})", zones)
 
 
-def _known(table: dict[str, str], kind: str) -> str:
+def _template(table: dict[str, str], kind: str) -> str:
     if kind not in table:
         raise OperationalError(f"Unsupported lookup type: {kind!r}")
     return table[kind]
 
 
 def _fraction(point: int) -> str:
-    """Return SQL for the microseconds part of the time or datetime that `_over` binds.
+    """Return SQL for the microseconds part of the time or datetime that `_bind_value` binds.
 
     `point` is the 1-based position of the decimal point in the stored string.
     """
     return _FRACTION.format(v=_VALUE, point=point)
 
 
-def _over(sql: str, params: tuple[object, ...], body: str) -> Sql:
+def _bind_value(sql: str, params: tuple[object, ...], body: str) -> Sql:
     """Return SQL that evaluates `body` with the name `a` bound to the expression `sql`."""
     return bind(_VALUE, sql, body), params
 
@@ -143,16 +143,16 @@ def _localized(sql: str, params: tuple[object, ...], body: str, zones: Zones) ->
 
     The datetime is truncated to whole seconds and converted to the time zone `zones.shown`.
     """
-    *steps, last = _steps(zones) or (None,)
+    *steps, last = _zone_steps(zones) or (None,)
     for step in steps:
         moved = f"strftime('%%Y-%%m-%%d %%H:%%M:%%S',substr({_VALUE},1,19),{step})"
-        sql, params = _over(sql, params, f"({moved}||substr({_VALUE},20))")
+        sql, params = _bind_value(sql, params, f"({moved}||substr({_VALUE},20))")
     seconds = f"substr({_VALUE},1,19)" + ("" if last is None else f",{last}")
-    return _over(sql, params, body.replace("{x}", seconds))
+    return _bind_value(sql, params, body.replace("{x}", seconds))
 
 
 @lru_cache(maxsize=1024)
-def _steps(zones: Zones) -> tuple[str, ...]:
+def _zone_steps(zones: Zones) -> tuple[str, ...]:
     """Return the sequence of SQLite date modifiers that converts a stored value to local time."""
     if zones.shown is None or zones.stored is None or zones.shown == zones.stored:
         return ()
@@ -163,16 +163,16 @@ def _steps(zones: Zones) -> tuple[str, ...]:
         seconds = (int(hours) * 60 + int(minutes)) * 60
         steps.append(f"'{'-' if sign == '-' else ''}{seconds} seconds'")
     if name and name != zones.stored:
-        steps += _between(zones.stored, name)
+        steps += _steps_between(zones.stored, name)
     return tuple(steps)
 
 
-def _between(stored: str, shown: str) -> list[str]:
+def _steps_between(stored: str, shown: str) -> list[str]:
     """Return the date modifiers that convert from time zone `stored` to time zone `shown`."""
     steps = []
-    known = zone(stored)
-    if not (known.is_fixed and known.rule.standard == 0):
-        steps.append(_modifier(f"-({wall_offset_sql(known, _VALUE)})"))
+    stored_zone = zone(stored)
+    if not (stored_zone.is_fixed and stored_zone.rule.standard == 0):
+        steps.append(_modifier(f"-({wall_offset_sql(stored_zone, _VALUE)})"))
     steps.append(_modifier(zone(shown).offset_sql(_VALUE)))
     return steps
 

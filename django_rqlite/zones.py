@@ -62,9 +62,9 @@ class DstRule:
         if self.start is None or self.end is None:
             return str(self.standard)
         start, end = self.start.sql(value), self.end.sql(value)
-        both = "AND" if _moment(self.start, 2001) < _moment(self.end, 2001) else "OR"
+        operator = "AND" if _moment(self.start, 2001) < _moment(self.end, 2001) else "OR"
         return (
-            f"CASE WHEN {value}>={start} {both} {value}<{end} "
+            f"CASE WHEN {value}>={start} {operator} {value}<{end} "
             f"THEN {self.daylight} ELSE {self.standard} END"
         )
 
@@ -83,7 +83,7 @@ class Zone:
 
     def offset_sql(self, value: str) -> str:
         """Return SQL for the offset at the UTC datetime `value`. The SQL repeats `value` often."""
-        return _tree(value, self.moments, [*map(str, self.offsets), self.rule.sql(value)])
+        return _search_sql(value, self.moments, [*map(str, self.offsets), self.rule.sql(value)])
 
     @property
     def is_fixed(self) -> bool:
@@ -91,7 +91,7 @@ class Zone:
         return not self.moments and self.rule.start is None
 
 
-def _tree(value: str, moments: Sequence[int], results: Sequence[str]) -> str:
+def _search_sql(value: str, moments: Sequence[int], results: Sequence[str]) -> str:
     """Return SQL that picks the entry of `results` for the period that contains `value`.
 
     `moments` holds the boundaries between the periods. The SQL is a binary search, written as
@@ -100,12 +100,12 @@ def _tree(value: str, moments: Sequence[int], results: Sequence[str]) -> str:
     if not moments:
         return results[0]
     middle = len(moments) // 2
-    before = _tree(value, moments[:middle], results[: middle + 1])
-    after = _tree(value, moments[middle + 1 :], results[middle + 1 :])
-    return f"CASE WHEN {value}<'{_text(moments[middle])}' THEN {before} ELSE {after} END"
+    before = _search_sql(value, moments[:middle], results[: middle + 1])
+    after = _search_sql(value, moments[middle + 1 :], results[middle + 1 :])
+    return f"CASE WHEN {value}<'{_format_time(moments[middle])}' THEN {before} ELSE {after} END"
 
 
-def _text(moment: int) -> str:
+def _format_time(moment: int) -> str:
     """Format a Unix timestamp as a datetime string, omitting trailing `:00` fields for brevity."""
     text = str(_EPOCH + datetime.timedelta(seconds=moment))
     return text.removesuffix(":00").removesuffix(":00")
@@ -116,24 +116,26 @@ def zone(key: str) -> Zone:
     """Return the zone with this name. Raises ZoneInfoNotFoundError if there is none."""
     zoneinfo.ZoneInfo(key)  # validates the key before it is used as a path
     moments, offsets, footer = _parse(_read(key))
-    rule = _rule(footer) if footer else DstRule(offsets[-1])
+    rule = _parse_rule(footer) if footer else DstRule(offsets[-1])
     return _shortened(moments, offsets, rule)
 
 
-def wall_offset_sql(found: Zone, value: str) -> str:
+def wall_offset_sql(timezone: Zone, value: str) -> str:
     """Return SQL for the offset at the local datetime `value`, like `zoneinfo` with `fold=0`.
 
     Skipped and ambiguous times both use the offset from before the transition.
     """
-    offsets = [*found.offsets, found.rule.standard]
+    offsets = [*timezone.offsets, timezone.rule.standard]
     moments = [
         moment + max(before, after)
-        for moment, before, after in zip(found.moments, offsets, offsets[1:], strict=False)
+        for moment, before, after in zip(timezone.moments, offsets, offsets[1:], strict=False)
     ]
-    if found.moments:
-        last = found.moments[-1]
-        moments[-1] = last + max(found.offsets[-1], _offset_at(found.rule, last))
-    return _tree(value, moments, [*map(str, found.offsets), _wall_rule_sql(found.rule, value)])
+    if timezone.moments:
+        last = timezone.moments[-1]
+        moments[-1] = last + max(timezone.offsets[-1], _offset_at(timezone.rule, last))
+    return _search_sql(
+        value, moments, [*map(str, timezone.offsets), _wall_rule_sql(timezone.rule, value)]
+    )
 
 
 def _wall_rule_sql(rule: DstRule, value: str) -> str:
@@ -161,26 +163,26 @@ def _parse(data: bytes) -> tuple[list[int], list[int], str]:
     magic, version, *counts = head.unpack_from(data)
     if magic != b"TZif":
         raise ValueError("invalid time zone file: reinstall tzdata")
-    width, place, footer = 4, head.size, ""
+    width, position, footer = 4, head.size, ""
     if version != b"\0":  # version 2 and later repeat the data with 64-bit times
         is_utc, is_std, leaps, times, types, chars = counts
-        place += times * 5 + types * 6 + chars + leaps * 8 + is_std + is_utc
-        _, _, *counts = head.unpack_from(data, place)
-        width, place = 8, place + head.size
+        position += times * 5 + types * 6 + chars + leaps * 8 + is_std + is_utc
+        _, _, *counts = head.unpack_from(data, position)
+        width, position = 8, position + head.size
     is_utc, is_std, leaps, times, types, chars = counts
-    moments = list(struct.unpack_from(f">{times}{'q' if width == 8 else 'l'}", data, place))
-    place += times * width
-    indexes = data[place : place + times]
-    place += times
-    kinds = [struct.unpack_from(">lBB", data, place + 6 * number) for number in range(types)]
-    place += types * 6 + chars + leaps * (width + 4) + is_std + is_utc
+    moments = list(struct.unpack_from(f">{times}{'q' if width == 8 else 'l'}", data, position))
+    position += times * width
+    indexes = data[position : position + times]
+    position += times
+    kinds = [struct.unpack_from(">lBB", data, position + 6 * number) for number in range(types)]
+    position += types * 6 + chars + leaps * (width + 4) + is_std + is_utc
     if width == 8:
-        footer = data[place:].decode("ascii").strip("\n")
+        footer = data[position:].decode("ascii").strip("\n")
     first = next((offset for offset, is_daylight, _ in kinds if not is_daylight), kinds[0][0])
     return moments, [first, *(kinds[index][0] for index in indexes)], footer
 
 
-def _rule(text: str) -> DstRule:
+def _parse_rule(text: str) -> DstRule:
     match = _RULE.fullmatch(text)
     if match is None:
         raise ValueError(f"invalid time zone rule {text!r}: reinstall tzdata")
@@ -189,7 +191,10 @@ def _rule(text: str) -> DstRule:
         return DstRule(standard)
     daylight = -_seconds(match[2]) if match[2] else standard + 3600
     return DstRule(
-        standard, daylight, _transition(match[3], standard), _transition(match[4], daylight)
+        standard,
+        daylight,
+        _parse_transition(match[3], standard),
+        _parse_transition(match[4], daylight),
     )
 
 
@@ -199,7 +204,7 @@ def _seconds(clock: str) -> int:
     return sign * sum(part * unit for part, unit in zip(parts, (3600, 60, 1), strict=False))
 
 
-def _transition(text: str, offset: int) -> Transition:
+def _parse_transition(text: str, offset: int) -> Transition:
     """Parse a POSIX TZ transition. `offset` is the UTC offset in effect before it."""
     day, _, clock = text.partition("/")
     seconds = (_seconds(clock) if clock else 7200) - offset
@@ -221,22 +226,22 @@ def _shortened(moments: list[int], offsets: list[int], rule: DstRule) -> Zone:
     """Build a Zone, dropping no-op transitions and trailing transitions that `rule` predicts."""
     # The last transition marks the start of the rule, even if the offset does not change.
     kept = [
-        place
-        for place, moment in enumerate(moments)
-        if (offsets[place] != offsets[place + 1] or moment == moments[-1]) and moment > _BEGINNING
+        index
+        for index, moment in enumerate(moments)
+        if (offsets[index] != offsets[index + 1] or moment == moments[-1]) and moment > _BEGINNING
     ]
     first = next(
-        (place for place, moment in enumerate(moments) if moment > _BEGINNING), len(moments)
+        (index for index, moment in enumerate(moments) if moment > _BEGINNING), len(moments)
     )
     moments, offsets = [moments[p] for p in kept], [offsets[first], *(offsets[p + 1] for p in kept)]
     expected = sorted(_moments_of(rule, moments[-1])) if moments else []
-    while len(moments) > 1 and _is_of_rule(rule, expected, moments[-2:], offsets[-2:]):
+    while len(moments) > 1 and _rule_predicts(rule, expected, moments[-2:], offsets[-2:]):
         moments, offsets = moments[:-1], offsets[:-1]
     # The rule gives the offset after the last transition.
     return Zone(tuple(moments), tuple(offsets[:-1]), rule)
 
 
-def _is_of_rule(
+def _rule_predicts(
     rule: DstRule, expected: list[int], moments: Sequence[int], offsets: Sequence[int]
 ) -> bool:
     """Return whether `rule` makes the second of two consecutive transitions redundant.

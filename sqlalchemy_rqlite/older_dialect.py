@@ -13,12 +13,12 @@ OLDER = "sqlalchemy-rqlite"
 def refuse_older_dialect() -> None:
     """Raise ImportError if a `sqlalchemy-rqlite` distribution older than version 3 is installed."""
     try:
-        found = version(OLDER)
+        installed = version(OLDER)
     except PackageNotFoundError:
         return
-    if int(found.partition(".")[0]) < 3:
+    if int(installed.partition(".")[0]) < 3:
         raise ImportError(
-            f"{OLDER} {found} is installed and conflicts with the dialect included in pyrqlite. "
+            f"{OLDER} {installed} is installed and conflicts with the dialect included in pyrqlite. "
             f"Run: pip uninstall {OLDER}; then, in your clone of pyrqlite: "
             "pip install --force-reinstall --no-deps ."
         )

@@ -20,17 +20,17 @@ from sqlalchemy.testing.provision import (
 
 @create_db.for_db("rqlite")
 @drop_db.for_db("rqlite")
-def _nothing(config: Any, engine: Engine, ident: str) -> None:
+def _skip_database(config: Any, engine: Engine, ident: str) -> None:
     """Skip creating or dropping a test database, because each test worker has its own server."""
 
 
 @follower_url_from_main.for_db("rqlite")
-def _same(url: URL, ident: str) -> URL:
+def _keep_url(url: URL, ident: str) -> URL:
     return url
 
 
 @run_reap_dbs.for_db("rqlite")
-def _reap(url: URL, idents: object) -> None:
+def _skip_reaping(url: URL, idents: object) -> None:
     """Skip the cleanup of test databases, because each server exits with its test worker."""
 
 
@@ -42,7 +42,7 @@ def _clean_up(config: Any, db: Engine, cls: type) -> None:
 
 
 @temp_table_keyword_args.for_db("rqlite")
-def _temporary(config: Any, engine: Engine) -> dict[str, list[str]]:
+def _temp_table_options(config: Any, engine: Engine) -> dict[str, list[str]]:
     return {"prefixes": ["TEMPORARY"]}
 
 
