@@ -126,7 +126,8 @@ def _remainder_without_loop() -> FunctionTemplate:
 
     Both factors are split into high and low halves, so the four partial products are exact.
     """
-    quotient, upper = "CAST((a+0.0)/b AS INTEGER)", _upper_half("b")
+    quotient = "CAST((a+0.0)/b AS INTEGER)"
+    upper = _upper_half("b")
     rest = "a" + "".join(
         f"-{factor}*{half}"
         for factor in (f"({quotient}/{2**26}*{2**26})", f"({quotient}%%{2**26})")

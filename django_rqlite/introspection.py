@@ -38,7 +38,8 @@ class DatabaseIntrospection(SQLiteIntrospection):
         query = "SELECT sql FROM sqlite_master WHERE type = 'table' AND name = %s"
         (sql,) = cursor.execute(query, [table_name]).fetchone() or ("",)
         words = [word for word, depth in _tokens(sql) if depth == 1 and not word.isspace()]
-        collations, column = {}, ""
+        collations = {}
+        column = ""
         for before, word in zip([",", *words], words, strict=False):
             if before == ",":
                 column = word.strip('"`[]')

@@ -133,9 +133,8 @@ def wall_offset_sql(timezone: Zone, value: str) -> str:
     if timezone.moments:
         last = timezone.moments[-1]
         moments[-1] = last + max(timezone.offsets[-1], _offset_at(timezone.rule, last))
-    return _search_sql(
-        value, moments, [*map(str, timezone.offsets), _wall_rule_sql(timezone.rule, value)]
-    )
+    rule_sql = _wall_rule_sql(timezone.rule, value)
+    return _search_sql(value, moments, [*map(str, timezone.offsets), rule_sql])
 
 
 def _wall_rule_sql(rule: DstRule, value: str) -> str:
@@ -163,12 +162,15 @@ def _parse(data: bytes) -> tuple[list[int], list[int], str]:
     magic, version, *counts = head.unpack_from(data)
     if magic != b"TZif":
         raise ValueError("invalid time zone file: reinstall tzdata")
-    width, position, footer = 4, head.size, ""
+    width = 4
+    position = head.size
+    footer = ""
     if version != b"\0":  # version 2 and later repeat the data with 64-bit times
         is_utc, is_std, leaps, times, types, chars = counts
         position += times * 5 + types * 6 + chars + leaps * 8 + is_std + is_utc
         _, _, *counts = head.unpack_from(data, position)
-        width, position = 8, position + head.size
+        width = 8
+        position += head.size
     is_utc, is_std, leaps, times, types, chars = counts
     moments = list(struct.unpack_from(f">{times}{'q' if width == 8 else 'l'}", data, position))
     position += times * width
@@ -190,12 +192,8 @@ def _parse_rule(text: str) -> DstRule:
     if match[3] is None:
         return DstRule(standard)
     daylight = -_seconds(match[2]) if match[2] else standard + 3600
-    return DstRule(
-        standard,
-        daylight,
-        _parse_transition(match[3], standard),
-        _parse_transition(match[4], daylight),
-    )
+    start, end = _parse_transition(match[3], standard), _parse_transition(match[4], daylight)
+    return DstRule(standard, daylight, start, end)
 
 
 def _seconds(clock: str) -> int:
