@@ -1,4 +1,4 @@
-"""A single-node implementation of rqlite's HTTP API, for tests and single-machine deployments.
+"""A single-node implementation of rqlite's HTTP API, for development, tests and trusted networks.
 
 Run it as a process with `python -m rqlite_embedded DATA_DIR`, or in background threads with
 `EmbeddedServer`. Use `open_database` to call the API directly, without HTTP.

@@ -18,7 +18,7 @@ _CHUNK_SIZE = 1 << 16
 class ServerRequest:
     """A request with a validated query string and lowercase header names.
 
-    A large body starts in `body` and continues in the file `upload`. `is_gone` returns True once
+    The body starts in `body` and may continue in the file `upload`. `is_gone` returns True once
     the client has stopped waiting. For HTTP requests, a server thread polls `is_gone`. For
     in-process requests (`is_direct`), SQLite's progress handler polls it.
     """
@@ -42,13 +42,13 @@ class ServerRequest:
         """Yield the body in chunks. The body can be read only once."""
         if self.body:
             yield self.body
-        if self.upload is not None:
-            yield from iter(lambda: self.upload.read(_CHUNK_SIZE), b"")  # type: ignore[union-attr]
+        while self.upload is not None and (chunk := self.upload.read(_CHUNK_SIZE)):
+            yield chunk
 
-    def close(self) -> None:
-        """Close the temporary file that holds a large body, if any."""
-        if self.upload is not None:
-            self.upload.close()
+    @property
+    def takes_files(self) -> bool:
+        """Whether the endpoint accepts a database file as its body."""
+        return self.path in ("/db/load", "/boot")
 
     @property
     def is_text(self) -> bool:
@@ -68,15 +68,6 @@ class ServerResponse:
     body: bytes = b""
     headers: dict[str, str] = field(default_factory=dict)
     chunks: Chunks | None = None
-
-
-# Either a response, or a function that waits for a submitted write and returns its response.
-PendingResponse = ServerResponse | Callable[[], ServerResponse]
-
-
-def complete(pending_response: PendingResponse) -> ServerResponse:
-    """Resolve a pending response to a `ServerResponse`, blocking until it is ready."""
-    return pending_response() if callable(pending_response) else pending_response
 
 
 def error(status: int, message: str) -> ServerResponse:

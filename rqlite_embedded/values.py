@@ -43,11 +43,11 @@ def replace_invalid_utf8(data: bytes) -> str:
     return data.decode("utf-8", "rqlite_embedded.replace")
 
 
-def convert_rows(rows: list[Row], types: list[str], *, first: bool = True) -> list[Row]:
+def convert_rows(rows: list[Row], types: list[str]) -> list[Row]:
     """Convert the dates, booleans and BLOBs in `rows` to rqlited's representation.
 
-    `types` lists the declared column types. If `first` is true, `rows` is the start of the result,
-    and any missing types are inferred from its first row and stored in `types`.
+    `types` lists the declared column types. Missing types are inferred from the first row and
+    stored in `types`.
 
     Raises ValueConversionError for a date outside the years 0 to 9999.
     """
@@ -55,7 +55,7 @@ def convert_rows(rows: list[Row], types: list[str], *, first: bool = True) -> li
         return rows
     dates = [i for i, declared in enumerate(types) if declared in _CONVERTED]
     head = _convert_row(rows[0], types, dates)
-    if first and "" in types:
+    if "" in types:
         types[:] = [t or _INFERRED.get(type(v), "") for t, v in zip(types, head, strict=True)]
     if len(rows) == 1:
         return [head]

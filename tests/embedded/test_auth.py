@@ -25,13 +25,11 @@ USERS = [
 PERMISSIONS = {
     ("POST", "/db/execute"): {"execute"},
     ("GET", "/db/query"): {"query"},
-    ("GET", "/db/sql?q=SELECT+1"): {"query"},
     ("POST", "/db/request"): {"query", "execute"},
     ("GET", "/db/backup"): {"backup"},
     ("POST", "/db/load"): {"load"},
     ("POST", "/boot"): {"load"},
     ("POST", "/snapshot"): {"snapshot"},
-    ("POST", "/reap"): {"snapshot"},
     ("GET", "/status"): {"status"},
     ("GET", "/nodes"): {"status"},
     ("GET", "/debug/vars"): {"status"},

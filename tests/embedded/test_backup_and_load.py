@@ -195,7 +195,6 @@ def test_snapshots(api: ApiClient) -> None:
     api.execute("CREATE TABLE t (a)")
     assert api("POST", "/snapshot").refusal == (200, "")
     assert api("POST", "/snapshot").refusal == (204, "")
-    assert api("POST", "/reap").json == {"snapshots_reaped": 0, "wals_checkpointed": 0}
 
 
 @pytest.mark.parametrize("invalid", ["61ff", "c1a1", "80", "eda080", "27e282"])

@@ -16,17 +16,14 @@ def test_one_dash_or_two_with_or_without_equals() -> None:
     line = (
         "-http-addr 0.0.0.0:80 --http-adv-addr=db:81 -fk --fsync normal -auth=a.json "
         "-http-cert c.pem --http-key=k.pem -http-ca-cert ca.pem --http-verify-client=true "
-        "-node-id n -raft-addr h:1 -http-allow-origin * -write-queue-capacity 5 "
-        "-write-queue-batch-size 2 -write-queue-timeout 1s -write-queue-tx -time-limit 5m data"
+        "-node-id n -raft-addr h:1 -http-allow-origin * -time-limit 5m data"
     )
     _, options = cli.parse(line.split())
     assert (options.host, options.port, options.advertised) == ("0.0.0.0", 80, "db:81")
     assert (options.fk, options.fsync, options.auth) == (True, "normal", "a.json")
     assert options.tls == TLS("c.pem", "k.pem", "ca.pem", verify_client=True)
     assert (options.node_id, options.raft_addr, options.allow_origin) == ("n", "h:1", "*")
-    assert (options.queue.capacity, options.queue.batch_size) == (5, 2)
     assert options.time_limit == 300
-    assert (options.queue.timeout, options.queue.transaction) == (1.0, True)
 
 
 def test_boolean_flag_does_not_consume_the_next_argument() -> None:
@@ -47,8 +44,7 @@ def test_boolean_flag_does_not_consume_the_next_argument() -> None:
         "-fk=maybe data",
         "-fsync sometimes data",
         "-http-cert c.pem data",
-        "-write-queue-capacity 0 data",
-        "-write-queue-timeout 5 data",
+        "-time-limit 5 data",
     ],
 )
 def test_invalid_arguments(words: str, capsys: pytest.CaptureFixture[str]) -> None:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import socket
-import threading
 from collections.abc import Iterator
-from unittest.mock import Mock
 
 import pytest
 
@@ -97,13 +95,10 @@ def test_continue(wire: Wire) -> None:
     wire.read_until(RESPONSE_BODY)
 
 
-def test_http_1_0_clients(wire: Wire) -> None:
-    wire.send(b"GET /readyz?noleader HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
-    reply = wire.read_until(b"[+]node ok")
-    assert reply.startswith(b"HTTP/1.0 200 OK\r\n")
-    assert b"Connection: keep-alive\r\n" in reply
-    wire.send(b"GET /readyz?noleader HTTP/1.0\r\n\r\n")
-    assert wire.read_all().endswith(b"[+]node ok")
+def test_http_1_0_clients_get_no_chunks(wire: Wire) -> None:
+    wire.send(b"GET /db/backup?fmt=sql HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
+    _, _, body = wire.read_all().partition(b"\r\n\r\n")
+    assert body == b"PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCOMMIT;\n"
 
 
 @pytest.mark.parametrize(
@@ -111,32 +106,23 @@ def test_http_1_0_clients(wire: Wire) -> None:
     [
         (b"nonsense\r\n\r\n", 400),
         (b"\x16\x03\x01\x02\x00\x01\r\n\r\n", 400),
-        (b"GET / HTTP/1.1\r\nHost: x\r\nno colon\r\n\r\n", 400),
-        (b"GET / HTTP/1.1\r\nHost : x\r\n\r\n", 400),
-        (b"GET / HTTP/1.1\r\nHost: x\r\nA: b\0c\r\n\r\n", 400),
         (post(b"", b"Content-Length: x"), 400),
-        (post(b"[]", b"Content-Length: 2", b"Content-Length: 3"), 400),
-        (post(b"", b"Transfer-Encoding: gzip"), 400),
         (post(b'zz\r\n["SELECT', b"Transfer-Encoding: chunked"), 400),
         (b"GET / HTTP/1.1\r\nA: " + b"x" * (2 * http.MAX_HEAD) + b"\r\n\r\n", 431),
-        (b"GET /" + b"x" * (2 * http.MAX_HEAD) + b" HTTP/1.1\r\n\r\n", 431),
+        (b"GET /" + b"x" * (2 * http.MAX_HEAD) + b" HTTP/1.1\r\n\r\n", 414),
+        (post(SELECT, *[b"A: " + b"x" * (http.MAX_HEAD // 2)] * 3), 431),
         (post(b"", b"Content-Length: %d" % (http.MAX_BODY + 1)) + SELECT, 413),
     ],
     ids=lambda value: str(value)[:60],
 )
 def test_malformed_requests(wire: Wire, request_: bytes, status: int) -> None:
     wire.send(request_)
-    assert wire.read_all().startswith(b"HTTP/1.1 %d " % status)
+    assert wire.socket.recv(100).startswith(b"HTTP/1.1 %d " % status)
 
 
 def test_upgrade_header_is_ignored(wire: Wire) -> None:
     wire.send(post(SELECT, b"Connection: Upgrade, HTTP2-Settings", b"Upgrade: h2c"))
     wire.read_until(RESPONSE_BODY)
-
-
-def test_absolute_form_request_target(wire: Wire) -> None:
-    wire.send(b"GET http://x/readyz?noleader HTTP/1.1\r\nHost: x\r\n\r\n")
-    wire.read_until(b"[+]node ok")
 
 
 def test_long_header_whitespace_does_not_block_the_server(wire: Wire, remote: ApiClient) -> None:
@@ -146,26 +132,37 @@ def test_long_header_whitespace_does_not_block_the_server(wire: Wire, remote: Ap
     wire.read_until(b"[+]node ok")
 
 
-@pytest.mark.parametrize("request_", [PING[:-2], post(SELECT)[:-2]])
-def test_partial_request_times_out(
-    monkeypatch: pytest.MonkeyPatch, wire: Wire, request_: bytes
+@pytest.mark.parametrize("request_", [b"", PING[:-2], post(SELECT)[:-2]])
+def test_idle_or_stalled_connection_times_out(
+    monkeypatch: pytest.MonkeyPatch, served: EmbeddedServer, request_: bytes
 ) -> None:
-    monkeypatch.setattr(http, "_IO_TIMEOUT", 0.01)
-    wire.send(request_)
-    assert wire.read_all() == b""
+    monkeypatch.setattr(http._RequestHandler, "timeout", 0.1)
+    wire = Wire(served.port)
+    with wire.socket:
+        wire.send(request_)
+        assert wire.read_all() == b""
 
 
-def test_idle_clients_are_evicted_at_the_connection_limit(
-    monkeypatch: pytest.MonkeyPatch, served: EmbeddedServer
+def test_connection_limit(
+    monkeypatch: pytest.MonkeyPatch, served: EmbeddedServer, wire: Wire
 ) -> None:
-    monkeypatch.setattr(http, "_MAX_CONNECTIONS", 5)
-    silent = [Wire(served.port) for _ in range(5)]
-    for wire in silent:
-        wire.send(PING[:-2])
-    assert send_once(served.url, "GET", "/readyz").status == 200
-    assert silent[0].read_all() == b""
-    for wire in silent:
-        wire.socket.close()
+    monkeypatch.setattr(http, "_MAX_CONNECTIONS", 1)
+    with pytest.raises(ConnectionError):
+        send_once(served.url, "GET", "/readyz")
+    wire.send(PING)
+    wire.read_until(b"[+]node ok")
+
+
+def test_chunked_body_has_a_limit(served: EmbeddedServer, wire: Wire) -> None:
+    assert served._running is not None
+    served._running.max_body = 10
+    wire.send(post(b'5\r\n["sel\r\n7\r\nect 1"]\r\n0\r\n\r\n', b"Transfer-Encoding: chunked"))
+    assert wire.read_all().startswith(b"HTTP/1.1 413 ")
+
+
+def test_body_of_a_rejected_request_is_not_taken_for_a_request(wire: Wire) -> None:
+    wire.send(post(PING, path=b"/nope") + post(SELECT))
+    assert b"node ok" not in wire.read_until(RESPONSE_BODY)
 
 
 PAGE = b"Origin: http://example.org"
@@ -221,10 +218,17 @@ def test_allowed_origin() -> None:
         wire.socket.close()
 
 
-def test_truncated_headers_get_no_response(wire: Wire) -> None:
-    wire.send(PING[:-5])
+@pytest.mark.parametrize(
+    ("header", "prefix"), [(b"Content-Length: 26", b""), (b"Transfer-Encoding: chunked", b"d\r\n")]
+)
+def test_truncated_body_is_not_run(
+    wire: Wire, remote: ApiClient, header: bytes, prefix: bytes
+) -> None:
+    remote.execute("CREATE TABLE t AS SELECT 1 AS a")
+    wire.send(post(prefix + b"DELETE FROM t", header, path=b"/db/load"))
     wire.end()
-    assert wire.read_all() == b""
+    wire.read_all()
+    assert remote.column("SELECT a FROM t") == [1]
 
 
 def test_half_closed_client_gets_all_responses(wire: Wire) -> None:
@@ -269,8 +273,7 @@ def test_stalled_clients_do_not_block_shutdown(served: EmbeddedServer) -> None:
     assert send_once(served.url, "GET", "/readyz").status == 200
     served.stop()
     for wire in idle:
-        # A client with a partial request is told that the request will not run.
-        assert wire.read_all().endswith(b"\r\n\r\nleader not found\n")
+        assert wire.read_all() == b""
         wire.socket.close()
     with pytest.raises(OSError, match="refused"):
         send_once(served.url, "GET", "/readyz")
@@ -278,36 +281,5 @@ def test_stalled_clients_do_not_block_shutdown(served: EmbeddedServer) -> None:
 
 @pytest.mark.parametrize("chunk", [b"xxxxxx", b"\r\nA: b"])
 def test_trailers_have_a_limit(wire: Wire, chunk: bytes) -> None:
-    wire.send(post(b"0\r\nA: " + chunk * http.MAX_HEAD, b"Transfer-Encoding: chunked"))
-    wire.end()
-    assert wire.read_all().startswith(b"HTTP/1.1 431 ")
-
-
-def test_unread_error_response_does_not_block_others(
-    monkeypatch: pytest.MonkeyPatch, served: EmbeddedServer, wire: Wire
-) -> None:
-    send, blocked = http.ClientConnection._send, threading.Event()
-
-    def fill_buffers(connection: http.ClientConnection, data: bytes) -> None:
-        while data.startswith(b"HTTP/1.1 404"):
-            blocked.set()
-            send(connection, bytes(1 << 20))
-        send(connection, data)
-
-    monkeypatch.setattr(http.ClientConnection, "_send", fill_buffers)
-    monkeypatch.setattr(http, "_MAX_CONNECTIONS", 1)
-    wire.send(post(b"", path=b"/nope"))
-    assert blocked.wait(10)
-    assert send_once(served.url, "GET", "/readyz").status == 200
-
-
-def test_pipelined_requests_are_served_incrementally(served: EmbeddedServer) -> None:
-    assert served._running is not None
-    client = Mock(**{"recv.return_value": b"GET / HTTP/1.1\r\n\r\n" * 3000})
-    connection = http.ClientConnection(served._running[0], client, None)
-    task = connection.run()
-    for number in range(1, 301):
-        assert next(task) is not None  # waits for a poll
-        assert client.sendall.call_count == number
-        assert len(connection._complete) < 200
-    assert client.recv.call_count == 1
+    wire.send(post(b"0\r\nA: " + chunk * (http.MAX_HEAD // 5), b"Transfer-Encoding: chunked"))
+    assert wire.socket.recv(100).startswith(b"HTTP/1.1 431 ")

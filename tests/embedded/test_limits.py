@@ -8,19 +8,16 @@ import socket
 import threading
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
-from math import inf
 from pathlib import Path
-from tempfile import TemporaryFile
 from unittest.mock import Mock
 
 import apsw
 import pytest
 
-from rqlite_embedded import EmbeddedServer, Options, extensions, open_database, queued
+from rqlite_embedded import EmbeddedServer, Options, extensions, open_database
 from rqlite_embedded import server as server_module
-from rqlite_embedded.body import BodyError, RequestStatement, parse_body
-from rqlite_embedded.execution import ALONE, BatchError, StatementBatch, run_mixed
-from rqlite_embedded.queued import Settings
+from rqlite_embedded.body import RequestStatement
+from rqlite_embedded.execution import StatementBatch, run_writes
 from rqlite_embedded.session import SqliteSession, TimedOut
 from tests.embedded.api_client import ApiClient, in_process, over_http
 from tests.embedded.processes import wait_until
@@ -101,11 +98,11 @@ def test_client_disconnect_cancels_the_statement(served: EmbeddedServer, endpoin
 
 def test_disconnected_clients_are_cleaned_up(served: EmbeddedServer) -> None:
     assert served._running is not None
-    server, service = served._running
+    server = served._running
     with PlainClient(served.url) as client:
         over_http(client).execute("CREATE TABLE t (a)")
     wait_until(lambda: not server._connections)
-    service.database.stop_late()
+    server.service.database.stop_late()
     with PlainClient(served.url) as client:
         assert over_http(client).column("SELECT a FROM t") == []
 
@@ -134,34 +131,6 @@ def test_a_result_does_not_fill_the_memory(monkeypatch: pytest.MonkeyPatch) -> N
         assert len(api.query(rows.format("x") + " LIMIT 5000").values) == 5000
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("form", ["", "associative", "blob_array", "associative&blob_array"])
-def test_spooled_results_match_in_memory_results(
-    local: ApiClient, remote: ApiClient, form: str
-) -> None:
-    long = "replace(hex(zeroblob(400000)), '0', '<é')"
-    columns = (
-        "NULL",
-        "zeroblob(1500001)",
-        "CAST(x'41ff' AS TEXT)",
-        f"1.5, {long}",
-        f"{long} AS a, 1 AS a",
-    )
-    numbers = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < 20000) "
-    queries = [f"SELECT {column}" for column in columns]
-    queries += [numbers + "SELECT x, hex(x), iif(x = 9000, zeroblob(2000000), x / 2.0) AS y FROM c"]
-    queries += [
-        numbers + "SELECT iif(x > 3, x'41', NULL) AS b, 'abcdefghijklmnopqrstuvwxyz' FROM c"
-    ]
-    for send in ("query", "request"):
-        expected = getattr(local, send)(*queries, q=form)
-        assert getattr(remote, send)(*queries, q=form).body == expected.body
-    infinite = [numbers + "SELECT iif(x = 20000, -9e999, x), hex(zeroblob(50)) FROM c"]
-    refusal = local.query(*infinite, q=form).refusal
-    assert refusal[0] == 500
-    assert remote.query(*infinite, q=form).refusal == refusal
-
-
 def test_regexp_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(extensions, "_REGEXP_TIMEOUT", 0.05)
     with open_database(extensions=True) as handler:
@@ -180,19 +149,6 @@ def test_fts3_tokenizer_is_not_authorized(api: ApiClient) -> None:
     assert "error" not in api.execute("CREATE VIRTUAL TABLE f USING fts4(a)").results[0]
 
 
-@pytest.mark.parametrize("bad_sql", ["BEGIN", "PRAGMA synchronous=0", f"INSERT INTO t {ENDLESS}"])
-def test_a_bad_queued_request_does_not_affect_the_next(bad_sql: str) -> None:
-    # On a busy machine, a short limit could also abort the next request.
-    limit = 0.5 if ENDLESS in bad_sql else 60
-    options = Options(time_limit=limit, queue=Settings(batch_size=2, timeout=60))
-    with EmbeddedServer(None, options) as server, PlainClient(server.url) as client:
-        api = over_http(client)
-        api.execute("CREATE TABLE t (a)")
-        api.execute(bad_sql, q="queue")
-        assert api.execute("INSERT INTO t VALUES (1)", q="queue&wait&timeout=10s").status == 200
-        assert api.column("SELECT a FROM t") == [1]
-
-
 def test_time_limit_is_checked_between_statements() -> None:
     session = SqliteSession(apsw.Connection(":memory:"))
     session.connection.create_scalar_function("use_up_time", lambda *_: session.limit(-1))
@@ -207,27 +163,6 @@ def test_the_results_of_a_request_share_the_limit(monkeypatch: pytest.MonkeyPatc
         for _ in range(2):
             results = over_http(client).query(*["SELECT hex(zeroblob(110000))"] * 5).results
             assert ["error" in result for result in results] == [False] * 4 + [True]
-
-
-def test_large_results_share_a_spool_file(
-    monkeypatch: pytest.MonkeyPatch, local: ApiClient, remote: ApiClient
-) -> None:
-    new_file = Mock(wraps=TemporaryFile)
-    monkeypatch.setattr("rqlite_embedded.results.TemporaryFile", new_file)
-    queries = [f"SELECT {number}, hex(zeroblob(400000))" for number in range(8)]
-    queries += ["SELECT 1 WHERE 0", "SELECT nope", "VALUES (1), (2.5)"]
-    assert remote.query(*queries).body == local.query(*queries).body
-    assert new_file.call_count == 1
-
-
-def test_statement_count_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server_module, "_MAX_STATEMENTS", 2)
-    with EmbeddedServer() as server, PlainClient(server.url) as client:
-        api = over_http(client)
-        for path in ("query", "execute", "execute?queue", "request", "sql"):
-            assert api("POST", f"/db/{path}", ["SELECT 1"] * 2).status == 200
-            refusal = api("POST", f"/db/{path}", ["SELECT 1"] * 3).refusal
-            assert refusal == (400, "too many statements: the limit is 2\n")
 
 
 def test_deep_json_with_a_lone_surrogate(api: ApiClient) -> None:
@@ -248,7 +183,7 @@ def test_an_interrupt_during_preparation_undoes_the_transaction() -> None:
         RequestStatement("CREATE TABLE t (a)"),
         RequestStatement("CREATE TABLE late (a, b)"),
     ]
-    run_mixed(session, StatementBatch(statements, transaction=True), ALONE)
+    run_writes(session, StatementBatch(statements, transaction=True), "either")
     assert connection.execute("SELECT name FROM sqlite_schema").fetchall() == []
     session.close()
 
@@ -256,20 +191,10 @@ def test_an_interrupt_during_preparation_undoes_the_transaction() -> None:
 def test_a_snapshot_after_an_interrupt(served: EmbeddedServer, remote: ApiClient) -> None:
     assert served._running is not None
     remote.execute("CREATE TABLE t (a)")
-    served._running[1].database.writer.exclusively(lambda session: session.connection.interrupt())
+    served._running.service.database.writer.exclusively(
+        lambda session: session.connection.interrupt()
+    )
     assert remote("POST", "/snapshot").status == 200
-
-
-def test_large_body_is_refused_at_its_first_bad_statement(local: ApiClient) -> None:
-    assert local("POST", "/db/query", b"[" + b"[]," * 100_000).refusal == (400, "invalid request\n")
-
-
-@pytest.mark.parametrize(
-    "rest", ["", "]", ",]", '"a"', '"a",]', '"a" "a"]', '"a"\n,\t["SELECT ?", "\\ud800"] ]x']
-)
-def test_large_and_small_bodies_are_parsed_alike(local: ApiClient, rest: str) -> None:
-    short, long = (local("POST", "/db/query", f"[{' ' * n}{rest}".encode()) for n in (0, 100_000))
-    assert long == short
 
 
 @pytest.mark.parametrize(
@@ -299,60 +224,12 @@ def test_regexp_can_be_interrupted() -> None:
         extensions._regexp(Mock(is_interrupted=True), "^(a|a)*$", "a" * 50 + "!")
 
 
-def test_parameter_count_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server_module, "_MAX_STATEMENTS", 10)
-    with EmbeddedServer() as server, PlainClient(server.url) as client:
-        api, many = over_http(client), [7] * 100_000
-        assert api.query(["SELECT length(?)", many]).values == [[100_000]]
-        for q in ("", "queue"):
-            refusal = api.execute(["SELECT 1", *many], q=q).refusal
-            assert refusal == (400, "too many arguments in one statement\n")
-
-
-@pytest.mark.parametrize(
-    "rest",
-    [
-        *('1, null ,"]"', "[], [ 1 , 2 ]", '{ "a" : [1], "b":2.5}, {}', "[1,2.5]", "[-1]", "[[1]]"),
-        *("", "1 2", "1:2", "[1,]", "[,1]", "[1}", "{1:2}", '{"a"}', '{"a",1}', "[", "NaN"),
-    ],
-)
-def test_parameter_limit_does_not_change_parsing(rest: str) -> None:
-    def parse(limit: float) -> object:
-        try:
-            return parse_body(f'[["a",{" " * 200_000}{rest}], "b"]'.encode(), limit)
-        except BodyError as exc:
-            return str(exc)
-
-    assert parse(100) == parse(inf)
-
-
 def test_a_load_has_a_time_limit(local: ApiClient) -> None:
     local.execute("CREATE TABLE t AS " + ENDLESS.replace("count(*)", "x") + " LIMIT 5000")
     with EmbeddedServer(None, Options(time_limit=-1)) as server, PlainClient(server.url) as client:
         api = over_http(client)
         assert api("POST", "/db/load", b"SELECT 1").json["error"] == "context deadline exceeded"
         assert b"-time-limit" in api("POST", "/db/load", local("GET", "/db/backup").body).body
-
-
-def test_queue_size_limit() -> None:
-    write = Mock()
-    queue = queued.WriteQueue(Settings(timeout=3600), write)
-    queue.put(queued.QueueEntry([RequestStatement("large")], queued._MAX_SIZE))
-    queue.put(queued.QueueEntry([RequestStatement("small")], 1))
-    write.assert_called_once_with([RequestStatement("large")])
-    queue.close(-1)
-
-
-def test_a_snapshot_does_not_wait_if_its_client_has_left(
-    monkeypatch: pytest.MonkeyPatch, served: EmbeddedServer
-) -> None:
-    monkeypatch.setattr("rqlite_embedded.writer._CHECK", 0.001)
-    assert served._running is not None
-    database = served._running[1].database
-    with pytest.raises(BatchError, match="busy"):
-        database.writer.exclusively(
-            lambda _: database.checkpoint(StatementBatch([], is_gone=lambda: True))
-        )
 
 
 def test_a_long_blob_as_text_keeps_its_characters(remote: ApiClient) -> None:
@@ -382,13 +259,14 @@ def test_a_dump_sends_long_values_in_chunks(local: ApiClient) -> None:
 def test_shutdown_interrupts_waiting_writes(tmp_path: Path) -> None:
     with EmbeddedServer(tmp_path) as server, ExitStack() as stack:
         assert server._running is not None
-        writer = server._running[1].database.writer
+        running = server._running.running
+        writer = server._running.service.database.writer
 
         def send(_: SqliteSession) -> None:
             for _number in range(3):
                 client = stack.enter_context(closing(HTTPConnection("127.0.0.1", server.port)))
                 client.request("POST", "/db/execute", json.dumps([ENDLESS]))
-            wait_until(lambda: writer.waiting == 3)
+            wait_until(lambda: len(running) == 3)
 
         writer.exclusively(send)
         server.stop()

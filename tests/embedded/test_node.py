@@ -15,12 +15,6 @@ def test_status(remote: ApiClient, served: EmbeddedServer) -> None:
     assert status["build"]["version"] == remote("GET", "/nodes").headers["x-rqlite-version"]
     assert status["cluster"]["api_addr"] == served.url.removeprefix("http://")
     assert status["http"]["auth"] == "disabled"
-    assert status["http"]["queue"]["_default"] == {
-        "batch_size": 128,
-        "max_size": 1024,
-        "sequence_number": 0,
-        "timeout": "50ms",
-    }
     store = status["store"]
     assert store["raft"]["state"] == "Leader"
     assert store["leader"] == {"addr": store["addr"], "node_id": store["node_id"]}
@@ -41,7 +35,6 @@ def test_status(remote: ApiClient, served: EmbeddedServer) -> None:
         ("store.ready.deeper", True),
         ("store.nope", {}),
         ("nope", {}),
-        ("http.queue._default.max_size", 1024),
     ],
 )
 def test_parts_of_the_status(api: ApiClient, key: str, part: object) -> None:

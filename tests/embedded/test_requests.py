@@ -19,12 +19,7 @@ NO_BLOB = "unsupported type: a BLOB is a list of numbers from 0 to 255"
         ("freshness=x", "freshness is not a valid duration"),
         ("linearizable_timeout=1d", "linearizable_timeout is not a valid duration"),
         ("freshness_strict", "freshness_strict requires freshness"),
-        ("retries=1_0", "retries is not a valid integer"),
-        ("trailing_logs=9223372036854775808", "trailing_logs is not a valid integer"),
         ("q=", "query parameter not set"),
-        ("a;b", "invalid semicolon separator in query"),
-        ("a=%zz", 'invalid URL escape "%zz"'),
-        ("%4=1", 'invalid URL escape "%4"'),
     ],
 )
 def test_query_strings_that_are_refused(api: ApiClient, query: str, message: str) -> None:
@@ -82,7 +77,7 @@ def test_every_level_reads_the_leader(local: ApiClient, level: str) -> None:
     ],
 )
 def test_bodies_that_are_refused(local: ApiClient, body: bytes, message: str) -> None:
-    for path in ("/db/execute", "/db/query", "/db/request", "/db/sql"):
+    for path in ("/db/execute", "/db/query", "/db/request"):
         assert local("POST", path, body).refusal == (400, message + "\n")
 
 

@@ -392,15 +392,3 @@ def test_plain_text_is_one_statement(table: ApiClient) -> None:
     assert table("POST", "/db/query", b"SELECT a FROM t", text).values == [[1]]
     refused = table("POST", "/db/request", b"SELECT a FROM t", text)
     assert refused.refusal == (400, "invalid JSON body\n")
-
-
-def test_sql_endpoint_returns_statements_unchanged(local: ApiClient) -> None:
-    sql = "INSERT INTO t SELECT random(), datetime('now')"
-    assert local("POST", "/db/sql", [sql, "SELEC"]).results == [
-        {"original": sql, "rewritten": sql},
-        {"original": "SELEC", "error": 'near "SELEC": syntax error'},
-    ]
-    assert local("GET", "/db/sql?q=SELECT+1").results == [
-        {"original": "SELECT 1", "rewritten": "SELECT 1"}
-    ]
-    assert local("GET", "/db/sql").refusal == (400, "query not specified\n")

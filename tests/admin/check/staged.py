@@ -16,7 +16,7 @@ import pytest
 
 from pyrqlite.admin import Diagnosis, check
 from rqlite_embedded import EmbeddedServer, Options, status
-from rqlite_embedded.exchange import JSON, PendingResponse, ServerRequest, ServerResponse
+from rqlite_embedded.exchange import JSON, ServerRequest, ServerResponse
 from rqlite_embedded.service import Service
 from tests.support.plain_http import send_once
 
@@ -63,7 +63,7 @@ class Stage:
             finally:
                 self._has_ended.set()
 
-    def _intercept(self, service: Service, request: ServerRequest) -> PendingResponse | None:
+    def _intercept(self, service: Service, request: ServerRequest) -> ServerResponse | None:
         node = self.nodes[int(service.node.node_id) - 1]
         leads = self.has_leader and node is self.nodes[0]
         if request.path == "/nodes":
@@ -71,7 +71,7 @@ class Stage:
         if request.path == "/debug/vars":
             return _json({"cmdline": node.arguments})
         if request.path == "/status" and node.is_blocked:
-            return lambda: _json(self._has_ended.wait())
+            return _json(self._has_ended.wait())
         if request.path == "/status":
             store = status.report(service)["store"]
             store["raft"] = {"state": "Leader" if leads else "Follower", "applied_index": 100}

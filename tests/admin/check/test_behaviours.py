@@ -11,7 +11,7 @@ import pytest
 
 from pyrqlite.admin import Diagnosis, check
 from pyrqlite.admin._diagnosis.server_assumptions import BEHAVIOURS
-from rqlite_embedded import execution, statements
+from rqlite_embedded import execution, statements, writer
 from rqlite_embedded.body import RequestStatement
 from rqlite_embedded.results import ExecuteResult
 from rqlite_embedded.session import SqliteSession
@@ -62,7 +62,7 @@ def without_counts(patch: pytest.MonkeyPatch) -> None:
 
 
 def keeps_second_transaction(patch: pytest.MonkeyPatch) -> None:
-    usual = execution._run_list
+    usual = execution.run_writes
 
     def run(session: SqliteSession, call: execution.StatementBatch, *others: Any) -> object:
         if [each.sql for each in call.statements] == ["COMMIT; BEGIN IMMEDIATE"]:
@@ -70,7 +70,7 @@ def keeps_second_transaction(patch: pytest.MonkeyPatch) -> None:
             raise execution.BatchError("transaction has already been committed")
         return usual(session, call, *others)
 
-    patch.setattr(execution, "_run_list", run)
+    patch.setattr(writer, "run_writes", run)
 
 
 FAULTS: list[tuple[str, Fault]] = [

@@ -64,14 +64,15 @@ URL_BYTES = "invalid UTF-8 in a URL becomes U+FFFD during parsing, not when the 
 EXPLAINED_TO_THE_END = (
     "SQLite has counted no changes after the last row of EXPLAIN; a real server takes one"
 )
+LENIENT_URLS = (
+    "the embedded server accepts malformed URLs, and ignores numbers that it does not use"
+)
+NO_QUEUE = "the embedded server has no write queue: it applies a queued write at once"
 GO_TEXT = "the message comes from Go's JSON decoder, or includes its read position"
 
 # "case name #response number" -> reason. `*` is a wildcard.
 REASONS: dict[str, str | SQLiteChange] = {
     "auth/cross-origin/* #*": OTHER_SITES,
-    "http/sql in url * #1": NO_REWRITING,
-    "bodies/* #3": NO_REWRITING,
-    "parameters/binding * #3": NO_REWRITING,
     "rewriting/*": NO_REWRITING,
     "results/alter table/request?* #2": FRESH_SCHEMA,
     "transactions/schema change/*": FRESH_SCHEMA,
@@ -99,8 +100,18 @@ REASONS: dict[str, str | SQLiteChange] = {
     "results/returning and select/* #*": EVERY_STATEMENT,
     "results/EXPLAIN QUERY PLAN DELETE FROM t #0": EXPLAINED_TO_THE_END,
     "http/sql in url q=SELECT%20'%ff' #0": URL_BYTES,
+    "http/path //* #0": LENIENT_URLS,
+    "http/query string timeout=9999999999h #*": LENIENT_URLS,
+    "http/query string retries=* #*": LENIENT_URLS,
+    "http/query string trailing_logs=* #*": LENIENT_URLS,
+    "http/query string a=%* #*": LENIENT_URLS,
+    "http/query string %zz=a #*": LENIENT_URLS,
+    "http/*;* #*": LENIENT_URLS,
+    "nodes/snapshot #3": LENIENT_URLS,
+    "queue/wait time-out #0": NO_QUEUE,
+    "nodes/status key 'http.queue.* #0": NO_QUEUE,
     "nodes/step down * #0": GO_TEXT,
-    "auth/* #21": GO_TEXT,
+    "auth/* #19": GO_TEXT,
     "parameters/literal * #*": GO_TEXT,
     "values/stored anew #*": STORAGE_CLASSES,
 }

@@ -34,9 +34,7 @@ HEADERS = (
 NUMBER = r"-?[0-9]+(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?"
 MASKS = (
     (
-        re.compile(
-            rf'("(?:raft_index|sequence_number|snapshots_reaped|wals_checkpointed)":\s*){NUMBER}'
-        ),
+        re.compile(rf'("(?:raft_index|sequence_number)":\s*){NUMBER}'),
         r"\g<1>0",
     ),
     (re.compile(r'("(?:version|commit)":\s*)"[^"]*"'), r'\g<1>"VERSION"'),

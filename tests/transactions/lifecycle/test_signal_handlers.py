@@ -13,7 +13,7 @@ import pytest
 
 import pyrqlite
 from rqlite_embedded.service import Service
-from rqlite_embedded.writer import Job
+from rqlite_embedded.session import SqliteSession
 
 INSERT = "INSERT INTO reading VALUES (1)"
 COUNT = "SELECT count(*) FROM reading"
@@ -60,7 +60,7 @@ def test_commit_during_a_commit_is_refused(
 
 
 @pytest.mark.parametrize("error", [TimeLimit, TimeoutError, RuntimeError])
-@pytest.mark.parametrize(("owner", "method"), [(Service, "stream"), (Job, "run")])
+@pytest.mark.parametrize(("owner", "method"), [(Service, "stream"), (SqliteSession, "execute")])
 def test_exception_passes_through_the_embedded_server(
     connection: pyrqlite.Connection, error: type[Exception], owner: type, method: str
 ) -> None:

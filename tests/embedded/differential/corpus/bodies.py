@@ -6,7 +6,7 @@ import gzip
 
 from tests.embedded.differential.model import Case, Step, case, execute, get, post, query, setup
 
-TARGETS = ("/db/execute", "/db/query", "/db/request", "/db/sql")
+TARGETS = ("/db/execute", "/db/query", "/db/request")
 
 BODIES: dict[str, str | bytes] = {
     "nothing": "",

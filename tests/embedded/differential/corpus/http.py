@@ -21,7 +21,6 @@ ENDPOINTS = {
     "/db/execute": "",
     "/db/query": "q=SELECT%201",
     "/db/request": "",
-    "/db/sql": "q=SELECT%201",
     "/db/backup": "fmt=sql",
     "/db/load": "",
     "/boot": "",
@@ -31,7 +30,6 @@ ENDPOINTS = {
     "/readyz": "",
     "/status": "key=store.ready",
     "/snapshot": "",
-    "/reap": "",
 }
 FOREIGN = ("/debug/vars",)
 
@@ -57,7 +55,6 @@ PATHS = (
     "/boot/",
     "/leader/",
     "/snapshot/",
-    "/reap/",
     "/licensesX",
     "/debug",
     "/debug/varsX",
@@ -179,10 +176,7 @@ CASES = (
         )
         for text in QUERY_STRINGS
     ),
-    *(
-        case(f"http/sql in url {text}", get(f"/db/query?{text}"), get(f"/db/sql?{text}"))
-        for text in SQL_IN_URLS
-    ),
+    *(case(f"http/sql in url {text}", get(f"/db/query?{text}")) for text in SQL_IN_URLS),
     case(
         "http/options come before everything",
         *(
@@ -200,7 +194,6 @@ CASES = (
         execute(flags="pretty"),
         query(flags="pretty"),
         get("/db/query?pretty&q="),
-        get("/db/sql?pretty&q=SELECT%201"),
         get("/nodes?pretty"),
         get("/nodes?pretty&ver=2"),
         get("/leader?pretty"),
@@ -217,7 +210,6 @@ CASES = (
         query("SELECT * FROM t", flags="timings&associative"),
         execute("SELECT * FROM t", flags="timings&associative"),
         get("/db/query?timings&q="),
-        get("/db/sql?timings&q=SELECT%201"),
         execute("PRAGMA journal_mode=DELETE", flags="timings"),
         execute("COMMIT", flags="timings&transaction"),
         post("/db/load?timings", "INSERT INTO t VALUES (1, 2)"),

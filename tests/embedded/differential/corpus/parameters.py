@@ -121,7 +121,7 @@ def binding_case(name: str, statement: str, parameters: str) -> Case:
     text = body(statement, parameters)
     return case(
         f"parameters/binding {name}",
-        *(post(f"/db/{where}", text) for where in ("query", "request", "execute", "sql")),
+        *(post(f"/db/{where}", text) for where in ("query", "request", "execute")),
         post("/db/query?level=strong&associative", text),
     )
 

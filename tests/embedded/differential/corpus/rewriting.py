@@ -1,4 +1,4 @@
-"""Cases for rewriting time and random functions, and for the /db/sql endpoint."""
+"""Cases for rewriting time and random functions."""
 
 from __future__ import annotations
 
@@ -6,36 +6,13 @@ from tests.embedded.differential.model import (
     Case,
     case,
     execute,
-    get,
     query,
     request,
     setup,
-    statements,
 )
 
 TABLE = ("CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)", "INSERT INTO t (a) VALUES (1), (2), (3)")
 
-# Each statement is sent to /db/sql and also executed as a write.
-TEXTS = (
-    "SELECT 1",
-    "select a,b from t where a=1",
-    "INSERT INTO t(a) VALUES(1)",
-    "INSERT INTO t(a) VALUES(1) RETURNING id",
-    "UPDATE t SET a = 5 WHERE id = 1",
-    "CREATE TABLE u (a TEXT DEFAULT 'x')",
-    "SELECT date('2024-01-02')",
-    "INSERT INTO t (a) VALUES (date('2024-01-02', '+1 day'))",
-    "INSERT INTO t (a) VALUES (strftime('%Y', '2024-01-02'))",
-    "SELEC",
-    "",
-    " ",
-    "-- nothing",
-    "SELECT 1; SELECT 2",
-    "SELECT 'it''s', \"x\", x'00ff', 1.5e3, NULL, -1",
-    "PRAGMA user_version",
-    "VACUUM",
-    "EXPLAIN SELECT 1",
-)
 
 # Name -> (write, query whose result does not depend on the time).
 EFFECTS = {
@@ -96,25 +73,6 @@ EFFECTS = {
 FLAG_SETS = ("", "norwrandom&norwtime", "noparse", "transaction")
 
 CASES: tuple[Case, ...] = (
-    *(
-        case(
-            f"rewriting/shown {text!r}",
-            setup(*TABLE),
-            statements("sql", "", [text]),
-            statements("sql", "norwrandom&norwtime&pretty", [text, "SELECT 1"]),
-        )
-        for text in TEXTS
-    ),
-    case(
-        "rewriting/endpoint",
-        get("/db/sql"),
-        get("/db/sql?q="),
-        get("/db/sql?q=SELECT%201&pretty"),
-        get("/db/sql?q=SELECT%20random()&norwrandom"),
-        get("/db/sql?q=SELECT%20date('now')&norwtime"),
-        statements("sql", "", []),
-        statements("sql", "", ["SELECT 1", ["SELECT ?", 1]]),
-    ),
     *(
         case(
             f"rewriting/{name}/{flags}",
