@@ -42,7 +42,9 @@ class CredentialStore:
 
     def allow(self, authorization: str, *permissions: str) -> bool:
         """Return whether the Authorization header grants all of `permissions`."""
-        missing = [p for p in permissions if not {p, _ALL} & self._public]
+        missing = [
+            permission for permission in permissions if not {permission, _ALL} & self._public
+        ]
         if not missing:
             return True
         name, password = _decode(authorization)
@@ -51,8 +53,8 @@ class CredentialStore:
             return False
         if not hmac.compare_digest(expected.encode(), password.encode()):
             return False
-        own = self._permissions[name]
-        return _ALL in own or own.issuperset(missing)
+        granted = self._permissions[name]
+        return _ALL in granted or granted.issuperset(missing)
 
 
 def _text(entry: dict[str, object], name: str) -> str:

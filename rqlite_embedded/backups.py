@@ -48,7 +48,7 @@ def make(database: EmbeddedDatabase, form: str, *, vacuum: bool, tables: list[st
     """
     with database.reader() as session:
         if form == "sql":
-            yield from _gathered(dump(session, tables))
+            yield from _encode_in_chunks(dump(session, tables))
             return
         with tempfile.TemporaryDirectory(prefix="rqlite-") as folder:
             path = os.path.join(folder, "copy.sqlite")
@@ -61,7 +61,7 @@ def make(database: EmbeddedDatabase, form: str, *, vacuum: bool, tables: list[st
                 yield from iter(lambda: file.read(_CHUNK_SIZE), b"")
 
 
-def _gathered(lines: Iterable[str]) -> Iterator[bytes]:
+def _encode_in_chunks(lines: Iterable[str]) -> Iterator[bytes]:
     """Encode lines as UTF-8 and group them into chunks of about `_CHUNK_SIZE` bytes."""
     chunk = bytearray()
     for line in lines:
@@ -88,7 +88,7 @@ def replace(database: EmbeddedDatabase, data: Iterable[bytes], time_limit: float
                     # An FTS4 index may legitimately lag behind its external content table.
                     if not str(problem).startswith(("ok", "malformed inverted index for FTS4")):
                         raise InvalidDatabase(f"invalid SQLite data: {problem}")
-                database.writer.exclusively(lambda session: _copy(source, session))
+                database.writer.exclusively(lambda session: _copy_in(source, session))
         except apsw.InterruptError:
             raise InvalidDatabase(
                 "the file's integrity check timed out: increase -time-limit"
@@ -153,12 +153,16 @@ def _literals(connection: apsw.Connection, table: str) -> Iterator[Any]:
     not printable ASCII.
     """
     columns = [_quote(str(row[1])) for row in connection.execute(f"PRAGMA table_info({table})")]
-    done = 0
+    rows_read = 0
     for form in ("quote({0})", _HEX_TEXT):
-        values = ",".join(f"iif(typeof({c})='blob', {c}, {form.format(c)})" for c in columns)
+        values = ",".join(
+            f"iif(typeof({column})='blob', {column}, {form.format(column)})" for column in columns
+        )
         with suppress(UnicodeDecodeError):
-            for row in connection.execute(f"SELECT {values} FROM {table} LIMIT -1 OFFSET {done}"):
-                done += 1
+            for row in connection.execute(
+                f"SELECT {values} FROM {table} LIMIT -1 OFFSET {rows_read}"
+            ):
+                rows_read += 1
                 yield row
             return
 
@@ -189,7 +193,7 @@ def _set_mode(file: BinaryIO, mode: bytes) -> None:
     file.seek(0)
 
 
-def _copy(source: apsw.Connection, session: SqliteSession) -> None:
+def _copy_in(source: apsw.Connection, session: SqliteSession) -> None:
     target = session.connection
     size = target.pragma("page_size")
     if source.pragma("page_size") != size:

@@ -85,7 +85,8 @@ class StatementBudget:
             # APSW cannot clear its cache. The cache is a ring buffer, so overwrite every entry.
             for _ in range(MAX_STATEMENTS):
                 self._connection.execute("SELECT 1 WHERE 0")
-            used, self._fixed_bytes = 0, self._measure()
+            used = 0
+            self._fixed_bytes = self._measure()
         _compiled_bytes[id(self)] = used
         # Stop caching statements if very little of the budget is left, because every request would
         # then trigger an eviction.

@@ -24,12 +24,10 @@ class Libraries:
 
     def __init__(self, paths: str) -> None:
         # Use absolute paths, because the working directory may change before a connection opens.
-        found = [
-            file for path in paths.split(",") if path for file in self._files(Path(path).absolute())
-        ]
-        self._libraries = sorted(
-            found, key=lambda file: file.name
-        )  # later libraries override functions from earlier libraries
+        locations = [Path(path).absolute() for path in paths.split(",") if path]
+        files = [file for location in locations for file in self._files(location)]
+        # Later libraries override functions from earlier libraries.
+        self._libraries = sorted(files, key=lambda file: file.name)
 
     def _files(self, path: Path) -> list[Path]:
         if path.name.endswith((".zip", ".tar.gz")):

@@ -56,7 +56,9 @@ def convert_rows(rows: list[Row], types: list[str]) -> list[Row]:
     dates = [i for i, declared in enumerate(types) if declared in _CONVERTED]
     head = _convert_row(rows[0], types, dates)
     if "" in types:
-        types[:] = [t or _INFERRED.get(type(v), "") for t, v in zip(types, head, strict=True)]
+        types[:] = [
+            name or _INFERRED.get(type(value), "") for name, value in zip(types, head, strict=True)
+        ]
     if len(rows) == 1:
         return [head]
     if not dates and bytes not in {kind for row in rows for kind in map(type, row)}:

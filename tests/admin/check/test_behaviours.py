@@ -24,14 +24,14 @@ NAMES = [behaviour.name for behaviour in BEHAVIOURS]
 
 def with_calls(change: Callable[[execution.StatementBatch], object]) -> Fault:
     def install(patch: pytest.MonkeyPatch) -> None:
-        usual = statements._call
+        usual = statements._build_batch
 
         def changed(*arguments: Any) -> execution.StatementBatch:
             call = usual(*arguments)
             change(call)
             return call
 
-        patch.setattr(statements, "_call", changed)
+        patch.setattr(statements, "_build_batch", changed)
 
     return install
 
