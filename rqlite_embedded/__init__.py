@@ -10,10 +10,10 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from .database import DatabaseInUse
-    from .libraries import ExtensionError
-    from .local import Handler, open_database
-    from .server import TLS, EmbeddedServer, Options
+    from rqlite_embedded._store.database import DatabaseInUse
+    from rqlite_embedded._store.libraries import ExtensionError
+    from rqlite_embedded.local import Handler, open_database
+    from rqlite_embedded.server import TLS, EmbeddedServer, Options
 
 __all__ = [
     "TLS",
@@ -26,9 +26,9 @@ __all__ = [
 ]
 
 _MODULES = {
-    "DatabaseInUse": "database",
+    "DatabaseInUse": "_store.database",
     "EmbeddedServer": "server",
-    "ExtensionError": "libraries",
+    "ExtensionError": "_store.libraries",
     "Handler": "local",
     "Options": "server",
     "TLS": "server",

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from .server import EmbeddedServer
+    from rqlite_embedded.server import EmbeddedServer
 
 
 @pytest.fixture
@@ -25,7 +25,7 @@ def rqlite_server_session() -> Iterator[EmbeddedServer]:
 
 def _serve() -> Iterator[EmbeddedServer]:
     # Import lazily, because pytest loads this plugin even when no test uses its fixtures.
-    from .server import EmbeddedServer
+    from rqlite_embedded.server import EmbeddedServer
 
     with EmbeddedServer() as server:
         yield server

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from rqlite_embedded import EmbeddedServer, Options
-from rqlite_embedded.auth import CredentialsError, CredentialStore
+from rqlite_embedded._api.auth import CredentialsError, CredentialStore
 from tests.embedded.api_client import ApiClient, over_http
 from tests.support.plain_http import PlainClient
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from rqlite_embedded.writer import OPEN_TRANSACTION
+from rqlite_embedded._store.writer import OPEN_TRANSACTION
 from tests.embedded.api_client import ApiClient
 
 SCHEMA = (

@@ -10,8 +10,8 @@ import apsw
 import pytest
 
 from rqlite_embedded import open_database
-from rqlite_embedded.body import RequestStatement
-from rqlite_embedded.session import PrepareError, SqliteSession
+from rqlite_embedded._store.session import PrepareError, SqliteSession
+from rqlite_embedded._wire.body import RequestStatement
 from tests.embedded.api_client import ApiClient, in_process
 
 TABLE = "CREATE TABLE pet (id INTEGER PRIMARY KEY, name TEXT)"
@@ -20,7 +20,7 @@ QUERIES = ["SELECT * FROM pet", "SELECT * FROM pet WHERE 0", "UPDATE pet SET id 
 
 
 def test_a_recurring_statement_is_compiled_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("rqlite_embedded.caches._compiled_bytes", {})
+    monkeypatch.setattr("rqlite_embedded._store.caches._compiled_bytes", {})
     with closing(SqliteSession(apsw.Connection(":memory:"))) as session:
         for _ in range(10):
             session.query(RequestStatement("SELECT 1"))

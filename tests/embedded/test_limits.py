@@ -14,11 +14,12 @@ from unittest.mock import Mock
 import apsw
 import pytest
 
-from rqlite_embedded import EmbeddedServer, Options, extensions, open_database
+from rqlite_embedded import EmbeddedServer, Options, open_database
 from rqlite_embedded import server as server_module
-from rqlite_embedded.body import RequestStatement
-from rqlite_embedded.execution import StatementBatch, run_writes
-from rqlite_embedded.session import SqliteSession, TimedOut
+from rqlite_embedded._store import extensions
+from rqlite_embedded._store.execution import StatementBatch, run_writes
+from rqlite_embedded._store.session import SqliteSession, TimedOut
+from rqlite_embedded._wire.body import RequestStatement
 from tests.embedded.api_client import ApiClient, in_process, over_http
 from tests.embedded.processes import wait_until
 from tests.support.plain_http import PlainClient

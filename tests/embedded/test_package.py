@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import graphlib
 import os
 import subprocess
 import sys
@@ -11,12 +12,13 @@ from pathlib import Path
 import pytest
 
 import rqlite_embedded
+from tests.support.layers import imports_of
 
 PACKAGE = Path(rqlite_embedded.__file__).parent
-ALLOWED = {*sys.stdlib_module_names, "apsw", "filelock", "httptools", "regex"}
+ALLOWED = {*sys.stdlib_module_names, "apsw", "filelock", "regex", "rqlite_embedded"}
 
 
-@pytest.mark.parametrize("path", sorted(PACKAGE.glob("*.py")), ids=lambda path: path.name)
+@pytest.mark.parametrize("path", sorted(PACKAGE.rglob("*.py")), ids=lambda path: path.name)
 def test_imports(path: Path) -> None:
     allowed = ALLOWED | ({"pytest"} if path.name == "pytest_plugin.py" else set())
     for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
@@ -24,6 +26,16 @@ def test_imports(path: Path) -> None:
             assert {alias.name.partition(".")[0] for alias in node.names} <= allowed
         elif isinstance(node, ast.ImportFrom) and node.level == 0:
             assert (node.module or "").partition(".")[0] in allowed
+
+
+def test_imports_go_in_one_direction() -> None:
+    folders = ["_wire", "_store", "_api", ""]  # lowest first
+    graph = graphlib.TopologicalSorter[str]()
+    for source, target, _ in imports_of(PACKAGE):
+        upper, lower = (folders.index(name.rpartition("/")[0]) for name in (source, target))
+        assert upper >= lower, f"{source} imports {target}"
+        graph.add(source, target)
+    assert "_store/writer" in list(graph.static_order())  # raises an error that names any cycle
 
 
 def test_the_fixtures(tmp_path: Path) -> None:

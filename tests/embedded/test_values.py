@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from rqlite_embedded.durations import format_duration, parse_duration
+from rqlite_embedded._wire.durations import format_duration, parse_duration
 from tests.embedded.api_client import ApiClient
 
 

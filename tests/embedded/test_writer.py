@@ -10,13 +10,13 @@ from unittest.mock import Mock
 
 import pytest
 
-from rqlite_embedded.body import RequestStatement
-from rqlite_embedded.database import EmbeddedDatabase
-from rqlite_embedded.execution import BatchError, StatementBatch
+from rqlite_embedded._api.service import Service
+from rqlite_embedded._api.status import NodeIdentity
+from rqlite_embedded._store.database import EmbeddedDatabase
+from rqlite_embedded._store.execution import BatchError, StatementBatch
+from rqlite_embedded._store.writer import BUSY, OPEN_TRANSACTION
+from rqlite_embedded._wire.body import RequestStatement
 from rqlite_embedded.local import Handler
-from rqlite_embedded.service import Service
-from rqlite_embedded.status import NodeIdentity
-from rqlite_embedded.writer import BUSY, OPEN_TRANSACTION
 from tests.embedded.api_client import ApiClient, in_process
 
 INSERT = "INSERT INTO t VALUES (?)"
@@ -82,7 +82,7 @@ def test_writer_is_usable_after_an_interrupt(client: ApiClient, database: Embedd
 def test_waiting_write_is_dropped_if_its_client_has_left(
     client: ApiClient, database: EmbeddedDatabase, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("rqlite_embedded.writer._LONG_WAIT", -1)
+    monkeypatch.setattr("rqlite_embedded._store.writer._LONG_WAIT", -1)
     batch = StatementBatch([RequestStatement(INSERT, (1,))], is_gone=lambda: True)
     with pytest.raises(BatchError, match=BUSY):
         database.writer.write(batch, "execute")

@@ -15,9 +15,10 @@ from typing import Any
 import pytest
 
 from pyrqlite.admin import Diagnosis, check
-from rqlite_embedded import EmbeddedServer, Options, status
-from rqlite_embedded.exchange import JSON, ServerRequest, ServerResponse
-from rqlite_embedded.service import Service
+from rqlite_embedded import EmbeddedServer, Options
+from rqlite_embedded._api import status
+from rqlite_embedded._api.service import Service
+from rqlite_embedded._wire.exchange import JSON, ServerRequest, ServerResponse
 from tests.support.plain_http import send_once
 
 

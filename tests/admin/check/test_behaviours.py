@@ -11,10 +11,11 @@ import pytest
 
 from pyrqlite.admin import Diagnosis, check
 from pyrqlite.admin._diagnosis.server_assumptions import BEHAVIOURS
-from rqlite_embedded import execution, statements, writer
-from rqlite_embedded.body import RequestStatement
-from rqlite_embedded.results import ExecuteResult
-from rqlite_embedded.session import SqliteSession
+from rqlite_embedded._api import statements
+from rqlite_embedded._store import execution, writer
+from rqlite_embedded._store.session import SqliteSession
+from rqlite_embedded._wire.body import RequestStatement
+from rqlite_embedded._wire.results import ExecuteResult
 from tests.admin.check.staged import Stage, kinds, post
 from tests.support.servers import NodeFactory
 

@@ -12,8 +12,8 @@ from unittest.mock import Mock
 import pytest
 
 import pyrqlite
-from rqlite_embedded.service import Service
-from rqlite_embedded.session import SqliteSession
+from rqlite_embedded._api.service import Service
+from rqlite_embedded._store.session import SqliteSession
 
 INSERT = "INSERT INTO reading VALUES (1)"
 COUNT = "SELECT count(*) FROM reading"

@@ -16,12 +16,12 @@ from typing import Literal
 import apsw
 from filelock import lock_descriptor
 
-from .caches import MAX_STATEMENTS, PLANS
-from .functions import hide_functions
-from .libraries import Libraries, remove_folder
-from .plans import is_explain
-from .session import PrepareError, SqliteSession
-from .writer import Writer
+from rqlite_embedded._store.caches import MAX_STATEMENTS, PLANS
+from rqlite_embedded._store.functions import hide_functions
+from rqlite_embedded._store.libraries import Libraries, remove_folder
+from rqlite_embedded._store.plans import is_explain
+from rqlite_embedded._store.session import PrepareError, SqliteSession
+from rqlite_embedded._store.writer import Writer
 
 Fsync = Literal["full", "normal", "off"]
 FSYNC_MODES: tuple[Fsync, ...] = ("full", "normal", "off")
@@ -314,7 +314,9 @@ def _configure(connection: apsw.Connection, fk: bool, extensions: bool) -> None:
     connection.execute(f"PRAGMA foreign_keys={'ON' if fk else 'OFF'}")
     _load_schema(connection)
     if extensions:
-        from .extensions import add_functions  # slow to import and rarely needed
+        from rqlite_embedded._store.extensions import (
+            add_functions,  # slow to import and rarely needed
+        )
 
         add_functions(connection)
     else:

@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 import apsw
 
-from .body import RequestStatement
-from .values import Value
+from rqlite_embedded._wire.body import RequestStatement
+from rqlite_embedded._wire.values import Value
 
 _BLANKS = " \t\n\v\f\r\x85\xa0"
 _KEYWORD = re.compile(r"(?:\s|;|--[^\n]*(?:\n|$)|/\*.*?(?:\*/|$))*([A-Za-z]*)", re.DOTALL)

@@ -13,10 +13,10 @@ from typing import Any
 
 import apsw
 
-from .auth import CredentialStore
-from .database import EmbeddedDatabase
-from .durations import format_duration
-from .session import SqliteSession
+from rqlite_embedded._api.auth import CredentialStore
+from rqlite_embedded._store.database import EmbeddedDatabase
+from rqlite_embedded._store.session import SqliteSession
+from rqlite_embedded._wire.durations import format_duration
 
 API_VERSION = "v10.2.7"
 _PRAGMAS = ("busy_timeout", "foreign_keys", "journal_mode", "synchronous", "wal_autocheckpoint")

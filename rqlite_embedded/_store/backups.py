@@ -12,9 +12,9 @@ from typing import Any, BinaryIO
 
 import apsw
 
-from .database import EmbeddedDatabase
-from .results import Chunks
-from .session import SqliteSession
+from rqlite_embedded._store.database import EmbeddedDatabase
+from rqlite_embedded._store.session import SqliteSession
+from rqlite_embedded._wire.results import Chunks
 
 HEADER_SIZE = 32
 _MAGIC = b"SQLite format"

@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from typing import BinaryIO
 from urllib.parse import unquote
 
-from . import admin, statements
-from .body import BodyError
-from .exchange import JSON, ServerRequest, ServerResponse, error
-from .params import ParameterError, parse_params
-from .results import Chunks
-from .status import ServiceState
+from rqlite_embedded._api import admin, statements
+from rqlite_embedded._api.status import ServiceState
+from rqlite_embedded._wire.body import BodyError
+from rqlite_embedded._wire.exchange import JSON, ServerRequest, ServerResponse, error
+from rqlite_embedded._wire.params import ParameterError, parse_params
+from rqlite_embedded._wire.results import Chunks
 
 
 class Service(ServiceState):

@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import lru_cache
 from urllib.parse import parse_qsl
 
-from .durations import parse_duration
-from .results import ResultFormat
+from rqlite_embedded._wire.durations import parse_duration
+from rqlite_embedded._wire.results import ResultFormat
 
 _DURATIONS = ("timeout", "freshness", "db_timeout", "linearizable_timeout")
 _LEVELS = frozenset(("none", "weak", "linearizable", "strong", "auto"))

@@ -8,10 +8,16 @@ from math import inf
 from time import perf_counter
 from typing import Literal
 
-from .body import RequestStatement
-from .plans import is_disallowed
-from .results import ErrorResult, QueryResult, Result
-from .session import PrepareError, ReadOnlyError, SqliteSession, StatementError, TimedOut
+from rqlite_embedded._store.plans import is_disallowed
+from rqlite_embedded._store.session import (
+    PrepareError,
+    ReadOnlyError,
+    SqliteSession,
+    StatementError,
+    TimedOut,
+)
+from rqlite_embedded._wire.body import RequestStatement
+from rqlite_embedded._wire.results import ErrorResult, QueryResult, Result
 
 _NOT_A_QUERY = "attempt to change database via query operation"
 

@@ -7,14 +7,14 @@ from functools import partial
 from time import perf_counter
 from typing import Any
 
-from . import backups
-from . import status as state
-from .body import RequestStatement
-from .exchange import JSON, TEXT, ServerRequest, ServerResponse, error
-from .execution import StatementBatch
-from .results import encode_response, finish
-from .statements import NOT_UTF8, ResponseBuilder, submit
-from .status import ServiceState
+from rqlite_embedded._api import status as state
+from rqlite_embedded._api.statements import NOT_UTF8, ResponseBuilder, submit
+from rqlite_embedded._api.status import ServiceState
+from rqlite_embedded._store import backups
+from rqlite_embedded._store.execution import StatementBatch
+from rqlite_embedded._wire.body import RequestStatement
+from rqlite_embedded._wire.exchange import JSON, TEXT, ServerRequest, ServerResponse, error
+from rqlite_embedded._wire.results import encode_response, finish
 
 _MAX_TEXT = 1 << 28
 _encode = partial(json.dumps, ensure_ascii=False, separators=(",", ":"))

@@ -12,7 +12,7 @@ from collections.abc import Hashable, Sequence
 
 import apsw
 
-from .plans import StatementInfo
+from rqlite_embedded._store.plans import StatementInfo
 
 MAX_STATEMENTS = 64  # per connection
 _MAX_SQL_LENGTH = 8192  # characters; longer strings are rarely sent twice

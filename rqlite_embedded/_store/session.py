@@ -15,13 +15,13 @@ from typing import Any
 
 import apsw
 
-from .authorizer import ALWAYS_ALLOWED, UNSAFE_FUNCTION, is_allowed
-from .body import RequestStatement
-from .caches import PLANS, StatementBudget
-from .functions import error_text
-from .plans import StatementInfo, bind, describe, wrap_as_blobs
-from .results import ExecuteResult, QueryResult, Result
-from .values import Row, Value, ValueConversionError, convert_rows
+from rqlite_embedded._store.authorizer import ALWAYS_ALLOWED, UNSAFE_FUNCTION, is_allowed
+from rqlite_embedded._store.caches import PLANS, StatementBudget
+from rqlite_embedded._store.functions import error_text
+from rqlite_embedded._store.plans import StatementInfo, bind, describe, wrap_as_blobs
+from rqlite_embedded._wire.body import RequestStatement
+from rqlite_embedded._wire.results import ExecuteResult, QueryResult, Result
+from rqlite_embedded._wire.values import Row, Value, ValueConversionError, convert_rows
 
 _STEPS_PER_CHECK = 2_000  # VM steps between timeout checks; a step takes about 20 ns
 _KEEPS_SCHEMA = frozenset(

@@ -8,8 +8,8 @@ from contextlib import suppress
 from math import isfinite
 from typing import Any, NamedTuple, NoReturn
 
-from .params import quote
-from .values import Value, replace_invalid_utf8
+from rqlite_embedded._wire.params import quote
+from rqlite_embedded._wire.values import Value, replace_invalid_utf8
 
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _BYTES = frozenset(range(256))

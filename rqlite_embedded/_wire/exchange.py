@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import BinaryIO
 
-from .params import Params
-from .results import Chunks
+from rqlite_embedded._wire.params import Params
+from rqlite_embedded._wire.results import Chunks
 
 JSON = "application/json; charset=utf-8"
 TEXT = "text/plain; charset=utf-8"

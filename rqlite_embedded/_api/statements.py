@@ -5,12 +5,18 @@ from __future__ import annotations
 from contextlib import suppress
 from time import perf_counter, time_ns
 
-from .body import BodyError, NoStatements, RequestStatement, parse_body
-from .exchange import JSON, TEXT, ServerRequest, ServerResponse, error
-from .execution import BatchError, Mode, StatementBatch, run_queries
-from .results import Result, ResultFormat, encode_response, encode_results, finish
-from .status import ServiceState
-from .values import replace_invalid_utf8
+from rqlite_embedded._api.status import ServiceState
+from rqlite_embedded._store.execution import BatchError, Mode, StatementBatch, run_queries
+from rqlite_embedded._wire.body import BodyError, NoStatements, RequestStatement, parse_body
+from rqlite_embedded._wire.exchange import JSON, TEXT, ServerRequest, ServerResponse, error
+from rqlite_embedded._wire.results import (
+    Result,
+    ResultFormat,
+    encode_response,
+    encode_results,
+    finish,
+)
+from rqlite_embedded._wire.values import replace_invalid_utf8
 
 _NOT_JSON = "json: error calling MarshalJSON for type *http.DBResults"
 NOT_UTF8 = "string field contains invalid UTF-8"

@@ -9,7 +9,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from .values import Row, format_float
+from rqlite_embedded._wire.values import Row, format_float
 
 Chunks = Generator[bytes, None, None]  # a streamed body; either exhaust it or close it
 

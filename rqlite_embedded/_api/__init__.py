@@ -1,0 +1,1 @@
+"""The endpoints of rqlite's API, with routing and authentication."""

@@ -1,0 +1,1 @@
+"""The SQLite database, and how statements run on it."""

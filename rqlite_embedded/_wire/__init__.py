@@ -1,0 +1,1 @@
+"""The formats of rqlite's requests and responses."""
