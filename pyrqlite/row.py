@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import namedtuple
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, SupportsIndex
 
 from pyrqlite._runtime.cache import sized_cache
@@ -104,15 +105,8 @@ class Row(tuple[Any, ...]):
         return f"<Row {', '.join(f'{name}={value!r}' for name, value in pairs)}>"
 
 
-class _ColumnNames:
-    """A stand-in for the cursor when a `Row` is unpickled."""
-
-    def __init__(self, names: tuple[str, ...]) -> None:
-        self.column_names = names
-
-
 def _restored(kind: type[Row], names: tuple[str, ...], values: tuple[Any, ...]) -> Row:
-    return kind(_ColumnNames(names), values)
+    return kind(SimpleNamespace(column_names=names), values)
 
 
 def dict_row(cursor: HasNames, values: tuple[Any, ...], /) -> dict[str, Any]:
