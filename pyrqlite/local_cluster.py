@@ -40,13 +40,13 @@ def find_rqlited() -> Path | None:
     Raises:
         InterfaceError: `RQLITED_PATH` does not point to an executable.
     """
-    named = os.environ.get("RQLITED_PATH")
-    found = shutil.which(named or "rqlited")
-    if named and found is None:
+    configured = os.environ.get("RQLITED_PATH")
+    path = shutil.which(configured or "rqlited")
+    if configured and path is None:
         raise InterfaceError(
-            f"RQLITED_PATH={named!r} is not an executable file: set it to the path of rqlited"
+            f"RQLITED_PATH={configured!r} is not an executable file: set it to the path of rqlited"
         )
-    return Path(found).resolve() if found else None
+    return Path(path).resolve() if path else None
 
 
 def how_to_install() -> str:
@@ -213,15 +213,15 @@ class LocalCluster:
         new cluster, save the flags so that later starts can be checked.
         """
         names = {f"-{flag.lstrip('-').partition('=')[0]}" for flag in self._flags}
-        given = " and ".join(name for name in ("-fk", "-extensions-path") if name in names)
+        flags = " and ".join(name for name in ("-fk", "-extensions-path") if name in names)
         file = self._directory / "flags"
         if is_new or not file.exists():
             self._directory.mkdir(parents=True, exist_ok=True)
-            file.write_text(given)
-        elif (had := file.read_text()) != given:
+            file.write_text(flags)
+        elif (stored_flags := file.read_text()) != flags:
             raise OperationalError(
                 f"the data in {self._directory} was written with "
-                f"{had or 'neither -fk nor -extensions-path'}. Start with the same flags, because "
+                f"{stored_flags or 'neither -fk nor -extensions-path'}. Start with the same flags, because "
                 "changing them can lose data. To change flags safely, run `pyrqlite export`, "
                 "then `pyrqlite load` into a cluster in a new directory"
             )
@@ -238,9 +238,9 @@ class LocalCluster:
         """Return information about each node, or an empty list if the cluster is unavailable."""
         with (
             contextlib.suppress(Error),
-            contextlib.closing(connect(self.url, timeout=2.0)) as asked,
+            contextlib.closing(connect(self.url, timeout=2.0)) as connection,
         ):
-            return asked.admin.nodes(wait=1.0)
+            return connection.admin.nodes(wait=1.0)
         return []
 
     @property
@@ -278,8 +278,11 @@ def _is_ready(node: LocalNode) -> bool:
     with socket.socket() as probe:  # the driver would log a warning until the node listens
         if probe.connect_ex(("127.0.0.1", int(node.url.rpartition(":")[2]))):
             return False
-    with contextlib.suppress(Error), contextlib.closing(connect(node.url, timeout=2.0)) as asked:
-        return bool(asked.admin.ready(sync=True, node=node.url, wait=1.0))
+    with (
+        contextlib.suppress(Error),
+        contextlib.closing(connect(node.url, timeout=2.0)) as connection,
+    ):
+        return bool(connection.admin.ready(sync=True, node=node.url, wait=1.0))
     return False
 
 

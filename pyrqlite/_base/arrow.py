@@ -27,7 +27,7 @@ def arrow_stream(columns: Sequence[tuple[str, str | None]], rows: Sequence[tuple
     names = [name for name, _ in columns]
     values = [*zip(*rows, strict=True)] if rows else [()] * len(columns)
     arrays = [
-        _typed(name, declared, column)
+        _infer_type(name, declared, column)
         for (name, declared), column in zip(columns, values, strict=True)
     ]
     try:
@@ -66,7 +66,7 @@ class ColumnTypes:
     def schema(self) -> Any:
         """Return the pyarrow schema for the rows seen so far."""
         return _pyarrow().schema(
-            (name, _typed(name, declared, [*sample.values()])[0])
+            (name, _infer_type(name, declared, [*sample.values()])[0])
             for (name, declared), sample in zip(self._columns, self._samples, strict=True)
         )
 
@@ -79,7 +79,7 @@ def record_batch(schema: Any, rows: Sequence[tuple[Any, ...]]) -> Any:
     for field, column in zip(schema, zip(*rows, strict=True), strict=True):
         # Prepend a sample value of the schema's type, so that type inference also takes the earlier
         # batches into account. The sample is removed again below.
-        kind, values = _typed(field.name, None, (examples.get(field.type), *column))
+        kind, values = _infer_type(field.name, None, (examples.get(field.type), *column))
         if field.type != kind:
             raise DataError(
                 f"the column {field.name!r} contains floating-point numbers, but earlier batches "
@@ -102,16 +102,20 @@ def _pyarrow() -> Any:
     return pa
 
 
-def _typed(name: str, declared: str | None, values: Sequence[Any]) -> tuple[str, Sequence[Any]]:
+def _infer_type(
+    name: str, declared: str | None, values: Sequence[Any]
+) -> tuple[str, Sequence[Any]]:
     """Infer a column's Arrow type, and return it with the values converted to that type."""
-    found = {*map(type, values)} - {type(None)}
-    if not found:
+    value_types = {*map(type, values)} - {type(None)}
+    if not value_types:
         return _EMPTY_TYPES.get(affinity_of(declared), "null") if declared else "null", values
-    if found == {int, float} and all(value is None or float(value) == value for value in values):
+    if value_types == {int, float} and all(
+        value is None or float(value) == value for value in values
+    ):
         return "float64", [None if value is None else float(value) for value in values]
-    kind = _TYPES.get(next(iter(found))) if len(found) == 1 else None
+    kind = _TYPES.get(next(iter(value_types))) if len(value_types) == 1 else None
     if kind is None:
-        types = " and ".join(sorted(each.__name__ for each in found))
+        types = " and ".join(sorted(value_type.__name__ for value_type in value_types))
         raise DataError(
             f"the column {name!r} has values of type {types}, which cannot be converted to an "
             "Arrow column: cast the column in the query, for example with CAST(... AS TEXT)"

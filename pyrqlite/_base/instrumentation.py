@@ -66,17 +66,17 @@ def _requests(
     if isinstance(io_operation, Send):
         results = [(io_operation, outcome, seconds)]
     elif isinstance(io_operation, SendAll):
-        found: dict[object, SendResult] = (
+        by_node: dict[object, SendResult] = (
             {result.node: result for result in outcome} if isinstance(outcome, list) else {}
         )
         for send in io_operation.sends:
-            result = found.get(send.node)
+            result = by_node.get(send.node)
             results.append((send, result and result.outcome, result.seconds if result else seconds))
     now = time.time()
-    for send, result, taken in results:
+    for send, result, elapsed in results:
         request = send.request
         size = request.upload.size if request.upload else len(request.body or b"")
-        sent = SentRequest(str(send.node), request.target, now - taken, taken, size)
+        sent = SentRequest(str(send.node), request.target, now - elapsed, elapsed, size)
         if isinstance(result, Response):
             sent.status, sent.received_bytes = result.status, len(result.body)
             if isinstance(request.download, Spool) and result.status == 200:

@@ -89,11 +89,11 @@ class BaseStream(Generic[R]):
 
         yield from self._fetch()
         types = ColumnTypes(self._cursor._declared_types())
-        types.add(self._cursor._with_strings(self._peek()))
+        types.add(self._cursor._apply_text_factory(self._peek()))
         if self._batches is not None and not types.is_settled:
             yield from self._batches.store()
             for rows in self._batches.stored():
-                types.add(self._cursor._with_strings(self._cursor._convert_batch(rows)))
+                types.add(self._cursor._apply_text_factory(self._cursor._convert_batch(rows)))
         return types.schema()
 
     def _arrow_batch(self, schema: Any) -> Flow[Any]:
@@ -104,7 +104,7 @@ class BaseStream(Generic[R]):
         if not (rows := self._peek()):
             self.close()
             return None
-        batch = record_batch(schema, self._cursor._with_strings(rows))
+        batch = record_batch(schema, self._cursor._apply_text_factory(rows))
         self._advance()
         return batch
 

@@ -79,7 +79,7 @@ def _add(entries: _Entries, key: tuple[Any, ...], value: Any) -> Any:
     global _new_bytes
     shared: list[SharedObject] = []
     size = _ENTRY_BYTES + _estimate((*key, value), shared)
-    _new_bytes += size + sum(each.estimated_bytes for each in shared)
+    _new_bytes += size + sum(shared_object.estimated_bytes for shared_object in shared)
     if size < MAX_BYTES // 2:  # a larger entry would displace most others
         entries[key] = _CacheEntry(value, size, shared, next(_clock))
     if _new_bytes > _SWEEP_BYTES:
@@ -108,18 +108,20 @@ def _estimate(values: Any, shared: list[SharedObject]) -> int:
 
 
 def _sweep() -> None:
-    found = []
+    candidates = []
     for reference in _fronts.copy():
         if (front := reference()) is not None:
             front.cache_clear()
-            found += [(entry, key, front.entries) for key, entry in front.entries.copy().items()]
-    found.sort(key=lambda each: each[0].last_use, reverse=True)
+            candidates += [
+                (entry, key, front.entries) for key, entry in front.entries.copy().items()
+            ]
+    candidates.sort(key=lambda candidate: candidate[0].last_use, reverse=True)
     total, counted = 0, set()
-    for entry, key, entries in found:
+    for entry, key, entries in candidates:
         total += entry.size
-        for each in entry.shared:
-            if each not in counted:
-                counted.add(each)
-                total += each.estimated_bytes
+        for shared_object in entry.shared:
+            if shared_object not in counted:
+                counted.add(shared_object)
+                total += shared_object.estimated_bytes
         if total > MAX_BYTES:
             entries.pop(key, None)

@@ -34,9 +34,9 @@ else:
         In Python 3.11, each property has one lock for all instances, which a forked child could
         inherit in the locked state.
         """
-        made = functools.cached_property(function)
-        made.lock = nullcontext()
-        return made
+        descriptor = functools.cached_property(function)
+        descriptor.lock = nullcontext()
+        return descriptor
 
 
 class HasLock(Protocol):

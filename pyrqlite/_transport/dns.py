@@ -48,11 +48,11 @@ class DnsLookup:
         host, port = self._node.host, self._node.port
         try:
             with fork_barrier(_FORK_SECONDS):
-                found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+                records = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
             # Try ::1 last. For "localhost", rqlited listens only on 127.0.0.1, and Windows takes
             # two seconds to refuse ::1.
-            found = sorted(found, key=lambda each: each[4][0] == "::1")
-            self.addresses = tuple(dict.fromkeys(each[4] for each in found))
+            records = sorted(records, key=lambda record: record[4][0] == "::1")
+            self.addresses = tuple(dict.fromkeys(record[4] for record in records))
             self.error = f"{host} has no address"
         except Exception as error:  # report it to the waiting callers
             self.error = reason(error)

@@ -60,7 +60,7 @@ def _is_database_failure(error: Exception) -> bool:
     return is_from_server or isinstance(error, UnicodeError)  # corrupt text
 
 
-def _take(chunks: Iterable[bytes], download: Download) -> None:
+def _write_download(chunks: Iterable[bytes], download: Download) -> None:
     download.begin(None)
     try:
         for chunk in chunks:
@@ -128,7 +128,7 @@ class _ThisProcess:
             if request.download is None or status != 200:
                 body = b"".join(chunks)
             else:
-                _take(chunks, request.download)
+                _write_download(chunks, request.download)
         return Response(status, {name.lower(): headers[name] for name in headers}, body, node)
 
 

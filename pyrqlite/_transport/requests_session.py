@@ -72,7 +72,7 @@ class RequestsTransport:
             )
             body = _read(response, request)
         except requests.RequestException as error:
-            if _never_left(error):
+            if _was_not_sent(error):
                 raise NotSent(reason(error, "connection", connect_seconds)) from error
             timed_out = isinstance(error, requests.Timeout) or isinstance(
                 innermost(error), TimeoutError
@@ -124,7 +124,7 @@ def _read(response: requests.Response, request: Request) -> bytes:
     return b""
 
 
-def _never_left(error: requests.RequestException) -> bool:
+def _was_not_sent(error: requests.RequestException) -> bool:
     if isinstance(error, requests.ConnectTimeout):
         return True
     if isinstance(error, requests.exceptions.SSLError):
