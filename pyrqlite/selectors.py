@@ -56,7 +56,8 @@ class Nearest:
         self._chosen: Node | None = None
 
     def select(self, candidates: Candidates) -> Node:
-        chosen, latency = self._chosen, candidates.latency
+        chosen = self._chosen
+        latency = candidates.latency
         if len(candidates.nodes) == 1:
             return candidates.nodes[0]
         best = min(candidates.nodes, key=lambda node: latency.get(node, float("inf")))

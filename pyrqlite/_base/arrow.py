@@ -25,7 +25,7 @@ def arrow_stream(columns: Sequence[tuple[str, str | None]], rows: Sequence[tuple
     types, and NotSupportedError if neither Arrow package is installed.
     """
     names = [name for name, _ in columns]
-    values = [*zip(*rows, strict=True)] if rows else [()] * len(columns)
+    values = list(zip(*rows, strict=True)) if rows else [()] * len(columns)
     arrays = [
         _infer_type(name, declared, column)
         for (name, declared), column in zip(columns, values, strict=True)
@@ -66,7 +66,7 @@ class ColumnTypes:
     def schema(self) -> Any:
         """Return the pyarrow schema for the rows seen so far."""
         return _pyarrow().schema(
-            (name, _infer_type(name, declared, [*sample.values()])[0])
+            (name, _infer_type(name, declared, list(sample.values()))[0])
             for (name, declared), sample in zip(self._columns, self._samples, strict=True)
         )
 
@@ -106,7 +106,7 @@ def _infer_type(
     name: str, declared: str | None, values: Sequence[Any]
 ) -> tuple[str, Sequence[Any]]:
     """Infer a column's Arrow type, and return it with the values converted to that type."""
-    value_types = {*map(type, values)} - {type(None)}
+    value_types = set(map(type, values)) - {type(None)}
     if not value_types:
         return _EMPTY_TYPES.get(affinity_of(declared), "null") if declared else "null", values
     if value_types == {int, float} and all(

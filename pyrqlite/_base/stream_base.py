@@ -112,7 +112,9 @@ class BaseStream(Generic[R]):
         """Discard the remaining rows without contacting the server. The cursor remains usable."""
         if self._batches is not None:
             self._batches.close()
-        self._is_closed, self._batches, self._values = True, None, []
+        self._is_closed = True
+        self._batches = None
+        self._values = []
         self._rows.clear()
 
     def __del__(self) -> None:

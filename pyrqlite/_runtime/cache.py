@@ -116,7 +116,8 @@ def _sweep() -> None:
                 (entry, key, front.entries) for key, entry in front.entries.copy().items()
             ]
     candidates.sort(key=lambda candidate: candidate[0].last_use, reverse=True)
-    total, counted = 0, set()
+    total = 0
+    counted = set()
     for entry, key, entries in candidates:
         total += entry.size
         for shared_object in entry.shared:

@@ -143,7 +143,9 @@ class EmbeddedTransport:
     def __init__(
         self, options: TransportOptions, path: str | None, settings: Mapping[str, Any]
     ) -> None:
-        self._options, self._path, self._settings = options, path, settings
+        self._options = options
+        self._path = path
+        self._settings = settings
         self._is_closed = False
         with_lock(self, EmbeddedTransport._after_fork)
         self._server: _ThisProcess | _OtherProcess | None = self._open()

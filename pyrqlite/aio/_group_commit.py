@@ -102,6 +102,5 @@ async def _watch(group: Group) -> bool:
     member = group.watcher()
     if member is None or member.request.watch is None:
         return member is not None
-    return (
-        await member.request.watch() or member.is_done
-    )  # the member's deadline may have ended the watch early
+    # The member's deadline may have ended the watch early.
+    return await member.request.watch() or member.is_done

@@ -33,7 +33,8 @@ class AsyncFeed(BaseFeed):
         follow: bool,
     ) -> None:
         super().__init__(after, tables, follow)
-        self._connection, self._run = connection, run
+        self._connection = connection
+        self._run = run
 
     def __aiter__(self) -> Self:
         return self
