@@ -75,9 +75,12 @@ class _Lookups:
             lookup = self._running.get(node)
             if lookup is not None and not lookup.done.done():
                 return lookup
-            lookup = self._running[node] = DnsLookup(node)
-        if not start_thread("pyrqlite lookup", lookup.run):
-            lookup.run()
+            lookup = DnsLookup(node)
+            # Register it only once it runs. After an interrupt, it might otherwise never finish.
+            if start_thread("pyrqlite lookup", lookup.run):
+                self._running[node] = lookup
+                return lookup
+        lookup.run()
         return lookup
 
 
