@@ -124,5 +124,5 @@ def test_cancel_after_the_catalog_was_read(
 
 def test_new_leader_is_shown(monkeypatch: pytest.MonkeyPatch) -> None:
     with closing(RqliteAdapter([":memory:"]).connect()) as connection:
-        monkeypatch.setattr(connection, "_leader", lambda: "http://new:4001")
+        monkeypatch.setattr(connection, "_leader_address", lambda: "http://new:4001")
         assert connection.toggle_transaction_mode().label == "Manual @ http://new:4001"

@@ -25,14 +25,16 @@ def test_the_plugins_import_only_themselves() -> None:
     lines = setup["options.entry_points"]["pytest11"].strip().splitlines()
     plugins = {line.split()[-1] for line in lines}
     loaded = output(
-        f"import sys, pytest; before = {{*sys.modules}}; import {', '.join(plugins)};"
+        "import contextvars, sys, pytest;"
+        f"before = {{*sys.modules}}; import {', '.join(plugins)};"
         "print(*sys.modules.keys() - before)"
     )
     packages = {plugin.partition(".")[0] for plugin in plugins}
-    # This module guards lazy imports against forks, so it cannot be lazy itself.
+    # `fork_safety` guards lazy imports against forks, so it and its own imports cannot be lazy.
     assert set(loaded) == plugins | packages | {
         "pyrqlite._runtime",
         "pyrqlite._runtime.fork_safety",
+        "pyrqlite._runtime.logging",
     }
 
 
