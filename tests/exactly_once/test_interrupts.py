@@ -157,5 +157,5 @@ def test_interrupt_while_reporting_outcome() -> None:
             reported = reported or previous_outcome(connection)
             assert reported is not None, number
             assert "a write was interrupted, but it was applied" in str(reported)
-            number, times = number + STEP, times + 1
+            number, times = number + 1, times + 1
         assert count(connection) == times + 2
