@@ -27,19 +27,19 @@ def constant_calls(
     server, so the query cannot run without folding.
     """
     parts: list[tuple[tree.AstNode | None, bool]] = [
-        *((each.where, False) for each in root.walk(tree.Select)),
+        *((select.where, False) for select in root.walk(tree.Select)),
         *(
-            (each.arguments, each.name.folded not in JSON_TABLES)
-            for each in root.walk(tree.TableRef)
+            (table.arguments, table.name.folded not in JSON_TABLES)
+            for table in root.walk(tree.TableRef)
         ),
-        *((each.pattern, True) for each in root.walk(tree.Like) if each.operator == "MATCH"),
+        *((like.pattern, True) for like in root.walk(tree.Like) if like.operator == "MATCH"),
     ]
-    found = {
+    calls = {
         call: is_needed
         for part, is_needed in parts
         for call in (part.walk(tree.FunctionCall) if part else ())
         # An argument's explicit collation propagates to the result, and folding would lose it.
         if not (call.has(tree.Reference) or call.has(tree.Query) or call.has(tree.Collate))
-        and all(is_constant(each, is_needed) for each in call.walk(tree.FunctionCall))
+        and all(is_constant(inner, is_needed) for inner in call.walk(tree.FunctionCall))
     }
-    return sorted(found.items(), key=lambda item: item[0].start)
+    return sorted(calls.items(), key=lambda item: item[0].start)

@@ -52,36 +52,38 @@ def inline_tables(
     """
     root = query.tree
     assert isinstance(root, tree.Query)
-    uses = [each for each in root.walk(tree.TableRef) if each in placement.private]
-    aliases = {each.relation: each.alias for each in root.walk(tree.Source)}
-    owners = {(aliases.get(each) or each.name).folded for each in uses}
-    renamed = {each.name.folded: f"{INTERNAL_PREFIX}temp{n}" for n, each in enumerate(uses)}
+    uses = [table for table in root.walk(tree.TableRef) if table in placement.private]
+    aliases = {source.relation: source.alias for source in root.walk(tree.Source)}
+    owners = {(aliases.get(use) or use.name).folded for use in uses}
+    renamed = {use.name.folded: f"{INTERNAL_PREFIX}temp{n}" for n, use in enumerate(uses)}
     if (
         {*placement.private.values()} != {TEMP}
-        or any(each.name.folded in renamed for each in root.walk(tree.CTE))
+        or any(cte.name.folded in renamed for cte in root.walk(tree.CTE))
         # A compound subquery's column affinity depends on the query plan.
-        or any(each.operators for each in root.walk(tree.Query) if each is not root)
+        or any(inner.operators for inner in root.walk(tree.Query) if inner is not root)
         or any(
-            each.name.folded in ROWID_NAMES and (each.table is None or each.table.folded in owners)
-            for each in root.walk(tree.Reference)
+            ref.name.folded in ROWID_NAMES and (ref.table is None or ref.table.folded in owners)
+            for ref in root.walk(tree.Reference)
         )
     ):
         raise CannotPushDown
-    named = {each.folded for each in root.walk(tree.Name)}
+    named = {name.folded for name in root.walk(tree.Name)}
     uses_all = (
         root.has(tree.Star)
-        or any("NATURAL" in each.join for each in root.walk(tree.Source))
-        or any(each not in aliases for each in uses)  # x IN table
+        or any("NATURAL" in source.join for source in root.walk(tree.Source))
+        or any(use not in aliases for use in uses)  # x IN table
     )
     ctes, scanned = [], _scanned_columns(root)
     for name, new in renamed.items():
         table = sandbox.table(TEMP, name)
         if table is None or table.definition.has(tree.Generated):  # JSON subtypes would be lost
             raise CannotPushDown
-        columns = [each for each in table.columns if uses_all or fold(each.name) in named]
+        columns = [column for column in table.columns if uses_all or fold(column.name) in named]
         columns = columns or [table.columns[0]]
         maximum = _MAX_VALUES // len(columns)
-        if any(fold(each.name) in scanned for each in columns) and sandbox.is_indexed(TEMP, name):
+        if any(fold(column.name) in scanned for column in columns) and sandbox.is_indexed(
+            TEMP, name
+        ):
             maximum = min(maximum, _MAX_SCANNED_ROWS)
         rows = _as_query(table, columns, maximum, values, sandbox)
         ctes.append(f"{new} AS MATERIALIZED ({rows})")
@@ -104,7 +106,7 @@ def _scanned_columns(root: tree.Query) -> set[str]:
         if isinstance(node, tree.Between) or (
             isinstance(node, tree.Binary) and node.operator in _WITHOUT_AUTOMATIC_INDEX
         ):
-            used = [each.name.folded for each in node.walk(tree.Reference)]
+            used = [reference.name.folded for reference in node.walk(tree.Reference)]
             if len(used) > 1:
                 names.update(used)
     return names
@@ -118,7 +120,7 @@ def _as_query(
     sandbox: ConnectionSandbox,
 ) -> str:
     """Return a TEMP table's `columns` as a VALUES query, if it has at most `maximum` rows."""
-    names = [quote_name(each.name) for each in columns]
+    names = [quote_name(column.name) for column in columns]
     read = parse_once(f"SELECT {','.join(names)} FROM temp.{quote_name(table.name)} LIMIT ?")
     try:
         rows = sandbox.execute(read, [maximum + 1])[1]
@@ -134,23 +136,23 @@ def _as_query(
     # query restores BLOB affinity.
     source = f"SELECT {','.join(f'value AS {name}' for name in names)} FROM temp.json_each('[]')"
     if rows:
-        listed = "),(".join(",".join(add_value(values, each) for each in row) for row in rows)
+        listed = "),(".join(",".join(add_value(values, value) for value in row) for row in rows)
         source += f" UNION ALL VALUES ({listed})"
     return f"SELECT {typed} FROM ({source})"
 
 
-def _typed(table: Table, column: Column, found: set[type]) -> str:
+def _typed(table: Table, column: Column, types: set[type]) -> str:
     """Return a select list entry that reads `column` and restores its affinity and collation.
 
-    `found` is the set of Python types among the column's values.
+    `types` is the set of Python types among the column's values.
     """
     name, collation = quote_name(column.name), table.collation(column)
-    cast, kept = _CASTS.get(column.affinity, ("", found))
+    cast, kept = _CASTS.get(column.affinity, ("", types))
     # In a STRICT table, an ANY column has no affinity, although the usual rules imply NUMERIC.
     if collation not in ("BINARY", "NOCASE") or fold(column.declared_type) == "any":
         raise CannotPushDown
     value = f"CAST({name} AS {cast})" if cast else name
-    if found - kept:
+    if types - kept:
         # CAST would alter some values, such as strings in a DATE column. Use a scalar subquery
         # instead, which takes its affinity from its last SELECT.
         value = f"(SELECT {name} UNION ALL SELECT CAST(NULL AS {cast}))"

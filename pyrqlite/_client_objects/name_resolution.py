@@ -110,7 +110,7 @@ class Placement:
         self._add_tables(root)
 
     def _add_tables(self, root: tree.AstNode) -> None:
-        ctes = {each.name.folded for each in root.walk(tree.CTE)}
+        ctes = {cte.name.folded for cte in root.walk(tree.CTE)}
         for table in root.walk(tree.TableRef):
             name, database = table.name.folded, _database(table.name)
             if name.startswith("pragma_") and name[7:] in _OF_OBJECT | _LISTS:
@@ -181,8 +181,8 @@ class Placement:
         self._mark(create, database, create.name.name.text)
         if isinstance(create, tree.CreateTrigger) and database == TEMP:
             self._use(create.table, create.table)
-            for each in create.walk(tree.Target):
-                self._use(each, each.name)
+            for target in create.walk(tree.Target):
+                self._use(target, target.name)
             self._add_tables(create)
 
     def _add_object(self, root: tree.AstNode, name: tree.ObjectName) -> None:
@@ -210,9 +210,9 @@ class Placement:
         )
         if of_object is None and database is None:
             return
-        if found := self.database_of(of_object or "", database):
-            self._mark(node, found, argument or name)
-            self._add_view(found, of_object or "")
+        if owner := self.database_of(of_object or "", database):
+            self._mark(node, owner, argument or name)
+            self._add_view(owner, of_object or "")
         elif of_object is not None:
             self.shared.add(of_object)
 

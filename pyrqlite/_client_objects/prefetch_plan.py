@@ -69,7 +69,7 @@ def query_predicates(
 
     def among(term: Sequence[Operand] | Link) -> str | None:
         if not isinstance(term, Link):
-            return ",".join(add_value(values, each.value(values)) for each in term)
+            return ",".join(add_value(values, operand.value(values)) for operand in term)
         if isinstance(term.scan, _PrivateScan):
             return term.scan.listed(term.column, placement, values)
         return f"SELECT {quote_name(term.column)} FROM {predicate(term.scan).source}"
@@ -80,16 +80,16 @@ def query_predicates(
             return Predicate(scan.layout.name, condition=scan.condition)
         lists = {name: among(term) for name, term in scan.terms.items()}
         conditions = [
-            f"{quote_name(name)} IN ({each})" for name, each in lists.items() if each is not None
+            f"{quote_name(name)} IN ({sql})" for name, sql in lists.items() if sql is not None
         ]
         head = "WHERE " if conditions else ""
         return Predicate(scan.layout.name, condition=head + join_terms(" AND ", conditions))
 
     predicates = {predicate(scan): scan.layout for scan in scans}
     return {
-        each: layout
-        for each, layout in predicates.items()
-        if not each.condition or Predicate(each.table) not in predicates
+        candidate: layout
+        for candidate, layout in predicates.items()
+        if not candidate.condition or Predicate(candidate.table) not in predicates
     }
 
 
@@ -107,10 +107,10 @@ def is_fetched_by_keys(
 
 def uses_time_zone(node: tree.AstNode, values: Sequence[Value]) -> bool:
     """Return whether the result may depend on the time zone, which can differ on the server."""
-    constants = [each.value for each in node.walk(tree.Literal)]
-    constants += (values[each.number - 1] for each in node.walk(tree.Parameter))
+    constants = [literal.value for literal in node.walk(tree.Literal)]
+    constants += (values[parameter.number - 1] for parameter in node.walk(tree.Parameter))
     return not operations_in(node).isdisjoint(DATE_FUNCTIONS) and any(
-        isinstance(each, str) and each.lower() in ("localtime", "utc") for each in constants
+        isinstance(value, str) and value.lower() in ("localtime", "utc") for value in constants
     )
 
 
@@ -143,15 +143,17 @@ class _PrivateScan(Scan):
 
     def listed(self, column: str, placement: Placement, values: list[Value]) -> str | None:
         """Return a column's values as the SQL inside `IN (...)`, or None if there are too many."""
-        found = placement.objects.distinct(self.database, self.layout.name, column, _MAX_VALUES + 1)
-        if len(found) <= _MAX_LISTED:
-            return ",".join(add_value(values, each) for each in found)
-        is_exact = all(
-            type(each) is int or (type(each) is str and each.isprintable()) for each in found
+        distinct = placement.objects.distinct(
+            self.database, self.layout.name, column, _MAX_VALUES + 1
         )
-        if len(found) > _MAX_VALUES or not is_exact:
+        if len(distinct) <= _MAX_LISTED:
+            return ",".join(add_value(values, value) for value in distinct)
+        is_exact = all(
+            type(value) is int or (type(value) is str and value.isprintable()) for value in distinct
+        )
+        if len(distinct) > _MAX_VALUES or not is_exact:
             return None
-        return f"SELECT value FROM temp.json_each({add_value(values, json.dumps(found))})"
+        return f"SELECT value FROM temp.json_each({add_value(values, json.dumps(distinct))})"
 
 
 class _QueryScans(Scans):
@@ -201,9 +203,9 @@ class _QueryScans(Scans):
 
         The client already has their rows, so they can supply join keys for the cluster tables.
         """
-        private = [each for each in sources if isinstance(self._scan_of.get(each), _PrivateScan)]
+        private = [entry for entry in sources if isinstance(self._scan_of.get(entry), _PrivateScan)]
         self.all += map(self._scan_of.__getitem__, private)
-        super()._join([each for each in sources if each not in private])
+        super()._join([entry for entry in sources if entry not in private])
 
     def _in_private(
         self, condition: tree.Expression, source: ScopeEntry, scope: Scope
@@ -239,9 +241,9 @@ class _QueryScans(Scans):
                                 column_ref.table, column_ref.column, other.table, other.column
                             )
                         ):
-                            if (own := self._scan_of.get(source)) is not None:
+                            if (outer_scan := self._scan_of.get(source)) is not None:
                                 link = Link(scan, fold(other.column.name))
-                                own.terms.setdefault(fold(column_ref.column.name), link)
+                                outer_scan.terms.setdefault(fold(column_ref.column.name), link)
                             listed = scan.listed(other.column.name, self.places, self.given)
                             return (
                                 None

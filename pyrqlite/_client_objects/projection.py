@@ -58,7 +58,7 @@ class Projection:
             # rows, whereas the client would call it afterwards.
             if column.has(tree.Collate) or (root.order and not inputs):
                 raise CannotPushDown
-            sent = [f"{query.text_of(each)} AS {_INPUT}{n}" for n, each in inputs.items()]
+            sent = [f"{query.text_of(node)} AS {_INPUT}{n}" for n, node in inputs.items()]
             sent = sent or [f"NULL AS {_INPUT}{count}"]
             edits.append(Edit(column.start, column.stop, ", ".join(sent)))
             results.append(_on_inputs(query, column, inputs))
@@ -109,16 +109,16 @@ class Projection:
             return True
         if node.over or node.filter or node.order or is_aggregate(node):
             return False
-        own = self._functions.find(node.function, len(node.arguments))
-        return own.kind == "scalar" if own else node.function in FUNCTIONS | self._names
+        function = self._functions.find(node.function, len(node.arguments))
+        return function.kind == "scalar" if function else node.function in FUNCTIONS | self._names
 
     def _uses_alias(self, root: tree.Query, select: tree.Select) -> bool:
         """Return whether an alias of a client-computed column may be used after the select list."""
         aliases = {column.alias.folded for column in self._inputs if column.alias}
         return any(
-            each.table is None and each.name.folded in aliases
-            for each in root.walk(tree.Reference)
-            if each.start >= select.columns[-1].stop
+            reference.table is None and reference.name.folded in aliases
+            for reference in root.walk(tree.Reference)
+            if reference.start >= select.columns[-1].stop
         )
 
     def _renumbered(self, root: tree.Query, select: tree.Select) -> Iterator[Edit]:
@@ -130,7 +130,7 @@ class Projection:
             if column not in self._inputs:
                 moved[number] = place
             place += len(self._inputs.get(column, [place]))
-        for term in (*select.group, *(each.value for each in root.order)):
+        for term in (*select.group, *(ordering.value for ordering in root.order)):
             if isinstance(term, tree.Literal) and type(term.value) is int and term.value in moved:
                 yield Edit(term.start, term.stop, str(moved[term.value]))
             elif not (term.has(tree.Reference) or term.has(tree.FunctionCall)):
@@ -140,5 +140,5 @@ class Projection:
 def _on_inputs(query: Statement, column: tree.ResultColumn, inputs: dict[int, tree.AstNode]) -> str:
     """Return a result column's SQL with its inputs replaced by c0, c1, ..."""
     start = column.value.start
-    edits = (Edit(each.start - start, each.stop - start, f"c{n}") for n, each in inputs.items())
+    edits = (Edit(node.start - start, node.stop - start, f"c{n}") for n, node in inputs.items())
     return splice(query.text_of(column.value), edits)

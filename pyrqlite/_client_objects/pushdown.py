@@ -31,7 +31,7 @@ from pyrqlite.types import Value
 def push_down(
     session: EngineSession,
     query: Statement,
-    given: Sequence[Value],
+    parameters: Sequence[Value],
     placement: Placement,
     schema: Schema,
     options: CallOptions,
@@ -41,7 +41,7 @@ def push_down(
 
     The query must use numbered placeholders.
     """
-    client, values = state_of(session), [*given]
+    client, values = state_of(session), [*parameters]
     roots = [query.tree, *(view.definition for view in views_in([query.tree], schema))]
     operations = operations_of(roots, schema)
     if (

@@ -56,8 +56,10 @@ class Functions:
             raise NotSupportedError(
                 "cannot override the default collation BINARY: choose another name"
             )
-        found = {**self._all, (fold(name), count): function}
-        return Functions({key: each for key, each in found.items() if each.callback is not None})
+        merged = {**self._all, (fold(name), count): function}
+        return Functions(
+            {key: entry for key, entry in merged.items() if entry.callback is not None}
+        )
 
     def find(self, name: str, count: int) -> Function | None:
         """Look up a function by name and argument count, falling back to a variadic overload."""

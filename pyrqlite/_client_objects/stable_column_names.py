@@ -21,7 +21,7 @@ from pyrqlite.types import Value
 
 def rewrite(statement: Statement, edits: Sequence[Edit]) -> Statement:
     """Apply `edits`, adding aliases so that edited result columns keep their original names."""
-    columns = [each for each in statement.tree.walk(tree.ResultColumn) if each.alias is None]
+    columns = [column for column in statement.tree.walk(tree.ResultColumn) if column.alias is None]
     aliases = [
         Edit(column.stop, column.stop, f" AS {quote_name(column.label)}")
         for column in columns
@@ -32,7 +32,10 @@ def rewrite(statement: Statement, edits: Sequence[Edit]) -> Statement:
 
 def with_numbers(statement: Statement) -> Statement:
     """Rewrite placeholders as `?1`, `?2`, ..., so that fragments can be reused in other SQL."""
-    edits = [Edit(each.start, each.stop, f"?{each.number}") for each in statement.placeholders.all]
+    edits = [
+        Edit(marker.start, marker.stop, f"?{marker.number}")
+        for marker in statement.placeholders.all
+    ]
     return rewrite(statement, edits)
 
 
@@ -47,5 +50,5 @@ def arranged(statement: Statement, values: Sequence[Value]) -> list[Value]:
 
     The list ends at the highest N in the statement. Values that it does not use become None.
     """
-    used = {each.number for each in statement.placeholders.all}
+    used = {placeholder.number for placeholder in statement.placeholders.all}
     return [values[n - 1] if n in used else None for n in range(1, max(used, default=0) + 1)]

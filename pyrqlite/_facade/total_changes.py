@@ -67,7 +67,7 @@ class TotalChanges:
         A gap is a write whose row count is unknown. See `PartialCount`.
         """
         trees = () if self._gap is None else (parse(text).tree for text in split(sql))
-        if any("total_changes" in operations_in(each) for each in trees):
+        if any("total_changes" in operations_in(root) for root in trees):
             session.state.total_changes = None
 
     def counted(

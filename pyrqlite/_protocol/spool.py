@@ -149,7 +149,7 @@ class Spool:
         """
         offset = self._file.append(data).start
         joined = self._last_bytes + data
-        self._has_replacement |= any(each in joined for each in _REPLACEMENTS)
+        self._has_replacement |= any(sequence in joined for sequence in _REPLACEMENTS)
         self._last_bytes = joined[-5:]
         plain = data.replace(b"\\\\", b"..").replace(b'\\"', b"..")
         place = 0

@@ -49,8 +49,8 @@ _KINDS = (tree.FunctionCall, tree.TableRef, tree.Raise)
 def newest_feature(root: tree.AstNode, text: str) -> Feature | None:
     """Return the newest feature a statement uses, or None if all supported servers accept it."""
     inner = (node for node in root.walk(tree.AstNode) if isinstance(node, _KINDS))
-    found = (_feature_of(node, text) for node in (root, *inner))
-    return max(filter(None, found), default=None)
+    features = (_feature_of(node, text) for node in (root, *inner))
+    return max(filter(None, features), default=None)
 
 
 def _feature_of(node: tree.AstNode, text: str) -> Feature | None:

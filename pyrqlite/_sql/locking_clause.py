@@ -41,8 +41,8 @@ def cut_locking_clauses(
     for start, token in enumerate(tokens):
         depth += (token.text == "(") - (token.text == ")")
         is_allowed = depth or (is_query and outer is NO_CLAUSE)
-        if is_allowed and token.keyword == "FOR" and (found := _clause_at(text, tokens, start)):
-            clause, stop = found
+        if is_allowed and token.keyword == "FOR" and (parsed := _clause_at(text, tokens, start)):
+            clause, stop = parsed
             edits.append(Edit(tokens[start - 1].end, stop, ""))
             outer = outer if depth else clause
     return splice(text, edits), outer
@@ -55,7 +55,7 @@ def _clause_at(text: str, tokens: Sequence[Token], start: int) -> tuple[LockingC
     def accept(phrase: str) -> bool:
         nonlocal place
         words = phrase.split()
-        if [each.keyword or each.text for each in tokens[place : place + len(words)]] != words:
+        if [token.keyword or token.text for token in tokens[place : place + len(words)]] != words:
             return False
         place += len(words)
         return True

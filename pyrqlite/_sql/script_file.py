@@ -171,8 +171,8 @@ def _check_statements(text: mmap.mmap, name: str) -> ScriptFile:
             script.skipped.append(range(start, position))
         elif verb in ("ATTACH", "CREATE", "PRAGMA"):
             _record(script, text[start:position].decode(), range(start, position))
-        own = _ABOUT_OWN_TABLE.match(text, start, position)
-        if own is not None and own[1].decode() in script.tables:
+        system_table = _ABOUT_OWN_TABLE.match(text, start, position)
+        if system_table is not None and system_table[1].decode() in script.tables:
             follows = script.skipped and script.skipped[-1].stop == start
             script.skipped.append(range(script.skipped.pop().start if follows else start, position))
         if verb in ("BEGIN", "COMMIT", "END", "RELEASE", "ROLLBACK", "SAVEPOINT"):

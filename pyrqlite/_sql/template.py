@@ -77,29 +77,29 @@ def _fragments(template: Template) -> Iterator[tuple[str, str | None, list[objec
     """Yield (SQL fragment, Python expression or None, bound values) for each part of a template."""
     strings = template.strings
     yield strings[0], None, []
-    for each, text in zip(template.interpolations, strings[1:], strict=True):
-        value, written = each.value, f"{{{each.expression}:{each.format_spec}}}"
-        if each.conversion is not None:
+    for field, text in zip(template.interpolations, strings[1:], strict=True):
+        value, written = field.value, f"{{{field.expression}:{field.format_spec}}}"
+        if field.conversion is not None:
             raise ProgrammingError(
-                f"{{{each.expression}!{each.conversion}}}: conversions are not supported in SQL "
+                f"{{{field.expression}!{field.conversion}}}: conversions are not supported in SQL "
                 "templates; convert the value first"
             )
-        if each.format_spec == "q" and is_template(value):
+        if field.format_spec == "q" and is_template(value):
             yield from _fragments(value)
-        elif each.format_spec == "q" or is_template(value):
+        elif field.format_spec == "q" or is_template(value):
             raise ProgrammingError(
                 f"{written}: a nested template string requires the format q, and q cannot be used "
                 "for other values"
             )
-        elif each.format_spec == "i":
+        elif field.format_spec == "i":
             if not isinstance(value, str):
                 raise ProgrammingError(
                     f"{written}: an identifier must be a str, not {type(value).__name__}"
                 )
             # Use backticks: SQLite treats an unknown double-quoted column name as a string.
-            yield f"`{value.replace('`', '``')}`", each.expression, []
-        elif each.format_spec in ("", "s"):
-            yield "?", each.expression, [value]
+            yield f"`{value.replace('`', '``')}`", field.expression, []
+        elif field.format_spec in ("", "s"):
+            yield "?", field.expression, [value]
         else:
             raise ProgrammingError(
                 f"{written}: unknown format; use i for an identifier, q for a nested template, or "

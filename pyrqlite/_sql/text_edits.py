@@ -27,12 +27,12 @@ def splice(text: str, edits: Iterable[Edit]) -> str:
     for edit in sorted(edits, key=lambda edit: (edit.start, edit.stop)):
         fragments += (text[end : edit.start], edit.text)
         end = edit.stop
-    found: list[str] = []
+    spaced: list[str] = []
     for fragment in filter(None, (*fragments, text[end:])):
-        if found and _can_join(found[-1][-1]) and _can_join(fragment[0]):
-            found.append(" ")
-        found.append(fragment)
-    return "".join(found)
+        if spaced and _can_join(spaced[-1][-1]) and _can_join(fragment[0]):
+            spaced.append(" ")
+        spaced.append(fragment)
+    return "".join(spaced)
 
 
 def _can_join(character: str) -> bool:

@@ -29,14 +29,14 @@ class AstNode:
 
     def children(self) -> list[AstNode]:
         """Return the node's direct children."""
-        found: list[AstNode] = []
+        children: list[AstNode] = []
         for field in self.__match_args__:
             value = getattr(self, field)
             if isinstance(value, AstNode):
-                found.append(value)
+                children.append(value)
             elif isinstance(value, list):
-                found += value
-        return found
+                children += value
+        return children
 
     def walk(self, kind: type[N]) -> Iterator[N]:
         """Yield every node of type `kind` in this subtree, including the root, in source order."""

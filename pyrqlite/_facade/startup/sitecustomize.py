@@ -43,7 +43,7 @@ def _redirect(routes: str) -> None:
 def _run_hidden_module() -> None:
     """Run the `sitecustomize` module that this module shadows, if any."""
     folder = os.path.dirname(os.path.abspath(__file__))
-    sys.path[:] = [each for each in sys.path if os.path.abspath(each) != folder]
+    sys.path[:] = [path for path in sys.path if os.path.abspath(path) != folder]
     this = sys.modules.pop(__name__)
     try:
         __import__(__name__)

@@ -93,18 +93,18 @@ class TokenReader:
 
     def list_of(self, rule: Callable[[], T]) -> list[T]:
         """Parse one or more comma-separated items with `rule`."""
-        found = [rule()]
+        items = [rule()]
         while self.words[self.position] == ",":
             self.position += 1
-            found.append(rule())
-        return found
+            items.append(rule())
+        return items
 
     def enclosed(self, rule: Callable[[], T]) -> T:
         """Parse a parenthesized item with `rule`."""
         self.expect("(")
-        found = rule()
+        content = rule()
         self.expect(")")
-        return found
+        return content
 
     # Names
 
