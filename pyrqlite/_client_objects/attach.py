@@ -53,7 +53,7 @@ def _check_file(client: ClientState, name: str) -> None:
         )
     path = os.path.realpath(unquote(urlsplit(name).path) if name.startswith("file:") else name)
     # Two SQLite libraries in one process ignore each other's locks and may delete each other's WAL.
-    if all(path not in sandbox.files.values() for sandbox in [*_with_files]) and _is_open(
+    if all(path not in sandbox.files.values() for sandbox in list(_with_files)) and _is_open(
         f"{path}-shm"
     ):
         raise NotSupportedError(

@@ -57,7 +57,7 @@ def inline_tables(
     owners = {(aliases.get(use) or use.name).folded for use in uses}
     renamed = {use.name.folded: f"{INTERNAL_PREFIX}temp{n}" for n, use in enumerate(uses)}
     if (
-        {*placement.private.values()} != {TEMP}
+        set(placement.private.values()) != {TEMP}
         or any(cte.name.folded in renamed for cte in root.walk(tree.CTE))
         # A compound subquery's column affinity depends on the query plan.
         or any(inner.operators for inner in root.walk(tree.Query) if inner is not root)

@@ -99,7 +99,7 @@ def is_fetched_by_keys(
     """Return whether the statement looks up all its cluster rows by unique key."""
     try:
         return all(
-            scan.key for scan in _scans(statement, [*values], schema, placement, frozenset())
+            scan.key for scan in _scans(statement, list(values), schema, placement, frozenset())
         )
     except NeedsServer:
         return False

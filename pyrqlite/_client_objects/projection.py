@@ -77,7 +77,7 @@ class Projection:
 
         `places` holds the index of each input in `row`, and `results` holds the computed values.
         """
-        merged = [*row]
+        merged = list(row)
         for numbers, result in zip(reversed(self._inputs.values()), reversed(results), strict=True):
             merged[places[numbers[0]] : places[numbers[-1]] + 1] = [result]
         return merged

@@ -41,7 +41,7 @@ def push_down(
 
     The query must use numbered placeholders.
     """
-    client, values = state_of(session), [*parameters]
+    client, values = state_of(session), list(parameters)
     roots = [query.tree, *(view.definition for view in views_in([query.tree], schema))]
     operations = operations_of(roots, schema)
     if (
@@ -86,7 +86,7 @@ def _project(
 ) -> CursorResult:
     """Evaluate the client-side select list for each row in the server's result."""
     client, described = state_of(session), server_result.columns or []
-    places = [*map([name for name, _ in described].index, projection.input_names)]
+    places = list(map([name for name, _ in described].index, projection.input_names))
     inputs = [[row[place] for place in places] for row in server_result.rows]
     if session.has_text_factory:
         check_strings(inputs)  # invalid UTF-8 cannot be loaded into the sandbox

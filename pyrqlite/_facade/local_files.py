@@ -26,7 +26,7 @@ def watch_local_file(database: DatabaseName) -> None:
     Call this before each open. The first call records the file's state, and later calls warn if the
     file has changed.
     """
-    route = next(iter([*routes.values()]), None)
+    route = next(iter(list(routes.values())), None)
     if route is None or (path := real_path(database)) is None:
         return
     from hashlib import sha256  # lazy, to keep child startup fast

@@ -37,7 +37,7 @@ class WriteRules(QueryRules):
             self._target(),
             columns=self.optional_name_list(),
             source=self._default_values() or self.query(),
-            upserts=[*iter(self._upsert, None)],
+            upserts=list(iter(self._upsert, None)),
             returning=self._returning(),
         )
 

@@ -76,6 +76,6 @@ def pluralize(number: int, noun: str) -> str:
 
 def abbreviate(names: Iterable[str], separator: str = ", ") -> str:
     """Format a list of names for a message, as in "a, b, c, d and 2 more"."""
-    listed = [*names]
+    listed = list(names)
     rest = len(listed) - _MAX_NAMES
     return separator.join(listed[:_MAX_NAMES]) + (f" and {rest} more" if rest > 0 else "")
