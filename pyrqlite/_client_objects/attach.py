@@ -65,7 +65,8 @@ def _check_file(client: ClientState, name: str) -> None:
 def _is_open(path: str) -> bool:
     """Return whether this process has `path` open. Always False on systems without /dev/fd."""
     try:
-        file, descriptors = os.stat(path), os.listdir("/dev/fd")
+        file = os.stat(path)
+        descriptors = os.listdir("/dev/fd")
     except OSError:
         return False
     for descriptor in descriptors:

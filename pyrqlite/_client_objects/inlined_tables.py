@@ -73,7 +73,8 @@ def inline_tables(
         or any("NATURAL" in source.join for source in root.walk(tree.Source))
         or any(use not in aliases for use in uses)  # x IN table
     )
-    ctes, scanned = [], _scanned_columns(root)
+    ctes = []
+    scanned = _scanned_columns(root)
     for name, new in renamed.items():
         table = sandbox.table(TEMP, name)
         if table is None or table.definition.has(tree.Generated):  # JSON subtypes would be lost

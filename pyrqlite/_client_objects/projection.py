@@ -123,7 +123,8 @@ class Projection:
 
     def _renumbered(self, root: tree.Query, select: tree.Select) -> Iterator[Edit]:
         """Yield edits that renumber positional column references in GROUP BY and ORDER BY."""
-        moved, place = {}, 1
+        moved = {}
+        place = 1
         for number, column in enumerate(select.columns, 1):
             if isinstance(column, tree.Star):
                 break

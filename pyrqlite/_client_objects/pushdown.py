@@ -41,7 +41,8 @@ def push_down(
 
     The query must use numbered placeholders.
     """
-    client, values = state_of(session), list(parameters)
+    client = state_of(session)
+    values = list(parameters)
     roots = [query.tree, *(view.definition for view in views_in([query.tree], schema))]
     operations = operations_of(roots, schema)
     if (
@@ -55,7 +56,8 @@ def push_down(
         or is_fetched_by_keys(query, values, schema, placement)
     ):
         return None
-    names, sandbox = client.names | MATH_FUNCTIONS, client.open(session)
+    names = client.names | MATH_FUNCTIONS
+    sandbox = client.open(session)
     try:
         sent = inline_tables(query, values, placement, sandbox) if placement.private else query
         projection = Projection(sent, names, client.functions) if names & operations else None
@@ -85,7 +87,8 @@ def _project(
     values: Sequence[Value],
 ) -> CursorResult:
     """Evaluate the client-side select list for each row in the server's result."""
-    client, described = state_of(session), server_result.columns or []
+    client = state_of(session)
+    described = server_result.columns or []
     places = list(map([name for name, _ in described].index, projection.input_names))
     inputs = [[row[place] for place in places] for row in server_result.rows]
     if session.has_text_factory:

@@ -88,7 +88,8 @@ class _Aggregate:
     """Adapts a `sqlite3` aggregate class to apsw, instantiating it at each group's first row."""
 
     def __init__(self, make: Callable[[], Any]) -> None:
-        self._make, self._object = make, None
+        self._make = make
+        self._object = None
 
     def step(self, *values: Value) -> None:
         if self._object is None:

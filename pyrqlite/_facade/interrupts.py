@@ -42,10 +42,8 @@ class ProgressMonitor:
 
     def must_stop(self) -> bool:
         """Call the progress handler if it is due, and return whether the statement must stop."""
-        handler, delay = (
-            self._interrupts.handler,
-            self._interrupts.instructions * _SECONDS_PER_INSTRUCTION,
-        )
+        handler = self._interrupts.handler
+        delay = self._interrupts.instructions * _SECONDS_PER_INSTRUCTION
         self.is_stopped |= self._interrupts.calls != self._earlier_calls
         if handler is not None and not self.is_stopped and monotonic() - self._asked_at > delay:
             self._ask(handler)

@@ -43,10 +43,8 @@ class Cursor(StandardCursor, metaclass=ABCMeta):
             super().__init__(connection)
         else:
             _driver().init_cursor(self)
-            self._pyrqlite, self._pyrqlite_owner = (
-                _driver().Cursor(inner),
-                connection,
-            )
+            self._pyrqlite = _driver().Cursor(inner)
+            self._pyrqlite_owner = connection
 
     @property
     def connection(self) -> Any:

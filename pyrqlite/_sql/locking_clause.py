@@ -37,7 +37,9 @@ def cut_locking_clauses(
     text: str, tokens: Sequence[Token], *, is_query: bool
 ) -> tuple[str, LockingClause]:
     """Remove all locking clauses. Return the remaining SQL and the outermost query's clause."""
-    edits, outer, depth = [], NO_CLAUSE, 0
+    edits = []
+    outer = NO_CLAUSE
+    depth = 0
     for start, token in enumerate(tokens):
         depth += (token.text == "(") - (token.text == ")")
         is_allowed = depth or (is_query and outer is NO_CLAUSE)

@@ -161,7 +161,9 @@ def _check_encoding(text: mmap.mmap, name: str) -> None:
 
 
 def _check_statements(text: mmap.mmap, name: str) -> ScriptFile:
-    position, transactions, is_outside = 0, 0, False
+    position = 0
+    transactions = 0
+    is_outside = False
     script = ScriptFile()
     opened: list[str | None] = []
     while position < len(text):

@@ -78,7 +78,8 @@ def _fragments(template: Template) -> Iterator[tuple[str, str | None, list[objec
     strings = template.strings
     yield strings[0], None, []
     for field, text in zip(template.interpolations, strings[1:], strict=True):
-        value, written = field.value, f"{{{field.expression}:{field.format_spec}}}"
+        value = field.value
+        written = f"{{{field.expression}:{field.format_spec}}}"
         if field.conversion is not None:
             raise ProgrammingError(
                 f"{{{field.expression}!{field.conversion}}}: conversions are not supported in SQL "

@@ -17,7 +17,8 @@ class WriteRules(QueryRules):
 
     def query_or_write(self) -> tree.Query | tree.Write:
         """Parse a query or a DML statement, with an optional WITH clause."""
-        first, with_ = self.position, self.with_clause()
+        first = self.position
+        with_ = self.with_clause()
         match self.accept("INSERT", "REPLACE", "UPDATE", "DELETE"):
             case "INSERT":
                 return self.span(first, self._insert(with_, self._resolution()))
@@ -69,7 +70,8 @@ class WriteRules(QueryRules):
         return self.expect(*RESOLUTIONS) if self.accept("OR") else ""
 
     def _target(self) -> tree.Target:
-        first, name = self.position, self.object_name()
+        first = self.position
+        name = self.object_name()
         alias = self.name() if self.accept("AS") else None
         return self.span(first, tree.Target(name, alias, self.index_hint()))
 

@@ -148,7 +148,8 @@ class ExpressionRules(TokenReader, ABC):
         return self.span(first, tree.Parentheses(items))
 
     def table(self) -> tree.TableRef:
-        first, name = self.position, self.object_name()
+        first = self.position
+        name = self.object_name()
         arguments = self.parentheses() if self.peek() == "(" else None
         return self.span(first, tree.TableRef(name, arguments))
 
@@ -174,7 +175,8 @@ class ExpressionRules(TokenReader, ABC):
         return tree.Cast(operand, self.type_name())
 
     def type_name(self) -> tree.TypeName | None:
-        first, words = self.position, []
+        first = self.position
+        words = []
         while self.is_plain_name():
             if (self.peek(), self.peek(1), self.peek(2)) == ("GENERATED", "ALWAYS", "AS"):
                 break
@@ -251,7 +253,8 @@ class ExpressionRules(TokenReader, ABC):
         return self.list_of(self._ordering_term)
 
     def _ordering_term(self) -> tree.OrderingTerm:
-        first, value = self.position, self.expression()
+        first = self.position
+        value = self.expression()
         direction = self.accept("ASC", "DESC")
         nulls = self.expect("FIRST", "LAST") if self.accept("NULLS") else ""
         return self.span(first, tree.OrderingTerm(value, direction, nulls))

@@ -42,7 +42,9 @@ class QueryRules(ExpressionRules):
         return self.span(first, tree.With(self.list_of(self._cte)))
 
     def _cte(self) -> tree.CTE:
-        first, name, columns = self.position, self.name(), self.optional_name_list()
+        first = self.position
+        name = self.name()
+        columns = self.optional_name_list()
         self.expect("AS")
         is_materialized = None
         if self.phrase("NOT", "MATERIALIZED"):
@@ -81,7 +83,8 @@ class QueryRules(ExpressionRules):
         return self.span(first, tree.Parentheses(items))
 
     def _named_window(self) -> tree.NamedWindow:
-        first, name = self.position, self.name()
+        first = self.position
+        name = self.name()
         self.expect("AS")
         return self.span(first, tree.NamedWindow(name, self.window()))
 

@@ -133,7 +133,9 @@ class TokenReader:
         return self.name_list() if self.peek() == "(" else None
 
     def object_name(self) -> tree.ObjectName:
-        first, schema, name = self.position, None, self.name()
+        first = self.position
+        schema = None
+        name = self.name()
         if self.accept("."):
             schema, name = name, self.name()
         return self.span(first, tree.ObjectName(schema, name))
