@@ -124,7 +124,7 @@ def _scans(
     """Return the statement's scans of cluster tables. Raise NeedsServer if analysis fails."""
 
     class QueryScans(_QueryScans):
-        names, given, places = client_names, values, placement
+        names, parameters, places = client_names, values, placement
 
     try:
         scans = QueryScans(
@@ -163,7 +163,7 @@ class _QueryScans(Scans):
     """
 
     names: frozenset[str]
-    given: list[Value]
+    parameters: list[Value]
     places: Placement
 
     def _change(self, write: tree.Update | tree.Delete, outer: Scope | None) -> None:
@@ -244,7 +244,7 @@ class _QueryScans(Scans):
                             if (outer_scan := self._scan_of.get(source)) is not None:
                                 link = Link(scan, fold(other.column.name))
                                 outer_scan.terms.setdefault(fold(column_ref.column.name), link)
-                            listed = scan.listed(other.column.name, self.places, self.given)
+                            listed = scan.listed(other.column.name, self.places, self.parameters)
                             return (
                                 None
                                 if listed is None
@@ -281,6 +281,6 @@ class _QueryScans(Scans):
             return False
         return (
             self.names.isdisjoint(operations_in(condition))
-            and not uses_time_zone(condition, self.given)
+            and not uses_time_zone(condition, self.parameters)
             and is_row_local(condition, scope.sources[0], scope, allow_rowid=True)
         )

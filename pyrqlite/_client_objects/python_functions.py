@@ -88,13 +88,13 @@ class _Aggregate:
     """Adapts a `sqlite3` aggregate class to apsw, instantiating it at each group's first row."""
 
     def __init__(self, make: Callable[[], Any]) -> None:
-        self._make = make
+        self._factory = make
         self._object = None
 
     def step(self, *values: Value) -> None:
         if self._object is None:
             self._object = _guarded(
-                self._make, "user-defined aggregate's '__init__' method raised error"
+                self._factory, "user-defined aggregate's '__init__' method raised error"
             )
         self._run("step", *values)
 

@@ -37,7 +37,7 @@ class ProgressMonitor:
     def __init__(self, interrupts: Interrupts) -> None:
         self._interrupts = interrupts
         self._earlier_calls = interrupts.calls
-        self._asked_at = monotonic()
+        self._called_at = monotonic()
         self.is_stopped = False
 
     def must_stop(self) -> bool:
@@ -45,23 +45,23 @@ class ProgressMonitor:
         handler = self._interrupts.handler
         delay = self._interrupts.instructions * _SECONDS_PER_INSTRUCTION
         self.is_stopped |= self._interrupts.calls != self._earlier_calls
-        if handler is not None and not self.is_stopped and monotonic() - self._asked_at > delay:
-            self._ask(handler)
+        if handler is not None and not self.is_stopped and monotonic() - self._called_at > delay:
+            self._call_handler(handler)
         return self.is_stopped
 
-    def _ask(self, handler: Callable[[], object]) -> None:
+    def _call_handler(self, handler: Callable[[], object]) -> None:
         try:
             self.is_stopped = bool(handler())
         except Exception:  # as in `sqlite3`
             self.is_stopped = True
-        self._asked_at = monotonic()
+        self._called_at = monotonic()
 
     def watch(self, flow: Flow[T]) -> Flow[T]:
         """Run `flow`, raising OperationalError("interrupted") if the statement is cancelled."""
         handler = self._interrupts.handler
         try:
             if handler is not None and self._interrupts.instructions <= _MIN_INSTRUCTIONS:
-                self._ask(handler)
+                self._call_handler(handler)
             if self.is_stopped:
                 raise interrupted()
             io_operation = next(flow)
