@@ -53,9 +53,8 @@ def _check_file(client: ClientState, name: str) -> None:
         )
     path = os.path.realpath(unquote(urlsplit(name).path) if name.startswith("file:") else name)
     # Two SQLite libraries in one process ignore each other's locks and may delete each other's WAL.
-    if all(path not in sandbox.files.values() for sandbox in list(_with_files)) and _is_open(
-        f"{path}-shm"
-    ):
+    is_attached = any(path in sandbox.files.values() for sandbox in list(_with_files))
+    if not is_attached and _is_open(f"{path}-shm"):
         raise NotSupportedError(
             f"cannot attach {name} because it is in WAL mode and is already open in this process: "
             "close the other connection first"

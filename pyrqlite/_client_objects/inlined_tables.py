@@ -82,9 +82,8 @@ def inline_tables(
         columns = [column for column in table.columns if uses_all or fold(column.name) in named]
         columns = columns or [table.columns[0]]
         maximum = _MAX_VALUES // len(columns)
-        if any(fold(column.name) in scanned for column in columns) and sandbox.is_indexed(
-            TEMP, name
-        ):
+        is_scanned = any(fold(column.name) in scanned for column in columns)
+        if is_scanned and sandbox.is_indexed(TEMP, name):
             maximum = min(maximum, _MAX_SCANNED_ROWS)
         rows = _as_query(table, columns, maximum, values, sandbox)
         ctes.append(f"{new} AS MATERIALIZED ({rows})")

@@ -86,10 +86,8 @@ class Placement:
 
     def _add(self, root: tree.AstNode) -> None:
         match root:
-            case (
-                tree.Insert(target=target) | tree.Update(target=target) | tree.Delete(target=target)
-            ):
-                self.target = self._use(target, target.name)
+            case tree.Insert() | tree.Update() | tree.Delete():
+                self.target = self._use(root.target, root.target.name)
             case tree.Create():
                 self._add_creation(root)
                 if not isinstance(root, tree.CreateTableAs):

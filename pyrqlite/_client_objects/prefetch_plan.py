@@ -245,11 +245,8 @@ class _QueryScans(Scans):
                                 link = Link(scan, fold(other.column.name))
                                 outer_scan.terms.setdefault(fold(column_ref.column.name), link)
                             listed = scan.listed(other.column.name, self.places, self.parameters)
-                            return (
-                                None
-                                if listed is None
-                                else f"{quote_name(column_ref.column.name)} IN ({listed})"
-                            )
+                            if listed is not None:
+                                return f"{quote_name(column_ref.column.name)} IN ({listed})"
         return None
 
     def _check(self, node: tree.AstNode) -> None:
@@ -263,14 +260,10 @@ class _QueryScans(Scans):
         self, source: ScopeEntry, where: tree.Expression | None, scope: Scope
     ) -> None:
         """Push down the WHERE terms that the server can evaluate."""
-        parts = [
-            f"({self._text[part.start : part.stop]})"
-            for part in tree.conjuncts(where)
-            if self._is_for_server(part, scope)
-        ]
-        parts += filter(
-            None, (self._in_private(part, source, scope) for part in tree.conjuncts(where))
-        )
+        conjuncts = list(tree.conjuncts(where))
+        for_server = [part for part in conjuncts if self._is_for_server(part, scope)]
+        parts = [f"({self._text[part.start : part.stop]})" for part in for_server]
+        parts += filter(None, (self._in_private(part, source, scope) for part in conjuncts))
         if parts and (scan := self._scan_of.get(source)) is not None:
             scan.condition = f"AS {quote_name(source.alias)} WHERE {join_terms(' AND ', parts)}"
 

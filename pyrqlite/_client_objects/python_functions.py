@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 Authorizer = Callable[[int, str | None, str | None, str | None, str | None], int]
 
+_METHOD_FAILED = "user-defined aggregate's '{}' method raised error"
 _MAX_ARGUMENTS = 127
 
 
@@ -57,9 +58,8 @@ class Functions:
                 "cannot override the default collation BINARY: choose another name"
             )
         merged = {**self._all, (fold(name), count): function}
-        return Functions(
-            {key: entry for key, entry in merged.items() if entry.callback is not None}
-        )
+        kept = {key: entry for key, entry in merged.items() if entry.callback is not None}
+        return Functions(kept)
 
     def find(self, name: str, count: int) -> Function | None:
         """Look up a function by name and argument count, falling back to a variadic overload."""
@@ -87,15 +87,13 @@ class Functions:
 class _Aggregate:
     """Adapts a `sqlite3` aggregate class to apsw, instantiating it at each group's first row."""
 
-    def __init__(self, make: Callable[[], Any]) -> None:
-        self._factory = make
+    def __init__(self, factory: Callable[[], Any]) -> None:
+        self._factory = factory
         self._object = None
 
     def step(self, *values: Value) -> None:
         if self._object is None:
-            self._object = _guarded(
-                self._factory, "user-defined aggregate's '__init__' method raised error"
-            )
+            self._object = _guarded(self._factory, _METHOD_FAILED.format("__init__"))
         self._run("step", *values)
 
     def inverse(self, *values: Value) -> None:
@@ -108,18 +106,12 @@ class _Aggregate:
         return self._result("finalize")
 
     def _run(self, method: str, *values: Value) -> None:
-        _guarded(
-            self._method(method),
-            f"user-defined aggregate's '{method}' method raised error",
-            *values,
-        )
+        _guarded(self._method(method), _METHOD_FAILED.format(method), *values)
 
     def _result(self, method: str) -> Value:
         if self._object is None:
             return None
-        return _call(
-            self._method(method), f"user-defined aggregate's '{method}' method raised error"
-        )
+        return _call(self._method(method), _METHOD_FAILED.format(method))
 
     def _method(self, name: str) -> Any:
         return _guarded(

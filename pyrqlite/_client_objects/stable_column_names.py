@@ -32,10 +32,7 @@ def rewrite(statement: Statement, edits: Sequence[Edit]) -> Statement:
 
 def with_numbers(statement: Statement) -> Statement:
     """Rewrite placeholders as `?1`, `?2`, ..., so that fragments can be reused in other SQL."""
-    edits = [
-        Edit(marker.start, marker.stop, f"?{marker.number}")
-        for marker in statement.placeholders.all
-    ]
+    edits = [Edit(start, stop, f"?{n}") for n, _, start, stop in statement.placeholders.all]
     return rewrite(statement, edits)
 
 

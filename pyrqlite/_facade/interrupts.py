@@ -91,11 +91,8 @@ class ProgressMonitor:
             self.is_stopped = True
             return None
         if isinstance(io_operation, Send) and io_operation.request.kind.repeatable:
-            return (
-                yield io_operation._replace(
-                    request=io_operation.request._replace(is_cancelled=self.must_stop)
-                )
-            )
+            request = io_operation.request._replace(is_cancelled=self.must_stop)
+            return (yield io_operation._replace(request=request))
         if not isinstance(io_operation, Sleep):
             return (yield io_operation)
         end = monotonic() + io_operation.seconds

@@ -194,8 +194,5 @@ class Spool:
                 for place, value in enumerate(row):
                     if isinstance(value, dict):
                         text = LongString(self._file, range(*value["span"]), self._has_replacement)
-                        row[place] = (
-                            text
-                            if type(wire_statement) is SpooledStatement
-                            else "".join(text.chunks())
-                        )
+                        is_spooled = type(wire_statement) is SpooledStatement
+                        row[place] = text if is_spooled else "".join(text.chunks())
