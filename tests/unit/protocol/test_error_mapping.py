@@ -128,6 +128,7 @@ def test_misspelled_functions_get_no_extension_hint(function: str) -> None:
         (404, "rqlite"),
         (405, "rqlite"),
         (413, "less"),
+        (413, "embedded server"),
         (503, "majority"),
         (418, "418"),
     ],
