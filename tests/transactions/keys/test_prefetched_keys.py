@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection
+from tests.replica.sites import without_polls
 from tests.support.io_modes import asyncio_is_slow
 from tests.transactions.clients import Connect, counting, query
+from tests.transactions.with_replica import nodes_only
 
 io_mode = asyncio_is_slow
 SALE = "INSERT INTO sale (total) VALUES (10)"
@@ -41,14 +43,14 @@ def test_one_reservation_and_no_gaps(one: Connection, rival: Connection) -> None
     last = sell(rival)[-1]
     sent = counting(one)
     assert sell(one) == [last + 1, last + 2, last + 3]
-    assert sent.paths == [RESERVE, COMMIT]
+    assert without_polls(sent) == [RESERVE, COMMIT]
 
 
 def test_small_sale_does_not_slow_down_the_next(one: Connection) -> None:
     sell(one, 1)
     sent = counting(one)
     sell(one, 3)
-    assert sent.paths == [RESERVE, COMMIT]
+    assert without_polls(sent) == [RESERVE, COMMIT]
 
 
 def test_wrong_predictions_keep_keys_in_order(one: Connection, rival: Connection) -> None:
@@ -60,9 +62,10 @@ def test_unfinished_transaction_predicts_nothing(one: Connection, connect: Conne
     connect().execute(SALE)
     sent = counting(one)
     sell(one)
-    assert sent.paths == [RESERVE, COMMIT]
+    assert without_polls(sent) == [RESERVE, COMMIT]
 
 
+@nodes_only  # with a replica, one reservation takes fewer round trips than two checks
 def test_client_that_is_left_alone_returns_to_ranges(one: Connection) -> None:
     for _ in range(45):
         sell(one)
