@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._protocol.spool import Spool
+from pyrqlite._runtime.context import set_temporarily
 from pyrqlite._runtime.logging import in_listener, logger
 from pyrqlite._sql.in_lists import parse_padded
 from pyrqlite._transport.sans_io import Flow, Response, Send, SendAll, SendResult, Sleep
@@ -101,10 +102,7 @@ def _report(call: Call) -> None:
     """Call the listeners. Log their exceptions, so that the statement does not appear to fail."""
     for listener in tuple(listeners):
         try:
-            token = in_listener.set(True)
-            try:
+            with set_temporarily(in_listener, True):
                 listener(call)
-            finally:
-                in_listener.reset(token)
         except Exception:
             logger.exception("a pyrqlite.events listener raised an exception")
