@@ -7,6 +7,7 @@ demo kills and restarts the embedded server. With a URL, it uses that server and
 from __future__ import annotations
 
 import argparse
+import logging
 import queue
 import random
 import signal
@@ -268,6 +269,7 @@ def interrupt(number: int, frame: object) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("url", nargs="?", help="a running server, such as http://localhost:4001")
+    logging.basicConfig(format="   >>> %(name)s logged: %(message)s", stream=sys.stdout)
     for name in ("SIGINT", "SIGTERM", "SIGHUP"):
         if hasattr(signal, name):  # Windows has no SIGHUP
             signal.signal(getattr(signal, name), interrupt)
