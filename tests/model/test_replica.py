@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from pyrqlite._feed.log_reader import _short_query
 from tests.model.histories import random_program, with_replica
 from tests.model.program import Mode, Program
 from tests.model.search import Checker
@@ -69,6 +70,11 @@ MUTATIONS = {
         "_replica.optimistic_reads.TransactionReads._without_second_poll",
         lambda reads, session, log, options: options.replace(has_polled=True),
         on_replica("serializable", f"1 {RAISE}", f"0 {RAISE} RETURNING n"),
+    ),
+    "a short poll includes deleted rows": Mutation(
+        "_feed.log_reader._short_query",
+        lambda table, packing: _short_query(table, packing).replace("LEFT JOIN", "JOIN"),
+        on_replica("autocommit", "1 DELETE FROM t WHERE id = 2", f"0 {OTHER}"),
     ),
     "a read discards prefetched keys": Mutation(
         "_transaction.statements.key_choice._is_current",
