@@ -409,13 +409,13 @@ class TestClusters:
         for node in rqlited_cluster.nodes:
             admin = connect(node.url).admin
             found = admin.nodes()
-            assert {each.api_address for each in found} == set(rqlited_cluster.urls)
-            (leader,) = (each for each in found if each.leader)
+            assert {member.api_address for member in found} == set(rqlited_cluster.urls)
+            (leader,) = (member for member in found if member.leader)
             assert leader.api_address == rqlited_cluster.leader().url
             assert admin.leader().id == leader.id
-            states = sorted(admin.status("store.raft.state", node=each) for each in found)
+            states = sorted(admin.status("store.raft.state", node=member) for member in found)
             assert states == ["Follower", "Follower", "Leader"]
-            assert all(admin.ready(node=each, sync=True) for each in found)
+            assert all(admin.ready(node=member, sync=True) for member in found)
 
     def test_backup_and_load_through_a_follower(
         self,

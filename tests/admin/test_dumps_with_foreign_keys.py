@@ -137,7 +137,7 @@ def test_sqlite_shell_dump_with_a_full_text_index(url: str) -> None:
     create = "CREATE VIRTUAL TABLE words USING fts5(note)"
     with closing(sqlite3.connect(":memory:")) as database:
         database.executescript(f"{SHOP} {create}; INSERT INTO words VALUES ('green tea')")
-        lines = [each for each in database.iterdump() if "words_" in each]
+        lines = [statement for statement in database.iterdump() if "words_" in statement]
     schema = f"INSERT INTO sqlite_schema VALUES('table','words','words',0,'{create}');"
     begin, *shop, commit = dump(SHOP)
     head = ["PRAGMA foreign_keys=OFF;", begin, *shop, "PRAGMA writable_schema=ON;", schema]

@@ -102,18 +102,26 @@ def _functions(compare: Compare) -> None:
     ],
 )
 def test_a_query_has_the_result_of_sqlite(compare: Compare, sql: str, parameters: Any) -> None:
-    compare(lambda each: each.execute(sql, parameters))
+    compare(lambda connection: connection.execute(sql, parameters))
 
 
 def test_a_view_may_call_a_function(compare: Compare) -> None:
-    compare(lambda each: each.execute("CREATE VIEW loud AS SELECT upper(id) u FROM customer"))
-    assert compare(lambda each: each.execute("SELECT min(u) FROM loud"))[1] == [("<02bc>",)]
+    compare(
+        lambda connection: connection.execute(
+            "CREATE VIEW loud AS SELECT upper(id) u FROM customer"
+        )
+    )
+    assert compare(lambda connection: connection.execute("SELECT min(u) FROM loud"))[1] == [
+        ("<02bc>",)
+    ]
 
 
 def test_a_replaced_collation_applies_to_columns(compare: Compare) -> None:
-    compare(lambda each: each.create_collation("NOCASE", lambda a, b: len(a) - len(b)))
+    compare(lambda connection: connection.create_collation("NOCASE", lambda a, b: len(a) - len(b)))
     found = compare(
-        lambda each: each.execute("SELECT id FROM customer WHERE name = 'xxx' ORDER BY id")
+        lambda connection: connection.execute(
+            "SELECT id FROM customer WHERE name = 'xxx' ORDER BY id"
+        )
     )
     assert found[1] == [("02bc",), ("9d",)]
 
@@ -125,9 +133,13 @@ def test_the_default_collation_cannot_be_replaced(connection: sqlite3.Connection
 
 def test_a_replaced_function_applies_to_generated_columns(compare: Compare) -> None:
     table = "CREATE TABLE t (a, b AS (lower(a))); INSERT INTO t VALUES ('Ab')"
-    compare(lambda each: each.executescript(table))
-    compare(lambda each: each.create_function("lower", 1, str.swapcase, deterministic=True))
-    assert compare(lambda each: each.execute("SELECT b FROM t WHERE b = 'aB'"))[1] == [("aB",)]
+    compare(lambda connection: connection.executescript(table))
+    compare(
+        lambda connection: connection.create_function("lower", 1, str.swapcase, deterministic=True)
+    )
+    assert compare(lambda connection: connection.execute("SELECT b FROM t WHERE b = 'aB'"))[1] == [
+        ("aB",)
+    ]
 
 
 def test_a_server_in_another_time_zone_drops_no_rows(
@@ -138,18 +150,22 @@ def test_a_server_in_another_time_zone_drops_no_rows(
         with monkeypatch.context() as patch:
             patch.setenv("TZ", "ODD-09:17")
             time.tzset()
-            assert len(compare(lambda each: each.execute(query, ("localtime",)))[1]) == 3
+            assert (
+                len(compare(lambda connection: connection.execute(query, ("localtime",)))[1]) == 3
+            )
     finally:
         time.tzset()
 
 
 def test_a_query_sees_uncommitted_writes_and_ddl(compare: Compare) -> None:
-    def run(each: Any) -> Any:
-        each.execute("INSERT INTO customer (id, name) VALUES ('aa', 'new')")
-        each.execute("DELETE FROM customer WHERE id = '9d'")
-        first = each.execute("SELECT shout(name) FROM customer ORDER BY id").fetchall()
-        each.execute("ALTER TABLE customer ADD more DEFAULT 'm'")
-        return first, each.execute("SELECT shout(more), shout(what) FROM customer, log").fetchall()
+    def run(connection: Any) -> Any:
+        connection.execute("INSERT INTO customer (id, name) VALUES ('aa', 'new')")
+        connection.execute("DELETE FROM customer WHERE id = '9d'")
+        first = connection.execute("SELECT shout(name) FROM customer ORDER BY id").fetchall()
+        connection.execute("ALTER TABLE customer ADD more DEFAULT 'm'")
+        return first, connection.execute(
+            "SELECT shout(more), shout(what) FROM customer, log"
+        ).fetchall()
 
     assert compare(run)[0][-1] == ("NEW",)
 
@@ -250,23 +266,26 @@ def test_a_trigger_does_not_call_the_built_in_function(connection: sqlite3.Conne
 )
 @pytest.mark.parametrize("level", ["", None])
 def test_a_write_has_the_effect_of_sqlite(compare: Compare, sql: str, level: str | None) -> None:
-    def run(each: Any) -> Any:
-        each.isolation_level = level
-        cursor = each.execute(sql, ("x",))
-        return cursor.fetchall(), cursor.rowcount, each.in_transaction
+    def run(connection: Any) -> Any:
+        connection.isolation_level = level
+        cursor = connection.execute(sql, ("x",))
+        return cursor.fetchall(), cursor.rowcount, connection.in_transaction
 
     compare(run)
-    compare(lambda each: each.commit())
+    compare(lambda connection: connection.commit())
     for table in ("log", "customer", "sale", "search", "made", "pragma_table_info('made')"):
-        compare(lambda each, table=table: each.execute(f"SELECT * FROM {table}"))  # type: ignore[misc]
+        compare(lambda connection, table=table: connection.execute(f"SELECT * FROM {table}"))  # type: ignore[misc]
 
 
 def test_each_row_of_executemany_sees_the_earlier_ones(compare: Compare) -> None:
     sql = "UPDATE customer SET name = upper(name) || ? WHERE id = ?"
     assert (
-        compare(lambda each: each.executemany(sql, [(1, "9d"), (2, "9d"), (3, "")]).rowcount) == 2
+        compare(
+            lambda connection: connection.executemany(sql, [(1, "9d"), (2, "9d"), (3, "")]).rowcount
+        )
+        == 2
     )
-    compare(lambda each: each.execute("SELECT name FROM customer ORDER BY id"))
+    compare(lambda connection: connection.execute("SELECT name FROM customer ORDER BY id"))
 
 
 @pytest.mark.parametrize(
@@ -280,9 +299,13 @@ def test_each_row_of_executemany_sees_the_earlier_ones(compare: Compare) -> None
     ],
 )
 def test_the_mathematical_functions_exist(compare: Compare, sql: str) -> None:
-    compare(lambda each: each.execute("CREATE VIEW roots AS SELECT sqrt(price) AS root FROM sale"))
-    compare(lambda each: each.execute(sql, (4,)))
-    compare(lambda each: each.execute("SELECT price FROM sale ORDER BY 1"))
+    compare(
+        lambda connection: connection.execute(
+            "CREATE VIEW roots AS SELECT sqrt(price) AS root FROM sale"
+        )
+    )
+    compare(lambda connection: connection.execute(sql, (4,)))
+    compare(lambda connection: connection.execute("SELECT price FROM sale ORDER BY 1"))
 
 
 @pytest.mark.parametrize(
@@ -296,27 +319,38 @@ def test_the_mathematical_functions_exist(compare: Compare, sql: str) -> None:
     ],
 )
 def test_a_write_that_finds_no_row(compare: Compare, sql: str) -> None:
-    def run(each: Any) -> Any:
-        cursor = each.execute(sql, ("x",))
-        return cursor.fetchall(), cursor.rowcount, cursor.description is None, each.in_transaction
+    def run(connection: Any) -> Any:
+        cursor = connection.execute(sql, ("x",))
+        return (
+            cursor.fetchall(),
+            cursor.rowcount,
+            cursor.description is None,
+            connection.in_transaction,
+        )
 
     compare(run)
-    compare(lambda each: each.executescript(sql.replace("?", "'x'")) and each.in_transaction)
+    compare(
+        lambda connection: (
+            connection.executescript(sql.replace("?", "'x'")) and connection.in_transaction
+        )
+    )
 
 
 def test_a_function_may_run_a_query(compare: Compare) -> None:
-    def run(each: Any) -> Any:
+    def run(connection: Any) -> Any:
         query = "SELECT shout(name) FROM customer WHERE id = ?"
-        each.create_function("inner_name", 1, lambda id: each.execute(query, (id,)).fetchone()[0])
-        return each.execute("SELECT inner_name(id) FROM customer ORDER BY id")
+        connection.create_function(
+            "inner_name", 1, lambda id: connection.execute(query, (id,)).fetchone()[0]
+        )
+        return connection.execute("SELECT inner_name(id) FROM customer ORDER BY id")
 
     compare(run)
 
 
 def test_a_function_can_be_replaced(compare: Compare) -> None:
-    compare(lambda each: each.execute("SELECT shout('a')"))
-    compare(lambda each: each.create_function("SHOUT", 1, len))
-    assert compare(lambda each: each.execute("SELECT shout('a')"))[1] == [(1,)]
+    compare(lambda connection: connection.execute("SELECT shout('a')"))
+    compare(lambda connection: connection.create_function("SHOUT", 1, len))
+    assert compare(lambda connection: connection.execute("SELECT shout('a')"))[1] == [(1,)]
 
 
 def test_a_stream_may_call_a_function(connection: sqlite3.Connection) -> None:

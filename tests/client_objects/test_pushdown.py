@@ -96,7 +96,7 @@ SELECT sku FROM delivery, product
 @pytest.fixture(autouse=True)
 def _stock(compare: Compare) -> None:
     compare(define)
-    compare(lambda each: each.executescript(STOCK))
+    compare(lambda connection: connection.executescript(STOCK))
 
 
 @pytest.fixture
@@ -107,7 +107,7 @@ def _few_rows(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def run(compare: Compare, sql: str) -> Any:
-    return compare(lambda each: each.execute(sql, {"n": 3}))
+    return compare(lambda connection: connection.execute(sql, {"n": 3}))
 
 
 each_state = pytest.mark.parametrize(
@@ -158,7 +158,7 @@ def test_a_column_keeps_its_affinity_and_collation(
         CREATE TEMP TABLE few (x {declared});
         INSERT INTO few VALUES {rows};
     """
-    compare(lambda each: each.executescript(script))
+    compare(lambda connection: connection.executescript(script))
     forms = ("x = {}", "{} = x", "x < {}", "{} IN few", "x NOT IN (SELECT {} FROM mixed)")
     for form, other in itertools.product(forms, (*"itnb", "'1'", "1", "CAST(1 AS TEXT)")):
         where = form.format(other)

@@ -24,13 +24,13 @@ def run_all(compare: Compare, script: str) -> None:
     """Compare each statement's rows, counts and error, and whether a transaction is open after it."""
     for sql in filter(str.strip, script.split("\n")):
 
-        def run(each: Any, sql: str = sql) -> Any:
-            cursor = each.execute(sql)
+        def run(connection: Any, sql: str = sql) -> Any:
+            cursor = connection.execute(sql)
             names, rows = [column[0] for column in cursor.description or ()], cursor.fetchall()
             return names, rows, cursor.rowcount if cursor.description is None else None
 
         compare(run)
-        compare(lambda each: each.in_transaction)
+        compare(lambda connection: connection.in_transaction)
 
 
 @pytest.mark.parametrize(
@@ -152,7 +152,7 @@ def run_all(compare: Compare, script: str) -> None:
     ],
 )
 def test_statements_have_the_results_of_sqlite(compare: Compare, script: str) -> None:
-    compare(lambda each: each.executescript(PICKED) and None)
+    compare(lambda connection: connection.executescript(PICKED) and None)
     run_all(compare, script)
 
 

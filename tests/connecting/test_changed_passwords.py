@@ -122,9 +122,9 @@ def test_pools(vault: Vault) -> None:
     address = f"app@{vault.node.http_address}"
     engine = sqlalchemy.create_engine(f"rqlite://{address}")
     async_engine = create_async_engine(f"sqlite+rqlite://{address}", pool_pre_ping=True)
-    for each in (engine, async_engine.sync_engine):
+    for sync_engine in (engine, async_engine.sync_engine):
         sqlalchemy.event.listen(
-            each, "do_connect", lambda *given: given[3].update(password=vault.password)
+            sync_engine, "do_connect", lambda *given: given[3].update(password=vault.password)
         )
     given = {"NAME": vault.node.url, "USER": "app", "PASSWORD": vault, "CONN_MAX_AGE": None}
     django = DatabaseWrapper({**django_connection.settings_dict, **given, "OPTIONS": {}}, "vault")

@@ -44,7 +44,9 @@ class Dns:
         self.is_responding.wait()
         if not self._ports:
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
-        return [self._real("127.0.0.1", each, *rest, **options)[0] for each in self._ports]
+        return [
+            self._real("127.0.0.1", node_port, *rest, **options)[0] for node_port in self._ports
+        ]
 
     def point_to(self, *urls: str, after: float = 60) -> None:
         self._ports = [int(url.rstrip("/").rpartition(":")[2]) for url in urls]
@@ -252,8 +254,8 @@ def test_a_name_moves_after_its_only_known_node_is_gone(
 @pytest.mark.cluster
 def test_the_new_cluster_has_another_password(dns: Dns, cluster_factory: ClusterFactory) -> None:
     old, new = (
-        cluster_factory(1, NodeOptions(users=(User("admin", each, ("all",)),))).leader().url
-        for each in ("old", "new")
+        cluster_factory(1, NodeOptions(users=(User("admin", password, ("all",)),))).leader().url
+        for password in ("old", "new")
     )
     create(old, user="admin", password="old")
     create(new, user="admin", password="new")

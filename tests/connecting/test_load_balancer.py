@@ -62,7 +62,7 @@ def test_verify_if_all_advertise_the_load_balancer(
         report = verify(url)
         assert not report.equal
         assert "other nodes have the same address" in str(report)
-        each = ",".join(node.http_address for node in nodes)
+        addresses = ",".join(node.http_address for node in nodes)
         assert "All nodes hold the same data (3 nodes" in str(
-            verify(f"http://{each}?discovery=false")
+            verify(f"http://{addresses}?discovery=false")
         )

@@ -105,12 +105,12 @@ class TestRedirects:
             fake_node(lambda path, n=n: redirecting(urls[(n + 1) % length])(path))  # type: ignore[misc]
             for n in range(length)
         ]
-        urls += [f"http://{each.address}/" for each in fake_nodes]
+        urls += [f"http://{node.address}/" for node in fake_nodes]
         # A deadline could expire during a request and make its outcome unknown.
         connection = connect(urls[0], retry=tenacity.Retrying(stop=tenacity.stop_after_attempt(5)))
         with pytest.raises(OperationalError, match="nothing was applied"):
             write(connection)
-        assert sum(len(each.received) for each in fake_nodes) < 200
+        assert sum(len(node.received) for node in fake_nodes) < 200
 
     def test_endless_redirect_chain(self, fake_node: Lying, connect: Connect) -> None:
         fake_nodes: list[FakeNode] = []

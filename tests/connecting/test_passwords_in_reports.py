@@ -106,7 +106,9 @@ def django(url: str) -> DatabaseWrapper:
 USES: dict[str, Callable[[str], object]] = {
     "connect": using(pyrqlite.connect, query),
     "session": using(lambda url: pyrqlite.connect(url, session=requests.Session()), query),
-    "load": using(pyrqlite.connect, lambda each: each.admin.load(io.BytesIO(b"nonsense;"))),
+    "load": using(
+        pyrqlite.connect, lambda connection: connection.admin.load(io.BytesIO(b"nonsense;"))
+    ),
     "aio": lambda url: asyncio.run(in_loop(url)),
     "dbapi2": using(dbapi2.connect, query),
     "sqlite3": using(sqlite3.connect, query),
@@ -122,7 +124,7 @@ if find_spec("harlequin"):
 
     ERRORS += (HarlequinError,)
     USES["harlequin"] = using(
-        lambda url: RqliteAdapter([url]).connect(), lambda each: each.execute(BAD)
+        lambda url: RqliteAdapter([url]).connect(), lambda connection: connection.execute(BAD)
     )
 
 

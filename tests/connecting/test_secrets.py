@@ -209,7 +209,7 @@ def test_tls_options_imply_https(
     for dialect in ("rqlite", "sqlite+rqlite"):
         with pytest.raises(sqlalchemy.exc.OperationalError):
             sqlalchemy.create_engine(f"{dialect}://app:pw@{host}", connect_args=option).connect()
-    assert {each[:2] for each in received} == {TLS_HANDSHAKE}
+    assert {data[:2] for data in received} == {TLS_HANDSHAKE}
     assert "https" in str(
         DatabaseClient.settings_to_cmd_args_env(settings(HOST=host, OPTIONS=option), [])
     )

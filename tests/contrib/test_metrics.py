@@ -35,9 +35,11 @@ def scrape() -> Iterator[Scrape]:
     def total(name: str, **labels: str) -> float:
         with build_opener(ProxyHandler({})).open(url, timeout=20) as response:
             families = text_string_to_metric_families(response.read().decode())
-        samples = [each for family in families for each in family.samples if each.name == name]
+        samples = [
+            sample for family in families for sample in family.samples if sample.name == name
+        ]
         assert samples, name
-        return sum(each.value for each in samples if labels.items() <= each.labels.items())
+        return sum(sample.value for sample in samples if labels.items() <= sample.labels.items())
 
     yield total
     names["PyrqliteInstrumentor"]().uninstrument()

@@ -37,7 +37,7 @@ class Cost:
 
     @property
     def bytes(self) -> int:
-        return sum(each.sent_bytes + each.received_bytes for each in self.requests)
+        return sum(request.sent_bytes + request.received_bytes for request in self.requests)
 
 
 def calls_of(work: Callable[[], object]) -> int:
@@ -61,7 +61,7 @@ def measure(work: Callable[[], object]) -> Cost:
     cost = Cost()
 
     def record(call: events.Call) -> None:
-        cost.requests += [each for each in call.requests if each.target.startswith("/db/")]
+        cost.requests += [request for request in call.requests if request.target.startswith("/db/")]
 
     events.listeners.append(record)
     try:

@@ -59,7 +59,7 @@ def script(kind: str, size: int) -> str:
     ]
     numbers = f"WITH RECURSIVE numbers(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM numbers WHERE i < {size})"
     return spell(kind, tables) + "".join(
-        f"{numbers} INSERT INTO {each} FROM numbers;" for each in rows
+        f"{numbers} INSERT INTO {insert} FROM numbers;" for insert in rows
     )
 
 
@@ -75,11 +75,12 @@ def spell(kind: str, sql: str) -> str:
     def part(match: re.Match[str]) -> str:
         name, _, number = match[1].partition("=")
         if name == "join":
-            return " AND ".join(f"sale.buyer_{each} = buyer.{each}" for each in key)
+            return " AND ".join(f"sale.buyer_{column} = buyer.{column}" for column in key)
         if name.isdigit() or name == "?":
             return ", ".join(values(name))
         columns = [
-            name.removesuffix("key") + each if "key" in name else f"{name}_{each}" for each in key
+            name.removesuffix("key") + column if "key" in name else f"{name}_{column}"
+            for column in key
         ]
         if not number:
             return ", ".join(columns)

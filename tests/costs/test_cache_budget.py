@@ -50,9 +50,9 @@ def live_bytes() -> int:
     gc.collect()
     pending, sizes = gc.get_objects(), {}
     while pending:
-        if id(each := pending.pop()) not in sizes:
-            sizes[id(each)] = sys.getsizeof(each)
-            pending += gc.get_referents(each)
+        if id(referent := pending.pop()) not in sizes:
+            sizes[id(referent)] = sys.getsizeof(referent)
+            pending += gc.get_referents(referent)
     return sum(sizes.values()) + apsw.memory_used()
 
 

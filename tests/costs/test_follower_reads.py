@@ -29,8 +29,10 @@ from tests.transactions.clients import query
 
 def round_trips(cost: Cost) -> int:
     """Count one round trip per request to the leader, plus one if the leader needs a quorum."""
-    far = [each for each in cost.requests if "level=none" not in each.target]
-    return sum(2 if is_logged(each) or "linearizable" in each.target else 1 for each in far)
+    far = [request for request in cost.requests if "level=none" not in request.target]
+    return sum(
+        2 if is_logged(request) or "linearizable" in request.target else 1 for request in far
+    )
 
 
 @pytest.mark.parametrize(

@@ -91,7 +91,7 @@ def test_a_single_check_scans_no_other_table(one: Connection) -> None:
     fill(one)
     sent = counting(one)
     check(one, TABLES[:1])
-    assert sum(str(each.body).count("foreign_key_check") for each in sent.requests) == 1
+    assert sum(str(request.body).count("foreign_key_check") for request in sent.requests) == 1
 
 
 def test_an_error_belongs_to_its_own_table(one: Connection, other: Connection) -> None:

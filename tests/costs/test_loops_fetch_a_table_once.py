@@ -162,7 +162,7 @@ def test_large_table_stays_on_the_server(connection: Connection) -> None:
     with connection.transaction():
         cost = measure(lambda: loop(connection, RAISE, last=150))
     assert len(cost.requests) <= 155
-    assert sum(each.received_bytes for each in cost.requests) < 100_000
+    assert sum(request.received_bytes for request in cost.requests) < 100_000
 
 
 @pytest.mark.parametrize(

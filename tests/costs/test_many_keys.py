@@ -59,7 +59,7 @@ def committed(one: Connection, write: Callable[[], pyrqlite.Cursor]) -> Cost:
 def assert_small(cost: Cost, requests: int) -> None:
     assert cost.entries == 1
     assert len(cost.requests) <= requests
-    assert sum(each.sent_bytes for each in cost.requests) <= MAX_BYTES
+    assert sum(request.sent_bytes for request in cost.requests) <= MAX_BYTES
 
 
 @pytest.mark.parametrize(
@@ -205,7 +205,7 @@ def test_each_key_compares_as_in_sqlite(one: Connection, other: Connection, kind
     for database in oracle, other:
         database.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, k {kind})")
         database.executemany("INSERT INTO t VALUES (?, ?)", [*enumerate(STORED)])
-    values = [[each] for each in (*ASKED, *REALS * ("TEXT" not in kind))]
+    values = [[key] for key in (*ASKED, *REALS * ("TEXT" not in kind))]
     # The first condition fetches by column value. The others fetch by a general condition.
     for condition in "k = ?", "(? = k OR id < 0)", "(k IN (?) OR id < 0)":
         write = f"DELETE FROM t WHERE {condition}"

@@ -94,10 +94,12 @@ def counted() -> Iterator[CountedServer]:
 
 def check(server: CountedServer, queries: Sequence[RecordedQuery], share: float = 1) -> None:
     """Assert the bound on VM steps. At least `share` of the queries must run in plain SQLite."""
-    found = [each for spread in SPREADS.values() for each in compare(server, queries, spread)]
-    faults = [each for each in found if not each.is_within_bound]
-    assert not faults, pformat([each._asdict() for each in faults[:5]])
-    assert len({each.query for each in found}) >= share * len(set(queries)) > 0
+    found = [
+        comparison for spread in SPREADS.values() for comparison in compare(server, queries, spread)
+    ]
+    faults = [comparison for comparison in found if not comparison.is_within_bound]
+    assert not faults, pformat([fault._asdict() for fault in faults[:5]])
+    assert len({comparison.query for comparison in found}) >= share * len(set(queries)) > 0
 
 
 def test_aggregates_keep_their_shortcuts(counted: CountedServer) -> None:
@@ -111,7 +113,7 @@ def test_added_scan_is_detected_in_each_execution_mode(
     found = compare(
         counted, [RecordedQuery(SCHEMA, "SELECT max(id) AS slow FROM t")], SPREADS["distinct"]
     )
-    faults = [each.mode for each in found if not each.is_within_bound]
+    faults = [comparison.mode for comparison in found if not comparison.is_within_bound]
     assert faults == ["autocommit", "stream", "transaction", "validation"]
 
 

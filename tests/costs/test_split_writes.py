@@ -163,7 +163,8 @@ def test_eight_workers_claim_each_job_once(rqlited_cluster: RqlitedCluster, url:
     target = "/db/query?level=none&q=SELECT+*+FROM+job"
     wait_until(
         lambda: all(
-            send_once(each, "GET", target).json["results"][0]["values"] == results for each in urls
+            send_once(node_url, "GET", target).json["results"][0]["values"] == results
+            for node_url in urls
         ),
         what="each node has the claims that the workers reported",
     )

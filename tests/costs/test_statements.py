@@ -74,7 +74,7 @@ def test_a_blob_that_replaces_another_is_sent_once(connection: Connection) -> No
             for _ in range(10):
                 connection.execute("UPDATE file SET n = n + 1 WHERE id = 1")
 
-    assert sum(each.sent_bytes for each in measure(store).requests) < 2.1 * len(blob)
+    assert sum(request.sent_bytes for request in measure(store).requests) < 2.1 * len(blob)
     assert [*connection.execute("SELECT n, body FROM file")] == [(10, blob)]
 
 

@@ -80,7 +80,8 @@ def test_rows_in_memory_and_in_one_response(
 
     names: list[str] = []
     sizes = [
-        each.received_bytes for each in measure(lambda: names.extend(read(url, "id"))).requests
+        request.received_bytes
+        for request in measure(lambda: names.extend(read(url, "id"))).requests
     ]
     assert names == expected
     assert max(sizes) < sum(sizes) / 10

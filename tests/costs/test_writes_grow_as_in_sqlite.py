@@ -57,12 +57,12 @@ def both_sizes(
 
 def excess(sizes: Sequence[DatabasePair], work: Work, *, in_transaction: bool) -> str:
     """Describe the cost of `work` if it exceeds the bound. Otherwise return an empty string."""
-    small, large = (each.count(work, in_transaction=in_transaction) for each in sizes)
+    small, large = (pair.count(work, in_transaction=in_transaction) for pair in sizes)
     scans = SCANS_IN_TRANSACTION if in_transaction else 1
     more_steps, more_fetched = large.plain - small.plain, large.fetched - small.fetched
     beyond = [
-        each.ours - scans * each.plain - STEPS_OF_ROW * (each.rows + each.fetched)
-        for each in (small, large)
+        cost.ours - scans * cost.plain - STEPS_OF_ROW * (cost.rows + cost.fetched)
+        for cost in (small, large)
     ]
     if (
         beyond[1] <= min(beyond[0] + NOISE, STEPS_OF_STATEMENT * len(work))
@@ -93,8 +93,8 @@ each_shop = pytest.mark.parametrize(
 @pytest.fixture
 def shops(kind: str, foreign_keys: bool, is_tracked: bool) -> Iterator[Sequence[DatabasePair]]:
     with both_sizes(partial(shop.script, kind), foreign_keys=foreign_keys) as sizes:
-        for each in sizes if is_tracked else ():
-            each.connection.admin.track()
+        for pair in sizes if is_tracked else ():
+            pair.connection.admin.track()
         yield sizes
 
 
@@ -118,7 +118,8 @@ def test_statements_after_writes(shops: Sequence[DatabasePair], kind: str) -> No
     transactions = [[*shop.UPDATES, sql] for sql in shop.WRITES]
     transactions += [[shop.NEW_SALE, shop.NEW_NOTE, *shop.UPDATES, sql] for sql in shop.READS]
     found = {
-        each[-1]: excess(shops, in_shop(kind, each), in_transaction=True) for each in transactions
+        transaction[-1]: excess(shops, in_shop(kind, transaction), in_transaction=True)
+        for transaction in transactions
     }
     assert not {sql: cost for sql, cost in found.items() if bool(cost) != (sql in FETCH_ALL)}
 
@@ -136,21 +137,26 @@ def model_script(schema: Schema, size: int) -> str:
             "owner" * bool(table.owner),
         ]
         script += [
-            f"CREATE INDEX {table.name}_{n} ON {table.name} ({each})"
-            for n, each in enumerate(indexed)
-            if each
+            f"CREATE INDEX {table.name}_{n} ON {table.name} ({terms})"
+            for n, terms in enumerate(indexed)
+            if terms
         ]
         columns = ", ".join([*table.key, *table.reference, "name, n, state"])
         for number in [*range(1, 6), *range(20, 20 + size)]:
             values = [
-                value for each in (table, table.parent) if each for value in each.key_of(number)
+                value
+                for keyed_table in (table, table.parent)
+                if keyed_table
+                for value in keyed_table.key_of(number)
             ]
             if number < 20:
                 values += ["abcde"[number - 1], number - 1, "new"]
             else:  # the model checker has only 256 string and blob keys
                 values = [
-                    each + each[:1] * (1 + number // 256) if isinstance(each, str | bytes) else each
-                    for each in values
+                    value + value[:1] * (1 + number // 256)
+                    if isinstance(value, str | bytes)
+                    else value
+                    for value in values
                 ]
                 values += [f"z{number}", 7, "old"]
             script.append(
@@ -175,7 +181,7 @@ def test_model_checker_writes(seed: int) -> None:
             step = random.choice(makers)()
             work = [(step.sql, step.parameters)]
             for in_transaction in (
-                (False, True) if all(each.accepts(work) for each in sizes) else ()
+                (False, True) if all(pair.accepts(work) for pair in sizes) else ()
             ):
                 found[step.sql, in_transaction] = excess(sizes, work, in_transaction=in_transaction)
     assert len(found) > 40

@@ -39,7 +39,7 @@ def check_nodes(injector: FaultInjector, cluster: RqlitedCluster) -> set[str]:
     """
     tally = injector.tally
     assert not tally.errors, "\n".join(tally.errors)
-    held = [{str(each) for (each,) in rows(node, DONE)} for node in cluster.nodes]
+    held = [{str(row_id) for (row_id,) in rows(node, DONE)} for node in cluster.nodes]
     for node, ids in zip(cluster.nodes, held, strict=True):
         applied = len(tally.unknown & ids)
         print(

@@ -97,8 +97,8 @@ def test_node_that_rejects_a_write_misses_only_that_row(
     node = diverge_follower(uneven, f"total_changes() < {MANY}")
     run_counter(uneven, write)
     expect_all_counted(uneven)
-    assert [rows(each, "SELECT * FROM watched") for each in uneven.nodes] == [
-        [] if each is node else [(1,)] for each in uneven.nodes
+    assert [rows(member, "SELECT * FROM watched") for member in uneven.nodes] == [
+        [] if member is node else [(1,)] for member in uneven.nodes
     ]
 
 
@@ -111,8 +111,8 @@ def test_node_that_applies_a_rejected_write_gains_only_that_row(uneven: RqlitedC
 
     run_counter(uneven, refused)
     expect_all_counted(uneven)
-    assert [rows(each, "SELECT * FROM watched") for each in uneven.nodes] == [
-        [(1,)] if each is node else [] for each in uneven.nodes
+    assert [rows(member, "SELECT * FROM watched") for member in uneven.nodes] == [
+        [(1,)] if member is node else [] for member in uneven.nodes
     ]
 
 

@@ -45,7 +45,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[RqlitedC
     with running_cluster(Path(old), tmp_path, 3, options) as made:
         with closing(connect(made.urls)) as connection:
             connection.executescript(SCHEMA)
-            accounts = [(each, real(each)) for each in range(WORKERS)]
+            accounts = [(worker, real(worker)) for worker in range(WORKERS)]
             connection.executemany("INSERT INTO account VALUES (?, 0, ?)", accounts)
         yield made
 
@@ -77,7 +77,9 @@ def work(urls: list[str], own: int, folder: Path, stop: Event) -> None:
         for n in count(0, 3):
             while not transfer(connection, own, n):
                 stop.wait(0.01)
-            items = [(own, each, real(each), json.dumps(real(each))) for each in (n + 1, n + 2)]
+            items = [
+                (own, number, real(number), json.dumps(real(number))) for number in (n + 1, n + 2)
+            ]
             connection.executemany("INSERT INTO item VALUES (?, ?, ?, json_array(?))", items)
             if n % 15 == 0:
                 connection.executescript(
@@ -187,7 +189,7 @@ def test_restarted_node_is_not_reported_as_down(
     leader.send("GET", "/nodes")  # the old node keeps these connections
     upgrade(cluster.followers()[0], rqlited_binary)
     if asker == "check":
-        assert "down" not in {each.kind for each in check(leader.url, probes=False).findings}
+        assert "down" not in {finding.kind for finding in check(leader.url, probes=False).findings}
         return
     with closing(connect(cluster.urls)) as connection:
         if asker == "nodes":

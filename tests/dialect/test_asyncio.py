@@ -182,7 +182,7 @@ def test_cancelled_task_returns_its_connection_to_the_pool(run: Run) -> None:
             for task in tasks:
                 task.cancel()
             done = await asyncio.gather(*tasks, return_exceptions=True)
-            assert all(isinstance(each, (asyncio.CancelledError, DBAPIError)) for each in done)
+            assert all(isinstance(result, (asyncio.CancelledError, DBAPIError)) for result in done)
         assert engine.pool.status().endswith("Current Checked out connections: 0")
         async with engine.connect() as connection:
             assert await connection.scalar(text("SELECT count(*) FROM owner")) == 0

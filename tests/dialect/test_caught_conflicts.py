@@ -62,7 +62,8 @@ def test_failed_flush(kind: str, reaction: str, engine: Engine) -> None:
         async_engine = create_async_engine(engine.url.set(drivername="rqlite+aiopyrqlite"))
         try:
             await aio.run_transaction(
-                async_sessionmaker(async_engine), lambda each: each.run_sync(function)
+                async_sessionmaker(async_engine),
+                lambda async_session: async_session.run_sync(function),
             )
         finally:
             await async_engine.dispose()

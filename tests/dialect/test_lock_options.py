@@ -38,7 +38,11 @@ def run(request: pytest.FixtureRequest, engine: Engine) -> Run:
         finally:
             await counterpart.dispose()
 
-    return blocking if request.param == "blocking" else lambda each: asyncio.run(in_a_loop(each))
+    return (
+        blocking
+        if request.param == "blocking"
+        else lambda sync_engine: asyncio.run(in_a_loop(sync_engine))
+    )
 
 
 @pytest.mark.parametrize(

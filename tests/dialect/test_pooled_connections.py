@@ -154,6 +154,6 @@ def test_reads_after_a_conflict(
         first, second = measure(page), measure(page)
     engine.dispose()
     # The driver cannot distinguish the first page view from a retry of the transaction.
-    assert sum("level=strong" in each.target for each in first.requests) == entries
+    assert sum("level=strong" in request.target for request in first.requests) == entries
     assert second.entries == 0
-    assert all(query[1:] in each.target for each in second.requests)
+    assert all(query[1:] in request.target for request in second.requests)

@@ -69,13 +69,13 @@ METHODS = [
 @pytest.mark.parametrize("committed", [True, False])
 def test_same_as_sqlite(engine: Engine, method: str, committed: bool) -> None:
     results = []
-    for each in (create_engine("sqlite://"), engine):
-        with each.connect() as connection:
+    for compared_engine in (create_engine("sqlite://"), engine):
+        with compared_engine.connect() as connection:
             create(connection)
             if committed:
                 connection.commit()
             results.append(outcome(getattr(inspect(connection), method)))
-        each.dispose()
+        compared_engine.dispose()
     assert results[0] == results[1]
     assert results[1] not in ("[]", "{}")
 
@@ -204,12 +204,12 @@ def outcomes(connection: Connection) -> dict[object, str]:
 @pytest.mark.parametrize("broken", [False, True])
 def test_unusual_schemas_match_sqlite(engine: Engine, broken: bool) -> None:
     results = []
-    for each in (create_engine("sqlite://"), engine):
-        with each.connect() as connection:
+    for compared_engine in (create_engine("sqlite://"), engine):
+        with compared_engine.connect() as connection:
             create(connection, ODD + BROKEN * broken)
             connection.commit()
             results.append(outcomes(connection))
-        each.dispose()
+        compared_engine.dispose()
     assert results[0] == results[1]
 
 

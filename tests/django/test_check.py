@@ -16,8 +16,8 @@ from tests.support.servers import RunningServer
 
 def warnings() -> list[str]:
     found = checks.run_checks(databases=["default"], tags=[checks.Tags.database])
-    assert all(each.level == checks.WARNING and each.hint for each in found)
-    return [str(each.id) for each in found]
+    assert all(message.level == checks.WARNING and message.hint for message in found)
+    return [str(message.id) for message in found]
 
 
 def test_errors_are_warnings_and_migrate_runs(shop: Any, url: str) -> None:
@@ -27,7 +27,7 @@ def test_errors_are_warnings_and_migrate_runs(shop: Any, url: str) -> None:
         return post(url, "/db/execute?raft_index&noparse", sent)["raft_index"]
 
     before = write()
-    assert [each for each in warnings() if each != "rqlite.W002"] == [
+    assert [check_id for check_id in warnings() if check_id != "rqlite.W002"] == [
         "rqlite.trigger",
         "rqlite.voters",
     ]
@@ -50,7 +50,7 @@ def test_server_in_the_process_has_no_warning(shop: Any) -> None:
 
 def test_missing_extensions_are_named(shop: Any, server: RunningServer) -> None:
     found = use("default", server.url).validation.check()
-    [message] = [each.msg for each in found if each.id == "rqlite.W002"]
+    [message] = [warning.msg for warning in found if warning.id == "rqlite.W002"]
     for part in ("regexp (REGEXP)", "math (ACOS", "POWER", "crypto (MD5"):
         assert part in message
     assert "SQRT" not in message  # the backend computes it without an extension

@@ -118,6 +118,8 @@ def test_functions_with_another_meaning_are_not_used() -> None:
 
 
 def test_check_names_only_unusable_functions(extended: Any) -> None:
-    [message] = [each.msg for each in extended.validation.check() if each.id == "rqlite.W002"]
+    [message] = [
+        warning.msg for warning in extended.validation.check() if warning.id == "rqlite.W002"
+    ]
     assert "LOG" in message
     assert "REGEXP" not in message

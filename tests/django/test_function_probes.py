@@ -16,7 +16,7 @@ from rqlite_embedded import EmbeddedServer, Options
 
 
 def test_each_function_that_is_needed_has_a_probe() -> None:
-    needed = {need for each in TEMPLATES.values() for one in each for need in one.needs}
+    needed = {need for templates in TEMPLATES.values() for one in templates for need in one.needs}
     assert set(PROBES) == needed | {"regexp"}
 
 

@@ -116,8 +116,8 @@ def test_concurrent_runs_wait_for_the_lock(
         tickets = f"SELECT count(*) FROM {QUEUE}"
         expected = db.execute(tickets).fetchone()[0] + machines - 1
         others = [start(program, urls[n % 3]) for n in range(1, machines)]
-        for each in others:
-            each.stdin.close()
+        for other in others:
+            other.stdin.close()
         wait_until(
             lambda: db.execute(tickets).fetchone() == (expected,), what="all wait", seconds=60
         )
@@ -125,7 +125,7 @@ def test_concurrent_runs_wait_for_the_lock(
             first.stdin.close()
         else:
             first.send_signal(signal.SIGKILL if fate == "dies" else signal.SIGSTOP)
-        assert {each.wait(60) for each in others} == {0}
+        assert {other.wait(60) for other in others} == {0}
         first.send_signal(signal.SIGCONT)
         first.stdin.close()
         assert (first.wait(60) == 0) == (fate == "lives")

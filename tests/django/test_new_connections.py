@@ -107,6 +107,8 @@ def test_connecting_fails_without_the_cluster(rqlited_factory: Any) -> None:
     ],
 )
 def test_aliases_have_their_own_test_databases(host: str, name: str, test_name: str) -> None:
-    a, b = (wrapper(each, HOST=host, NAME=name, TEST={"NAME": test_name}).creation for each in "ab")
+    a, b = (
+        wrapper(alias, HOST=host, NAME=name, TEST={"NAME": test_name}).creation for alias in "ab"
+    )
     assert a.test_db_signature() != b.test_db_signature()
     assert a._create_test_db(0, autoclobber=True) == ":memory:"

@@ -37,6 +37,6 @@ def test_the_orm_calls_a_python_function(shop: Any, block: Any) -> None:
         Customer.objects.create(name=Casefold(Value("ÅSE")))
         found = Customer.objects.alias(folded=Casefold("name")).filter(folded="strauss")
         assert found.get().since == now
-        assert [each.name for each in found.iterator()] == ["Strauß"]
+        assert [customer.name for customer in found.iterator()] == ["Strauß"]
         assert found.update(name=Casefold("name")) == 1
-    assert [each.name for each in Customer.objects.order_by("pk")] == ["strauss", "åse"]
+    assert [customer.name for customer in Customer.objects.order_by("pk")] == ["strauss", "åse"]

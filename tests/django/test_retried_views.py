@@ -130,7 +130,7 @@ def test_session_and_messages(is_changed_before: bool, client: Client) -> None:
         cart.append("piano")
         request.session.cycle_key()
         messages.info(request, "bought")
-        return [str(each) for each in messages.get_messages(request)]
+        return [str(message) for message in messages.get_messages(request)]
 
     def view(request: Any) -> Any:
         messages.info(request, "hello")
@@ -165,7 +165,9 @@ def test_form_files_and_attributes(is_parsed_before: bool) -> None:
 
 
 @pytest.mark.parametrize("is_read_before", [False, True])
-@pytest.mark.parametrize("read", [lambda each: each.body, b"".join, lambda each: each.read(99)])
+@pytest.mark.parametrize(
+    "read", [lambda incoming: incoming.body, b"".join, lambda incoming: incoming.read(99)]
+)
 def test_body(read: Callable[[Any], bytes], is_read_before: bool) -> None:
     request = RequestFactory().post("/", b"one\ntwo", content_type="text/plain")
     assert not is_read_before or request.body

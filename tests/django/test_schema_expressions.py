@@ -146,8 +146,8 @@ EXPRESSIONS: dict[str, list[Any]] = {
         F("start") + (F("end") - F("start")),
         F("span") + DAY,
         *(
-            models.ExpressionWrapper(each, models.DurationField())
-            for each in (F("span") * 3, F("span") / 4, F("x") * F("span"))
+            models.ExpressionWrapper(expression, models.DurationField())
+            for expression in (F("span") * 3, F("span") / 4, F("x") * F("span"))
         ),
         f.ExtractMonth(F("start") + F("span")),
     ],
@@ -174,24 +174,26 @@ def create(sample: Any, *aliases: str) -> None:
 def fill(sample: Any) -> None:
     for alias in BOTH:
         with transaction.atomic(alias):
-            sample.objects.using(alias).bulk_create(sample(**each) for each in ROWS)
+            sample.objects.using(alias).bulk_create(sample(**field_values) for field_values in ROWS)
 
 
 def fetch_all(alias: str, sql: str) -> list[tuple[Any, ...]]:
     with connections[alias].cursor() as cursor:
-        return [tuple(each) for each in cursor.execute(sql).fetchall()]
+        return [tuple(record) for record in cursor.execute(sql).fetchall()]
 
 
 def assert_same(sql: str) -> None:
     """Assert that both databases give equal values of equal types."""
-    found, expected = ([[(v, type(v)) for v in each] for each in fetch_all(db, sql)] for db in BOTH)
+    found, expected = (
+        [[(v, type(v)) for v in record] for record in fetch_all(db, sql)] for db in BOTH
+    )
     assert found == expected
 
 
 @pytest.mark.parametrize("kind", EXPRESSIONS)
 def test_values_match_sqlite(kind: str) -> None:
-    named = {f"g{number}": each for number, each in enumerate(EXPRESSIONS[kind])}
-    sample = model(**{name: generated(each) for name, each in named.items()})
+    named = {f"g{number}": expression for number, expression in enumerate(EXPRESSIONS[kind])}
+    sample = model(**{name: generated(expression) for name, expression in named.items()})
     create(sample)
     fill(sample)
     assert_same("SELECT * FROM sample ORDER BY id")
@@ -235,8 +237,8 @@ def test_constraints_and_indexes_outlive_migrations(ours: Any) -> None:
             columns = connection.introspection.get_table_description(cursor, "sample")
         described.append(
             (
-                {name: set(each["columns"]) for name, each in found.items()},
-                {each.name: each.collation for each in columns},
+                {name: set(constraint["columns"]) for name, constraint in found.items()},
+                {column.name: column.collation for column in columns},
             )
         )
         rest = model({"constraints": [weekday]}, flag=models.BooleanField(default=0))
@@ -257,7 +259,9 @@ def test_a_query_uses_the_index() -> None:
 
 @pytest.mark.parametrize("kind", sorted(set(EXPRESSIONS) - {"roots"}))
 def test_writes_need_no_dry_run(kind: str) -> None:
-    sample = model(**{f"g{n}": generated(each) for n, each in enumerate(EXPRESSIONS[kind])})
+    sample = model(
+        **{f"g{n}": generated(expression) for n, expression in enumerate(EXPRESSIONS[kind])}
+    )
     create(sample, "default")
 
     def write(first: int) -> None:
@@ -284,11 +288,11 @@ def test_defaults() -> None:
     create(sample, "default")
     sample.objects.create()
     sample.objects.bulk_create([sample(), sample(code="%700")])
-    for each in sample.objects.all():
-        assert each.due - each.made == DAY * 30
-        assert each.today == each.made.astimezone(BERLIN).date()
-        assert each.code == "%700"
-    assert len({each.chance for each in sample.objects.filter(chance__range=(0, 2))}) == 3
+    for instance in sample.objects.all():
+        assert instance.due - instance.made == DAY * 30
+        assert instance.today == instance.made.astimezone(BERLIN).date()
+        assert instance.code == "%700"
+    assert len({instance.chance for instance in sample.objects.filter(chance__range=(0, 2))}) == 3
 
 
 def test_a_default_fills_the_nulls_of_a_column(ours: Any) -> None:
@@ -298,7 +302,9 @@ def test_a_default_fills_the_nulls_of_a_column(ours: Any) -> None:
     before.objects.create()
     for collect_sql in (True, False):
         with ours.schema_editor(collect_sql=collect_sql) as editor:
-            editor.alter_field(before, *(each._meta.get_field("date") for each in (before, after)))
+            editor.alter_field(
+                before, *(version._meta.get_field("date") for version in (before, after))
+            )
     assert after.objects.get().date == datetime.date(2024, 3, 1)
 
 
@@ -353,8 +359,13 @@ def test_each_row_gets_its_own_random_value() -> None:
     sample.objects.bulk_create(sample() for _ in range(64))
     chance = f.Random() * 1000
     text = f.Cast(chance, models.TextField())
-    for each in (f.Floor(chance), f.Mod(chance, 7), f.Sqrt(chance), f.Reverse(f.LPad(text, 9))):
-        assert len(set(sample.objects.values_list(each))) > 1
+    for expression in (
+        f.Floor(chance),
+        f.Mod(chance, 7),
+        f.Sqrt(chance),
+        f.Reverse(f.LPad(text, 9)),
+    ):
+        assert len(set(sample.objects.values_list(expression))) > 1
     coin = f.Floor(f.Random() * 2)
     assert 0 < sample.objects.alias(coin=coin).filter(coin=0).count() < 64
     assert 0 < sample.objects.annotate(coin=coin)[:64].aggregate(sum=models.Sum("coin"))["sum"] < 64

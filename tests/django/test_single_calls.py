@@ -123,10 +123,10 @@ def check_clicks(pool: Any, barrier: Any, url: str, rounds: int) -> None:
     clients = barrier.parties
     Session.objects.save("k" * 32, {"client": 0}, timezone.now() + timedelta(days=1))
     running = [pool.submit(click, url, barrier, rounds) for _ in range(clients)]
-    errors = [each.exception() for each in running]
+    errors = [future.exception() for future in running]
     assert not any(errors), errors
     once = ["groups", "auth.Group", "auth.User_groups", "customers", "shop.Customer", "shop.Order"]
-    assert sum((each.result() for each in running), Counter[str]()) == {
+    assert sum((future.result() for future in running), Counter[str]()) == {
         **dict.fromkeys(once, rounds),
         "updated": rounds * clients,
         "IntegrityError": rounds * (clients - 1),

@@ -47,9 +47,10 @@ def test_page_lists_all_module_exports(module: str) -> None:
 def test_methods_have_docstrings(name: str) -> None:
     """The reference omits methods without a docstring."""
     members = inspect.getmembers(
-        resolve_name(name), lambda each: inspect.isfunction(each) or isinstance(each, property)
+        resolve_name(name),
+        lambda member: inspect.isfunction(member) or isinstance(member, property),
     )
-    assert [key for key, each in members if key[0] != "_" and not inspect.getdoc(each)] == []
+    assert [key for key, member in members if key[0] != "_" and not inspect.getdoc(member)] == []
 
 
 @pytest.mark.parametrize("framework", ["django", "sqlalchemy"])

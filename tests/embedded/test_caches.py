@@ -34,7 +34,7 @@ def test_columns_follow_ddl_and_its_rollback(local: ApiClient, sql: str) -> None
     results = local.request(sql).results
     results += local.request(sql, "BEGIN", RENAME, sql, "ROLLBACK", sql, RENAME).results
     results += local.request(sql).results
-    names = [each["columns"][1] for each in results if "columns" in each]
+    names = [result["columns"][1] for result in results if "columns" in result]
     assert names == ["name", "name", "title", "name", "title"]
 
 

@@ -95,6 +95,6 @@ def test_slow_calls(sql: bool, is_shown: bool, caplog: pytest.LogCaptureFixture)
         with pyrqlite.connect(":memory:", autocommit=True) as connection:
             connection.execute("SELECT 'secret'")
         events.listeners.remove(log)
-    (record,) = (each for each in caplog.records if each.levelno == logging.WARNING)
+    (record,) = (entry for entry in caplog.records if entry.levelno == logging.WARNING)
     assert record.getMessage().startswith("SELECT took 0.")
     assert ("secret" in record.getMessage()) == is_shown

@@ -23,9 +23,9 @@ def test_polls_read_and_claims_write(bank: Bank, write: str) -> None:
                 f"{write} WHERE id = {NEXT} RETURNING id", {"n": 5, "done": 6}
             )
             assert (cursor.fetchall(), cursor.rowcount) == ([*expected], len(expected))
-            assert [each[0] for each in cursor.description or ()] == ["id"]
+            assert [column[0] for column in cursor.description or ()] == ["id"]
 
-        return [each.target.partition("?")[0] for each in measure(claim).requests]
+        return [request.target.partition("?")[0] for request in measure(claim).requests]
 
     paths()
     paths()  # the first write of a process may load the schema again
@@ -49,8 +49,8 @@ def test_a_claim_that_needs_a_transaction(bank: Bank, column: str, has_trigger: 
     for _ in range(4):
         sent = measure(lambda: cursor.execute(claim, {"n": 5})).requests
         assert (cursor.fetchall(), cursor.rowcount) == ([], 0)
-        assert [each[0] for each in cursor.description or ()] == [column]
-    assert [each.target.partition("?")[0] for each in sent] == ["/db/query"]
+        assert [description[0] for description in cursor.description or ()] == [column]
+    assert [request.target.partition("?")[0] for request in sent] == ["/db/query"]
     bank.execute("INSERT INTO t VALUES (2, 5)")()
     assert cursor.execute(claim, {"n": 5}).fetchall() == [(6,)]
 

@@ -64,7 +64,7 @@ def test_returned_rows_survive_lost_response(bank: Bank, writes: list[Write]) ->
         assert repr(cursor.fetchall()) == repr(expected), text
         assert cursor.rowcount == len(expected)
         assert proxy.unused() == []
-        is_kept = any(b"CREATE TEMP TRIGGER" in each.body for each in proxy.seen)
+        is_kept = any(b"CREATE TEMP TRIGGER" in request.body for request in proxy.seen)
         assert is_kept == (writes is KEPT), text
     reader = bank.connect(bank.proxy({}))
     for query in "SELECT * FROM doc ORDER BY id", "SELECT * FROM pair", "SELECT c1 FROM wide":

@@ -26,7 +26,7 @@ def authorizer_for(verdict: int, action: int, *names: str) -> Any:
 
 
 def test_authorizer_sees_columns_read_through_a_view(compare: Compare) -> None:
-    def run(each: Any) -> Any:
+    def run(connection: Any) -> Any:
         read = set()
 
         def record(action: int, *names: str) -> int:
@@ -34,8 +34,8 @@ def test_authorizer_sees_columns_read_through_a_view(compare: Compare) -> None:
                 read.add(names)
             return standard.SQLITE_OK
 
-        each.set_authorizer(record)
-        each.execute("SELECT * FROM named LIMIT 0")
+        connection.set_authorizer(record)
+        connection.execute("SELECT * FROM named LIMIT 0")
         return sorted(read, key=str)
 
     assert ("sale", "price", "main", "named") in compare(run)
@@ -61,21 +61,26 @@ def test_authorizer_sees_columns_read_through_a_view(compare: Compare) -> None:
 def test_denied_statements_have_no_effect(
     compare: Compare, denied: Any, sql: str, method: str
 ) -> None:
-    compare(lambda each: each.set_authorizer(authorizer_for(standard.SQLITE_DENY, *denied)))
-    compare(lambda each: getattr(each, method)(sql))
-    compare(lambda each: (each.commit(), each.set_authorizer(None)))
-    compare(lambda each: each.execute("SELECT count(*), max(price) FROM log, sale"))
+    compare(
+        lambda connection: connection.set_authorizer(authorizer_for(standard.SQLITE_DENY, *denied))
+    )
+    compare(lambda connection: getattr(connection, method)(sql))
+    compare(lambda connection: (connection.commit(), connection.set_authorizer(None)))
+    compare(lambda connection: connection.execute("SELECT count(*), max(price) FROM log, sale"))
 
 
 def test_a_script_is_authorized_against_its_own_ddl(compare: Compare) -> None:
     compare(
-        lambda each: each.set_authorizer(
+        lambda connection: connection.set_authorizer(
             authorizer_for(standard.SQLITE_DENY, standard.SQLITE_DELETE, "log")
         )
     )
     script = """CREATE TABLE made (a); CREATE TRIGGER t AFTER INSERT ON made BEGIN DELETE FROM log; END;
         INSERT INTO made VALUES (1)"""
-    assert compare(lambda each: each.executescript(script)) == ("DatabaseError", "not authorized")
+    assert compare(lambda connection: connection.executescript(script)) == (
+        "DatabaseError",
+        "not authorized",
+    )
 
 
 def test_authorizer_sees_another_clients_trigger(
@@ -91,23 +96,31 @@ def test_authorizer_sees_another_clients_trigger(
 
 def test_an_ignored_column_is_null(compare: Compare, connection: sqlite3.Connection) -> None:
     hide = authorizer_for(standard.SQLITE_IGNORE, standard.SQLITE_READ, "customer", "secret")
-    compare(lambda each: each.set_authorizer(hide))
+    compare(lambda database: database.set_authorizer(hide))
     query = "SELECT id, secret FROM customer WHERE secret IS NULL ORDER BY id"
-    assert len(compare(lambda each: each.execute(query))[1]) == 3
+    assert len(compare(lambda database: database.execute(query))[1]) == 3
     with pytest.raises(sqlite3.NotSupportedError, match="SQLITE_IGNORE"):
         connection.execute("INSERT INTO log SELECT secret FROM customer")
 
 
 @pytest.mark.parametrize("authorizer", [lambda *_: 1 / 0, lambda *_: None, lambda *_: 0.0])
 def test_a_broken_authorizer_denies(compare: Compare, authorizer: Any) -> None:
-    compare(lambda each: each.set_authorizer(authorizer))
-    assert compare(lambda each: each.execute("SELECT 1")) == ("DatabaseError", "not authorized")
+    compare(lambda connection: connection.set_authorizer(authorizer))
+    assert compare(lambda connection: connection.execute("SELECT 1")) == (
+        "DatabaseError",
+        "not authorized",
+    )
 
 
 def test_a_commit_can_be_denied(compare: Compare) -> None:
     deny = authorizer_for(standard.SQLITE_DENY, standard.SQLITE_TRANSACTION, "COMMIT")
-    compare(lambda each: (each.set_authorizer(deny), each.execute("DELETE FROM log").rowcount))
-    assert compare(lambda each: each.commit()) == ("DatabaseError", "not authorized")
+    compare(
+        lambda connection: (
+            connection.set_authorizer(deny),
+            connection.execute("DELETE FROM log").rowcount,
+        )
+    )
+    assert compare(lambda connection: connection.commit()) == ("DatabaseError", "not authorized")
 
 
 def test_table_valued_pragma_is_authorized_as_a_pragma(connection: sqlite3.Connection) -> None:
@@ -140,10 +153,12 @@ def test_iterdump_does_not_reveal_denied_columns(
 
 
 def test_permissive_authorizer_allows_statistics_and_dumps(compare: Compare) -> None:
-    compare(lambda each: each.execute("ANALYZE"))
-    compare(lambda each: each.set_authorizer(lambda *_: standard.SQLITE_OK))
-    compare(lambda each: each.execute("SELECT stat FROM sqlite_stat1 WHERE tbl = 'log'"))
-    assert compare(lambda each: any("'s1'" in line for line in each.iterdump())) is True
+    compare(lambda connection: connection.execute("ANALYZE"))
+    compare(lambda connection: connection.set_authorizer(lambda *_: standard.SQLITE_OK))
+    compare(
+        lambda connection: connection.execute("SELECT stat FROM sqlite_stat1 WHERE tbl = 'log'")
+    )
+    assert compare(lambda connection: any("'s1'" in line for line in connection.iterdump())) is True
 
 
 def test_a_read_only_connection_cannot_be_made_writable(

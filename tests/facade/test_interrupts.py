@@ -65,12 +65,15 @@ def test_the_wait_for_a_lock_ends(connection: sqlite3.Connection, server: Runnin
 
 def test_an_interrupted_write_ends_its_transaction(compare: Compare) -> None:
     # Cache the statement. Newer SQLite would stop during compilation and keep the transaction.
-    compare(lambda each: each.execute("DELETE FROM log WHERE what > ''").rowcount)
-    compare(lambda each: each.execute("INSERT INTO empty VALUES (1)"))
-    compare(lambda each: each.set_progress_handler(lambda: True, 1))
-    assert compare(lambda each: each.execute("DELETE FROM log WHERE what > ''"))[1] == "interrupted"
-    compare(lambda each: each.set_progress_handler(None, 1))
-    assert compare(lambda each: each.in_transaction) is False
+    compare(lambda connection: connection.execute("DELETE FROM log WHERE what > ''").rowcount)
+    compare(lambda connection: connection.execute("INSERT INTO empty VALUES (1)"))
+    compare(lambda connection: connection.set_progress_handler(lambda: True, 1))
+    assert (
+        compare(lambda connection: connection.execute("DELETE FROM log WHERE what > ''"))[1]
+        == "interrupted"
+    )
+    compare(lambda connection: connection.set_progress_handler(None, 1))
+    assert compare(lambda connection: connection.in_transaction) is False
 
 
 def test_a_write_interrupted_in_flight_returns_its_result(connection: sqlite3.Connection) -> None:
@@ -84,5 +87,5 @@ def test_a_write_interrupted_in_flight_returns_its_result(connection: sqlite3.Co
 
 
 def test_an_instruction_limit_does_not_interrupt_small_queries(compare: Compare) -> None:
-    compare(lambda each: each.set_progress_handler(lambda: True, 2_000_000_000))
-    assert compare(lambda each: each.execute("SELECT count(*) FROM log"))[1] == [(3,)]
+    compare(lambda connection: connection.set_progress_handler(lambda: True, 2_000_000_000))
+    assert compare(lambda connection: connection.execute("SELECT count(*) FROM log"))[1] == [(3,)]

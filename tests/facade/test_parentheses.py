@@ -43,9 +43,9 @@ def count(connection: Any, sources: str, function: str = "") -> Any:
 
 def test_a_query_with_a_function(compare: Compare, monkeypatch: pytest.MonkeyPatch) -> None:
     def check(sources: str) -> None:
-        assert compare(lambda each: count(each, sources, "same")) > [(0,)]
+        assert compare(lambda connection: count(connection, sources, "same")) > [(0,)]
 
-    compare(lambda each: each.create_function("same", 1, lambda value: value))
+    compare(lambda connection: connection.create_function("same", 1, lambda value: value))
     for sources in WIDE:
         check(sources)
     monkeypatch.setattr(
@@ -60,8 +60,12 @@ def test_a_query_after_a_write_needs_no_dry_run(
 ) -> None:
     sent = counting(connection)
     for sources in (*NARROW, *WIDE):
-        compare(lambda each: each.execute("UPDATE sale SET price = 2 WHERE customer = '02bc'"))
-        compare(lambda each: each.execute("UPDATE customer SET secret = '' WHERE id = '9d'"))
+        compare(
+            lambda database: database.execute("UPDATE sale SET price = 2 WHERE customer = '02bc'")
+        )
+        compare(
+            lambda database: database.execute("UPDATE customer SET secret = '' WHERE id = '9d'")
+        )
         assert compare(partial(count, sources=sources)) > [(0,)]
-        compare(lambda each: each.rollback())
-    assert not [each for each in sent.requests if b"pyrqlite:abort" in (each.body or b"")]
+        compare(lambda database: database.rollback())
+    assert not [request for request in sent.requests if b"pyrqlite:abort" in (request.body or b"")]

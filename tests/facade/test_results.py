@@ -18,7 +18,7 @@ TEXTS = ["René".encode("latin-1"), b"a\0b", "\ufffd é".encode(), b"\xed\xa0\x8
 
 
 def test_type_codes_are_none(compare: Compare) -> None:
-    compare(lambda each: each.execute("SELECT * FROM sale").description)
+    compare(lambda connection: connection.execute("SELECT * FROM sale").description)
 
 
 def test_a_declared_type_is_not_a_str(server: RunningServer) -> None:

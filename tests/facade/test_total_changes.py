@@ -29,12 +29,12 @@ def increase(sql: str, connection: Any) -> Any:
 
 
 def test_triggers_outside_of_transactions(compare: Compare) -> None:
-    compare(lambda each: each.execute(AUDIT))
+    compare(lambda connection: connection.execute(AUDIT))
     assert compare(partial(increase, "UPDATE sale SET price = 1")) == (6, 3, [], False)
     compare(partial(increase, "UPDATE sale SET price = 2 WHERE number = 2 RETURNING day"))
     assert compare(partial(increase, "UPDATE sale SET price = -1"))[0] == "IntegrityError"
     assert compare(partial(increase, "UPDATE sale SET price = 3 WHERE number = 2"))[0] == 2
-    compare(lambda each: each.execute("SELECT * FROM log"))
+    compare(lambda connection: connection.execute("SELECT * FROM log"))
 
 
 def test_a_conflict_is_retried_without_affecting_the_count(

@@ -50,20 +50,20 @@ class Consumer:
     def check(self, expected: Tables) -> None:
         """Assert that the mirrored rows match `expected` in value and type."""
         for name in expected.keys() | self.tables.keys():
-            own, real = (comparable(each.get(name, {})) for each in (self.tables, expected))
+            own, real = (comparable(tables.get(name, {})) for tables in (self.tables, expected))
             assert own == real, f"{name}: only here {own - real}, only on the server {real - own}"
 
 
 def comparable(rows: dict[tuple[Any, ...], dict[str, Any]]) -> set[str]:
     """Return the rows as strings, skipping keys that contain NULL, which are not unique."""
-    return {repr(each) for each in rows.items() if None not in each[0]}
+    return {repr(row) for row in rows.items() if None not in row[0]}
 
 
 def outside(url: str, *statements: str, may_fail: bool = False) -> int:
     """Execute statements over plain HTTP and return how many succeeded."""
     body = json.dumps(statements).encode()
     results = send_once(url, "POST", "/db/execute?norwrandom&norwtime", body).json["results"]
-    errors = [each["error"] for each in results if "error" in each]
+    errors = [result["error"] for result in results if "error" in result]
     assert may_fail or not errors, errors
     return len(results) - len(errors)
 

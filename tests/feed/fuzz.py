@@ -85,7 +85,7 @@ class Fuzzer:
         self.counts["compared downloads"] = len(self.replica.downloads)
 
     def _record(self, who: str, statements: list[str]) -> list[str]:
-        self.history += (f"{who}: {each}" for each in statements)
+        self.history += (f"{who}: {statement}" for statement in statements)
         self.counts["statements"] += len(statements)
         return statements
 
@@ -107,9 +107,9 @@ class Fuzzer:
         with suppress(pyrqlite.DatabaseError), ExitStack() as stack:
             if way == "transaction" and statements != ["VACUUM"]:
                 stack.enter_context(connection.transaction())
-            for each in [";".join(statements)] if way == "script" else statements:
+            for statement in [";".join(statements)] if way == "script" else statements:
                 with suppress(pyrqlite.IntegrityError):
-                    (connection.executescript if way == "script" else connection.execute)(each)
+                    (connection.executescript if way == "script" else connection.execute)(statement)
                     self.counts["applied by the driver"] += 1
 
     def migrate(self) -> None:
@@ -132,7 +132,9 @@ class Fuzzer:
         with opened(file) as database:
             objects = list[Any](database.execute(_OBJECTS))
         self.statements.tables = [name for kind, name in objects if kind == "table"]
-        self.statements.others = [each for each in objects if each[0] != "table"]
+        self.statements.others = [
+            schema_object for schema_object in objects if schema_object[0] != "table"
+        ]
 
     def restore(self) -> None:
         if self._backup is None:

@@ -32,8 +32,8 @@ def test_reverted_ddl_resets_table(
         consumer.connection.executescript(";".join(statements))
     else:
         with consumer.connection.transaction():
-            for each in statements:
-                consumer.connection.execute(each)
+            for statement in statements:
+                consumer.connection.execute(statement)
     assert resets_in(catch_up(url, consumer)) == ["Item"]
 
 
@@ -47,8 +47,8 @@ def test_a_rebuild_that_copies_the_triggers(url: str, consumer: Consumer) -> Non
 def test_harmless_ddl_resets_nothing(url: str, consumer: Consumer) -> None:
     begin(url, consumer, *SETUP, INDEX, TRIGGER)
     consumer.connection.executescript(f"{INDEX}; {TRIGGER}; CREATE INDEX plain ON item (a)")
-    for each in ("BEGIN", "ALTER TABLE item ADD COLUMN b", "ROLLBACK"):
-        consumer.connection.execute(each)
+    for statement in ("BEGIN", "ALTER TABLE item ADD COLUMN b", "ROLLBACK"):
+        consumer.connection.execute(statement)
     assert catch_up(url, consumer) == []
 
 
@@ -66,6 +66,6 @@ def test_ddl_works_before_version_table_exists(url: str, connection: Connection,
     if way == "script":
         connection.executescript(f"{alter}; UPDATE item SET b = (SELECT b FROM item LIMIT 1)")
     else:
-        for each in [alter] if way == "autocommit" else ["BEGIN", alter, "COMMIT"]:
-            connection.execute(each)
+        for statement in [alter] if way == "autocommit" else ["BEGIN", alter, "COMMIT"]:
+            connection.execute(statement)
     assert query(connection, "SELECT b FROM item") == [(None,)]

@@ -195,7 +195,7 @@ def test_values_are_exact(url: str, consumer: Consumer, is_copy: bool) -> None:
         "INSERT INTO t (k, c139) VALUES (?, ?)", zip(values, values, strict=True)
     )
     outside(url, "INSERT INTO t (k, c139) VALUES (CAST(x'ff' AS TEXT), CAST(x'ff' AS TEXT))")
-    found = {repr((*each.key, each.row["c139"])) for each in consumer.read() if each.row}
+    found = {repr((*change.key, change.row["c139"])) for change in consumer.read() if change.row}
     assert found == {repr((value, value)) for value in [*values, "\udcff"]}
 
 

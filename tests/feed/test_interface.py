@@ -81,7 +81,7 @@ def test_asyncio(url: str, is_in_process: bool) -> None:
                 cancelled.cancel()
                 await asyncio.wait([cancelled])
                 change, _ = await asyncio.gather(anext(feed), connection.execute(ROW))
-            return [change.key, *[each async for each in feed]]
+            return [change.key, *[received async for received in feed]]
 
     assert asyncio.run(follow()) == [(1,)]
 

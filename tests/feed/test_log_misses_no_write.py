@@ -129,7 +129,7 @@ def test_a_renewal_does_not_undo_an_untrack(url: str, connection: Connection) ->
     outside(url, TABLE, "CREATE TABLE u (a)")
     connection.admin.track()
     outside(url, "DROP TABLE t", TABLE)
-    untracks = [str(each) for each in tracked_tables.untrack("t")]
+    untracks = [str(statement) for statement in tracked_tables.untrack("t")]
 
     def untrack(request: Request) -> None:
         if b"CREATE TRIGGER" in (request.body or b""):
@@ -147,8 +147,8 @@ def test_a_column_can_be_dropped_after_its_index(url: str, consumer: Consumer, w
     statements = ['DROP INDEX main."by a"', "ALTER TABLE t DROP COLUMN a"]
     # Different options give this connection an empty schema cache.
     with closing(pyrqlite.connect(url, autocommit=way != "transaction", user="new")) as other:
-        for each in [";".join(statements)] if way == "script" else statements:
-            (other.executescript if way == "script" else other.execute)(each)
+        for statement in [";".join(statements)] if way == "script" else statements:
+            (other.executescript if way == "script" else other.execute)(statement)
         other.commit()
     assert catch_up(url, consumer)[-1].row == (2, 2)
 
@@ -156,7 +156,7 @@ def test_a_column_can_be_dropped_after_its_index(url: str, consumer: Consumer, w
 def test_an_insert_does_not_scan_its_table(url: str, consumer: Consumer) -> None:
     indexes = ["(a COLLATE NOCASE)", "(lower(a), b)", "(b) WHERE a > 0", "(-b) WHERE b > 0"]
     rows = "WITH n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n LIMIT 500) INSERT INTO t SELECT i, i, i FROM n"
-    created = (f"CREATE UNIQUE INDEX i{n} ON t {each}" for n, each in enumerate(indexes))
+    created = (f"CREATE UNIQUE INDEX i{n} ON t {index}" for n, index in enumerate(indexes))
     begin(url, consumer, TABLE, rows, *created)
     steps = count()
     with opened(download(url)) as database:

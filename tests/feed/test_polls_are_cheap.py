@@ -21,7 +21,10 @@ WRITES = [f"INSERT INTO t{n} VALUES (NULL)" for n in range(10)]
 
 
 def statements(request: Request) -> list[list[Any]]:
-    return [[each] if isinstance(each, str) else each for each in json.loads(request.body or b"")]
+    return [
+        [statement] if isinstance(statement, str) else statement
+        for statement in json.loads(request.body or b"")
+    ]
 
 
 def instructions(url: str, request: Request) -> int:
@@ -57,7 +60,9 @@ def test_statements_per_poll(url: str, consumer: Consumer) -> None:
         page = connection._run(reader.read_page(connection._session, position))
         position = page.position
         assert len(page.changes) == len(writes)
-        return [len(statements(each)) for each in sent.requests if each.path == "/db/query"]
+        return [
+            len(statements(request)) for request in sent.requests if request.path == "/db/query"
+        ]
 
     assert [poll(), poll(WRITES), poll()] == [[1], [1, 11], [1]]
     assert instructions(url, sent.requests[-1]) < 100
@@ -94,4 +99,4 @@ def test_a_quiet_feed_writes_no_raft_entry(url: str, consumer: Consumer) -> None
     sent = counting(consumer.connection)
     assert consumer.read() == []
     assert {*sent.paths} == {"/db/query"}
-    assert "strong" not in [each.parameters.get("level") for each in sent.requests]
+    assert "strong" not in [request.parameters.get("level") for request in sent.requests]

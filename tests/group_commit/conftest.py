@@ -86,7 +86,7 @@ def together(calls: Sequence[Call]) -> list[Any]:
     """Run calls so that their writes are one group, in this order. Return their results or errors."""
     with gathering() as group:
         futures = [*map(group.add, calls)]
-    return [each.exception() or each.result() for each in futures]
+    return [future.exception() or future.result() for future in futures]
 
 
 class Site:
@@ -127,7 +127,7 @@ class Site:
 
     @property
     def writes(self) -> list[Message]:
-        return [each for each in self.proxy.seen if each.target.startswith("/db/execute")]
+        return [request for request in self.proxy.seen if request.target.startswith("/db/execute")]
 
     def has_open_transaction(self) -> bool:
         return "error" not in self.post(b'["ROLLBACK"]')[0]

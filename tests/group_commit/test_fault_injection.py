@@ -175,7 +175,7 @@ def test_each_acknowledged_write_is_stored_once(
         writers = connections(stack, cluster, io_mode, exactly_once=exactly_once)
         writers[0].execute("CREATE TABLE written (name)")
         replace_transport(writers[0], Lossy)
-        running = [pool.submit(work, *each) for each in enumerate(writers)]
+        running = [pool.submit(work, *numbered_writer) for numbered_writer in enumerate(writers)]
         try:
             wait_for_writes()
             leader = cluster.leader()
@@ -184,8 +184,8 @@ def test_each_acknowledged_write_is_stored_once(
             leader.restart()
         finally:
             is_over = True
-        for each in running:
-            each.result()
+        for future in running:
+            future.result()
     cluster.wait_ready()
 
     def check(ask: Callable[[str], list[Any]]) -> None:

@@ -47,9 +47,9 @@ class Word:
     def merge(self, parts: Sequence[Word], request: Request) -> tuple[Request, ResponseSplitter]:
         def split(response: Response) -> list[Response | None]:
             words = response.body.split()
-            return [None if each == b"-" else response._replace(body=each) for each in words]
+            return [None if word == b"-" else response._replace(body=word) for word in words]
 
-        return request._replace(body=b" ".join(each.text for each in parts)), split
+        return request._replace(body=b" ".join(part.text for part in parts)), split
 
 
 class Sent:
@@ -142,7 +142,7 @@ only_threads = pytest.mark.parametrize("callers", [False], indirect=True, ids=["
 
 
 def results(futures: Sequence[Future[bytes]]) -> list[bytes]:
-    return [each.result(SECONDS) for each in futures]
+    return [future.result(SECONDS) for future in futures]
 
 
 def respond_to(sent: Sent) -> bytes | None:
@@ -172,7 +172,7 @@ def test_full_group_does_not_wait_for_previous_request(
     monkeypatch.setattr(group_commit, "MAX_MEMBERS", 2)
     first, waiting = callers.behind_one(b"a", b"b", b"c", b"d")
     first.respond()
-    assert {respond_to(each) for each in [callers.next(), callers.next()]} == {b"a b", b"c d"}
+    assert {respond_to(sent) for sent in [callers.next(), callers.next()]} == {b"a b", b"c d"}
     assert results(waiting) == [b"a", b"b", b"c", b"d"]
 
 
@@ -204,9 +204,9 @@ def test_each_member_gets_its_own_copy_of_a_failure(callers: Callers, error: Exc
     first, waiting = callers.behind_one(b"a", b"b")
     first.respond()
     callers.next().outcome.set_exception(error)
-    a, b = (each.exception(SECONDS) for each in waiting)
+    a, b = (future.exception(SECONDS) for future in waiting)
     assert a is not b
-    assert [(type(each), str(each), vars(each)) for each in (a, b)] == [
+    assert [(type(failure), str(failure), vars(failure)) for failure in (a, b)] == [
         (type(error), str(error), vars(error))
     ] * 2
 

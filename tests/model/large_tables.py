@@ -69,8 +69,8 @@ def large_program(seed: int, length: int = STEPS) -> Program:
         "CREATE TABLE orders (account INT REFERENCES account ON DELETE SET NULL, state TEXT, due INT,"
         f" n INT CHECK (n < 9), region INT NOT NULL, {definition}",
         *(
-            f"CREATE INDEX i{n} ON orders ({each})"
-            for n, each in enumerate(INDEXES)
+            f"CREATE INDEX i{n} ON orders ({terms})"
+            for n, terms in enumerate(INDEXES)
             if random.random() < 0.8
         ),
         f"INSERT INTO account VALUES {', '.join(str((n, f'user{n}')) for n in range(40))}",

@@ -40,6 +40,6 @@ def test_delay_determines_whether_commit_rechecks_reads(
 def test_seed_determines_delays() -> None:
     programs = [random_program(seed) for seed in range(8)]
     assert programs == [random_program(seed) for seed in range(8)]
-    commits = [step for each in programs for step in each.steps if step.call == "commit"]
+    commits = [step for program in programs for step in program.steps if step.call == "commit"]
     assert {0.0, 0.05} <= {step.pause for step in commits}
-    assert any("\ufffd" in repr(each) for each in programs)
+    assert any("\ufffd" in repr(program) for program in programs)

@@ -57,7 +57,9 @@ def command(site: ScenarioSite) -> str:
 def contents(site: ScenarioSite) -> list[object]:
     # Alembic writes a table's constraints in a different order on each run.
     objects = site.query(SCHEMA).splitlines()
-    schema = [sorted(line.strip(", ") for line in each.split(r"\n")) for each in objects]
+    schema = [
+        sorted(line.strip(", ") for line in definition.split(r"\n")) for definition in objects
+    ]
     return [*map(site.query, RESULTS), *schema]
 
 

@@ -15,7 +15,7 @@ BUKU = "env XDG_DATA_HOME=. buku --nostdin --np --nc --offline"
 def test_bookmarks(compare: ScenarioComparison, foreign_keys: bool) -> None:
     def scenario(site: ScenarioSite) -> list[str]:
         def run(*commands: str) -> list[str]:
-            return [site.run(f"{BUKU} {each}") for each in commands]
+            return [site.run(f"{BUKU} {command}") for command in commands]
 
         links = [
             f"- [Café {n}](https://example.org/{n}) <!-- TAGS: t{n % 3} -->" for n in range(30)

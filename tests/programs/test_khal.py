@@ -30,7 +30,7 @@ longdatetimeformat = %Y-%m-%d %H:%M
 def test_events(compare: ScenarioComparison, foreign_keys: bool) -> None:
     def scenario(site: ScenarioSite) -> list[str]:
         def run(*commands: str) -> list[str]:
-            return [site.run(f"{KHAL} {each}") for each in commands]
+            return [site.run(f"{KHAL} {command}") for command in commands]
 
         (site.folder / "config").write_text(CONFIG)
         (home := site.folder / "home").mkdir()

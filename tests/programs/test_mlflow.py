@@ -43,6 +43,6 @@ def test_server(program: Program) -> None:
     program.start(f"--port {port} --workers 1", command=command).wait_for("Uvicorn running")
     url = f"http://127.0.0.1:{port}/api/2.0/mlflow/experiments/search?max_results=9"
     with urllib.request.urlopen(url, timeout=TIMEOUT) as response:
-        shown = {(each["name"],) for each in json.load(response)["experiments"]}
+        shown = {(experiment["name"],) for experiment in json.load(response)["experiments"]}
     with pyrqlite.connect(program.url) as connection:
         assert shown == {*connection.execute("SELECT name FROM experiments")}

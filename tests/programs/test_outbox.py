@@ -31,7 +31,7 @@ def test_all_workers_hold_a_job_at_once(three_nodes: RqlitedCluster, start: Star
     start(f"add 0 {WORKERS}").finish()
     for worker in [start(f"meet {WORKERS}") for _ in range(WORKERS)]:
         worker.finish()
-    assert rows_of_all_nodes(three_nodes, DELIVERED) == [[each] for each in range(WORKERS)]
+    assert rows_of_all_nodes(three_nodes, DELIVERED) == [[number] for number in range(WORKERS)]
 
 
 def test_each_job_is_committed_once(
@@ -53,7 +53,7 @@ def test_each_job_is_committed_once(
     for worker in workers:
         if not worker.was_killed:
             worker.finish()
-    assert rows_of_all_nodes(three_nodes, DELIVERED) == [[each] for each in jobs]
+    assert rows_of_all_nodes(three_nodes, DELIVERED) == [[job] for job in jobs]
     output = "".join(worker.output for worker in workers)
     assert "Warning" not in output
     assert all(output.count(f"sending {trapped}\n") > 1 for trapped in (50, 140))

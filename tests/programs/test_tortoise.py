@@ -21,7 +21,7 @@ def test_bank(compare: ScenarioComparison, foreign_keys: bool) -> None:
 
     def scenario(site: ScenarioSite) -> list[str]:
         def run(*commands: str) -> list[str]:
-            return [re.sub(r"_\d{14}", "", site.run(f"{env} {each}")) for each in commands]
+            return [re.sub(r"_\d{14}", "", site.run(f"{env} {command}")) for command in commands]
 
         shutil.copytree(SCENARIOS / "tortoise", site.folder, dirs_exist_ok=True)
         run(

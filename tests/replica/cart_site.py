@@ -52,7 +52,7 @@ def by_wsgi(address: str, cookie: str) -> Response:
     return (
         response.status_code,
         response.content,
-        [each.OutputString() for each in response.cookies.values()],
+        [morsel.OutputString() for morsel in response.cookies.values()],
     )
 
 
@@ -97,8 +97,8 @@ def main(url: str, replica: str, task: str) -> None:
         status, body, cookies = (
             asyncio.run(by_asgi(address, cookie)) if task == "asgi" else by_wsgi(address, cookie)
         )
-        for each in cookies:
-            cookie = f"sessionid={SimpleCookie(each)['sessionid'].value}"
+        for header in cookies:
+            cookie = f"sessionid={SimpleCookie(header)['sessionid'].value}"
         print(json.dumps([status, json.loads(body), cookie, reader.hits]), flush=True)
 
 

@@ -57,7 +57,7 @@ class Site:
     def without_driver(self, *statements: str) -> None:
         """Execute statements over plain HTTP."""
         response = send_once(self.url, "POST", "/db/execute", json.dumps(statements).encode()).json
-        assert not any("error" in each for each in response["results"]), response
+        assert not any("error" in result for result in response["results"]), response
 
     def assert_same(self, connection: Connection, *queries: str) -> None:
         """Assert that the replica catches up to the server's rows, comparing types too."""
@@ -115,4 +115,6 @@ def without_polls(sent: Counting) -> list[str]:
     """Return the paths of the requests that do not read the change log."""
     pairs = zip(sent.paths, sent.requests, strict=True)
     marks = b"json_group_object(reset", b"CROSS JOIN _pyrqlite_changes"
-    return [path for path, each in pairs if not any(mark in (each.body or b"") for mark in marks)]
+    return [
+        path for path, request in pairs if not any(mark in (request.body or b"") for mark in marks)
+    ]

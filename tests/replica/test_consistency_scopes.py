@@ -42,7 +42,7 @@ def test_the_first_read_waits_for_one_poll(
         assert sent.paths == []
         assert query(connection, ROWS) == [(1, n)]
         # At level `weak`, a new leader may respond before it has applied the commit.
-        assert any("level=linearizable" in each.target for each in sent.requests)
+        assert any("level=linearizable" in request.target for request in sent.requests)
         sent.requests.clear()
         hits = replica_of(warm).reader.hits
         assert query(connection, "SELECT max(n) FROM t") == [(n,)]
@@ -83,7 +83,7 @@ def test_first_read_from_server_is_linearizable(site: Site, level: str | None) -
 @pytest.mark.parametrize("autocommit", [True, False])
 @pytest.mark.parametrize(
     "options",
-    [{"level": "none"}, *({"level": each, "freshness": "1h"} for each in (None, "none", "auto"))],
+    [{"level": "none"}, *({"level": level, "freshness": "1h"} for level in (None, "none", "auto"))],
     ids=str,
 )
 def test_stale_reads_wait_only_for_own_writes(

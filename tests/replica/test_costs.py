@@ -70,8 +70,8 @@ def test_order_entry(site: Site, monkeypatch: pytest.MonkeyPatch, fake_clock: Fa
     site.warm()
     ours, dice = site.connect(autocommit=False), Random(1)
     theirs = site.connect(autocommit=False, replica=None)
-    for each in (theirs, ours, ours):
-        order(each)
+    for client in (theirs, ours, ours):
+        order(client)
     sent = counting(ours)
     order(ours)
     assert sent.paths == ["/db/query", "/db/execute"]  # the first is a poll

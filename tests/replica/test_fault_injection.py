@@ -35,7 +35,7 @@ WORKERS = 8
 def test_fault_injection(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
     cluster = cluster_factory(options=NodeOptions(foreign_keys=True, raft_timeout="1s"))
     urls, path = (
-        "http://" + ",".join(each.http_address for each in cluster.nodes),
+        "http://" + ",".join(node.http_address for node in cluster.nodes),
         tmp_path / "r.db",
     )
     connection = pyrqlite.connect(urls, autocommit=True)
@@ -49,7 +49,7 @@ def test_fault_injection(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
 
     def wait_for(condition: Callable[[], object], what: str) -> None:
         def holds() -> object:
-            assert all(each.poll() is None for each in workers)
+            assert all(process.poll() is None for process in workers)
             return condition()
 
         wait_until(holds, what=what, seconds=240 * ROUNDS)
@@ -82,17 +82,17 @@ def test_fault_injection(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
         wait_for_rounds()
         cluster.leader().kill()
         wait_for_rounds()
-        outputs = [each.communicate()[0] for each in workers]
-    assert [each.returncode for each in workers] == [0] * WORKERS
+        outputs = [process.communicate()[0] for process in workers]
+    assert [process.returncode for process in workers] == [0] * WORKERS
     seen = [json.loads(output) for output in outputs]
     print(*seen, sep="\n")
-    for each in seen:
-        assert each["own write missing"] == each["back in time"] == each["torn"] == 0
-        assert each["replica reads"]
+    for counts in seen:
+        assert counts["own write missing"] == counts["back in time"] == counts["torn"] == 0
+        assert counts["replica reads"]
     with closing(pyrqlite.connect(urls, autocommit=True, replica=path)) as reader:
         for sql in ("SELECT * FROM account ORDER BY id", "SELECT * FROM counter ORDER BY id"):
             assert from_replica(reader, sql) == query(connection, sql)
-    increments = sum(each["increments"] for each in seen)
+    increments = sum(counts["increments"] for counts in seen)
     assert query(connection, "SELECT n FROM counter WHERE id = 0") == [(increments,)]
     connection.close()
 

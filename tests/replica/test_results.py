@@ -106,11 +106,11 @@ def test_results_match_server(site: Site) -> None:
     different, by_node = {}, set()
     for sql in f"{BY_REPLICA}{BY_ANY[1:]}".strip().splitlines():
         expected = result_of(site.writer, sql)
-        for each in (connection, connection, manual, manual):  # a cached query takes a fast path
+        for client in (connection, connection, manual, manual):  # a cached query takes a fast path
             before = reader.hits
-            if (found := result_of(each, sql)) != expected:
+            if (found := result_of(client, sql)) != expected:
                 different[sql] = found, expected
-            if reader.hits == before and each is connection:
+            if reader.hits == before and client is connection:
                 by_node.add(sql)
     assert not different
     assert not by_node.intersection(BY_REPLICA.splitlines())

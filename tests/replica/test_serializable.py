@@ -67,7 +67,7 @@ def test_leader_confirms_errors_and_serves_reads_under_a_lock(
 @pytest.mark.cluster
 def test_eight_processes(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
     cluster = cluster_factory(options=NodeOptions(foreign_keys=True, raft_timeout="5s"))
-    url, path = "http://" + ",".join(each.http_address for each in cluster.nodes), tmp_path / "r.db"
+    url, path = "http://" + ",".join(node.http_address for node in cluster.nodes), tmp_path / "r.db"
     with ExitStack() as stack:
         connection = stack.enter_context(closing(pyrqlite.connect(url, autocommit=True)))
         connection.executescript(bank.SCHEMA)
@@ -93,7 +93,9 @@ def test_eight_processes(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
                 what="a worker commits",
                 seconds=120,
             )
-        seen = sum((Counter(json.loads(each.communicate()[0])) for each in workers), Counter[str]())
+        seen = sum(
+            (Counter(json.loads(process.communicate()[0])) for process in workers), Counter[str]()
+        )
         print(seen)
         assert not seen["impossible"]
         assert seen["replica reads"]

@@ -85,7 +85,7 @@ def test_the_first_poll_confirms_the_schema_of_a_download(site: Site, place: int
     sent = counting(connection)
     sent.before = migrate
     assert from_replica(connection, "SELECT * FROM late") == []
-    assert {each.target for each in sent.requests if each.path == "/db/backup"} == {
+    assert {request.target for request in sent.requests if request.path == "/db/backup"} == {
         "/db/backup?fmt=delete&redirect"
     }
 
@@ -237,7 +237,10 @@ def test_polls_and_downloads_go_to_the_leader(any_site: Site) -> None:
     connection.execute("UPDATE t SET n = 1")
     assert query(connection, ROWS) == [(1, 1)]
     assert downloads(sent) == 1
-    assert all(each.kind.needs_leader and "level=none" not in each.target for each in sent.requests)
+    assert all(
+        request.kind.needs_leader and "level=none" not in request.target
+        for request in sent.requests
+    )
 
 
 def version_of(connection: Connection) -> tuple[int, int]:

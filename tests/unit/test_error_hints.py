@@ -115,7 +115,7 @@ def test_run_transaction_accepts_a_pooled_connection() -> None:
     engine = create_engine("rqlite:///:memory:")
     pooled: Any = engine.raw_connection()
     pooled.rollback()
-    assert pyrqlite.run_transaction(pooled, lambda each: each.in_transaction)
+    assert pyrqlite.run_transaction(pooled, lambda connection: connection.in_transaction)
     pooled.close()
     engine.dispose()
 

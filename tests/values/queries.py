@@ -91,8 +91,8 @@ def _add_table(made: Database, choose: Chooser, name: str, invalid: bool) -> Non
     for row in range(choose.between(0, 7)):
         values = [_finite_value(choose) for _ in columns]
         values = [
-            "" if each is None and "NOT NULL" in columns[n][1] else each
-            for n, each in enumerate(values)
+            "" if cell is None and "NOT NULL" in columns[n][1] else cell
+            for n, cell in enumerate(values)
         ]
         made.statements.append((f"INSERT INTO {name} VALUES ({row + 1}, {marks})", values))
     if invalid:

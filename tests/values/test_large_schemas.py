@@ -99,7 +99,7 @@ def compare_with_sqlite(url: str, folder: Path, workload: Workload) -> None:
         rows = sorted(oracle.execute("SELECT * FROM item"))
         assert sorted(from_replica(reader, "SELECT * FROM item")) == rows
         for feed in (snapshot, changes):
-            latest = {each.key: each.row for each in feed if each.table == "item"}
+            latest = {change.key: change.row for change in feed if change.table == "item"}
             assert sorted(tuple(row) for row in latest.values() if row) == rows
         assert not check(url).errors
 

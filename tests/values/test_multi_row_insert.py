@@ -60,7 +60,7 @@ def observe(db: Any, table: str, rows: Rows, tail: str, begins: bool) -> list[An
     has_rowid, cursor = "WITHOUT" not in table, None
     try:
         cursor = insert(db, rows, tail)
-        seen = [tail and cursor.fetchall(), tail and [each[0] for each in cursor.description]]
+        seen = [tail and cursor.fetchall(), tail and [column[0] for column in cursor.description]]
         seen += [cursor.rowcount, db.execute("SELECT changes()").fetchall()]
         seen += [has_rowid and db.execute("SELECT last_insert_rowid()").fetchall()]
     except (sqlite3.IntegrityError, pyrqlite.IntegrityError) as error:

@@ -18,7 +18,7 @@ from tests.values.choices import Chooser, choosers
 from tests.values.reference import Reference
 from tests.values.values import DECLARED, POOLS, Value, shown, value
 
-EVERY: list[Value] = [each for pool in POOLS for each in pool]
+EVERY: list[Value] = [sample for pool in POOLS for sample in pool]
 NULLABLE = sorted({declared.replace(" NOT NULL DEFAULT 'd'", "") for declared in DECLARED})
 
 
@@ -26,13 +26,13 @@ def expected(declared: str, values: Sequence[Value]) -> list[tuple[str, ...]]:
     """Return the rows that SQLite itself returns."""
     reference = Reference()
     reference.run(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
-    for each in values:
-        reference.run("INSERT INTO t(v) VALUES (?)", (each,))
+    for sample in values:
+        reference.run("INSERT INTO t(v) VALUES (?)", (sample,))
     return [shown(row) for row in reference.run("SELECT v, typeof(v) FROM t ORDER BY id")]
 
 
 def put(connection: Connection, way: str, values: Sequence[Value]) -> None:
-    rows = [(each,) for each in values]
+    rows = [(sample,) for sample in values]
     cursor = connection.cursor()
     if way == "packed":
         cursor.executemany("INSERT INTO t(v) VALUES (?)", rows)
@@ -42,7 +42,7 @@ def put(connection: Connection, way: str, values: Sequence[Value]) -> None:
         marks = ", ".join(["(?)"] * len(values))
         cursor.execute(f"INSERT INTO t(v) VALUES {marks}", list(values))
     elif way == "named":
-        cursor.executemany("INSERT INTO t(v) VALUES (:v)", [{"v": each} for each in values])
+        cursor.executemany("INSERT INTO t(v) VALUES (:v)", [{"v": sample} for sample in values])
     else:
         for row in rows:
             cursor.execute("INSERT INTO t(v) VALUES (?)", row)
@@ -83,8 +83,10 @@ def test_values_whose_storage_class_depends_on_the_release(
     connection.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
     put(connection, way, STORED_ANEW)
     for found in read_back(connection):
-        for each, (found_value, kind) in zip(STORED_ANEW, found, strict=True):
-            assert found_value == {"'integer'": repr(int(each)), "'real'": repr(each + 0.0)}[kind]
+        for sample, (found_value, kind) in zip(STORED_ANEW, found, strict=True):
+            assert (
+                found_value == {"'integer'": repr(int(sample)), "'real'": repr(sample + 0.0)}[kind]
+            )
 
 
 @pytest.mark.parametrize("declared", ["", "TEXT", "DATE", "BOOLEAN", "REAL"])
@@ -114,11 +116,11 @@ def test_returning(connection: Connection, declared: str, clause: str) -> None:
     connection.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
     reference = Reference()
     reference.run(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
-    for each in EVERY:
+    for sample in EVERY:
         sql = f"INSERT INTO t(v) VALUES (?) {clause}"
-        wanted = [shown(row) for row in reference.run(sql, (each,))]
-        cursor = connection.execute(sql, (each,))
-        assert [shown(row) for row in cursor.fetchall()] == wanted, each
+        wanted = [shown(row) for row in reference.run(sql, (sample,))]
+        cursor = connection.execute(sql, (sample,))
+        assert [shown(row) for row in cursor.fetchall()] == wanted, sample
         assert cursor.rowcount == 1
     wanted = sorted(shown(row) for row in reference.run(f"DELETE FROM t {clause}"))
     assert sorted(shown(row) for row in connection.execute(f"DELETE FROM t {clause}")) == wanted
@@ -144,22 +146,22 @@ EXPRESSIONS = [
 def test_every_parameter_of_a_query(connection: Connection, items: str) -> None:
     reference = Reference()
     sql = f"SELECT {items}"
-    for each in EVERY:
-        values = [each] * items.count("?")
-        if "json_array" in items and isinstance(each, bytes):
+    for sample in EVERY:
+        values = [sample] * items.count("?")
+        if "json_array" in items and isinstance(sample, bytes):
             continue  # SQLite interprets some blobs as JSONB
         wanted = [shown(row) for row in reference.run(sql, values)]
         for _ in range(2):
             found = [shown(row) for row in connection.execute(sql, values)]
-            assert found == wanted, each
+            assert found == wanted, sample
 
 
 def test_every_value_matches_itself_in_a_where_clause(connection: Connection) -> None:
     connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, v)")
     put(connection, "packed", EVERY)
-    for key, each in enumerate(EVERY, 1):
+    for key, sample in enumerate(EVERY, 1):
         sql = "SELECT id FROM t WHERE v IS ? AND typeof(v) = typeof(?) AND id = ?"
-        assert connection.execute(sql, (each, each, key)).fetchall() == [(key,)], each
+        assert connection.execute(sql, (sample, sample, key)).fetchall() == [(key,)], sample
 
 
 def test_integers_that_are_too_large_are_refused(connection: Connection) -> None:
@@ -182,14 +184,14 @@ def test_unsupported_values_are_rejected(connection: Connection) -> None:
         ([1], pyrqlite.ProgrammingError),
         (1j, pyrqlite.ProgrammingError),
     ]
-    for each, kind in refused:
+    for sample, kind in refused:
         for sql in ("INSERT INTO t(v) VALUES (?)", "INSERT INTO t(v) SELECT ?"):
             with pytest.raises(kind):
-                connection.execute(sql, (each,))
+                connection.execute(sql, (sample,))
             with pytest.raises(kind):
-                connection.executemany(sql, [("fine",), (each,), ("fine",)])
+                connection.executemany(sql, [("fine",), (sample,), ("fine",)])
         with pytest.raises(kind):
-            connection.execute("SELECT ?", (each,))
+            connection.execute("SELECT ?", (sample,))
     assert connection.execute("SELECT count(*) FROM t").fetchone() == (0,)
 
 

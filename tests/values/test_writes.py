@@ -166,7 +166,7 @@ def _insert(made: Work, choose: Chooser, columns: int, unique: bool) -> None:
     for _ in range(choose.between(0, 6)):
         row = [choose.one(pool) if choose.chance(60) else value(choose) for _ in range(count)]
         row[0] = choose.below(8) if choose.chance(90) else row[0]
-        made.rows.append({f"p{n}": each for n, each in enumerate(row)} if named else row)
+        made.rows.append({f"p{n}": cell for n, cell in enumerate(row)} if named else row)
 
 
 def _numbered(text: str, style: str) -> str:

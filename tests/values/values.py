@@ -164,4 +164,4 @@ def same(one: Any, other: Any) -> bool:
 
 def shown(row: Any) -> tuple[str, ...]:
     """Return a sortable form of a row that distinguishes 1, 1.0 and '1'."""
-    return tuple(repr(each + 0.0 if isinstance(each, float) else each) for each in row)
+    return tuple(repr(cell + 0.0 if isinstance(cell, float) else cell) for cell in row)

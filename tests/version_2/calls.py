@@ -108,7 +108,9 @@ def stored(connection: Any, declared: str, *values: object) -> list[object]:
     # Use a unique name, or rqlited would report the column types of an earlier table.
     table = f"t{uuid.uuid4().hex}"
     connection.execute(f"CREATE TABLE {table} (a {declared})")
-    connection.cursor().executemany(f"INSERT INTO {table} VALUES (?)", [[each] for each in values])
+    connection.cursor().executemany(
+        f"INSERT INTO {table} VALUES (?)", [[value] for value in values]
+    )
     return [row[0] for row in connection.execute(f"SELECT a FROM {table}")]
 
 

@@ -43,12 +43,14 @@ def with_statements(change: Callable[[RequestStatement], RequestStatement]) -> F
 
 def replacing(pattern: str, text: str) -> Fault:
     return with_statements(
-        lambda each: RequestStatement(re.sub(pattern, text, each.sql), each.args)
+        lambda statement: RequestStatement(re.sub(pattern, text, statement.sql), statement.args)
     )
 
 
 def blobs_as_texts(statement: RequestStatement) -> RequestStatement:
-    values = [each.hex() if isinstance(each, bytes) else each for each in statement.args]
+    values = [
+        argument.hex() if isinstance(argument, bytes) else argument for argument in statement.args
+    ]
     return RequestStatement(statement.sql, type(statement.args)(values))
 
 
@@ -66,7 +68,7 @@ def keeps_second_transaction(patch: pytest.MonkeyPatch) -> None:
     usual = execution.run_writes
 
     def run(session: SqliteSession, call: execution.StatementBatch, *others: Any) -> object:
-        if [each.sql for each in call.statements] == ["COMMIT; BEGIN IMMEDIATE"]:
+        if [statement.sql for statement in call.statements] == ["COMMIT; BEGIN IMMEDIATE"]:
             session.control("BEGIN")
             raise execution.BatchError("transaction has already been committed")
         return usual(session, call, *others)
@@ -125,7 +127,9 @@ def test_transaction_left_open_by_a_probe_is_committed(
 ) -> None:
     """On rqlited, an open transaction would capture other clients' writes."""
     sent: list[str] = []
-    with_calls(lambda call: sent.extend(each.sql for each in call.statements))(monkeypatch)
+    with_calls(lambda call: sent.extend(statement.sql for statement in call.statements))(
+        monkeypatch
+    )
     keeps_second_transaction(monkeypatch)
     check(stage.add(fsync="off").server.url)
     assert sent[-3:-1] == ["COMMIT; BEGIN IMMEDIATE", "COMMIT"]

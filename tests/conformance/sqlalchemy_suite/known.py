@@ -59,4 +59,4 @@ def reason(node: str, listed: dict[str, str]) -> str | None:
     name = re.sub(r"_(rqlite|sqlite)\+[^:]*", "", node, count=1)
     without_parameters = name.partition("[")[0]
     names = (name, without_parameters, without_parameters.rpartition("::")[0])
-    return next((listed[each] for each in names if each in listed), None)
+    return next((listed[candidate] for candidate in names if candidate in listed), None)

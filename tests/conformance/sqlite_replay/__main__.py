@@ -56,7 +56,7 @@ def _events(path: Path, cache: Path, apsw: ModuleType) -> list[Event]:
     saved = cache / "events" / f"{path.stem}.json"
     if not saved.exists():
         _save(saved, record(path, apsw))
-    return [Event(*each) for each in json.loads(saved.read_text())]
+    return [Event(*fields) for fields in json.loads(saved.read_text())]
 
 
 def main() -> int:

@@ -43,7 +43,7 @@ def compare(sql: str, verb: str, expected: Result, actual: Result) -> str:
         if sorted(ours) == sorted(theirs) and not re.search(r"(?is)order\s+by[^)]*$", sql):
             return "not comparable"
         return "silent: rows"
-    names = {without_random_suffix(each.names) for each in (actual, expected)}
+    names = {without_random_suffix(result.names) for result in (actual, expected)}
     if len(names) > 1 and verb not in ("ALTER", "PRAGMA"):
         return "silent: names"
     if verb in DML and actual.rowcount != expected.rowcount:

@@ -160,7 +160,7 @@ class _Recorder:
             values, rows, self._ticks = _Variables(pairs), list[Any](), 0
             try:
                 for row in (cursor := self._db.execute(sql, values)):
-                    names = names if rows else [each[0] for each in cursor.get_description()]
+                    names = names if rows else [column[0] for column in cursor.get_description()]
                     rows.append(row)
             except (apsw.InterruptError, apsw.TooBigError, apsw.BindingsError):
                 raise
@@ -170,7 +170,7 @@ class _Recorder:
             if len(rows) <= 5000:
                 self._keep(sql, values)
             cells += [cell for row in rows[:2000] for cell in row]
-        return " ".join("{" + " ".join(map(_tcl_word, each)) + "}" for each in (names, cells))
+        return " ".join("{" + " ".join(map(_tcl_word, words)) + "}" for words in (names, cells))
 
     def _keep(self, sql: str, values: _Variables, error: str = "") -> None:
         """Record a statement, unless many like it have been recorded."""

@@ -182,7 +182,7 @@ class Replay:
         db, names = self._oracle, list[str]()
 
         def describe(cursor: Any, *_: object) -> bool:
-            names.extend(each[0] for each in cursor.get_description())
+            names.extend(column[0] for column in cursor.get_description())
             return True
 
         cursor = db.cursor()
@@ -204,10 +204,10 @@ class Replay:
                     rowid = cursor.lastrowid if has_rowid else None
             except Exception as error:
                 return Result(error)
-        self._is_warned |= any(_COUNTER_WARNING.search(repr(each.message)) for each in caught)
+        self._is_warned |= any(_COUNTER_WARNING.search(repr(warning.message)) for warning in caught)
         if re.search("(?i)sqlite_(master|schema)", sql):
             rows = [row for row in rows if "_pyrqlite" not in str(row)]
-        names = [each[0] for each in cursor.description or ()]
+        names = [column[0] for column in cursor.description or ()]
         return Result(None, names, rows, cursor.rowcount, rowid)
 
     def _on_server(self, sql: str, values: Any, reads: bool) -> Any:

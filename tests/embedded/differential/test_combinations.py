@@ -232,11 +232,11 @@ def compare(url: str, seed: int) -> None:
             call = draw_call(draw, table, allows_script=autocommit)
             is_undone = mode == "savepoints" and draw.random() < 0.4
             print(seed, mode, once, call.method, call.arguments)
-            for each in (connection, local) if is_undone else ():
-                each.execute("SAVEPOINT s")
+            for database in (connection, local) if is_undone else ():
+                database.execute("SAVEPOINT s")
             compare_call(connection, local, call, draw.choice([mode, ""]))
-            for each in (connection, local) if is_undone else ():
-                each.execute("ROLLBACK TO s")
+            for database in (connection, local) if is_undone else ():
+                database.execute("ROLLBACK TO s")
         connection.commit()
         for sql in (f"SELECT * FROM {table}", "SELECT * FROM heap"):
             found, expected = comparable(connection.execute(sql)), comparable(local.execute(sql))

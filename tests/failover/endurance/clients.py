@@ -70,5 +70,5 @@ def visiting() -> Iterator[list[Page]]:
             yield pages
         finally:
             stopped.set()
-    for each in clients:
-        each.result()
+    for future in clients:
+        future.result()

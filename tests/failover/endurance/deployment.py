@@ -109,7 +109,7 @@ class Deployment:
             "http-key": self.folder / "node.pem",
             "auth": self.folder / "users.json",
             "bootstrap-expect": len(NODES),
-            "join": ",".join(f"{each}:4002" for each in NODES),
+            "join": ",".join(f"{host}:4002" for host in NODES),
             "join-as": "admin",
         }
         written = [f"-{name}={value}" for name, value in flags.items()]

@@ -37,7 +37,7 @@ class Node(RqlitedNode):
         script = folder / f"rqlited-{machine}"
         script.write_text(f'#!/bin/sh\nexec {shlex.join([*network.on(machine), binary])} "$@"\n')
         script.chmod(0o700)
-        join = [f"{each}:4002" for each in NODES]
+        join = [f"{node}:4002" for node in NODES]
         super().__init__(script, folder / machine, options, join=join, bootstrap_expect=len(join))
         self.machine = machine
 
@@ -121,7 +121,7 @@ class Faults:
         for fault in [self.resets, *([] if only_resets else partitions)]:
             print(fault.__name__, flush=True)
             leader = self._leader()
-            fault([leader], [each for each in NODES if each != leader])
+            fault([leader], [node for node in NODES if node != leader])
             self._heal()
 
     def resets(self, leader: list[str], followers: list[str]) -> None:

@@ -65,7 +65,9 @@ def _of_bank(calls: Sequence[Call], tables: Tables) -> Iterator[str]:
 
 def _of_order(applied: Sequence[Call], lists: Mapping[int, Elements]) -> Iterator[str]:
     """Check serializability, and that each process reads its own writes."""
-    writers = {each: call for call in applied if call.outcome == "ok" for _, each in call.appends}
+    writers = {
+        appended: call for call in applied if call.outcome == "ok" for _, appended in call.appends
+    }
     history = []
     for call in applied:
         reads = [(key, tuple(seen), tuple(own)) for key, seen, own in call.reads]
@@ -75,8 +77,10 @@ def _of_order(applied: Sequence[Call], lists: Mapping[int, Elements]) -> Iterato
             # other processes' writes.
             history.append(Transaction(call.number, call.start, inf, True, appends, reads))
         for key, seen, _ in reads:
-            missed = (writers[each] for each in lists[key][len(seen) :] if each in writers)
-            if any(each.machine == call.machine and each.end < call.start for each in missed):
+            missed = (
+                writers[appended] for appended in lists[key][len(seen) :] if appended in writers
+            )
+            if any(writer.machine == call.machine and writer.end < call.start for writer in missed):
                 yield f"own write missing: {call}"
     try:
         check(history, lists)

@@ -54,7 +54,7 @@ def _read(call: Call, key: int) -> Steps:
     else:
         cursor = yield "SELECT elements FROM list WHERE key = ?", (key,)
         seen = [*map(int, next(cursor)[0].split())]
-    call.reads.append((key, seen, [each for other, each in call.appends if other == key]))
+    call.reads.append((key, seen, [appended for other, appended in call.appends if other == key]))
 
 
 def _append(call: Call, key: int) -> Steps:

@@ -41,7 +41,9 @@ async def talk(session, turns):
 
 def show(value):
     def without_times(found):
-        return {key: each for key, each in found.items() if key not in ("timestamp", "created_at")}
+        return {
+            key: content for key, content in found.items() if key not in ("timestamp", "created_at")
+        }
 
     print(json.loads(json.dumps(value), object_hook=without_times))
 

@@ -26,7 +26,7 @@ def harvest():
     def store(crops, ti=None):
         if ti.try_number == 1:
             raise RuntimeError("the barn is closed")
-        Variable.set("tons", str(sum(each["tons"] for each in crops)))
+        Variable.set("tons", str(sum(crop["tons"] for crop in crops)))
 
     store(reap.expand(field=fields()))
 

@@ -75,7 +75,7 @@ async def show(hass):
     query = START, None, {"grid:energy"}, "day", None, {"sum", "change"}
     print(await run(statistics.statistics_during_period, hass, *query))
     usage = await run(get_database_usage, get_instance(hass))
-    print([(each["entity_id"], each["states"]) for each in usage["entities"]])
+    print([(entity["entity_id"], entity["states"]) for entity in usage["entities"]])
 
 
 async def main():

@@ -143,7 +143,7 @@ def read_skew(ann: Client, bob: Client, cy: Client) -> bool:
 
 
 def write_skew(ann: Client, bob: Client, cy: Client) -> bool:
-    assert [(each.get(1), each.get(2)) for each in (ann, bob)] == [(100, 200)] * 2
+    assert [(client.get(1), client.get(2)) for client in (ann, bob)] == [(100, 200)] * 2
     ann.set(1, 0)
     bob.set(2, 0)
     assert ann.commit()

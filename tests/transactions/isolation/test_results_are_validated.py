@@ -162,8 +162,8 @@ def test_a_read_validates_in_its_own_small_request(one: Connection, other: Conne
         query(one, BALANCE, key)
     one.commit()
     # The clients share a transport, which also runs node discovery after a second.
-    requests = [each for each in sent.requests if each.path.startswith("/db/")]
-    assert [each.path for each in requests] == ["/db/execute", "/db/query"] * 80
+    requests = [request for request in sent.requests if request.path.startswith("/db/")]
+    assert [request.path for request in requests] == ["/db/execute", "/db/query"] * 80
     assert len({len(request.body or b"") for request in requests[135::2]}) == 1
 
 

@@ -52,8 +52,8 @@ def test_as_in_sqlite(statements: list[str], one: Connection) -> None:
         plain.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)")
         expected = outcomes(plain, statements)
     # SQLite reports a result with no columns for this PRAGMA.
-    assert [each or None for each in outcomes(one, statements)] == [
-        each or None for each in expected
+    assert [outcome or None for outcome in outcomes(one, statements)] == [
+        outcome or None for outcome in expected
     ]
 
 

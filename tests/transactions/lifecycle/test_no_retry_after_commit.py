@@ -40,7 +40,9 @@ def test_write_on_another_connection_prevents_retry(
         "autocommit": lambda _: other.execute(INSERT),
         "script": lambda _: other.executescript(INSERT),
         "commit": lambda _: second.execute(INSERT).connection.commit(),
-        "helper": lambda _: io_mode.run_transaction(second, lambda each: each.execute(INSERT)),
+        "helper": lambda _: io_mode.run_transaction(
+            second, lambda connection: connection.execute(INSERT)
+        ),
         "queue": lambda _: write_by_queue(other, INSERT),
     }
     with pytest.raises(SerializationError) as raised:

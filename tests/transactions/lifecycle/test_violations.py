@@ -62,8 +62,8 @@ def seats(other: Connection) -> None:
 
 
 def effects_of(sql: str, connection: Any, before: list[str]) -> tuple[object, ...]:
-    for each in ("BEGIN", *before, "INSERT INTO plain VALUES (1, 1)"):
-        connection.execute(each)
+    for statement in ("BEGIN", *before, "INSERT INTO plain VALUES (1, 1)"):
+        connection.execute(statement)
     with pytest.raises(sqlite3.Error) as raised:
         connection.execute(sql)
     is_open = connection.in_transaction

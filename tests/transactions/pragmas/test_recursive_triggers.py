@@ -54,7 +54,9 @@ CALLS: list[Call] = [
     executing("REPLACE INTO note VALUES (3, 'c', 'cat')"),
     executing("REPLACE INTO note VALUES (1, 'a', 'cow'), (4, 'd', '')"),
     executing("INSERT INTO note (name, text) VALUES ('a', 'dog') RETURNING name, text"),
-    lambda each: each.executemany("REPLACE INTO note VALUES (?, ?, 'dog')", [(7, "e"), (7, "f")]),
+    lambda database: database.executemany(
+        "REPLACE INTO note VALUES (?, ?, 'dog')", [(7, "e"), (7, "f")]
+    ),
     executing("UPDATE OR REPLACE note SET id = 7 WHERE name = 'a'"),
     executing("REPLACE INTO note VALUES (2, 'c', 'cat')"),
     executing("UPDATE folder SET size = 5 WHERE id = 'z'"),
@@ -71,7 +73,7 @@ def outcome(call: Call, connection: Any) -> Any:
         result = cursor and (cursor.fetchall(), cursor.rowcount)
     except standard.IntegrityError as error:
         result = str(error)
-    return result, [connection.execute(each).fetchall() for each in QUERIES]
+    return result, [connection.execute(query).fetchall() for query in QUERIES]
 
 
 def compare(connection: Any, oracle: Any, calls: list[Call]) -> None:
@@ -107,11 +109,11 @@ def connection(fk_server: str) -> Iterator[sqlite3.Connection]:
 def test_writes_are_as_in_sqlite(
     connection: sqlite3.Connection, oracle: Any, fk_server: str, keys: str, begin: str
 ) -> None:
-    for each in (connection, oracle):
-        each.execute(f"PRAGMA foreign_keys = {keys}")
-        each.execute(begin)
+    for database in (connection, oracle):
+        database.execute(f"PRAGMA foreign_keys = {keys}")
+        database.execute(begin)
     repair = executing("UPDATE bin SET folder = NULL")
-    compare(connection, oracle, [*CALLS, repair, lambda each: each.commit()])
+    compare(connection, oracle, [*CALLS, repair, lambda database: database.commit()])
     assert not is_on_at_server(fk_server)
 
 
@@ -136,7 +138,9 @@ def test_setting_applies_to_triggers_created_in_script(
         CREATE TRIGGER late AFTER DELETE ON plain BEGIN DELETE FROM folder WHERE id = old.a; END;
         REPLACE INTO plain VALUES ('x'), ('x'); {REPLACE}; PRAGMA recursive_triggers = OFF
     """
-    compare(connection, oracle, [lambda each: each.executescript(script) and None, CALLS[1]])
+    compare(
+        connection, oracle, [lambda database: database.executescript(script) and None, CALLS[1]]
+    )
 
 
 def test_other_writes_cost_no_more(connection: sqlite3.Connection) -> None:
@@ -144,7 +148,7 @@ def test_other_writes_cost_no_more(connection: sqlite3.Connection) -> None:
     sent = counting(connection)
     connection.execute("REPLACE INTO plain VALUES (1)")
     connection.execute(REPLACE)
-    assert [b"recursive" in (each.body or b"") for each in sent.requests] == [False, True]
+    assert [b"recursive" in (request.body or b"") for request in sent.requests] == [False, True]
 
 
 @pytest.mark.parametrize(("first", "then"), [("ON", "OFF"), ("OFF", "ON")])
@@ -179,7 +183,14 @@ def test_nodes_agree_before_and_after_replay(cluster_factory: ClusterFactory, or
         connection.executescript(SCHEMA)
         connection.admin.track()
         off = executing("PRAGMA recursive_triggers = OFF")
-        again = [executing("BEGIN"), CALLS[5], lambda each: each.commit(), CALLS[2], off, CALLS[5]]
+        again = [
+            executing("BEGIN"),
+            CALLS[5],
+            lambda database: database.commit(),
+            CALLS[2],
+            off,
+            CALLS[5],
+        ]
         compare(connection, oracle, [*CALLS, *again])
     wait_for_replication(cluster)
     before = contents(cluster.leader())

@@ -21,14 +21,20 @@ io_mode = asyncio_is_slow
 INSERT = "INSERT INTO plain VALUES (1, 1)"
 REFUSED = "has the name 'app', not 'test'; nothing was applied"
 WRITES: dict[str, Callable[[Connection], Any]] = {
-    "insert": lambda each: each.execute(INSERT),
-    "returning": lambda each: each.execute(f"{INSERT} RETURNING x"),
-    "many": lambda each: each.executemany("INSERT INTO plain VALUES (?, 1)", [(1,), (2,)]),
-    "drop": lambda each: each.execute("DROP TABLE plain"),
-    "script": lambda each: each.executescript("DELETE FROM plain; DROP TABLE t"),
-    "transaction": lambda each: [each.execute(sql) for sql in ("BEGIN", INSERT, "COMMIT")],
-    "queue": lambda each: write_by_queue(each, INSERT),
-    "keys off": lambda each: [each.execute(sql) for sql in ("PRAGMA foreign_keys = OFF", INSERT)],
+    "insert": lambda connection: connection.execute(INSERT),
+    "returning": lambda connection: connection.execute(f"{INSERT} RETURNING x"),
+    "many": lambda connection: connection.executemany(
+        "INSERT INTO plain VALUES (?, 1)", [(1,), (2,)]
+    ),
+    "drop": lambda connection: connection.execute("DROP TABLE plain"),
+    "script": lambda connection: connection.executescript("DELETE FROM plain; DROP TABLE t"),
+    "transaction": lambda connection: [
+        connection.execute(sql) for sql in ("BEGIN", INSERT, "COMMIT")
+    ],
+    "queue": lambda connection: write_by_queue(connection, INSERT),
+    "keys off": lambda connection: [
+        connection.execute(sql) for sql in ("PRAGMA foreign_keys = OFF", INSERT)
+    ],
 }
 
 

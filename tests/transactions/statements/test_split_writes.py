@@ -67,12 +67,12 @@ def split(
             after_query()
         return outcome
 
-    given = [adapt_row(statement, each) for each in rows or [()]]
+    given = [adapt_row(statement, row) for row in rows or [()]]
     return connection._run(write_split(session, statement, given, options, run))
 
 
 def contents(connection: Any) -> str:
-    return repr([[*map(tuple, connection.execute(f"SELECT * FROM {each}"))] for each in TABLES])
+    return repr([[*map(tuple, connection.execute(f"SELECT * FROM {table}"))] for table in TABLES])
 
 
 WRITES: Sequence[tuple[str, Any]] = [
@@ -142,7 +142,7 @@ def test_each_form_matches_sqlite(connect: Connect, level: str | None) -> None:
         assert contents(connection) == contents(oracle), sql
         connection.rollback()
         if level is None:
-            admin.executescript("".join(f"DROP TABLE {each};" for each in TABLES) + SCHEMA)
+            admin.executescript("".join(f"DROP TABLE {table};" for table in TABLES) + SCHEMA)
 
 
 @pytest.mark.slow

@@ -111,8 +111,8 @@ def test_rows_and_columns_match_ordinary_query(one: Connection, other: Connectio
         return bool(cost.requests)
 
     for connection in (one, other):
-        assert [each for each in IN_PAGES.items() if not is_paged(connection, *each)] == []
-        assert [each for each in IN_ONE_READ if is_paged(connection, each)] == []
+        assert [case for case in IN_PAGES.items() if not is_paged(connection, *case)] == []
+        assert [select for select in IN_ONE_READ if is_paged(connection, select)] == []
 
 
 @pytest.mark.parametrize("last", ["", "\ufffd"])

@@ -40,7 +40,9 @@ def test_each_row_has_its_own_value(
     assert len(observed) == count
     assert observed == {*query(other, values)} - {(None,)}
     logged = [
-        each.body or b"" for each in sent.requests if each.path in ("/db/execute", "/db/request")
+        request.body or b""
+        for request in sent.requests
+        if request.path in ("/db/execute", "/db/request")
     ]
     assert any(logged)
     assert not any(b"random()" in body or b"randomblob(16" in body for body in logged)

@@ -79,7 +79,7 @@ class FakeCluster:
                 "term": state.term,
                 "last_contact": 0 if state.leads else state.contact,
             },
-            "nodes": [{"id": each} for each in state.members],
+            "nodes": [{"id": member} for member in state.members],
         }
 
     def together(self, io_operation: SendAll) -> list[SendResult]:

@@ -64,7 +64,7 @@ def test_two_balancers() -> None:
 
         def together(io_operation: SendAll) -> list[SendResult]:
             return FakeCluster(
-                {host: ROLES[next(each._roles)] for host, each in balancers.items()}
+                {host: ROLES[next(balancer._roles)] for host, balancer in balancers.items()}
             ).together(io_operation)
 
         for _ in range(12):

@@ -41,7 +41,9 @@ def test_each_page_seeks_to_its_key(condition: str, order: str) -> None:
 
     with closing(apsw.Connection(":memory:")) as sqlite:
         sqlite.execute(TABLE)
-        schema = schema_from_rows([sqlite.execute(each).get for each in SCHEMA_QUERIES], None)
+        schema = schema_from_rows(
+            [sqlite.execute(schema_query).get for schema_query in SCHEMA_QUERIES], None
+        )
         pages, expected = plan_pages(parse(query), (), schema), sqlite.execute(query).fetchall()
         assert pages is not None
         sqlite.set_progress_handler(count, 10)

@@ -19,8 +19,13 @@ def copy_schema(schema: Schema) -> SchemaCopy:
     """Return a database with all objects of the schema, and no rows."""
     copy = empty_copy("UTF-8")
     copy.connection.pragma("foreign_keys", schema.enforces_foreign_keys)
-    objects = (each for own in schema.objects.values() for each in own)
-    copy.add(sorted(objects, key=lambda each: (each.kind != "table", each.place)), schema)
+    objects = (schema_object for own in schema.objects.values() for schema_object in own)
+    copy.add(
+        sorted(
+            objects, key=lambda schema_object: (schema_object.kind != "table", schema_object.place)
+        ),
+        schema,
+    )
     return copy
 
 
@@ -75,7 +80,10 @@ def test_temp_rows_are_kept_and_fetched_rows_are_discarded() -> None:
         with sandbox.undone():
             assert sandbox.load(shelf, [(1, 7), (2, 8)]) == [(1, 7), (2, 8)]
             assert sandbox.load(shelf, [(2, 8), (3, 9)]) == [(3, 9)]
-            assert sandbox.run(join) == ([("product", "integer")], [(each,) for each in expected])
+            assert sandbox.run(join) == (
+                [("product", "integer")],
+                [(product,) for product in expected],
+            )
         assert sandbox.run(join) == ([("product", "integer")], [])
         sandbox.run(end)
 

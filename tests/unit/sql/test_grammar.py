@@ -65,7 +65,7 @@ THEIR_TYPES = {
 
 def their_shape(node: Any) -> Shape:
     if isinstance(node, list):
-        return sorted(part for each in node for part in their_shape(each))
+        return sorted(part for child in node for part in their_shape(child))
     if not isinstance(node, dict):
         return []
     inside = their_shape([*node.values()])
@@ -124,7 +124,11 @@ def test_random_statements(oracle: Syntaqlite) -> None:
         words = [*words_of("statement", random)]
         if compare(sql := joined(words, random), oracle):
             seen.update(map(type, parse_once(sql).tree.walk(tree.AstNode)))
-    kinds = {each for each in vars(tree).values() if hasattr(each, "__dataclass_fields__")}
+    kinds = {
+        node_class
+        for node_class in vars(tree).values()
+        if hasattr(node_class, "__dataclass_fields__")
+    }
     assert kinds - seen == {tree.Create, tree.Unknown}
 
 

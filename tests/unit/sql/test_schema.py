@@ -251,11 +251,11 @@ def test_reading_a_create_table() -> None:
     ]
     unknown = replace(table, sql=f"{table.sql} OF TOMORROW")
     assert {*map(unknown.collation, unknown.columns)} == {""}
-    for each in (table, unknown):
-        assert each.checks
-        assert each.resolves_conflicts
-        assert each.autoincrement
-        assert [key.parent for key in each.foreign_keys] == [*"pqrss"]
+    for checked_table in (table, unknown):
+        assert checked_table.checks
+        assert checked_table.resolves_conflicts
+        assert checked_table.autoincrement
+        assert [key.parent for key in checked_table.foreign_keys] == [*"pqrss"]
     assert table.foreign_keys == [
         ForeignKey(("b",), "p", False, ("x",), "CASCADE", "NO ACTION"),
         ForeignKey(("c",), "q", False, (), "NO ACTION", "SET NULL"),

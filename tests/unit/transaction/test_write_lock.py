@@ -111,7 +111,7 @@ def expect_writes_first(carried: Counting) -> None:
         # SQL after a COMMIT in the same wire statement holds the lock from the start.
         statements = split(text.removesuffix("COMMIT; BEGIN IMMEDIATE"))
         assert statements
-        assert all(parse(each).verb in WRITES for each in statements), request.target
+        assert all(parse(statement).verb in WRITES for statement in statements), request.target
 
 
 def _is_transaction(request: Request) -> bool:

@@ -60,9 +60,9 @@ class SocketServer:
         traceback: TracebackType | None,
     ) -> None:
         self.released.set()
-        for each in (self._listener, *self._sockets):
+        for sock in (self._listener, *self._sockets):
             with contextlib.suppress(OSError):
-                each.shutdown(socket.SHUT_RDWR)
+                sock.shutdown(socket.SHUT_RDWR)
         for thread in self._threads:
             thread.join(SECONDS)
             assert not thread.is_alive()
@@ -172,7 +172,7 @@ def together(*acts: Act) -> Act:
     """Combine several actions for a single request."""
 
     def act(server: SocketServer, connection: socket.socket, received: Received) -> None:
-        for each in acts:
-            each(server, connection, received)
+        for action in acts:
+            action(server, connection, received)
 
     return act

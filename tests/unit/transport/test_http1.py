@@ -222,7 +222,7 @@ def test_a_repeated_head_is_parsed_once() -> None:
     longer = head.replace(b": 2", b": %d" % (len(head) + 2))
     chunks = [head + b"ab", head + b"cd", head + b"e", b"f", longer, head + b"gh", head + b"ijk"]
     responses = [*filter(None, map(parser.feed, chunks))]
-    assert [each.body for each in responses] == [b"ab", b"cd", b"ef", head + b"gh", b"ij"]
+    assert [response.body for response in responses] == [b"ab", b"cd", b"ef", head + b"gh", b"ij"]
     assert responses[1].headers is responses[0].headers
     assert not responses[-1].reusable
 

@@ -131,7 +131,7 @@ class FakeCluster:
     # The transport.
 
     def send(self, node: Node, request: Request) -> Response:
-        fake = next(each for each in self.nodes if each.name == node.host)
+        fake = next(member for member in self.nodes if member.name == node.host)
         self.sent.append((fake.name, request.target))
         for event in list(self.events):
             response = event(fake, request)
@@ -148,7 +148,7 @@ class FakeCluster:
     def _respond(self, node: FakeNode, request: Request) -> Any:
         target = request.target
         if target.startswith("/nodes"):
-            return {"nodes": [self._listed(each) for each in self.nodes]}
+            return {"nodes": [self._listed(member) for member in self.nodes]}
         if target == "/status?key=store":
             return {
                 "node_id": node.name,
@@ -196,12 +196,12 @@ class FakeCluster:
 
 def found(report: Report, table: str) -> dict[str, str]:
     """Map each differing row's key (or content) to a summary such as "n2 changed a"."""
-    [each] = [each for each in report.tables if each.name == table]
+    [match] = [table_report for table_report in report.tables if table_report.name == table]
     return {
         repr(tuple(row.name.values())): ", ".join(
             f"{node} {_how(row, node)}" for node in sorted(row.others)
         )
-        for row in each.shown
+        for row in match.shown
     }
 
 

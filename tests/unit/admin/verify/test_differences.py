@@ -225,7 +225,7 @@ def test_chosen_tables_only() -> None:
     assert cluster.verify("ONE").equal
     report = cluster.verify("two")
     assert [table.name for table in report.tables] == ["two"]
-    assert [each.name for each in report.schema] == [{"type": "index", "name": "i"}]
+    assert [difference.name for difference in report.schema] == [{"type": "index", "name": "i"}]
 
 
 def test_node_local_statistics_are_ignored() -> None:

@@ -32,7 +32,9 @@ SCHEMA = DATABASE.schema
 
 
 def schema_with(old: str, new: str) -> Schema:
-    objects, *others = [DATABASE.connection.execute(each).fetchone()[0] for each in SCHEMA_QUERIES]
+    objects, *others = [
+        DATABASE.connection.execute(query).fetchone()[0] for query in SCHEMA_QUERIES
+    ]
     return schema_from_rows([objects.replace(old, new), *others])
 
 
@@ -111,7 +113,9 @@ REACHED = Database(
 )  # fmt: skip
 def test_views_and_triggers(sql: str, names: str) -> None:
     views, triggers = reach(parse(sql), REACHED)
-    assert {each.name for each in views} | {each.name for each in triggers} == {*names.split()}
+    assert {view.name for view in views} | {trigger.name for trigger in triggers} == {
+        *names.split()
+    }
 
 
 def test_a_trigger_that_only_the_server_understands() -> None:

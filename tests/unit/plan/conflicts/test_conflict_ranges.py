@@ -123,7 +123,7 @@ MUTATIONS: dict[str, tuple[object, str, object]] = {
     "REPLACE": (
         UsedTablesFinder,
         "_vacated",
-        lambda own, _, __, writes: {each.table for each in writes if own._vacates(each)},
+        lambda own, _, __, writes: {write.table for write in writes if own._vacates(write)},
     ),
     "conversions": (conflict_ranges, "is_unconverted", lambda *_: True),
     "keys that are blobs": (
@@ -135,7 +135,7 @@ MUTATIONS: dict[str, tuple[object, str, object]] = {
         predicate,
         "_partition_entries",
         lambda layout, key, columns: [
-            each for each in layout.lookups if {*each.names} <= {*columns}
+            lookup for lookup in layout.lookups if {*lookup.names} <= {*columns}
         ],
     ),
 }
@@ -146,7 +146,7 @@ MUTATIONS: dict[str, tuple[object, str, object]] = {
 def test_mutations_are_detected(left_out: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*MUTATIONS[left_out])
     with pytest.raises(AssertionError, match="Sql"):
-        [each(seed) for seed in range(300) for each in (check_statements, check_covers)]
+        [checker(seed) for seed in range(300) for checker in (check_statements, check_covers)]
 
 
 def test_different_composite_keys_share_no_conflict_range() -> None:
@@ -157,11 +157,13 @@ def test_different_composite_keys_share_no_conflict_range() -> None:
     )
     join = "SELECT * FROM till t JOIN sale s ON s.shop = t.shop AND s.till = t.id WHERE t.shop = 1 AND t.id = 1"
     read = {*read_names(database, Sql(join))}
-    for each in (
+    for condition in (
         Predicate("till", ("id", "shop"), (1, 1)),
         Predicate("sale", ("shop", "till"), (1, 1)),
     ):
-        read |= predicate_ranges.ranges_of(layouts_of(database.schema)[each.table], each, [])
+        read |= predicate_ranges.ranges_of(
+            layouts_of(database.schema)[condition.table], condition, []
+        )
     for write in (
         "UPDATE till SET next_sale = 2 WHERE shop = 1 AND id = ?",
         "INSERT INTO sale VALUES (1, ?, 1)",

@@ -184,9 +184,9 @@ def table(database: Database) -> Table:
 
 
 def reserve(database: Database, count: int, after: int = 0) -> int:
-    [(following,)] = [database.fetch(each) for each in reservation(table(database), count, after)][
-        -1
-    ]
+    [(following,)] = [
+        database.fetch(statement) for statement in reservation(table(database), count, after)
+    ][-1]
     return following - count  # type: ignore[no-any-return]
 
 
