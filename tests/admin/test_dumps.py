@@ -104,7 +104,7 @@ def test_iterdump() -> None:
         copy.executescript("\n".join(connection.iterdump()))
         for query in QUERIES:
             assert copy.execute(query).fetchall() == oracle.execute(query).fetchall()
-        assert [*connection.iterdump(filter="by%")][1:-1] == [
+        assert list(connection.iterdump(filter="by%"))[1:-1] == [
             "CREATE INDEX by_author ON posts (author);"
         ]
 
@@ -123,7 +123,7 @@ def test_reals_are_exact(server: RunningServer, connect: Connect, tmp_path: Path
     load(connection, script)
     connection.admin.backup(tmp_path / "copy")
     with closing(apsw.Connection(str(tmp_path / "copy"))) as copy:
-        assert [*map(repr, copy.execute("SELECT a FROM t").get)] == [*map(repr, values)]
+        assert list(map(repr, copy.execute("SELECT a FROM t").get)) == list(map(repr, values))
 
 
 def test_dump_of_selected_tables(connect: Connect) -> None:
@@ -148,7 +148,7 @@ def test_dump_that_cannot_be_restored_is_refused(
     )
     with pytest.raises(NotSupportedError, match="CHECK"):
         connection.admin.backup(tmp_path / "copy", fmt="sql")
-    assert not [*tmp_path.glob("*copy*")]
+    assert not list(tmp_path.glob("*copy*"))
 
 
 def test_syntax_that_is_newer_than_pythons_sqlite(connect: Connect) -> None:
@@ -175,7 +175,7 @@ def test_a_cancelled_dump_leaves_no_file(tmp_path: Path) -> None:
         await connection.close()
 
     asyncio.run(main())
-    assert not [*tmp_path.iterdir()]
+    assert not list(tmp_path.iterdir())
 
 
 FAMILY = """PRAGMA foreign_keys=OFF; BEGIN;

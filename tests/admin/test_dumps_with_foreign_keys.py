@@ -50,7 +50,7 @@ def load(url: str, lines: list[str]) -> int:
 
 def fetch_all(url: str, query: str) -> list[object]:
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
-        return [*connection.execute(query)]
+        return list(connection.execute(query))
 
 
 def tables(url: str) -> list[object]:

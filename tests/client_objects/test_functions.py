@@ -233,12 +233,12 @@ def test_queries_without_python_functions_take_one_request(connection: sqlite3.C
     ],
 )
 def test_an_error_names_the_function(connection: sqlite3.Connection, sql: str) -> None:
-    before = [*connection.iterdump()]
+    before = list(connection.iterdump())
     for run in (connection.execute, connection.executescript):
         with pytest.raises(sqlite3.OperationalError, match=r"cannot call (shout|upper|pure)"):
             run(sql)
     connection.commit()
-    assert [*connection.iterdump()] == before
+    assert list(connection.iterdump()) == before
 
 
 def test_a_trigger_does_not_call_the_built_in_function(connection: sqlite3.Connection) -> None:
@@ -355,4 +355,4 @@ def test_a_function_can_be_replaced(compare: Compare) -> None:
 
 def test_a_stream_may_call_a_function(connection: sqlite3.Connection) -> None:
     rows = connection.cursor().stream("SELECT shout(id) FROM customer ORDER BY id", size=2)
-    assert [*rows] == [("02BC",), ("6F1E",), ("9D",)]
+    assert list(rows) == [("02BC",), ("6F1E",), ("9D",)]

@@ -201,7 +201,7 @@ def test_converters_get_the_declared_types(
     with closing(sqlite3.connect(server.url, detect_types=sqlite3.PARSE_DECLTYPES)) as typed:
         typed.executescript("CREATE TEMP TABLE d (sku VARCHAR(9)); INSERT INTO d VALUES ('s2')")
         found = typed.execute("SELECT sku, price, ceil(price) FROM d JOIN product USING (sku)")
-        assert found.fetchall() == [([*b"s2"], b"0.5", 1.0)]
+        assert found.fetchall() == [(list(b"s2"), b"0.5", 1.0)]
 
 
 @pytest.mark.parametrize(("changed", "conflicts"), [(3, True), (4, False)])

@@ -78,7 +78,7 @@ def test_a_deferred_foreign_key_fails_both_commits(connect: Connect, other: Conn
 
 def test_a_stream_reads_the_temp_table_that_shadows_a_server_table(one: Connection) -> None:
     one.execute("CREATE TEMP TABLE t AS SELECT id + 5 AS id FROM t")
-    assert [*one.cursor().stream("SELECT id FROM t ORDER BY id", size=1)] == [(6,), (7,)]
+    assert list(one.cursor().stream("SELECT id FROM t ORDER BY id", size=1)) == [(6,), (7,)]
 
 
 def test_temp_writes_cannot_be_queued(other: Connection) -> None:

@@ -72,7 +72,7 @@ def growth(interface: str, workload: str, target: str = ":memory:") -> int:
 
     def run(number: int) -> None:
         sql = text(number)
-        cursor = connection.execute(sql, [*range(sql.count("?"))])
+        cursor = connection.execute(sql, list(range(sql.count("?"))))
         assert cursor.fetchall() if cursor.description else cursor.rowcount == 1
         connection.commit()
 

@@ -90,7 +90,7 @@ def results(connection: Any, statements: Sequence[str]) -> list[Any]:
 def test_a_rebuild_needs_a_dry_run_only_for_its_copy(one: Connection) -> None:
     one.execute("PRAGMA foreign_keys = OFF")
     one.execute("BEGIN")
-    assert measure(lambda: [*map(one.execute, [*REBUILD, RECORD])]).entries == 1
+    assert measure(lambda: list(map(one.execute, [*REBUILD, RECORD]))).entries == 1
     one.execute("COMMIT")
     assert results(one, STATE[:2]) == [[(5, "first"), (6, "next")], [(30, "a", 1)]]
 

@@ -84,7 +84,7 @@ def test_results_follow_writes_and_savepoints(one: Connection) -> None:
 
     with closing(sqlite3.connect(":memory:")) as oracle:
         oracle.executescript(SCHEMA)
-        assert [*program(one)] == [*program(oracle)]
+        assert list(program(one)) == list(program(oracle))
 
 
 def test_a_single_check_scans_no_other_table(one: Connection) -> None:

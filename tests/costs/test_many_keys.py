@@ -40,7 +40,7 @@ def one(url: str) -> Iterator[Connection]:
 
 
 def add_customers(other: Connection, kind: str) -> list[Any]:
-    keys = [*map(KINDS[kind], range(KEYS))]
+    keys = list(map(KINDS[kind], range(KEYS)))
     other.execute(f"CREATE TABLE customer (id {kind} PRIMARY KEY, {FIELDS})")
     other.executemany("INSERT INTO customer (id) VALUES (?)", [[key] for key in keys])
     return keys
@@ -142,7 +142,7 @@ def test_compacted_write_set_conflicts_with_point_read(
     one.execute("SELECT field_1 FROM customer WHERE id = 7").fetchall()
     one.execute("UPDATE customer SET field_2 = 'y' WHERE id = 999")
     cost = measure(
-        lambda: other.execute(f"{write} WHERE id IN ({','.join('?' * 600)})", [*range(600)])
+        lambda: other.execute(f"{write} WHERE id IN ({','.join('?' * 600)})", list(range(600)))
     )
     assert cost.requests[-1].sent_bytes < 8000  # the statement has half of that
     with pytest.raises(SerializationError):
@@ -178,7 +178,7 @@ def test_a_read_by_an_index_sends_many_values_once(one: Connection, other: Conne
     add_customers(other, "INTEGER")
     other.execute("CREATE INDEX by_field ON customer (field_1)")
     one.execute("SELECT id FROM customer WHERE id = 1")  # loads the schema
-    values = [*map(KINDS["TEXT COLLATE NOCASE"], range(KEYS))]
+    values = list(map(KINDS["TEXT COLLATE NOCASE"], range(KEYS)))
     text = f"SELECT id FROM customer {BY_KEYS.replace('id', 'field_1')}"
     assert measure(lambda: one.execute(text, values)).requests[-1].sent_bytes < 45_000
     other.execute("UPDATE customer SET field_1 = ? WHERE id = 5", values[:1])
@@ -204,7 +204,7 @@ def test_each_key_compares_as_in_sqlite(one: Connection, other: Connection, kind
     oracle = apsw.Connection(":memory:")
     for database in oracle, other:
         database.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, k {kind})")
-        database.executemany("INSERT INTO t VALUES (?, ?)", [*enumerate(STORED)])
+        database.executemany("INSERT INTO t VALUES (?, ?)", list(enumerate(STORED)))
     values = [[key] for key in (*ASKED, *REALS * ("TEXT" not in kind))]
     # The first condition fetches by column value. The others fetch by a general condition.
     for condition in "k = ?", "(? = k OR id < 0)", "(k IN (?) OR id < 0)":

@@ -87,7 +87,7 @@ def test_transaction_takes_one_raft_entry(url: str, work: Callable[[Run], None])
     def transact(connection: Any) -> None:
         def run(sql: str, *values: object) -> list[Any]:
             cursor = connection.execute(sql, values)
-            return [*cursor] if cursor.description else []
+            return list(cursor) if cursor.description else []
 
         with connection:
             work(run)
@@ -101,6 +101,6 @@ def test_transaction_takes_one_raft_entry(url: str, work: Callable[[Run], None])
         assert measure(lambda: transact(ours)).entries == 1
         transact(oracle)
         for name in TABLES:
-            assert {*ours.execute(f"SELECT * FROM {name}")} == {
-                *oracle.execute(f"SELECT * FROM {name}")
-            }
+            assert set(ours.execute(f"SELECT * FROM {name}")) == set(
+                oracle.execute(f"SELECT * FROM {name}")
+            )

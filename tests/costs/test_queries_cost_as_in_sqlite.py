@@ -137,7 +137,7 @@ def generated_queries(seed: int) -> Iterator[RecordedQuery]:
     "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 20))]
 )
 def test_model_checker_queries(counted: CountedServer, seed: int) -> None:
-    check(counted, [*generated_queries(seed)], share=0.8)
+    check(counted, list(generated_queries(seed)), share=0.8)
 
 
 @pytest.mark.parametrize(

@@ -159,7 +159,7 @@ def test_eight_workers_claim_each_job_once(rqlited_cluster: RqlitedCluster, url:
     results = sorted(
         [int(job), str(n), 1] for n, lines in enumerate(printed) for job in lines.split()
     )
-    assert [job for job, _, _ in results] == [*range(1, 1001)]
+    assert [job for job, _, _ in results] == list(range(1, 1001))
     target = "/db/query?level=none&q=SELECT+*+FROM+job"
     wait_until(
         lambda: all(

@@ -59,7 +59,9 @@ def test_a_blob_is_sent_once(connection: Connection, counted: int) -> None:
                 connection.execute("UPDATE file SET n = n + 1 WHERE id = ?", (counted,))
 
     assert measure(store).bytes < 2.1 * len(blob)  # blobs are sent in hexadecimal
-    assert [*connection.execute("SELECT sum(n), sum(length(body)) FROM file")] == [(10, len(blob))]
+    assert list(connection.execute("SELECT sum(n), sum(length(body)) FROM file")) == [
+        (10, len(blob))
+    ]
 
 
 def test_a_blob_that_replaces_another_is_sent_once(connection: Connection) -> None:
@@ -75,7 +77,7 @@ def test_a_blob_that_replaces_another_is_sent_once(connection: Connection) -> No
                 connection.execute("UPDATE file SET n = n + 1 WHERE id = 1")
 
     assert sum(request.sent_bytes for request in measure(store).requests) < 2.1 * len(blob)
-    assert [*connection.execute("SELECT n, body FROM file")] == [(10, blob)]
+    assert list(connection.execute("SELECT n, body FROM file")) == [(10, blob)]
 
 
 @pytest.mark.parametrize("options", ["", "WITHOUT ROWID"])

@@ -174,11 +174,11 @@ def test_the_driver_knows_all_new_functions(rqlited_binary: Path, cluster: Rqlit
     old, new = cluster.leader(), cluster.followers()[0]
     upgrade(new, rqlited_binary)
     functions = "SELECT DISTINCT name FROM pragma_function_list"
-    added = {*rows(new, functions)} - {*rows(old, functions)}
+    added = set(rows(new, functions)) - set(rows(old, functions))
     assert added
     assert [name for (name,) in added if not parse(f"SELECT {name}(1)").feature] == []
     modules = "SELECT name FROM pragma_module_list WHERE name NOT GLOB 'pragma_*' AND name NOT GLOB 'json*'"
-    assert {*rows(new, modules)} <= {*rows(old, modules)}
+    assert set(rows(new, modules)) <= set(rows(old, modules))
 
 
 @pytest.mark.parametrize("asker", ["check", "nodes", "write"])

@@ -37,7 +37,7 @@ class TestAlembic:
     @pytest.fixture
     def config(self, url: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Config]:
         directory = EXAMPLES / "alembic"
-        monkeypatch.setattr(sys, "path", [*sys.path])  # alembic.ini adds the directory
+        monkeypatch.setattr(sys, "path", list(sys.path))  # alembic.ini adds the directory
         config = Config(str(directory / "alembic.ini"))
         config.set_main_option("sqlalchemy.url", url)
         yield config

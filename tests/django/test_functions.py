@@ -140,7 +140,7 @@ def test_roots_are_rounded_as_in_c(evaluator: Evaluator) -> None:
             template_of("SQRT", (), loops=loops) % {"expressions": '"x"'}, (), Place.QUERY
         )
         found = evaluator.over_rows(f"json_group_array(printf('%%!.17g',{sql}))", values)
-        assert [*map(float, json.loads(found))] == [*map(math.sqrt, values)]
+        assert list(map(float, json.loads(found))) == list(map(math.sqrt, values))
 
 
 def test_root_of_whole_and_negative_numbers(evaluator: Evaluator) -> None:

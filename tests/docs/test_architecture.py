@@ -16,7 +16,7 @@ def test_diagram_matches_the_imports() -> None:
     assert draw() == PICTURE.read_text(), "run: python -m docs.draw_architecture"
 
 
-@pytest.mark.parametrize("name", sorted({*re.findall(r"`([\w/]+\.py)`", TEXT)}))
+@pytest.mark.parametrize("name", sorted(set(re.findall(r"`([\w/]+\.py)`", TEXT))))
 def test_files_exist(name: str) -> None:
     folder = DRIVER.parent if name.startswith(("docs/", "tests/")) else DRIVER
     assert (folder / name).exists()

@@ -106,7 +106,7 @@ def test_guides_turn_automatic_maintenance_off() -> None:
 def test_kubernetes(rqlited_binary: Path) -> None:
     [text] = files("kubernetes.md", "yaml")
     kinds = {document["kind"]: document for document in yaml.safe_load_all(text)}
-    assert {*kinds} == {"Service", "StatefulSet", "PodDisruptionBudget"}
+    assert set(kinds) == {"Service", "StatefulSet", "PodDisruptionBudget"}
     [container] = kinds["StatefulSet"]["spec"]["template"]["spec"]["containers"]
     help_text = subprocess.run([rqlited_binary, "-h"], capture_output=True, text=True).stderr
     for argument in container["args"]:

@@ -22,7 +22,7 @@ def test_polls_read_and_claims_write(bank: Bank, write: str) -> None:
             cursor = connection.execute(
                 f"{write} WHERE id = {NEXT} RETURNING id", {"n": 5, "done": 6}
             )
-            assert (cursor.fetchall(), cursor.rowcount) == ([*expected], len(expected))
+            assert (cursor.fetchall(), cursor.rowcount) == (list(expected), len(expected))
             assert [column[0] for column in cursor.description or ()] == ["id"]
 
         return [request.target.partition("?")[0] for request in measure(claim).requests]

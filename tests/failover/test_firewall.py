@@ -41,7 +41,7 @@ def find_anomalies(binary: Path, folder: Path, *flags: str) -> list[str]:
     program = [*UNSHARE, sys.executable, "-m", "tests.failover.firewall"]
     subprocess.run([*program, binary, folder, *flags], cwd=Path(__file__).parents[2], check=True)
     calls, tables = json.loads((folder / "history.json").read_text())
-    return [*anomalies([Call(**fields) for fields in calls], tables)]
+    return list(anomalies([Call(**fields) for fields in calls], tables))
 
 
 @pytest.mark.parametrize("flags", [[], ["--fk"]], ids=["without -fk", "with -fk"])

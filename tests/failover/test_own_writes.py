@@ -107,7 +107,7 @@ def test_deposed_leader_behind_partition(
         reader.execute("CREATE TABLE star (mass)")
         assert stars(reader) == 0
         net.isolate(old)
-        [new] = wait_until(lambda: [*filter(leads, others)], what="a new leader")
+        [new] = wait_until(lambda: list(filter(leads, others)), what="a new leader")
         connect(new.url).execute("INSERT INTO star VALUES (1)")
         assert leads(old)
         if is_balanced:

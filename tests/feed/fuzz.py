@@ -77,7 +77,7 @@ class Fuzzer:
             if len(self.statements.tables) < 4:
                 self.migrate()
             else:
-                self.random.choices([*actions], [*actions.values()])[0]()
+                self.random.choices(list(actions), list(actions.values()))[0]()
         while not self.counts["restores"]:  # ensure that even a short run has a restore
             self.write_outside()
             self.restore()

@@ -120,7 +120,7 @@ def test_cli_prints_position(url: str, capsys: pytest.CaptureFixture[str]) -> No
     outside(url, "DELETE FROM article")
     assert main(["changes", url, "article", "--after", position, "--heartbeat", "9"]) == 0
     change, last = map(json.loads, capsys.readouterr().out.splitlines())
-    assert (change["key"], [*last]) == ([1], ["position"])
+    assert (change["key"], list(last)) == ([1], ["position"])
 
 
 @pytest.mark.slow
@@ -130,7 +130,7 @@ def test_cli_heartbeat(url: str) -> None:
     with subprocess.Popen([*command, "--heartbeat=0.01"], stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         try:
-            assert [[*json.loads(process.stdout.readline())] for _ in range(2)] == [
+            assert [list(json.loads(process.stdout.readline())) for _ in range(2)] == [
                 ["position"]
             ] * 2
         finally:
@@ -153,7 +153,7 @@ def test_permissions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
         def read(user: str) -> int:
             with closing(pyrqlite.connect(server.url, user=user, password="secret")) as connection:
-                return len([*connection.changes(tables=["article"], follow=False)])
+                return len(list(connection.changes(tables=["article"], follow=False)))
 
         owner = pyrqlite.connect(server.url, user="all", password="secret", autocommit=True)
         with closing(owner):

@@ -136,9 +136,9 @@ def test_a_renewal_does_not_undo_an_untrack(url: str, connection: Connection) ->
             outside(url, *untracks)
 
     counting(connection).before = untrack
-    assert [
-        *capture_triggers.logged_tables(connection._run(renewed_schema(connection._session)))
-    ] == ["u"]
+    assert list(
+        capture_triggers.logged_tables(connection._run(renewed_schema(connection._session)))
+    ) == ["u"]
 
 
 @pytest.mark.parametrize("way", ["statements", "script", "transaction"])

@@ -98,5 +98,5 @@ def test_a_quiet_feed_writes_no_raft_entry(url: str, consumer: Consumer) -> None
         pytest.skip("this rqlite needs a strong read to open a feed")
     sent = counting(consumer.connection)
     assert consumer.read() == []
-    assert {*sent.paths} == {"/db/query"}
+    assert set(sent.paths) == {"/db/query"}
     assert "strong" not in [request.parameters.get("level") for request in sent.requests]

@@ -16,18 +16,18 @@ def tables(url: str, consumer: Consumer) -> None:
     consumer.connection.admin.track()
 
 
-@pytest.mark.parametrize(("names", "order"), [(None, "cbaed"), ([*"bAcb"], "bac")])
+@pytest.mark.parametrize(("names", "order"), [(None, "cbaed"), (list("bAcb"), "bac")])
 def test_with_a_crash_after_each_change(
     consumer: Consumer, names: list[str] | None, order: str
 ) -> None:
     consumer.names = names
-    assert resets_in(change for _ in range(11) for change in consumer.read(1)) == [*order]
+    assert resets_in(change for _ in range(11) for change in consumer.read(1)) == list(order)
 
 
 def test_changed_order_skips_no_table(url: str, consumer: Consumer) -> None:
-    consumer.names = [*"abcde"]
+    consumer.names = list("abcde")
     consumer.read(5)
-    consumer.names = [*"edcba"]
+    consumer.names = list("edcba")
     catch_up(url, consumer)
 
 

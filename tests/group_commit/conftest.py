@@ -85,7 +85,7 @@ def _hand_over(queues: group_commit.GroupQueues, key: Any) -> None:
 def together(calls: Sequence[Call]) -> list[Any]:
     """Run calls so that their writes are one group, in this order. Return their results or errors."""
     with gathering() as group:
-        futures = [*map(group.add, calls)]
+        futures = list(map(group.add, calls))
     return [future.exception() or future.result() for future in futures]
 
 

@@ -107,7 +107,7 @@ def test_each_outcome_matches_sqlite(
     with ExitStack() as stack, ThreadPoolExecutor(WRITERS) as pool:
         writers = connections(stack, cluster, io_mode)
         writers[1].executescript(f"{SCHEMA}; CREATE TABLE total (n); INSERT INTO total VALUES (0)")
-        histories = [*pool.map(work, range(WRITERS), writers)]
+        histories = list(pool.map(work, range(WRITERS), writers))
     with closing(oracle(has_keys=has_keys)) as plain:
         # No outcome depends on the order of the writers, except for the rowids.
         for number, history in enumerate(histories):
@@ -120,7 +120,7 @@ def test_each_outcome_matches_sqlite(
         contents = [plain.execute(sql).fetchall() for sql in CONTENTS]
 
     def check(ask: Callable[[str], list[Any]]) -> None:
-        assert [*map(ask, CONTENTS)] == contents
+        assert list(map(ask, CONTENTS)) == contents
         assert ask("SELECT n FROM total") == [(WRITERS,)]
         names = dict(ask("SELECT id, rtrim(name, '+') FROM t"))
         for history in histories:

@@ -48,7 +48,7 @@ def random_program(seed: int, length: int = STEPS) -> Program:
     pauses = random.choice([[0.0], [0.0, 0.003], [0.0] * 6 + [0.009, 0.05], [0.05]])
     steps = [step._replace(pause=random.choice(pauses)) for step in steps]
     if shell:
-        steps = [*_with_late_columns(statements, steps)]
+        steps = list(_with_late_columns(statements, steps))
     program = Program(tuple(setup), tuple(steps), modes, fk, asyncio, exactly_once, blocks)
     return program._replace(copies=random.random() < 0.3)
 

@@ -71,11 +71,11 @@ def rows_of_all_nodes(cluster: RqlitedCluster, sql: str) -> list[Any]:
     def contents(node: RqlitedNode) -> str:
         return repr([_own_rows(node, f'SELECT * FROM "{name}"') for (name,) in tables])
 
-    wait_until(lambda: len({*map(contents, cluster.nodes)}) == 1, what="the nodes agree")
+    wait_until(lambda: len(set(map(contents, cluster.nodes))) == 1, what="the nodes agree")
     return _own_rows(cluster.leader(), sql)
 
 
 def _own_rows(node: RqlitedNode, sql: str) -> list[Any]:
     [result] = node.send("GET", f"/db/query?level=none&{urlencode({'q': sql})}").json["results"]
     assert "error" not in result, result
-    return [*result.get("values", ())]
+    return list(result.get("values", ()))

@@ -72,7 +72,7 @@ def test_tasks(program: Program) -> None:
 
     # A worker reports a task only after it has committed the result.
     done = wait_until(reported, what="the workers have reported their tasks", seconds=TIMEOUT)
-    assert len(done) == len({*done})
+    assert len(done) == len(set(done))
 
 
 @pytest.mark.slow
@@ -96,6 +96,6 @@ def test_each_task_is_claimed_once(three_nodes: RqlitedCluster, tmp_path: Path) 
     states = dict(rows_of_all_nodes(three_nodes, STATES))
     assert states["SUCCESSFUL"] + states.get("RUNNING", 0) == sum(states.values()) == len(jobs)
     runs = re.findall(r"running job (\d+)", "".join(worker.output for worker in workers))
-    assert len(runs) == len({*runs}) >= states["SUCCESSFUL"]
+    assert len(runs) == len(set(runs)) >= states["SUCCESSFUL"]
     for worker in workers[2:]:  # the suspended worker may have lost its lock and failed to commit
         assert "Traceback" not in worker.output, worker.output

@@ -45,4 +45,4 @@ def test_server(program: Program) -> None:
     with urllib.request.urlopen(url, timeout=TIMEOUT) as response:
         shown = {(experiment["name"],) for experiment in json.load(response)["experiments"]}
     with pyrqlite.connect(program.url) as connection:
-        assert shown == {*connection.execute("SELECT name FROM experiments")}
+        assert shown == set(connection.execute("SELECT name FROM experiments"))

@@ -40,13 +40,13 @@ class Balancer:
 
     def shop(self, kills_leader_of: LocalCluster | None = None) -> bool:
         """Log in a new user and fill the cart. Return whether both replicas served reads."""
-        name, self._cookie, before = f"user{next(self._users)}", "", [*self._hits]
+        name, self._cookie, before = f"user{next(self._users)}", "", list(self._hits)
         self.get(f"/login/{name}")
         for item in range(ITEMS):
             if kills_leader_of is not None and item == 1:
                 wait_until(lambda: kills_leader_of.leader, what="a leader").kill()
-            assert self.get(f"/add/{item}") == {"user": name, "cart": [*range(item + 1)]}
-        assert self.get("/") == {"user": name, "cart": [*range(ITEMS)]}
+            assert self.get(f"/add/{item}") == {"user": name, "cart": list(range(item + 1))}
+        assert self.get("/") == {"user": name, "cart": list(range(ITEMS))}
         return all(now > then for now, then in zip(self._hits, before, strict=True))
 
 
@@ -64,7 +64,7 @@ def test_logins_and_carts(servers: tuple[str, str], flags: list[str], tmp_path: 
             return stack.enter_context(process)
 
         assert start("migrate").wait(120) == 0
-        site = Balancer([*map(start, servers)])
+        site = Balancer(list(map(start, servers)))
         for killed in (None, cluster):
             site.shop(kills_leader_of=killed)
             for _ in range(USERS):

@@ -11,12 +11,12 @@ from tests.support.project_files import project_files
 
 
 def test_logs_and_virtual_environments_are_not_project_files(tmp_path: Path) -> None:
-    before = {*project_files(tmp_path)}
+    before = set(project_files(tmp_path))
     foreign = ["log", "notes.md", "venv/a.py", "tests/run.log", "tests/.cache/a.py"]
     for name in [*foreign, "examples/env/pyvenv.cfg", "examples/env/a.py", "docs/guides/a.md"]:
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).touch()
-    assert {*project_files(tmp_path)} - before == {Path("docs/guides/a.md")}
+    assert set(project_files(tmp_path)) - before == {Path("docs/guides/a.md")}
 
 
 def test_proxy_variables_are_hidden(tmp_path: Path) -> None:

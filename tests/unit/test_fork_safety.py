@@ -17,4 +17,4 @@ def test_two_threads_can_plan_at_once() -> None:
         mock.patch("pyrqlite._plan.plan.calls_in", side_effect=lambda _: both.wait(20)),
         ThreadPoolExecutor(2) as pool,
     ):
-        assert len({*pool.map(lambda query_plan: query_plan.calls, plans)}) == 2
+        assert len(set(pool.map(lambda query_plan: query_plan.calls, plans))) == 2

@@ -24,4 +24,4 @@ def test_each_pair_of_values(server: Server, width: int) -> None:
         connection.execute(f"CREATE TABLE t ({', '.join('abcdefghijkl'[:width])})")
         connection.executemany(f"INSERT INTO t VALUES ({', '.join('?' * width)})", rows)
         found = connection.execute("SELECT * FROM t").fetchall()
-    assert [*map(repr, found)] == [*map(repr, rows)]
+    assert list(map(repr, found)) == list(map(repr, rows))

@@ -53,7 +53,7 @@ def compare(connection: Connection, *steps: tuple[str, Any]) -> None:
 
 
 def test_reals_of_every_size(connection: Connection) -> None:
-    reals = [*struct.unpack("3000d", random.Random(1).randbytes(24000))]
+    reals = list(struct.unpack("3000d", random.Random(1).randbytes(24000)))
     for edge in [2.0**n for n in range(-1074, 1024, 7)] + [10.0**n for n in range(-323, 309)]:
         reals += [edge, math.nextafter(edge, 0), -math.nextafter(edge, math.inf)]
     rows = [(real,) for real in reals if math.isfinite(real)]

@@ -35,7 +35,7 @@ PARENT_LAST = [(40 - n, 1) for n in range(40)]
 DATA: list[Rows] = [
     PARENT_LAST,
     [(1, 99), *PARENT_LAST],  # an orphan, and later a duplicate
-    [*enumerate(ODD * 4, 1)],
+    list(enumerate(ODD * 4, 1)),
     [(n + 1, float("inf")) for n in range(40)],
 ]
 

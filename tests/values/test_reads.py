@@ -79,4 +79,4 @@ def test_a_collation_in_the_order_of_a_compound(sql: str, url: str) -> None:
     fresh(url)
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         connection.executescript(script)
-        assert [*map(shown, connection.execute(sql))] == [*map(shown, expected)]
+        assert list(map(shown, connection.execute(sql))) == list(map(shown, expected))

@@ -20,7 +20,7 @@ CREATE TABLE book (id INTEGER PRIMARY KEY, pages INT CHECK (pages >= 0), sequel 
 WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 90)
 INSERT INTO book SELECT i, i, nullif(i - 1, 0) FROM n;
 """
-MARKS, KEYS = ", ".join("?" * 33), [*range(1, 34)]
+MARKS, KEYS = ", ".join("?" * 33), list(range(1, 34))
 STATEMENTS: list[tuple[str, list[Any]]] = [
     (f"SELECT id FROM book WHERE id IN ({MARKS}) LIMIT ? /* trace */", [*KEYS, 40]),
     (
@@ -90,7 +90,7 @@ def test_events_and_conflicts_show_the_original_sql(
 
 def test_similar_lengths_share_a_statement() -> None:
     texts = (f"DELETE FROM book WHERE id in ({','.join('?' * n)})" for n in range(128, 256))
-    assert len({*map(parse_padded, texts)}) == 8
+    assert len(set(map(parse_padded, texts))) == 8
 
 
 def test_a_large_value_is_not_repeated() -> None:
@@ -112,9 +112,9 @@ def test_a_long_list_of_keys_in_a_transaction(fk_server: str) -> None:
             connection.executescript(SCHEMA + trigger)
             connection.execute("DELETE FROM book WHERE id = 90")
             connection.execute("SAVEPOINT attempt")
-            undone = connection.execute(update, [*range(10, 310)]).rowcount
+            undone = connection.execute(update, list(range(10, 310))).rowcount
             connection.execute("ROLLBACK TO attempt")
-            count = connection.execute(update, [*range(20, 320)]).rowcount
+            count = connection.execute(update, list(range(20, 320))).rowcount
             found.append((undone, count, connection.execute("SELECT * FROM book").fetchall()))
             connection.commit()
     assert found[0] == found[1]

@@ -68,7 +68,7 @@ class Stage:
         node = self.nodes[int(service.node.node_id) - 1]
         leads = self.has_leader and node is self.nodes[0]
         if request.path == "/nodes":
-            return _json({"nodes": [*map(self._listed, self.nodes)]})
+            return _json({"nodes": list(map(self._listed, self.nodes))})
         if request.path == "/debug/vars":
             return _json({"cmdline": node.arguments})
         if request.path == "/status" and node.is_blocked:

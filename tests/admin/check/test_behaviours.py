@@ -38,7 +38,7 @@ def with_calls(change: Callable[[execution.StatementBatch], object]) -> Fault:
 
 
 def with_statements(change: Callable[[RequestStatement], RequestStatement]) -> Fault:
-    return with_calls(lambda call: setattr(call, "statements", [*map(change, call.statements)]))
+    return with_calls(lambda call: setattr(call, "statements", list(map(change, call.statements))))
 
 
 def replacing(pattern: str, text: str) -> Fault:
@@ -141,9 +141,9 @@ def test_forwarding_follower_fails_the_redirect_probe(three: Stage) -> None:
 
 
 def test_each_probe_has_a_fault_and_passes_without_it(three: Stage) -> None:
-    assert {name for name, _ in FAULTS} | {"redirect"} == {*NAMES}
+    assert {name for name, _ in FAULTS} | {"redirect"} == set(NAMES)
     diagnosis = three.check()
-    assert ([*diagnosis.probes], diagnosis.findings) == (NAMES, ())
+    assert (list(diagnosis.probes), diagnosis.findings) == (NAMES, ())
 
 
 def test_probes_commit_nothing(fk_server: str) -> None:
@@ -152,7 +152,7 @@ def test_probes_commit_nothing(fk_server: str) -> None:
     before = state(fk_server), post(fk_server, "/db/query", version)
     diagnosis = check(fk_server)
     assert kinds(diagnosis) == {"voters": False}
-    assert {*NAMES} - {*diagnosis.probes} == {"redirect"}
+    assert set(NAMES) - set(diagnosis.probes) == {"redirect"}
     assert (state(fk_server), post(fk_server, "/db/query", version)) == before
 
 

@@ -70,7 +70,7 @@ def skipped(name: str, reason: str) -> Any:
 
 
 @pytest.mark.filterwarnings("ignore")
-@pytest.mark.parametrize("test", [*find_tests()])
+@pytest.mark.parametrize("test", list(find_tests()))
 def test_cpython_suite(
     test: unittest.TestCase, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

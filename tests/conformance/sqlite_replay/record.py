@@ -105,7 +105,7 @@ def fixed_half(events: list[Event]) -> list[Event]:
 
 def other_half(events: list[Event]) -> list[Event]:
     """Return the statements that `fixed_half` omits, with the writes that precede them."""
-    sampled, kept, setup = {*map(id, fixed_half(events))}, [], list[Event]()
+    sampled, kept, setup = set(map(id, fixed_half(events))), [], list[Event]()
     for event in events:
         if event.kind == "reset":
             setup = [event]
@@ -147,7 +147,7 @@ class _Recorder:
             return
         for schema in db.db_names():
             query = f"SELECT type, name FROM [{schema}].sqlite_master WHERE name NOT LIKE 'sqlite%'"
-            for found, name in [*db.execute(query)]:
+            for found, name in list(db.execute(query)):
                 if found.replace("view", "table") == kind:
                     self.sql(f'DROP {found} IF EXISTS "{schema}"."{name}"')
 

@@ -199,7 +199,7 @@ class Replay:
         with warnings.catch_warnings(record=True, action="always") as caught:
             try:
                 cursor = self._driver.execute(sql, values or ())
-                rows = [*map(tuple, cursor.fetchall())] if cursor.description else []
+                rows = list(map(tuple, cursor.fetchall())) if cursor.description else []
                 with suppress(pyrqlite.NotSupportedError):
                     rowid = cursor.lastrowid if has_rowid else None
             except Exception as error:
@@ -225,7 +225,7 @@ class Replay:
             theirs, ours = self._content(self._oracle), self._content(file)
         for key in theirs | ours:
             if (expected := theirs.get(key, [])) != (actual := ours.get(key, [])):
-                missing, extra = {*expected} - {*actual}, {*actual} - {*expected}
+                missing, extra = set(expected) - set(actual), set(actual) - set(expected)
                 return (
                     f"silent: stored {key[0]}",
                     f"{key[1]} lacks {missing!r:.300}, has {extra!r:.300}",

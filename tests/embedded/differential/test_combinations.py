@@ -145,7 +145,7 @@ def draw_call(draw: random.Random, table: str, *, allows_script: bool) -> Call:
     text = re.sub(r"\bT\b", table, draw_statement(draw, table))
     kinds, template = re.findall(r"\b[KV]\b", text), re.sub(r"\b[KV]\b", "{}", text)
     style = draw.choice(["?", "?{}", ":{}", ":n{}"])
-    places = [*range(len(kinds))]
+    places = list(range(len(kinds)))
     if style != "?":
         draw.shuffle(places)
         if len(kinds) > 1 and draw.random() < 0.3:  # one value is used twice
@@ -154,7 +154,7 @@ def draw_call(draw: random.Random, table: str, *, allows_script: bool) -> Call:
     is_many = not text.startswith("SELECT") and draw.random() < 0.4
     # For packed rows, SQLite checks foreign keys only after the last row.
     rows: list[Any] = [
-        [draw.choice(KEYS if place in keys else VALUES) for place in range(len({*places}))]
+        [draw.choice(KEYS if place in keys else VALUES) for place in range(len(set(places)))]
         for _ in range(draw.randint(1, 3) if is_many and table != "child" else 1)
     ]
     plain = [template.format(*(literal(row[place]) for place in places)) for row in rows]

@@ -42,7 +42,7 @@ def run_with_fault(
         healed = len(pages)
         try:
             wait_until(
-                lambda: {page.site for page in pages[healed:] if page.is_committed} == {*SITES},
+                lambda: {page.site for page in pages[healed:] if page.is_committed} == set(SITES),
                 what="each site makes transfers again",
                 seconds=30,
             )
@@ -122,7 +122,7 @@ def main() -> int:
         default=35,
         help="how long each lasts; gunicorn kills a worker after 30",
     )
-    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=[*FAULTS])
+    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=list(FAULTS))
     parser.add_argument("--logs", type=Path, default=Path("build/endurance"))
     parser.add_argument("--folder", type=Path, help=argparse.SUPPRESS)
     arguments = parser.parse_args()

@@ -64,14 +64,14 @@ def forgotten_sockets(deployment: Deployment, seconds: float) -> None:
 def isolated_leader(deployment: Deployment, seconds: float) -> None:
     """The leader loses the other nodes. All sites reach both sides."""
     leader = deployment.leader()
-    network.cut(leader, {*NODES} - {leader})
+    network.cut(leader, set(NODES) - {leader})
     sleep(seconds)
 
 
 def partition(deployment: Deployment, seconds: float) -> None:
     """One site is on the side of the old leader, one on the other side. HAProxy reaches both."""
     leader = deployment.leader()
-    others = {*NODES} - {leader}
+    others = set(NODES) - {leader}
     network.cut(leader, [*others, LIMITED.machine])
     network.cut(DIRECT.machine, others)
     sleep(seconds)

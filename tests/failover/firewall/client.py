@@ -68,7 +68,7 @@ class Workers:
 
         Report the outcome on exit.
         """
-        [kind] = random.choices([*WEIGHTS], [*WEIGHTS.values()])
+        [kind] = random.choices(list(WEIGHTS), list(WEIGHTS.values()))
         call = Call(next(self._numbers), self._machine, kind.__name__, time.monotonic())
         try:
             yield kind(call), kind in TRANSACTIONS

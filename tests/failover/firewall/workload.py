@@ -53,7 +53,7 @@ def _read(call: Call, key: int) -> Steps:
         seen = [element for (element,) in cursor]
     else:
         cursor = yield "SELECT elements FROM list WHERE key = ?", (key,)
-        seen = [*map(int, next(cursor)[0].split())]
+        seen = list(map(int, next(cursor)[0].split()))
     call.reads.append((key, seen, [appended for other, appended in call.appends if other == key]))
 
 

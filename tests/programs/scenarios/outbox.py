@@ -49,7 +49,7 @@ def send(number: int) -> None:
         os.kill(os.getpid(), signal.Signals[trap.suffix[1:]])
     if command == "meet":
         Path(f"{number}.held").touch()
-        while len([*Path().glob("*.held")]) < int(arguments[0]):
+        while len(list(Path().glob("*.held"))) < int(arguments[0]):
             time.sleep(0.1)
 
 

@@ -88,7 +88,7 @@ def test_deleting_an_older_row_leaves_no_gap(
 def test_a_single_client_seldom_reserves(outbox: str, one: Connection, has_replica: bool) -> None:
     add(one, 1)
     transport = counting(one)
-    assert [add(one, n) for n in range(2, 32)] == [*range(2, 32)]
+    assert [add(one, n) for n in range(2, 32)] == list(range(2, 32))
     reservations = 0 if has_replica else 4
     assert (
         sum(path in ("/db/execute", "/db/request") for path in transport.paths) == 30 + reservations

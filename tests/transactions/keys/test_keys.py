@@ -95,9 +95,9 @@ def test_unpackable_values_avoid_reserved_keys(
 
 
 def test_a_single_client_counts_from_one(one: Connection) -> None:
-    assert [one.execute("INSERT INTO t(a) VALUES (1)").lastrowid for _ in range(9)] == [
-        *range(1, 10)
-    ]
+    assert [one.execute("INSERT INTO t(a) VALUES (1)").lastrowid for _ in range(9)] == list(
+        range(1, 10)
+    )
     one.commit()
 
 

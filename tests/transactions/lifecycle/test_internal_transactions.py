@@ -51,14 +51,16 @@ def test_threads(server: RunningServer, sql: str) -> None:
         if sql == FROM_TEMP:
             connection.execute("CREATE TEMP TABLE seven AS SELECT 7 AS n")
         run = connection.executescript if sql == SCRIPT else connection.execute
-        assert visits_beside(connection, lambda: run(sql)) == [*range(VISITS)]
+        assert visits_beside(connection, lambda: run(sql)) == list(range(VISITS))
 
 
 def test_threads_with_sqlite3_interface(server: RunningServer) -> None:
     with closing(pyrqlite.sqlite3.connect(server.url, isolation_level=None)) as connection:
         connection.executescript(SCHEMA)
         connection.create_function("seven", 1, lambda _: 7)
-        assert visits_beside(connection, lambda: connection.execute(FUNCTION)) == [*range(VISITS)]
+        assert visits_beside(connection, lambda: connection.execute(FUNCTION)) == list(
+            range(VISITS)
+        )
 
 
 @pytest.mark.parametrize("sql", [RANDOM, RETURNING])

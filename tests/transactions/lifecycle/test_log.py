@@ -84,7 +84,7 @@ def test_statement_log_replays_with_same_results(one: Connection, other: Connect
         if isinstance(entry, LoggedSavepoint):
             sqlite.result(entry.sql)
             continue
-        results = [*map(sqlite.result, entry.wire_statements)]
+        results = list(map(sqlite.result, entry.wire_statements))
         if isinstance(entry, Write):
             [(count,)] = sqlite.fetch("SELECT changes()")
             assert entry.rowcount == count

@@ -72,7 +72,9 @@ def split(
 
 
 def contents(connection: Any) -> str:
-    return repr([[*map(tuple, connection.execute(f"SELECT * FROM {table}"))] for table in TABLES])
+    return repr(
+        [list(map(tuple, connection.execute(f"SELECT * FROM {table}"))) for table in TABLES]
+    )
 
 
 WRITES: Sequence[tuple[str, Any]] = [
@@ -133,7 +135,7 @@ def test_each_form_matches_sqlite(connect: Connect, level: str | None) -> None:
             outcome = split(connection, sql, values)
             observed = (
                 [name for name, _ in outcome.columns or ()],
-                [*outcome.rows],
+                list(outcome.rows),
                 outcome.rowcount,
             )
         except pyrqlite.DatabaseError as error:

@@ -104,7 +104,7 @@ def test_rows_and_columns_match_ordinary_query(one: Connection, other: Connectio
     def is_paged(connection: Connection, query: str, parameters: Any = ()) -> bool:
         plain, cursor = connection.execute(query, parameters), connection.cursor()
         rows = cursor.stream(query, parameters, size=5)
-        found = [*islice(rows, 1)]
+        found = list(islice(rows, 1))
         cost = measure(lambda: found.extend(rows))
         assert (found, cursor.description) == (plain.fetchall(), plain.description), query
         assert cost.entries == 0
@@ -120,8 +120,8 @@ def test_values_are_exact(other: Connection, last: str) -> None:
     texts = ["[", 'a,"b",\\', '\\",["00"],', "ä,😀,<\n", "," * 99, '"values":[["', "x[", "", last]
     values = [*texts, b"", b",\xff", None, 2**63 - 1, 0.1 + 0.2, 1.0, 1e300, float("inf")] * 3
     other.executemany("INSERT INTO plain VALUES (?, ?)", zip(values, values[::-1], strict=True))
-    rows = [*stream(other, "SELECT * FROM plain")]
-    assert repr(rows) == repr([*zip(values, values[::-1], strict=True)])
+    rows = list(stream(other, "SELECT * FROM plain"))
+    assert repr(rows) == repr(list(zip(values, values[::-1], strict=True)))
 
 
 def test_errors_match_ordinary_query(one: Connection) -> None:
@@ -143,7 +143,7 @@ def test_errors_match_ordinary_query(one: Connection) -> None:
 def test_converters_and_row_factories(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(pyrqlite.converters, "INTEGER", lambda value: -int(value))
     connection = connect(detect_types=pyrqlite.PARSE_DECLTYPES, row_factory=pyrqlite.dict_row)
-    rows: list[Any] = [*stream(connection, PAGED)]
+    rows: list[Any] = list(stream(connection, PAGED))
     assert rows == [{"id": -key, "a": -a} for key, a in ROWS]
 
 
@@ -205,7 +205,7 @@ def test_pages_of_a_busy_table_are_not_validated_each_time(
     with one.transaction():
         rows, asked = stream(one, PAGED), []
         for n in range(8):
-            asked.append(bool(measure(lambda: [*islice(rows, 5)]).requests))
+            asked.append(bool(measure(lambda: list(islice(rows, 5))).requests))
             other.execute("UPDATE t SET b = ?", (n,))
     assert sum(asked) == 3
 
@@ -299,4 +299,4 @@ def test_streams_survive_failover(cluster_factory: ClusterFactory) -> None:
         assert [next(rows) for rows in streams] == ROWS[:1] * 8
         cluster.leader().kill()
         with ThreadPoolExecutor(8) as pool:
-            assert [*pool.map(list, streams)] == [ROWS[1:]] * 8
+            assert list(pool.map(list, streams)) == [ROWS[1:]] * 8

@@ -35,10 +35,10 @@ def test_each_row_has_its_own_value(
     connection = connect(isolation_level=level)
     sent = counting(connection)
     assert connection.execute(sql).rowcount == count
-    observed = {*query(connection, values)} - {(None,)}
+    observed = set(query(connection, values)) - {(None,)}
     connection.commit()
     assert len(observed) == count
-    assert observed == {*query(other, values)} - {(None,)}
+    assert observed == set(query(other, values)) - {(None,)}
     logged = [
         request.body or b""
         for request in sent.requests

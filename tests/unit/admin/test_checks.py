@@ -53,9 +53,9 @@ class TestEachFormat:
     def test_truncated_backup(self, kind: str) -> None:
         make, data = KINDS[kind]
         whole = data()
-        for end in {0, 1, 50, 99, 100, 4096, *range(len(whole) - 20, len(whole))} & {
-            *range(len(whole))
-        }:
+        for end in {0, 1, 50, 99, 100, 4096, *range(len(whole) - 20, len(whole))} & set(
+            range(len(whole))
+        ):
             with pytest.raises(OperationalError, match="not complete"):
                 check_complete(fed(make(), whole[:end]))
 

@@ -23,8 +23,8 @@ ROLES = {
 }
 ORDERS = [
     *permutations(ROLES),
-    *sorted({*permutations(["leader", "follower", "follower", "follower", "alone"])}),
-    *sorted({*permutations(["leader", "follower", "follower", "alone", "alone"])}),
+    *sorted(set(permutations(["leader", "follower", "follower", "follower", "alone"]))),
+    *sorted(set(permutations(["leader", "follower", "follower", "alone", "alone"]))),
 ]
 
 

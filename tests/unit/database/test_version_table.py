@@ -150,7 +150,7 @@ def test_the_clock_remembers_the_latest_time(database: Database) -> None:
             database.connection.execute("DELETE FROM _pyrqlite_versions")
             database.fetch(check_and_record({ConflictRange("a*")}, {}, known))
         [row] = database.fetch(version_table.CLOCK)
-        wire_result = WireResult(["n", "schema_version"], ["", ""], [[*row]], None, 0, None)
+        wire_result = WireResult(["n", "schema_version"], ["", ""], [list(row)], None, 0, None)
         assert clock.read(wire_result) == (known or 0)
     assert clock.latest == 6
     missing = WireResult(None, [], [], None, 0, "no such table: _pyrqlite_versions")

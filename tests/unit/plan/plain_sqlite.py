@@ -75,7 +75,7 @@ class Database:
         """Run a wire statement and return its column names and rows as a `WireResult`."""
         cursor = self._execute(wire_statement)
         names = [column[0] for column in cursor.description or ()]
-        return WireResult(names, [], [*map(list, cursor)], None, 0, None)
+        return WireResult(names, [], list(map(list, cursor)), None, 0, None)
 
     def _execute(self, wire_statement: str | list[Any]) -> sqlite3.Cursor:
         text, values = (
@@ -83,7 +83,7 @@ class Database:
             if isinstance(wire_statement, str)
             else (wire_statement[0], wire_statement[1:])
         )
-        return self.connection.execute(text, [*map(_received, values)])
+        return self.connection.execute(text, list(map(_received, values)))
 
     @contextmanager
     def rolled_back(self) -> Iterator[None]:

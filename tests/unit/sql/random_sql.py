@@ -117,7 +117,7 @@ _FLAT = (
     "postfix",
     "prefix",
 )  # no choice is recursive
-_KEYWORDS = sorted({*re.findall(r"\b[A-Z_]{2,}", _GRAMMAR)})
+_KEYWORDS = sorted(set(re.findall(r"\b[A-Z_]{2,}", _GRAMMAR)))
 _GAPS = [" "] * 12 + ["\n\t", "/* ; ' */", " -- ) \n"]
 
 

@@ -68,7 +68,7 @@ def their_shape(node: Any) -> Shape:
         return sorted(part for child in node for part in their_shape(child))
     if not isinstance(node, dict):
         return []
-    inside = their_shape([*node.values()])
+    inside = their_shape(list(node.values()))
     match node:
         case {"type": "IsExpr", "right": right}:
             return [("Binary" if right else "Unary", inside)]
@@ -121,7 +121,7 @@ def compare(sql: str, oracle: Syntaqlite) -> bool:
 def test_random_statements(oracle: Syntaqlite) -> None:
     random, seen = Random(1), set[type]()
     for _ in range(COUNT):
-        words = [*words_of("statement", random)]
+        words = list(words_of("statement", random))
         if compare(sql := joined(words, random), oracle):
             seen.update(map(type, parse_once(sql).tree.walk(tree.AstNode)))
     kinds = {
@@ -135,7 +135,7 @@ def test_random_statements(oracle: Syntaqlite) -> None:
 def test_statements_with_one_token_changed(oracle: Syntaqlite) -> None:
     random, valid = Random(2), 0
     for _ in range(COUNT):
-        words = [*words_of("statement", random, depth=4)]
+        words = list(words_of("statement", random, depth=4))
         for _ in range(5):
             sql = " ".join(mutated(words, random))
             for text in split(sql):
@@ -162,7 +162,7 @@ def test_the_text_of_a_span_gives_the_same_node() -> None:
 
     random = Random(4)
     for _ in range(COUNT // 5):
-        statement = parse_once(joined([*words_of("write", random, depth=5)], random))
+        statement = parse_once(joined(list(words_of("write", random, depth=5)), random))
         for query in statement.tree.walk(tree.Query):
             assert form(parse_once(statement.text_of(query)).tree) == form(query)
         for value in statement.tree.walk(tree.Expression):

@@ -243,19 +243,19 @@ def test_reading_a_create_table() -> None:
         )"""
     )
     table = _table(schema_of(connection), "t x")
-    assert [*map(table.collation, table.columns)] == ["BINARY", "RTRIM", "BINARY", "NOCASE"]
+    assert list(map(table.collation, table.columns)) == ["BINARY", "RTRIM", "BINARY", "NOCASE"]
     assert [table.sql[check.start : check.stop] for check in table.checks] == [
         "CHECK (a <> ',')",
         "CHECK (b > 1 AND (c < 2))",
         "CHECK (1)",
     ]
     unknown = replace(table, sql=f"{table.sql} OF TOMORROW")
-    assert {*map(unknown.collation, unknown.columns)} == {""}
+    assert set(map(unknown.collation, unknown.columns)) == {""}
     for checked_table in (table, unknown):
         assert checked_table.checks
         assert checked_table.resolves_conflicts
         assert checked_table.autoincrement
-        assert [key.parent for key in checked_table.foreign_keys] == [*"pqrss"]
+        assert [key.parent for key in checked_table.foreign_keys] == list("pqrss")
     assert table.foreign_keys == [
         ForeignKey(("b",), "p", False, ("x",), "CASCADE", "NO ACTION"),
         ForeignKey(("c",), "q", False, (), "NO ACTION", "SET NULL"),
@@ -288,7 +288,7 @@ def test_reading_a_create_table() -> None:
 )
 def test_reading_a_create_trigger(sql: str, event: str, writes: set[str], ignores: bool) -> None:
     trigger = Trigger("t", "a", f"CREATE TRIGGER {sql}")
-    events = [*filter(trigger.fires_on, ("INSERT", "UPDATE", "DELETE"))]
+    events = list(filter(trigger.fires_on, ("INSERT", "UPDATE", "DELETE")))
     assert (events, set(trigger.writes), trigger.ignores) == ([event], writes, ignores)
     unknown = replace(trigger, sql=f"{trigger.sql} OF TOMORROW")
     assert unknown.fires_on(event)

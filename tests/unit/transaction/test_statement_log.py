@@ -39,7 +39,7 @@ def read(
         return [tuple(row) for row in results[-1].check().values]
 
     rw_sets = plan(parse(sql), SCHEMA).rw_sets_for([()])
-    return LoggedStatement(sql, rw_sets, [sql], rows_in, [*rows], time, follows_writes)
+    return LoggedStatement(sql, rw_sets, [sql], rows_in, list(rows), time, follows_writes)
 
 
 def write(sql: str, *, has_result: bool = True) -> Write:
@@ -68,7 +68,7 @@ def test_all_conflict_ranges_have_the_earliest_time_until_a_probe_moves_it() -> 
     assert log.asserted() == {"t!": 3, "t:1": 3, "t:2": 3, WRITES_ALL: 3}
     assert not log.read_set.has_consistent_snapshot
     assert possibly_stale_after(log, 8, ["t:1", 4]) == []  # that write came before the read
-    assert {*log.asserted().values()} == {8}
+    assert set(log.asserted().values()) == {8}
     assert log.read_set.has_consistent_snapshot
 
 

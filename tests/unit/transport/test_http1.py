@@ -221,7 +221,7 @@ def test_a_repeated_head_is_parsed_once() -> None:
     parser, head = ResponseParser(EMBEDDED), b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n"
     longer = head.replace(b": 2", b": %d" % (len(head) + 2))
     chunks = [head + b"ab", head + b"cd", head + b"e", b"f", longer, head + b"gh", head + b"ijk"]
-    responses = [*filter(None, map(parser.feed, chunks))]
+    responses = list(filter(None, map(parser.feed, chunks)))
     assert [response.body for response in responses] == [b"ab", b"cd", b"ef", head + b"gh", b"ij"]
     assert responses[1].headers is responses[0].headers
     assert not responses[-1].reusable

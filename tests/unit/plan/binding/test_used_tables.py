@@ -56,8 +56,8 @@ def schema_with(old: str, new: str) -> Schema:
 def test_used_tables(sql: str, read: str, written: str, is_direct: bool) -> None:
     found = UsedTablesFinder(SCHEMA).find(parse(sql))
     assert found is not None
-    assert found.read == {*read.split()}
-    assert found.written == {*written.split()}
+    assert found.read == set(read.split())
+    assert found.written == set(written.split())
     assert found.is_direct is is_direct
 
 
@@ -113,9 +113,9 @@ REACHED = Database(
 )  # fmt: skip
 def test_views_and_triggers(sql: str, names: str) -> None:
     views, triggers = reach(parse(sql), REACHED)
-    assert {view.name for view in views} | {trigger.name for trigger in triggers} == {
-        *names.split()
-    }
+    assert {view.name for view in views} | {trigger.name for trigger in triggers} == set(
+        names.split()
+    )
 
 
 def test_a_trigger_that_only_the_server_understands() -> None:

@@ -135,7 +135,7 @@ MUTATIONS: dict[str, tuple[object, str, object]] = {
         predicate,
         "_partition_entries",
         lambda layout, key, columns: [
-            lookup for lookup in layout.lookups if {*lookup.names} <= {*columns}
+            lookup for lookup in layout.lookups if set(lookup.names) <= set(columns)
         ],
     ),
 }
@@ -156,7 +156,7 @@ def test_different_composite_keys_share_no_conflict_range() -> None:
         "INSERT INTO till VALUES (1, 1, 1), (1, 2, 1)",
     )
     join = "SELECT * FROM till t JOIN sale s ON s.shop = t.shop AND s.till = t.id WHERE t.shop = 1 AND t.id = 1"
-    read = {*read_names(database, Sql(join))}
+    read = set(read_names(database, Sql(join)))
     for condition in (
         Predicate("till", ("id", "shop"), (1, 1)),
         Predicate("sale", ("shop", "till"), (1, 1)),

@@ -126,7 +126,7 @@ def test_joins(source: str, reads: str) -> None:
         "INSERT INTO p VALUES (1, 1)",
         "INSERT INTO c VALUES (5, 1), (6, 1), (7, 9), (8, NULL)",
     )
-    assert read_names(database, Sql(f"SELECT * FROM {source}")) == {*reads.split()}
+    assert read_names(database, Sql(f"SELECT * FROM {source}")) == set(reads.split())
 
 
 def test_errors_depend_on_whole_tables() -> None:
