@@ -211,6 +211,7 @@ def test_nodes_agree_after_a_load_and_a_restart(
     load_twice(connection)
     restarted.kill()
     restarted.restart()
+    restarted.wait_ready()
 
     def agree() -> bool:
         files = {url: io.BytesIO() for url in cluster.urls}

@@ -51,9 +51,10 @@ class Process:
 
     @property
     def output(self) -> str:
-        """The output so far, without the `pyrqlite run` banner and determinism warnings."""
+        """The output so far, without the `pyrqlite run` banner and the driver's warnings."""
         ours = r"pyrqlite: .* is redirected to .*\n|\S+: DeterminismWarning: .*\n  .*\n"
-        return re.sub(ours, "", self.log.read_text())
+        failover = r".*http://\S+ is not responding\n"
+        return re.sub(f"{ours}|{failover}", "", self.log.read_text())
 
     def wait_for(self, text: str, seconds: float = TIMEOUT) -> None:
         """Wait until `text` appears in the output."""
