@@ -53,7 +53,7 @@ class Process:
     def output(self) -> str:
         """The output so far, without the `pyrqlite run` banner and the driver's warnings."""
         ours = r"pyrqlite: .* is redirected to .*\n|\S+: DeterminismWarning: .*\n  .*\n"
-        failover = r".*http://\S+ is not responding\n"
+        failover = r"(?m:^).*http://\S+ is not responding\n"
         return re.sub(f"{ours}|{failover}", "", self.log.read_text())
 
     def wait_for(self, text: str, seconds: float = TIMEOUT) -> None:

@@ -81,7 +81,7 @@ class TestFetching:
 
     def test_row_factory_may_return_none(self, connection: Connection) -> None:
         connection.row_factory = lambda cursor, row: row[0]
-        for fetch in (list, lambda cursor: cursor.fetchall(), lambda cursor: list(cursor)):
+        for fetch in (list, lambda cursor: cursor.fetchall(), lambda cursor: [*cursor]):
             assert fetch(connection.execute("SELECT a FROM t ORDER BY rowid")) == [1, 2, 3, None, 5]
         iterator = iter(connection.execute("SELECT a FROM t WHERE a IS NULL"))
         assert next(iterator) is None

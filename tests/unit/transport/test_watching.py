@@ -49,19 +49,21 @@ def soon(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Watch:
-    """A watch callback that counts its calls, runs `each`, and returns a fixed result."""
+    """A watch callback that counts its calls, runs `on_call`, and returns a fixed result."""
 
-    def __init__(self, name: str, verdict: bool, each: Callable[[], object] = lambda: None) -> None:
+    def __init__(
+        self, name: str, verdict: bool, on_call: Callable[[], object] = lambda: None
+    ) -> None:
         self.calls = 0
         self.called = threading.Event()
         self.for_transport: Callable[[], Any] = self._awaited if name == "loop" else self._look
         self._verdict = verdict
-        self._each = each
+        self._on_call = on_call
 
     def _look(self) -> bool:
         self.calls += 1
         self.called.set()
-        self._each()
+        self._on_call()
         return self._verdict
 
     async def _awaited(self) -> bool:
