@@ -53,6 +53,12 @@ def test_small_sale_does_not_slow_down_the_next(one: Connection) -> None:
     assert without_polls(sent) == [RESERVE, COMMIT]
 
 
+def test_prediction_shrinks_to_what_is_used(one: Connection, rival: Connection) -> None:
+    sell(one, 5)
+    keys = [key for client in [one, rival] * 20 for key in sell(client, 1)][-4:]
+    assert keys == list(range(keys[0], keys[0] + 4))
+
+
 def test_wrong_predictions_keep_keys_in_order(one: Connection, rival: Connection) -> None:
     keys = [key for n in (1, 5, 0, 40, 2) for client in (one, rival) for key in sell(client, n)]
     assert query(one, "SELECT id FROM line WHERE id >= ?", keys[0]) == [(key,) for key in keys]
