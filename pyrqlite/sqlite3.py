@@ -61,7 +61,8 @@ def connect(
     Args:
         database: A cluster URL such as `http://host:4001`, or a file path to open with the embedded
             server.
-        timeout: Seconds to wait for other writers.
+        timeout: Seconds to wait for other writers, unless the `lock_timeout` option is given.
+            A value above 60 also extends the wait for a response.
         detect_types: `PARSE_DECLTYPES`, `PARSE_COLNAMES`, both, or 0 to disable converters.
         isolation_level: Controls implicit transactions, as in `sqlite3`.
         check_same_thread: Ignored.

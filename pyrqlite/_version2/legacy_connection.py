@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
+from urllib.parse import parse_qs
 
 from pyrqlite import connection
 from pyrqlite._version2 import UNLIMITED_REDIRECTS
@@ -47,11 +48,13 @@ class Connection(connection.Connection):
         **options: Any,
     ) -> None:
         self.timeout = self.connect_timeout = connect_timeout or timeout
-        options.setdefault("autocommit", True)
         if scheme is not None:
             options["target" if ":" in scheme else "scheme"] = scheme
-        if "exactly_once=" not in (options.get("target") or ""):  # a URL may set it
+        in_url = parse_qs((options.get("target") or "").partition("?")[2], keep_blank_values=True)
+        if "exactly_once" not in in_url:
             options.setdefault("exactly_once", False)
+        if "autocommit" not in in_url:
+            options.setdefault("autocommit", True)
         if user is not None and password is not None:
             options.update(user=user, password=password)
         seconds = None if self.timeout is None else float(self.timeout)
@@ -64,13 +67,14 @@ class Connection(connection.Connection):
             options["host"] = host
         if detect_types:
             options["detect_types"] = detect_types
+        for name in ("timeout", "connect_timeout"):
+            if seconds is not None or name not in in_url:
+                options[name] = seconds
         port_of_scheme = 443 if scheme == "https" or ssl_context else 80
         super().__init__(
             make_options(
                 port=port_of_scheme if port is None else int(port),
                 ssl_context=ssl_context,
-                timeout=seconds,
-                connect_timeout=seconds,
                 **options,
             )
         )
