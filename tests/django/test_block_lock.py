@@ -117,6 +117,36 @@ def test_second_alias_reads_but_cannot_write(url: str) -> None:
     assert balance() == 102
 
 
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("query", "options", "locks"),
+    [
+        ("", {"freshness": "5s", "level": "none"}, False),
+        ("/?level=none", {}, False),
+        ("", {}, True),
+    ],
+)
+def test_stale_alias_reads_without_a_lock_beside_default(
+    url: str, query: str, options: dict[str, str], locks: bool
+) -> None:
+    use("other", url + query, lock_timeout=0, connect_timeout=101, **options)
+    try:
+        with transaction.atomic("other"), transaction.atomic():
+            customers.using("other").get()
+            assert is_locked() == locks
+            if not locks:
+                deposit()
+                assert customers.using("other").get().balance == 100
+        with transaction.atomic("other"), transaction.atomic():
+            deposit("other")
+            assert is_locked()
+        with transaction.atomic("other"):
+            customers.using("other").get()
+            assert is_locked()
+    finally:
+        use("other", ":memory:")
+
+
 def test_user_who_may_only_read(tmp_path: Path) -> None:
     permissions = {"owner": ["all"], "reader": ["query"]}
     users = [
