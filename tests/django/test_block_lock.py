@@ -13,6 +13,7 @@ import pytest
 from asgiref.sync import async_to_sync
 from django.core.cache import cache
 from django.core.management import call_command
+from django.core.signals import request_finished
 from django.db import DatabaseError, OperationalError, connection, transaction
 from django.db.models import F
 from django.db.utils import ConnectionHandler
@@ -267,6 +268,24 @@ class TestAtomicRequests:
             else:
                 Client().generic(method, "/café/")
         return results
+
+    def test_stale_alias_does_not_block_a_commit_hook(self, url: str) -> None:
+        def hook() -> None:
+            customers.using("other").get()
+            deposit()
+
+        other = use("other", url, level="none", lock_timeout=0)
+        other.settings_dict["ATOMIC_REQUESTS"] = True
+        try:
+            self.call("POST", lambda: transaction.on_commit(hook))
+            if self.is_asgi:  # the test client sends this signal in another thread
+                request_finished.send(sender=None)
+            with transaction.atomic("other"):  # outside a request, it locks again
+                assert customers.using("other").get().balance == 101
+                assert is_locked()
+        finally:
+            other.settings_dict["ATOMIC_REQUESTS"] = False
+            use("other", ":memory:")
 
     def test_post_locks_at_its_first_read(self) -> None:
         assert self.call("POST", balance, is_locked) == [100, True]
