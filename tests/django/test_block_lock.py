@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from pathlib import Path
@@ -22,13 +23,14 @@ from django.test import AsyncClient, Client, override_settings
 from django.urls import path
 
 import pyrqlite
-from django_rqlite import SerializationError, base, retry_on_conflict
-from pyrqlite import events, hooks
+from django_rqlite import SerializationError, retry_on_conflict
+from pyrqlite import events
 from rqlite_embedded import EmbeddedServer, Options
 from tests.django.conftest import make_tables, use
 from tests.django.shop.models import Customer
 from tests.django.test_transactions import in_a_thread, names
 from tests.events.test_log_handlers import Writer
+from tests.transactions.waiting import Clock
 
 customers = Customer.objects
 
@@ -172,33 +174,43 @@ def test_query_only_connection_does_not_lock(url: str) -> None:
         assert (balance(), is_locked()) == (100, False)
 
 
-@pytest.mark.parametrize("fails", [False, True])
+@pytest.mark.every_case
 @pytest.mark.parametrize(
-    ("mode", "seconds", "warns"),
-    [(None, 6, True), (None, 4, False), ("IMMEDIATE", 6, True), ("DEFERRED", 6, False)],
+    ("options", "is_kept"),
+    [
+        ({}, False),
+        ({"transaction_mode": "IMMEDIATE"}, True),
+        ({"isolation_level": "READ COMMITTED"}, True),
+    ],
 )
-def test_slow_block_is_logged(
-    monkeypatch: pytest.MonkeyPatch,
-    caplog: pytest.LogCaptureFixture,
-    mode: str | None,
-    seconds: int,
-    warns: bool,
-    fails: bool,
+@pytest.mark.usefixtures("fake_clock")
+def test_idle_block(
+    url: str, monkeypatch: pytest.MonkeyPatch, options: dict[str, str], is_kept: bool
 ) -> None:
-    use("default", connection.settings_dict["NAME"], transaction_mode=mode)
-    times: list[float] = []
-    monkeypatch.setattr(base, "monotonic", lambda: sum(times))
-    sql = "SELECT balance FROM shop_customer WHERE name = %s"
-    with suppress(ZeroDivisionError), transaction.atomic(), transaction.atomic():
-        connection.cursor().execute(sql, ["ann"])
-        times += [hooks.locked_since(connection.connection) or 0, seconds]
+    clock = Clock(monkeypatch)
+    use("default", url, **options)
+    with transaction.atomic():
         deposit()
-        transaction.on_commit(lambda: times.append(60))
-        if fails:
-            raise ZeroDivisionError
-    transaction.atomic(lambda: None)()  # the next block does not repeat the warning
-    expected = f"an atomic block locked the database for 6.0 s. It began with: {sql}"
-    assert caplog.messages == [expected] * warns
+        customers.create(name="bob")
+        clock.now += 11
+        assert is_locked() == is_kept
+    assert (balance(), names()) == (101, ["ann", "bob"])
+
+
+@pytest.mark.usefixtures("fake_clock")
+def test_non_atomic_migration_keeps_an_idle_lock(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = Clock(monkeypatch)
+    with connection.schema_editor(atomic=False), transaction.atomic():
+        deposit()
+        clock.now += 11
+        assert is_locked()
+
+
+def test_timeout_names_the_holder() -> None:
+    with transaction.atomic():
+        balance()
+        with pytest.raises(OperationalError, match=f"held by process {os.getpid()} on "):
+            in_a_thread(deposit)
 
 
 @pytest.mark.parametrize("fails", [False, True])
@@ -212,7 +224,6 @@ def test_log_handler_saves_models_after_the_block(
         in_transaction.append(connection.connection.in_transaction)
 
     monkeypatch.setattr(logging.getLogger("pyrqlite"), "handlers", [Writer(save)])
-    monkeypatch.setattr(base, "_SLOW_BLOCK_SECONDS", 0)
     listener = events.log_slow_calls(0)
     with suppress(ZeroDivisionError), transaction.atomic():
         deposit()

@@ -1,0 +1,109 @@
+"""A database lock that the application did not ask for lapses while its transaction is idle."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Callable
+
+import pytest
+
+from pyrqlite import Connection, OperationalError, SerializationError, hooks
+from pyrqlite._transport.sans_io import Request
+from tests.support.io_modes import sync_only
+from tests.transactions.clients import Connect, counting, query, write_unless_locked
+from tests.transactions.waiting import PROCESSES, Clock, keep
+
+io_mode = sync_only
+ADD = "UPDATE t SET a = a + 10 WHERE id = 1"
+READ = "SELECT a FROM t WHERE id = 1"
+
+
+@pytest.fixture
+def holder(one: Connection, other: Connection, clock: Clock) -> Connection:
+    """A connection that has locked the database as a framework does."""
+    other.execute("INSERT INTO t (id, a) VALUES (1, 0), (2, 0), (3, 0)")
+    hooks.yield_idle_lock(one, True)
+    one.execute("BEGIN")
+    hooks.lock_database(one)
+    clock.each_round = lambda: keep(one)
+    return one
+
+
+@pytest.fixture
+def is_locked(connect: Connect) -> Callable[[], bool]:
+    impatient = connect(autocommit=True, lock_timeout=0)
+    return lambda: not write_unless_locked(impatient, "DELETE FROM plain")
+
+
+@PROCESSES
+@pytest.mark.every_case
+def test_waiter_goes_ahead_and_the_holder_commits(
+    holder: Connection, connect: Connect, clock: Clock, process: int, is_locked: Callable[[], bool]
+) -> None:
+    holder.execute(ADD)
+    connect(autocommit=True, max_redirects=process).execute(ADD)
+    assert 10 <= clock.now <= 15
+    assert query(holder, READ) == [(20,)]
+    assert is_locked()
+    holder.commit()
+    assert query(holder, READ) == [(20,)]
+
+
+@pytest.mark.parametrize("sql", ["COMMIT", "DELETE FROM plain"])
+def test_conflict_says_how_to_keep_the_lock(
+    holder: Connection, other: Connection, sql: str
+) -> None:
+    holder.execute(READ)
+    holder.execute("UPDATE t SET a = 1 WHERE id = 1")
+    other.execute(ADD)
+    with pytest.raises(SerializationError, match=r"was idle .* FOR UPDATE"):
+        holder.execute(sql)
+    assert query(other, READ) == [(10,)]
+
+
+def test_row_in_the_sandbox_is_not_claimed_twice(holder: Connection, other: Connection) -> None:
+    holder.execute("UPDATE t SET b = 'seen' WHERE id = 1")
+    other.execute(ADD)
+    assert query(holder, f"{READ} AND a = 0 FOR UPDATE") == []
+
+
+def migrate(connection: Connection) -> None:
+    with connection.migration():
+        connection.execute("CREATE TABLE new (x)")
+
+
+@pytest.mark.parametrize(
+    "ask",
+    [lambda holder: holder.execute(f"{READ} FOR UPDATE"), migrate, Connection._request_lock],
+    ids=["row lock", "migration", "late attempt"],
+)
+def test_requested_lock_is_kept(
+    holder: Connection, connect: Connect, ask: Callable[[Connection], object]
+) -> None:
+    ask(holder)
+    holder.execute(ADD)
+    with pytest.raises(OperationalError, match=f"process {os.getpid()} on {socket.gethostname()}"):
+        connect(autocommit=True, max_redirects=8, lock_timeout=16).execute(ADD)
+
+
+def test_fetches_from_a_stream_are_activity(
+    holder: Connection, clock: Clock, is_locked: Callable[[], bool]
+) -> None:
+    for _ in hooks.enable_streaming(holder.cursor()).execute("SELECT id FROM t"):
+        clock.now += 6
+        assert is_locked()
+    assert clock.now == 18
+
+
+def test_slow_request_is_not_idle_time(
+    holder: Connection, clock: Clock, is_locked: Callable[[], bool]
+) -> None:
+    def delay(request: Request) -> None:
+        clock.now += 30
+
+    sent = counting(holder)
+    sent.before = delay
+    holder.execute(READ)
+    sent.before = lambda request: None
+    assert is_locked()
