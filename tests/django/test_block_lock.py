@@ -150,6 +150,15 @@ def test_stale_alias_reads_without_a_lock_beside_default(
         use("other", ":memory:")
 
 
+def test_stale_alias_reads_without_a_lock_in_immediate_mode(url: str) -> None:
+    use("other", url, level="none", transaction_mode="IMMEDIATE")
+    try:
+        with transaction.atomic(), transaction.atomic("other"):
+            assert (customers.using("other").count(), is_locked()) == (1, False)
+    finally:
+        use("other", ":memory:")
+
+
 def test_user_who_may_only_read(tmp_path: Path) -> None:
     permissions = {"owner": ["all"], "reader": ["query"]}
     users = [
