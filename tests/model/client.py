@@ -7,7 +7,7 @@ from typing import Any
 
 from pyrqlite._client_objects.client_state import state_of
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
-from tests.model.program import Mode, Outcome, Program, Step, py, rows_as_text
+from tests.model.program import READ_PRIVATE, Mode, Outcome, Program, Step, py, rows_as_text
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.write_queue import write_by_queue
 
@@ -56,6 +56,9 @@ class Client:
             observed = self._run(step)
             if step.keys:
                 observed = observed._replace(keys=self._new_keys(step, observed))
+            if step.copies_to_private:
+                rows = self.connection.execute(READ_PRIVATE).fetchall()
+                observed = observed._replace(private_rows=rows_as_text(rows))
         except InvalidStatementError as error:
             observed = Outcome("OperationalError", message=str(error))
         except Exception as error:  # a crash is a difference too, and is shrunk like one

@@ -1,0 +1,69 @@
+"""The model accepts what the driver documents, and rejects the faults that resemble it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from unittest import mock
+
+import pytest
+
+from tests.model.program import READ_PRIVATE
+from tests.model.search import Checker
+from tests.model.test_mutations import FILL, GET, MINE, MUTATIONS, RAISE, WORD, history
+from tests.model.test_replica import on_replica
+
+COPIES = {
+    "create": ["0 CREATE TEMP TABLE mine AS SELECT id AS k, n AS v FROM t"],
+    "insert": [MINE, FILL],
+    "update": [
+        MINE,
+        "0 INSERT INTO mine VALUES (1, 0)",
+        "0 UPDATE mine SET v = (SELECT max(n) FROM t WHERE id = k)",
+    ],
+}
+
+
+@pytest.mark.parametrize("copy", COPIES)
+def test_temp_table_keeps_rows_that_change_before_the_commit(checker: Checker, copy: str) -> None:
+    program = history("serializable", *COPIES[copy], f"1 {RAISE}", "0 commit", f"0 {READ_PRIVATE}")
+    counts: Counter[str] = Counter()
+    assert checker.difference(program, counts) is None
+    assert counts["commits"] == 1, counts
+
+
+@pytest.mark.parametrize("copy", COPIES)
+def test_temp_table_may_copy_a_lagging_replica(checker: Checker, copy: str) -> None:
+    program = on_replica("autocommit", f"shell {RAISE}", *COPIES[copy], f"0 {READ_PRIVATE}")
+    assert checker.difference(program) is None
+
+
+def test_stale_copy_must_not_commit_with_a_cluster_write(checker: Checker) -> None:
+    program = history("serializable", MINE, FILL, f"0 {WORD}", f"1 {RAISE}", "0 commit")
+    assert checker.difference(program) is None
+    with (
+        MUTATIONS["the commit asserts versions"].applied(),
+        mock.patch("pyrqlite._transaction.validation.commit.needs_replay", return_value=False),
+    ):
+        difference = checker.difference(program)
+    assert difference
+    assert difference.kind == "private_rows of execute"
+
+
+@pytest.mark.parametrize("author", ["shell", "1"])
+def test_conflict_with_a_new_index_is_not_needless(checker: Checker, author: str) -> None:
+    ddl = f"{author} CREATE INDEX i ON t (n)"
+    program = history("serializable", f"0 {GET}", f"0 {RAISE}", ddl, "0 commit")
+    counts: Counter[str] = Counter()
+    assert checker.difference(program, counts) is None
+    assert (counts["schema conflicts"], counts["needless conflicts"]) == (1, 0)
+
+
+def test_conflict_with_ddl_on_an_unused_table_is_needless(checker: Checker) -> None:
+    ddl = "shell CREATE INDEX i ON link (next)"
+    program = history("serializable", f"0 {GET}", f"0 {RAISE}", ddl, f"0 {WORD}", "0 commit")
+    counts: Counter[str] = Counter()
+    with mock.patch(
+        "pyrqlite._transaction.log.schema_snapshot.definition_of", lambda schema, name: id(schema)
+    ):
+        assert checker.difference(program, counts) is None
+    assert (counts["schema conflicts"], counts["needless conflicts"]) == (0, 1)
