@@ -67,3 +67,34 @@ def test_conflict_with_ddl_on_an_unused_table_is_needless(checker: Checker) -> N
     ):
         assert checker.difference(program, counts) is None
     assert (counts["schema conflicts"], counts["needless conflicts"]) == (0, 1)
+
+
+def test_tracked_strict_table_checks_the_types_of_an_ignored_row(checker: Checker) -> None:
+    setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE, n INT) STRICT",)
+    program = history(
+        "serializable",
+        "shell INSERT INTO t VALUES (1, 'a', 1)",
+        "0 INSERT OR IGNORE INTO t VALUES (1, 'b', 1.5)",
+        "0 commit",
+    )
+    counts: Counter[str] = Counter()
+    assert checker.difference(program._replace(setup=setup), counts) is None
+    assert counts["errors"] == 1
+
+
+@pytest.mark.parametrize(
+    ("writer", "restorer", "verdict"),
+    [("shell", 0, "missed restores"), ("shell", 1, "conflicts"), ("1", 0, "conflicts")],
+)
+@pytest.mark.every_case
+def test_commit_misses_only_an_external_restore_of_external_writes(
+    checker: Checker, writer: str, restorer: int, verdict: str
+) -> None:
+    program = history(
+        "serializable",
+        *(f"1 {RAISE}", "0 backup", f"{writer} {RAISE}"),
+        *(f"0 {GET}", f"0 {WORD}", f"{restorer} restore", "0 commit"),
+    )
+    counts: Counter[str] = Counter()
+    assert checker.difference(program, counts) is None
+    assert counts[verdict] == 1, counts
