@@ -317,3 +317,28 @@ def test_other_sqlite_version_excuses_only_reproducible_differences(recurs: bool
     checker._other_apsw = apsw
     with mock.patch.object(checker, "_difference", side_effect=lambda *_: next(runs)):
         assert checker.difference(Program((), (), ())) is (None if recurs else found)
+
+
+@pytest.mark.parametrize(
+    "checker", ["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)], indirect=True
+)
+@pytest.mark.parametrize(
+    "removal",
+    [Step(0, "restore"), Step(0, "shell", "ALTER TABLE t DROP COLUMN extra")],
+    ids=["restore", "drop"],
+)
+@pytest.mark.parametrize("fk", [False, True])
+def test_update_after_a_read_that_finds_a_column_removed(
+    checker: Checker, removal: Step, fk: bool
+) -> None:
+    steps = (
+        Step(0, "shell", "ALTER TABLE t ADD COLUMN extra"),
+        Step(0, "begin"),
+        Step(0, "execute", "SELECT * FROM missing WHERE id = 3"),  # reloads the schema
+        removal,
+        Step(0, "execute", "SELECT * FROM t WHERE id = 1 AND n > 0 ORDER BY n, id"),
+        Step(0, "execute", "UPDATE t SET n = 5 WHERE id = 1"),
+        Step(0, "commit"),
+    )
+    setup = ("CREATE TABLE t (id INTEGER PRIMARY KEY, n REAL)", "INSERT INTO t VALUES (1, 2)")
+    assert checker.difference(Program(setup, steps, ("autocommit",), fk=fk)) is None

@@ -102,6 +102,8 @@ class RowCache:
         return extended
 
     def _index(self, cached_read: CachedRead, values: Row, cached: CachedRows, _size: int) -> None:
+        if cached.read.is_void:
+            return  # its plan may expect the columns of an outdated schema
         layout = cached_read.scan.layout
         if not cached.rows:
             if cached_read.is_only_by_key and (
