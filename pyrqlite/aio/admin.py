@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AbstractContextManager, asynccontextmanager
+from contextlib import AbstractContextManager, ExitStack, asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -346,17 +346,27 @@ async def _write_in_thread(write: Callable[[Progress], int], progress: Progress 
 @asynccontextmanager
 async def _in_thread(context: AbstractContextManager[T]) -> AsyncIterator[T]:
     """Enter and exit a context manager in a thread, to avoid blocking the event loop."""
-    entering = asyncio.ensure_future(asyncio.to_thread(context.__enter__))
+    stack = ExitStack()
     try:
-        entered = await asyncio.shield(entering)
-    except asyncio.CancelledError as error:
-        await asyncio.wait([entering])
-        if entering.exception() is None:
-            await asyncio.to_thread(context.__exit__, type(error), error, error.__traceback__)
-        raise
-    try:
-        yield entered
+        yield await _finish_in_thread(lambda: stack.enter_context(context))
     except BaseException as error:
-        await asyncio.to_thread(context.__exit__, type(error), error, error.__traceback__)
+        await _finish_in_thread(partial(stack.__exit__, type(error), error, error.__traceback__))
         raise
-    await asyncio.to_thread(context.__exit__, None, None, None)
+    await _finish_in_thread(stack.close)
+
+
+async def _finish_in_thread(function: Callable[[], T]) -> T:
+    """Call `function` in a thread, and delay any cancellation until it has finished.
+
+    Cancelling `asyncio.to_thread` would drop a call that is still waiting for a free thread.
+    """
+    running = asyncio.get_running_loop().run_in_executor(None, function)
+    cancellation = None
+    while not running.done():
+        try:
+            await asyncio.wait([running])
+        except asyncio.CancelledError as error:
+            cancellation = error
+    if cancellation is not None:
+        raise cancellation from running.exception()
+    return running.result()
