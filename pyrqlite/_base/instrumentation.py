@@ -13,7 +13,6 @@ from typing import Any, TypeVar
 
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._protocol.spool import Spool
-from pyrqlite._runtime.context import set_temporarily
 from pyrqlite._runtime.logging import in_listener, logger
 from pyrqlite._sql.in_lists import parse_padded
 from pyrqlite._transport.sans_io import Flow, Response, Send, SendAll, SendResult, Sleep
@@ -100,9 +99,14 @@ def _operation(call: Call) -> str:
 
 def _report(call: Call) -> None:
     """Call the listeners. Log their exceptions, so that the statement does not appear to fail."""
+    # A context manager would not do: if a signal handler interrupted it, the log record's traceback
+    # would keep it from exiting, and records stay buffered while `in_listener` is set.
+    was_in_listener = in_listener.get()
     for listener in tuple(listeners):
         try:
-            with set_temporarily(in_listener, True):
-                listener(call)
+            in_listener.set(True)
+            listener(call)
         except Exception:
             logger.exception("a pyrqlite.events listener raised an exception")
+        finally:
+            in_listener.set(was_in_listener)
