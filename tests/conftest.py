@@ -13,6 +13,7 @@ from hypothesis import HealthCheck, settings
 
 from pyrqlite.errors import InterfaceError
 from pyrqlite.local_cluster import find_rqlited
+from tests.support import own_process
 from tests.support.fake_clock import FakeClock, installed_clock
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.isolation import PROXY_VARIABLES, isolated
@@ -48,10 +49,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Register the test selection plugin. An invalid RQLITED_PATH aborts the run."""
+    """Register the plugins. An invalid RQLITED_PATH aborts the run."""
     # Background shell jobs ignore SIGINT, and child processes inherit that setting. Restore the
     # handler, because some tests stop their children with SIGINT.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    config.pluginmanager.register(own_process)
     try:
         config.pluginmanager.register(Selection(find_rqlited()))
     except InterfaceError as error:

@@ -11,6 +11,7 @@ import sqlite3
 import threading
 import tracemalloc
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -533,6 +534,44 @@ def forwarded(follower: RqlitedNode, leader: RqlitedNode) -> bytes:
     return data
 
 
+@pytest.mark.every_case
+@pytest.mark.parametrize("cancellations", [1, 3])
+@pytest.mark.parametrize("job", [0, 1, 2], ids=["open", "download", "close"])
+def test_backup_cancelled_while_waiting_for_a_thread(
+    server: RunningServer, tmp_path: Path, job: int, cancellations: int
+) -> None:
+    is_queued = asyncio.Event()
+    may_start = threading.Event()
+
+    class BusyExecutor(ThreadPoolExecutor):
+        jobs = 0
+
+        def submit(self, /, *args: Any, **kwargs: Any) -> Any:
+            if self.jobs == job:
+                super().submit(may_start.wait, 60)
+                is_queued.set()
+            self.jobs += 1
+            return super().submit(*args, **kwargs)
+
+    async def back_up() -> None:
+        connection = await aio.connect(server.url, autocommit=True)
+        await connection.execute("CREATE TABLE star (name TEXT)")
+        asyncio.get_running_loop().set_default_executor(BusyExecutor(1))
+        task = asyncio.create_task(connection.admin.backup(tmp_path / "copy"))
+        await asyncio.wait_for(is_queued.wait(), 60)
+        for _ in range(cancellations):
+            task.cancel()
+            await asyncio.sleep(0)
+        may_start.set()
+        await asyncio.wait([task])
+        await asyncio.to_thread(may_start.clear)  # runs after any job that is still queued
+        await connection.close()
+        assert task.cancelled()
+        assert names(tmp_path) == (["copy"] if job == 2 else [])
+
+    asyncio.run(back_up())
+
+
 def test_cancelled_backups_leave_no_partial_file(tmp_path: Path) -> None:
     """After cancellation at any point, the target is either unchanged or a complete backup."""
     file = tmp_path / "copy"
@@ -565,6 +604,7 @@ def test_cancelled_backups_leave_no_partial_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.own_process
 def test_in_process_backup_and_load_use_bounded_memory(connect: Connect, tmp_path: Path) -> None:
     connection = connect(f"file:{tmp_path / 'app.db'}")
     given = large(tmp_path / "given", 30)

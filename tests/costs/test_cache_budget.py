@@ -46,7 +46,11 @@ WORKLOADS: dict[str, tuple[int, Callable[[int], str]]] = {
 
 
 def live_bytes() -> int:
-    """Return the memory used by Python objects and SQLite. This is much faster than tracemalloc."""
+    """Return the memory used by Python objects and SQLite. This is much faster than tracemalloc.
+
+    Call this only in a new process. If another test has left a MagicMock, the walk never ends,
+    because asking for a MagicMock's size creates another MagicMock.
+    """
     gc.collect()
     pending, sizes = gc.get_objects(), {}
     while pending:
@@ -57,7 +61,7 @@ def live_bytes() -> int:
 
 
 def fill_the_cache() -> None:
-    """Evict the entries of earlier tests with statements that take little memory."""
+    """Fill the budget with statements that take little memory."""
     for number in range(500):
         parse(f"SELECT {number}")
 
@@ -88,6 +92,7 @@ def growth(interface: str, workload: str, target: str = ":memory:") -> int:
 @pytest.mark.slow
 @pytest.mark.parametrize("workload", WORKLOADS)
 @pytest.mark.parametrize("interface", [pyrqlite.__name__, pyrqlite.sqlite3.__name__])
+@pytest.mark.own_process
 def test_the_driver_and_the_embedded_server_stay_under_30_mb(interface: str, workload: str) -> None:
     # A new process starts with empty caches.
     command = [sys.executable, "-m", "tests.costs.test_cache_budget", interface, workload]
@@ -98,6 +103,7 @@ def test_the_driver_and_the_embedded_server_stay_under_30_mb(interface: str, wor
 @pytest.mark.parametrize(
     "sql", ["DELETE FROM author WHERE id = {}", "SELECT * FROM survey WHERE id > {}"]
 )
+@pytest.mark.own_process
 def test_short_statements_with_large_plans_stay_within_the_budget(
     sql: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -137,6 +143,7 @@ def test_a_recurring_statement_outlives_others(terms: int) -> None:
     assert unused() is None
 
 
+@pytest.mark.own_process
 def test_the_comments_of_a_long_statement_are_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cache, "MAX_BYTES", 1_000_000)
     monkeypatch.setattr(cache, "_SWEEP_BYTES", 100_000)

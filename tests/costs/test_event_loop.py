@@ -75,6 +75,7 @@ def test_large_fetch_is_spread_over_loop_iterations(
 
 @pytest.mark.parametrize("condition", ["", "WHERE maker_id = 1"])
 @pytest.mark.slow
+@pytest.mark.own_process
 def test_the_garbage_collector_need_not_visit_the_rows(url: str, condition: str) -> None:
     def tracked() -> int:
         gc.collect()

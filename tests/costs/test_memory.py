@@ -39,6 +39,7 @@ print(kept + in_sandbox, tracemalloc.get_traced_memory()[1] - kept)
     ids=["large rows", "one result", "changed rows", "small rows"],
 )
 @pytest.mark.slow
+@pytest.mark.own_process
 def test_after_reading_30_megabytes(url: str, rows: int, sql: str, reads: int) -> None:
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         connection.executescript(f"""

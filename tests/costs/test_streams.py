@@ -68,6 +68,7 @@ def by_django(url: str, order: str) -> Iterator[str]:
     "read", [by_cursor, by_arrow, by_sqlalchemy, by_sqlite_dialect, by_asyncio, by_django]
 )
 @pytest.mark.slow
+@pytest.mark.own_process
 def test_rows_in_memory_and_in_one_response(
     url: str, read: Reader, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,6 +10,7 @@ from tests.transactions.lifecycle.test_interrupt_at_each_point import interrupts
 
 @pytest.mark.usefixtures("shop")
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+@pytest.mark.own_process
 def test_autocommit_is_restored() -> None:
     def block() -> None:
         with transaction.atomic():

@@ -61,6 +61,7 @@ def test_columns_follow_a_view_without_tables(local: ApiClient) -> None:
         assert reply.results[-1]["columns"] == local.query(sql).results[0]["columns"] == [name]
 
 
+@pytest.mark.own_process
 def test_all_databases_share_the_budget_for_compiled_statements() -> None:
     with ExitStack() as stack:
         databases = [in_process(stack.enter_context(open_database())) for _ in range(6)]
@@ -76,6 +77,7 @@ def test_all_databases_share_the_budget_for_compiled_statements() -> None:
             assert apsw.memory_used() - before < 3_500_000
 
 
+@pytest.mark.own_process
 def test_plans_are_bounded_and_parameters_are_not_kept(local: ApiClient) -> None:
     before = apsw.memory_used()
     tracemalloc.start()

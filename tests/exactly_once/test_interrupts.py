@@ -20,7 +20,6 @@ from pyrqlite._engine.transaction_control import rollback
 from pyrqlite._transport.sans_io import Request, RequestKind, Response
 from pyrqlite.connection import Connection
 from pyrqlite.node import Node
-from tests.support.own_thread import in_own_thread
 from tests.support.properties import STEP
 
 # Library code that runs on the driver's behalf can be interrupted too.
@@ -107,7 +106,7 @@ def previous_outcome(connection: Connection) -> OutcomeUnknownError | None:
 @pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "exactly_once"])
 @pytest.mark.parametrize("work", WORKS)
 @pytest.mark.slow
-@in_own_thread
+@pytest.mark.own_process
 def test_interrupt_at_every_line(work: str, exactly_once: bool) -> None:
     with closing(connect(exactly_once=exactly_once)) as connection:
         for _ in range(2):  # warm up the caches
@@ -132,7 +131,7 @@ def test_interrupt_at_every_line(work: str, exactly_once: bool) -> None:
     assert number > 100
 
 
-@in_own_thread
+@pytest.mark.own_process
 def test_interrupt_while_reporting_outcome() -> None:
     """The next statement reports the outcome instead."""
     with closing(connect(exactly_once=True)) as connection:

@@ -18,7 +18,6 @@ import pytest
 import pyrqlite
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.validation.commit import Committer
-from tests.support.own_thread import in_own_thread
 from tests.support.servers import RunningServer
 
 
@@ -122,7 +121,7 @@ def commit_until_new_line(connection: pyrqlite.Connection, seen: set[tuple[str, 
     return None
 
 
-@in_own_thread
+@pytest.mark.own_process
 def test_a_second_commit_fails_or_stores(server: RunningServer) -> None:
     seen: set[tuple[str, int]] = set()
     with closing(pyrqlite.connect(server.url, exactly_once=True)) as connection:

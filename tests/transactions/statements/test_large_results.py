@@ -41,6 +41,7 @@ def oracle(other: Connection, monkeypatch: pytest.MonkeyPatch) -> Iterator[sqlit
         yield connection
 
 
+@pytest.mark.own_process
 def test_rows_are_neither_kept_decoded_nor_hashed(
     one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:

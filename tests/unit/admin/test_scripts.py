@@ -104,6 +104,7 @@ def test_every_truncation_of_a_dump_is_detected(tmp_path: Path) -> None:
             check(tmp_path, dump[:end])
 
 
+@pytest.mark.own_process
 def test_memory_is_bounded_for_large_statements(tmp_path: Path) -> None:
     rows = b",".join([b"('it''s')"] * 300_000)
     file = tmp_path / "script.sql"

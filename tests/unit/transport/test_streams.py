@@ -292,6 +292,7 @@ class Zeros(Source):
         return bytes(count)
 
 
+@pytest.mark.own_process
 def test_memory_is_bounded(make: MakeTransport) -> None:
     size = 40_000_000
     chunk = bytes(1 << 16)
