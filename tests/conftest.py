@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from pyrqlite import events
 from pyrqlite.errors import InterfaceError
 from pyrqlite.local_cluster import find_rqlited
 from tests.support import own_process
@@ -204,3 +205,12 @@ def fk_server(request: pytest.FixtureRequest) -> Iterator[str]:
 def without_sandbox(monkeypatch: pytest.MonkeyPatch) -> None:
     """Disable the local sandbox, so that even simple statements need a dry run on the server."""
     monkeypatch.setattr("pyrqlite._plan.plan.Plan.sandbox", property(lambda _: "a test says so"))
+
+
+@pytest.fixture
+def calls() -> Iterator[list[events.Call]]:
+    """The driver calls that have finished during the test."""
+    seen: list[events.Call] = []
+    events.listeners.append(seen.append)
+    yield seen
+    events.listeners.remove(seen.append)

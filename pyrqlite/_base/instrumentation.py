@@ -90,7 +90,9 @@ def _requests(
 
 def _operation(call: Call) -> str:
     if call.statement is None:
-        return "COMMIT" if call.commits else ""
+        if call.commits:
+            return "COMMIT"
+        return "" if call.lock_seconds is None else "LOCK"
     try:
         return parse_padded(call.statement).verb
     except (Error, UnicodeError):  # a script, or not a statement

@@ -50,11 +50,15 @@ class PyrqliteInstrumentor(BaseInstrumentor):
 
     def _trace(self, call: Call) -> None:
         """Create a span for a finished call, in the caller's trace context."""
-        attributes: dict[str, str | int] = {
+        attributes: dict[str, str | float | list[str]] = {
             **_attributes(call),
             "rqlite.requests": len(call.requests),
             "rqlite.conflicts": call.conflicts,
         }
+        if call.lock_seconds is not None:
+            attributes["rqlite.lock.wait_time"] = call.lock_seconds
+        if call.dry_runs:
+            attributes["rqlite.dry_runs"] = call.dry_runs
         if self._sql and call.statement is not None:
             attributes["db.query.text"] = call.statement
         span = self._tracer.start_span(

@@ -29,14 +29,6 @@ def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Restarting
         yield server
 
 
-@pytest.fixture
-def calls() -> Iterator[list[events.Call]]:
-    seen: list[events.Call] = []
-    events.listeners.append(seen.append)
-    yield seen
-    events.listeners.remove(seen.append)
-
-
 def test_commits_and_reads_wait(
     node: RestartingServer, io_mode: IOMode, calls: list[events.Call]
 ) -> None:

@@ -46,6 +46,31 @@ def test_opentelemetry(server: RunningServer, io_mode: IOMode) -> None:
     assert [event.name for event in span.events] == ["request"] * len(span.events) != []
 
 
+def test_spans_show_lock_waits_and_dry_runs() -> None:
+    pytest.importorskip("opentelemetry.sdk", reason="opentelemetry-sdk is not installed")
+    from opentelemetry.sdk.trace import TracerProvider
+    from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+    from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+    from pyrqlite.contrib.opentelemetry import PyrqliteInstrumentor
+
+    exporter, provider = InMemorySpanExporter(), TracerProvider()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    make: Any = PyrqliteInstrumentor
+    with pyrqlite.connect(":memory:", autocommit=True) as connection:
+        connection.execute("CREATE VIRTUAL TABLE note USING fts5(body)")
+        make().instrument(tracer_provider=provider)
+        try:
+            connection.execute("BEGIN IMMEDIATE")
+            connection.execute("INSERT INTO note VALUES ('a')")
+        finally:
+            make().uninstrument()
+    attributes: Any = {span.name: span.attributes for span in exporter.get_finished_spans()}
+    assert attributes["BEGIN"]["rqlite.lock.wait_time"] > 0
+    assert "rqlite.dry_runs" not in attributes["BEGIN"]
+    assert attributes["INSERT"]["rqlite.dry_runs"] == ("note is a virtual or internal table",)
+
+
 @pytest.mark.parametrize("sql", [False, True])
 def test_error_span_includes_sql_only_if_enabled(sql: bool) -> None:
     pytest.importorskip("opentelemetry.sdk", reason="opentelemetry-sdk is not installed")

@@ -12,10 +12,12 @@ from typing import Any
 import pytest
 import sqlalchemy as sa
 from sqlalchemy import Column, Engine, MetaData, Table, func, insert, select, text
+from sqlalchemy.dialects import sqlite
 from sqlalchemy.dialects.sqlite import insert as upsert
 from sqlalchemy.exc import DBAPIError, OperationalError, StatementError
 from sqlalchemy.orm import Session
 
+from pyrqlite.events import Call
 from tests.dialect.conftest import MakeEngine
 from tests.dialect.models import Author, Base, Book
 
@@ -80,6 +82,49 @@ def test_round_trip(engine: Engine, kind: Any, value: Any) -> None:
         after = connection.scalars(select(table.c.v)).all()
     assert [returned, *many, *before, *after] == [value] * 13
     assert {type(found) for found in after} == {type(value)}
+
+
+# SQLite has no arrays or tuples, and TypeDecorator is abstract.
+BUILT_IN = {
+    f"{module.__name__}.{name}": kind
+    for module in (sa, sqlite)
+    for name, kind in vars(module).items()
+    if isinstance(kind, type) and issubclass(kind, sa.types.TypeEngine)
+    if name not in ("ARRAY", "TupleType", "TypeDecorator", "NumericCommon")
+}
+SAMPLES: dict[Any, object] = {
+    sa.Enum: Colour.RED,
+    sa.String: "ü",
+    sa.Integer: 7,
+    sa.Float: 0.1 + 0.2,
+    sa.Numeric: Decimal("1.25"),
+    sa.Boolean: True,
+    sa.Date: dt.date(2026, 11, 23),
+    sa.Time: dt.time(12, 30),
+    sa.DateTime: dt.datetime(2026, 11, 23, 12),
+    sa.Interval: dt.timedelta(days=3),
+    sa.Uuid: uuid.UUID(int=2**128 - 1),
+    (sa.JSON, sa.PickleType): {"a": [1, 2.5, None, "ü"]},
+    (sa.LargeBinary, sa.BINARY, sa.VARBINARY): b"\x00\xff",
+}
+
+
+@pytest.mark.parametrize("name", BUILT_IN)
+def test_built_in_type_needs_no_dry_run(engine: Engine, calls: list[Call], name: str) -> None:
+    kind = sa.Enum(Colour) if BUILT_IN[name] is sa.Enum else BUILT_IN[name]()
+    value = next(value for base, value in SAMPLES.items() if isinstance(kind, base))
+    table = Table("t", MetaData(), Column("id", sa.Integer, primary_key=True), Column("v", kind))
+    table.create(engine)
+    for count in (3, 6):  # the second transaction also fetches committed values
+        with engine.begin() as connection:
+            assert connection.scalar(insert(table).returning(table.c.v), {"v": value}) == value
+            connection.execute(insert(table), [{"v": value}, {"v": value}])
+            connection.execute(table.update().where(table.c.id == 1).values(v=value))
+            found = connection.scalars(select(table.c.v).where(table.c.v == value)).all()
+            assert found == [value] * count
+            if isinstance(kind, sa.JSON):
+                assert connection.scalar(select(table.c.v["a"][1])) == 2.5
+    assert [(call.statement, call.dry_runs) for call in calls if call.dry_runs] == []
 
 
 def test_dates_written_in_iso_format_are_parsed(engine: Engine) -> None:

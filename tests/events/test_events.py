@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
 
 import pytest
 
@@ -12,14 +11,6 @@ from pyrqlite import events
 from pyrqlite.events import Call
 from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer
-
-
-@pytest.fixture
-def calls() -> Iterator[list[Call]]:
-    seen: list[Call] = []
-    events.listeners.append(seen.append)
-    yield seen
-    events.listeners.remove(seen.append)
 
 
 def test_calls_and_requests(server: RunningServer, io_mode: IOMode, calls: list[Call]) -> None:

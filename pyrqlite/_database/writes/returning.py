@@ -107,7 +107,7 @@ def _is_missing(name: tree.ObjectName, schema: Schema | None) -> bool:
 def _refuse(session: Session, statement: Statement) -> Flow[NoReturn]:
     """Reject a statement that the driver cannot parse, with SQLite's own error if there is one."""
     explain = wire_statement(f"EXPLAIN {statement.text}", [None] * statement.placeholders.count)
-    [result] = (yield from dry_run(session, [explain])).results
+    [result] = (yield from dry_run(session, [explain], reason="the driver cannot parse it")).results
     # The missing object may have been created by an uncommitted transaction.
     if not (result.error or "").startswith("no such "):
         result.check()
