@@ -1,4 +1,4 @@
-"""Run third-party applications under load, and kill the leader. See CONTRIBUTING.md."""
+"""Run third-party applications under load, with leader kills and a hang. See CONTRIBUTING.md."""
 
 from __future__ import annotations
 
@@ -11,13 +11,14 @@ import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager
 from pathlib import Path
 from uuid import uuid4
 
 import pyrqlite
 from pyrqlite.local_cluster import find_rqlited
+from tests.load.sites.hanging import HANG_SECONDS, MARKER_FILE
 from tests.load.users import Customer, Member, User, Write
 from tests.support.rqlited import (
     NodeOptions,
@@ -30,6 +31,8 @@ from tests.support.rqlited import (
 ROOT = Path(__file__).parents[2]
 APPLICATIONS: dict[str, type[User]] = {"oscar": Customer, "flaskbb": Member}
 USERNAMES = [f"user{number}" for number in range(8)]
+MAX_WAIT_SECONDS = 20  # for any other request while a view hangs
+PAUSE_SECONDS = 15  # between a user's visits while a view hangs
 
 
 def start_python(arguments: list[str], url: str, folder: Path) -> subprocess.Popen[bytes]:
@@ -56,8 +59,10 @@ def running_site(site: str, url: str, folder: Path) -> Iterator[str]:
     """Serve the site with gunicorn, and yield its address."""
     port = free_port()
     address = f"127.0.0.1:{port}"
-    arguments = ["-m", "gunicorn", "--preload", "--workers=4", f"--bind={address}", site]
-    with start_python(arguments, url, folder) as server:
+    arguments = ["-m", "gunicorn", "--preload", "--workers=4", f"--bind={address}"]
+    # By default, gunicorn would kill the worker that hangs.
+    arguments.append(f"--timeout={2 * HANG_SECONDS}")
+    with start_python([*arguments, site], url, folder) as server:
         try:
             wait_until(lambda: is_listening(port), what="gunicorn listens", seconds=120)
             yield address
@@ -65,7 +70,7 @@ def running_site(site: str, url: str, folder: Path) -> Iterator[str]:
             server.terminate()
 
 
-def run_users(users: list[User], visits: int, cluster: RqlitedCluster) -> Counter[Write]:
+def run_with_leader_kill(users: list[User], visits: int, cluster: RqlitedCluster) -> Counter[Write]:
     """Run the users in parallel, kill the leader, and return the accepted writes."""
     accepted: list[Write] = []
     writing = threading.Event()
@@ -91,8 +96,51 @@ def run_users(users: list[User], visits: int, cluster: RqlitedCluster) -> Counte
     return Counter(accepted)
 
 
+def run_with_hang(users: list[User], label: str, folder: Path) -> Counter[Write]:
+    """Run the users in parallel for as long as a view hangs, and return their accepted writes."""
+
+    def browse(user: User) -> list[Write]:
+        writes: list[Write] = []
+        while not hung_request.done():
+            writes.extend(user.visit(uuid4().hex))
+            wait([hung_request], timeout=PAUSE_SECONDS)
+        return writes
+
+    for user in users:
+        user.log_in()
+        user.response_times.clear()  # the limit applies only during the hang
+    guest = type(users[0])("guest", users[0].address)
+    with ThreadPoolExecutor(len(users) + 1) as pool:
+        hung_request = pool.submit(guest.open, f"/hang/{label}")
+        wait_until((folder / MARKER_FILE).exists, what="the view hangs", seconds=60)
+        accepted = Counter(write for writes in pool.map(browse, users) for write in writes)
+        hung_request.result()
+    slowest = max(response_times(users))
+    assert slowest <= MAX_WAIT_SECONDS, f"a user waited for {slowest:.1f} s"
+    return accepted
+
+
+def response_times(users: list[User]) -> list[float]:
+    return [seconds for user in users for seconds in user.response_times]
+
+
+def open_database(cluster: RqlitedCluster) -> closing[pyrqlite.Connection]:
+    return closing(pyrqlite.connect(cluster.leader().url, autocommit=True, level="strong"))
+
+
+def check_writes(user_class: type[User], accepted: Counter[Write], cluster: RqlitedCluster) -> None:
+    with open_database(cluster) as database:
+        stored = Counter(user_class.stored_writes(database))
+    assert stored == accepted, f"lost: {accepted - stored}, unexpected: {stored - accepted}"
+
+
+def report(scenario: str, users: list[User]) -> None:
+    times = response_times(users)
+    print(f"  {scenario}: passed, {len(times)} requests, slowest {max(times):.1f} s", flush=True)
+
+
 def run_application(name: str, visits: int, cluster: RqlitedCluster, folder: Path) -> None:
-    """Install an application, and test it first without a replica, then with a replica."""
+    """Install an application, kill the leader without and with a replica, and let a view hang."""
     user_class = APPLICATIONS[name]
     url = user_class.database_url.format(
         hosts=",".join(node.http_address for node in cluster.nodes)
@@ -104,14 +152,21 @@ def run_application(name: str, visits: int, cluster: RqlitedCluster, folder: Pat
         cluster.revive()
         with running_site(user_class.site, url + query, folder) as address:
             users = [user_class(username, address) for username in USERNAMES]
-            accepted += run_users(users, visits, cluster)
-        database = pyrqlite.connect(cluster.leader().url, autocommit=True, level="strong")
-        with closing(database):
-            stored = Counter(user_class.stored_writes(database))
-        assert stored == accepted, f"lost: {accepted - stored}, unexpected: {stored - accepted}"
+            accepted += run_with_leader_kill(users, visits, cluster)
+        check_writes(user_class, accepted, cluster)
         assert (folder / "replica.db").exists() == bool(query), "the replica option had no effect"
-        times = [seconds for user in users for seconds in user.response_times]
-        print(f"  {mode}: passed, {len(times)} requests, slowest {max(times):.1f} s", flush=True)
+        report(mode, users)
+
+    cluster.revive()
+    label = uuid4().hex
+    with running_site(user_class.site, url, folder) as address:
+        users = [user_class(username, address) for username in USERNAMES]
+        accepted += run_with_hang(users, label, folder)
+    check_writes(user_class, accepted, cluster)
+    with open_database(cluster) as database:
+        [(stored_label,)] = database.execute(user_class.hang_label_query)
+    assert stored_label == label, "the hung request did not commit"
+    report("hanging view", users)
 
 
 def main() -> None:

@@ -20,6 +20,7 @@ class User(ABC):
 
     site: ClassVar[str]  # the module with the WSGI application
     database_url: ClassVar[str]  # a format string
+    hang_label_query: ClassVar[str]  # selects the label that the hanging view stores
 
     def __init__(self, name: str, address: str) -> None:
         self.name = name
@@ -62,6 +63,7 @@ class Customer(User):
 
     site = "tests.load.sites.shop"
     database_url = "http://{hosts}"
+    hang_label_query = "SELECT name FROM partner_partner"
 
     def log_in(self) -> None:
         self.open("/accounts/login/")
@@ -103,6 +105,7 @@ class Member(User):
 
     site = "tests.load.sites.forum"
     database_url = "sqlite+rqlite://[{hosts}]/"
+    hang_label_query = "SELECT description FROM categories"
 
     def log_in(self) -> None:
         self.open("/auth/login")

@@ -4,7 +4,11 @@ import os
 import sys
 
 from flaskbb import create_app
+from flaskbb.extensions import db
+from flaskbb.forum.models import Category
 from flaskbb.utils import populate
+
+from tests.load.sites.hanging import hang
 
 
 class Config:
@@ -15,7 +19,17 @@ class Config:
     WHOOSHEE_DIR = "search-index"
 
 
+def hanging_view(label: str) -> str:
+    category = db.session.get(Category, 1)
+    category.description = label
+    db.session.flush()  # takes the database lock
+    hang()
+    db.session.commit()
+    return ""
+
+
 application = create_app(Config, instance_path=os.getcwd())
+application.add_url_rule("/hang/<label>", view_func=hanging_view)
 
 
 def install(usernames: list[str]) -> None:

@@ -8,12 +8,25 @@ from django.apps import apps
 from django.contrib.auth import get_user_model
 from django.core.management import call_command
 from django.core.wsgi import get_wsgi_application
+from django.http import HttpRequest, HttpResponse
 from django.test import override_settings
 from django.urls import include, path
+
+from tests.load.sites.hanging import hang
+
+
+def hanging_view(request: HttpRequest, label: str) -> HttpResponse:
+    depot = apps.get_model("partner.Partner").objects.get()
+    depot.name = label
+    depot.save()  # takes the database lock, because of ATOMIC_REQUESTS
+    hang()
+    return HttpResponse()
+
 
 os.environ["DJANGO_SETTINGS_MODULE"] = "tests.load.sites.shop_settings"
 application = get_wsgi_application()
 urlpatterns = [
+    path("hang/<label>", hanging_view),
     path("i18n/", include("django.conf.urls.i18n")),
     path("", include(apps.get_app_config("oscar").urls[0])),
 ]
