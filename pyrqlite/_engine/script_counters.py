@@ -28,6 +28,7 @@ from pyrqlite._plan.plan import Plan, WritePlan
 from pyrqlite._protocol.messages import WireResult
 from pyrqlite._protocol.sql_errors import fail_with
 from pyrqlite._sql import tree
+from pyrqlite._sql.analyze import analyzes
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 
@@ -74,10 +75,11 @@ class ScriptCounters:
             )
             is_off = self._state.foreign_keys is False
             self._counts.append(writes_internally(plan.statement, schema, has_keys_off=is_off))
+            has_internal_write = reset_before(plan.statement) or analyzes(plan.statement)
             if self._counts[-1]:
                 self.values = replace(self.values, changes=None, total_changes=None)
-            elif self.values.changes == "changes()" and reset_before(plan.statement):
-                # The driver's internal UPDATE has overwritten the server's changes() value.
+            elif self.values.changes == "changes()" and has_internal_write:
+                # The driver's internal write has overwritten the server's changes() value.
                 self.values = replace(self.values, changes=None)
 
     def record(self, results: Sequence[WireResult]) -> None:

@@ -1,0 +1,42 @@
+"""The SQL that is sent for ANALYZE and PRAGMA optimize.
+
+Both depend on, and change, the state of a node's write connection, which all clients share and a
+restart discards. They are wrapped so that only the stored statistics matter.
+"""
+
+from __future__ import annotations
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.pragma import optimize_mask
+from pyrqlite._sql.statement import Statement
+
+# Creates any missing statistics tables without changing their rows.
+MAKE_STATISTICS = "ANALYZE sqlite_schema"
+# If the driver's tables are measured while they are small, SQLite scans them once they are large.
+# The same goes for the shadow tables of FTS5, so only an explicit ANALYZE measures those.
+_IS_OWN = "tbl GLOB '_pyrqlite_*'"
+_IS_INTERNAL = f"{_IS_OWN} OR tbl IN (SELECT name FROM pragma_table_list WHERE type = 'shadow')"
+USER_STATISTICS = f"SELECT * FROM sqlite_stat1 WHERE NOT ({_IS_INTERNAL}) ORDER BY tbl, idx"
+# A schema change makes read connections and other clients load the new statistics. It also makes
+# the write connection reload its statistics after any rollback.
+_CHANGE_SCHEMA = "CREATE VIEW _pyrqlite_analyzed AS SELECT 1; DROP VIEW _pyrqlite_analyzed"
+_RELOAD = "SAVEPOINT _pyrqlite_reload; ROLLBACK TO _pyrqlite_reload; RELEASE _pyrqlite_reload"
+
+
+def analyzes(statement: Statement) -> bool:
+    """Return whether a statement is a well-formed ANALYZE or PRAGMA optimize."""
+    is_analyze = statement.verb == "ANALYZE" and isinstance(statement.tree, tree.Maintenance)
+    return is_analyze or optimize_mask(statement) is not None
+
+
+def analysis_sql(statement: Statement) -> str:
+    """Return the SQL to send, inside a transaction, for ANALYZE or PRAGMA optimize."""
+    mask = optimize_mask(statement)
+    text = statement.text if mask is None else f"PRAGMA main.optimize = {mask}"
+    unwanted = _IS_OWN if mask is None else _IS_INTERNAL
+    # An error would skip the reset of the limit, so EXPLAIN raises it before the limit is set.
+    return (
+        f"{_CHANGE_SCHEMA}; {MAKE_STATISTICS}; EXPLAIN {text}; "
+        f"PRAGMA analysis_limit = {statement.analysis_limit}; {text}; PRAGMA analysis_limit = 0; "
+        f"DELETE FROM sqlite_stat1 WHERE {unwanted}; {_RELOAD}"
+    )

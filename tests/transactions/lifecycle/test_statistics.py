@@ -1,0 +1,186 @@
+"""ANALYZE and PRAGMA optimize store SQLite's statistics, and leave no state on the server."""
+
+from __future__ import annotations
+
+import json
+import urllib.request
+from collections.abc import Callable
+from contextlib import closing
+from typing import Any
+
+import apsw
+import pytest
+from sqlalchemy import create_engine
+
+import pyrqlite.sqlite3
+from pyrqlite import Connection, DatabaseError
+from tests.support.servers import RunningServer
+from tests.transactions.clients import query
+
+JOBS = """
+CREATE TABLE job (id INTEGER PRIMARY KEY, state TEXT, body TEXT);
+CREATE INDEX by_state ON job (state);
+CREATE INDEX failed ON job (body) WHERE state = 'failed';
+CREATE TABLE note (body TEXT);
+INSERT INTO job VALUES (0, 'done', 'x');
+"""
+GROW = """
+INSERT INTO job WITH s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 4999)
+SELECT i, 'done', 'x' FROM s ORDER BY i
+"""
+STATISTICS = "SELECT * FROM sqlite_stat1 ORDER BY tbl, idx"
+POLL = "SELECT * FROM job WHERE state = 'new'"
+Send = Callable[[Connection, list[str]], None]
+
+
+def singly(connection: Connection, statements: list[str]) -> None:
+    for statement in statements:
+        connection.execute(statement)
+
+
+def in_script(connection: Connection, statements: list[str]) -> None:
+    connection.executescript("; ".join(statements))
+
+
+def in_transaction(connection: Connection, statements: list[str]) -> None:
+    with connection.transaction():
+        singly(connection, statements)
+
+
+every_way = pytest.mark.parametrize("send", [singly, in_script, in_transaction])
+
+
+@pytest.fixture(autouse=True)
+def jobs(other: Connection) -> None:
+    other.executescript(JOBS)
+
+
+def in_sqlite(statements: list[str]) -> list[Any]:
+    with closing(apsw.Connection(":memory:")) as plain:
+        plain.execute("; ".join([JOBS, *statements])).fetchall()
+        return plain.execute(STATISTICS).fetchall()
+
+
+def on_write_connection(server: RunningServer, sql: str) -> Any:
+    """Return the last value of a query's first row."""
+    body = json.dumps(["DELETE FROM note WHERE 0", sql]).encode()
+    with urllib.request.urlopen(f"{server.url}/db/request", body) as response:
+        return json.load(response)["results"][1]["values"][0][-1]
+
+
+@every_way
+@pytest.mark.parametrize(
+    ("limit", "sql"),
+    [
+        (0, "ANALYZE"),
+        (100, "analyze main.job -- nightly"),
+        (0, "PRAGMA optimize"),
+        (100, 'PRAGMA "Main".optimize'),
+        (0, "PRAGMA optimize = 0X10002"),
+    ],
+)
+def test_as_in_sqlite(
+    other: Connection, server: RunningServer, send: Send, limit: int, sql: str
+) -> None:
+    statements = [GROW, f"PRAGMA analysis_limit = {limit}", sql]
+    send(other, statements)
+    assert query(other, STATISTICS) == in_sqlite(statements)
+    assert on_write_connection(server, "PRAGMA analysis_limit") == 0
+
+
+def test_limit_belongs_to_the_connection(one: Connection, other: Connection) -> None:
+    for argument in ("= 0x40", "= -1", "= none", ""):
+        assert query(one, f"PRAGMA analysis_limit {argument}") == [(64,)]
+    one.execute("ANALYZE")
+    singly(other, [GROW, "ANALYZE"])
+    assert query(other, STATISTICS) == in_sqlite([GROW, "ANALYZE"])
+
+
+@every_way
+def test_failure_leaves_no_limit(other: Connection, server: RunningServer, send: Send) -> None:
+    with pytest.raises(DatabaseError, match="no such table: missing"):
+        send(other, ["PRAGMA analysis_limit = 100", "ANALYZE missing"])
+    assert on_write_connection(server, "PRAGMA analysis_limit") == 0
+
+
+def test_rollback_leaves_nothing(other: Connection, server: RunningServer) -> None:
+    singly(other, [GROW, "ANALYZE note", "PRAGMA analysis_limit = 9000"])
+    singly(other, ["BEGIN", "ANALYZE", "ROLLBACK"])
+    assert on_write_connection(server, "PRAGMA analysis_limit") == 0
+    assert "job" in on_write_connection(
+        server, "SELECT group_concat(optimize) FROM pragma_optimize(3)"
+    )
+
+
+@every_way
+def test_optimize_reaches_tables_that_are_only_read(other: Connection, send: Send) -> None:
+    singly(other, ["PRAGMA optimize", GROW.replace("'done'", "i"), POLL])
+    assert query(other, f"EXPLAIN QUERY PLAN {POLL}")[0][3] == "SCAN job"
+    send(other, ["PRAGMA optimize"])
+    query(other, POLL)
+    assert "by_state" in query(other, f"EXPLAIN QUERY PLAN {POLL}")[0][3]
+
+
+@every_way
+def test_idle_optimize_is_not_a_write(one: Connection, other: Connection, send: Send) -> None:
+    other.execute("PRAGMA optimize")
+    singly(one, ["BEGIN IMMEDIATE", "DELETE FROM job"])
+    version = query(other, "PRAGMA schema_version")  # a new version makes replicas download
+    send(other, ["PRAGMA busy_timeout = 1", "PRAGMA optimize"])
+    assert query(other, "PRAGMA schema_version") == version
+    one.commit()
+
+
+@every_way
+def test_masks_that_analyze_nothing(other: Connection, send: Send) -> None:
+    send(other, [*(f"PRAGMA optimize({mask})" for mask in (-1, 3, 0)), "PRAGMA temp.optimize"])
+    assert not query(other, "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_stat1'")
+    planned = query(other, "PRAGMA optimize(-1)")
+    assert ('ANALYZE "main"."job"',) in planned
+    assert "_pyrqlite" not in str(planned)
+
+
+def test_failed_script_stays_atomic(other: Connection) -> None:
+    with pytest.raises(pyrqlite.IntegrityError):
+        in_script(other, [GROW, "PRAGMA optimize", GROW, "PRAGMA optimize"])
+    assert query(other, "SELECT count(*) FROM job") == [(1,)]
+
+
+def test_change_log_is_not_scanned(other: Connection, server: RunningServer) -> None:
+    with closing(pyrqlite.connect(server.url)) as reader:
+        reader.changes(after="now", tables=["job"]).close()
+    other.execute("ANALYZE")
+    explain = "EXPLAIN QUERY PLAN SELECT seq, name FROM _pyrqlite_changes WHERE seq >= 9 LIMIT 2"
+    assert on_write_connection(server, explain).startswith("SEARCH")
+
+
+def test_optimize_skips_shadow_tables(other: Connection) -> None:
+    singly(other, ["CREATE VIRTUAL TABLE search USING fts5(body)", "PRAGMA optimize"])
+    assert query(other, "SELECT DISTINCT tbl FROM sqlite_stat1") == [("job",)]
+
+
+@pytest.mark.parametrize("sql", ["ANALYZE", "PRAGMA optimize"])
+def test_sqlite3_with_other_state(other: Connection, server: RunningServer, sql: str) -> None:
+    statements = [
+        "CREATE TEMP TABLE seen (id)",
+        "CREATE TABLE run (job REFERENCES job)",
+        "PRAGMA foreign_keys = OFF",
+        "PRAGMA analysis_limit = 100",
+        "INSERT INTO run VALUES (-1) RETURNING job",
+        GROW,
+    ]
+    with closing(pyrqlite.sqlite3.connect(server.url)) as connection, connection:
+        for statement in (*statements, sql, "INSERT INTO note VALUES ('a') RETURNING body"):
+            connection.execute(statement).fetchall()
+    assert query(other, STATISTICS) == in_sqlite([*statements, "ANALYZE main"])
+
+
+@pytest.mark.parametrize("scheme", ["rqlite", "sqlite+rqlite"])
+def test_sqlalchemy(other: Connection, server: RunningServer, scheme: str) -> None:
+    statements = ["PRAGMA analysis_limit = 100", GROW, "PRAGMA optimize"]
+    engine = create_engine(f"{server.url.replace('http', scheme)}/app")
+    with engine.begin() as connection:
+        for statement in statements:
+            connection.exec_driver_sql(statement)
+    engine.dispose()
+    assert query(other, STATISTICS) == in_sqlite(statements)
