@@ -14,10 +14,12 @@ from alembic.runtime.environment import EnvironmentContext
 from alembic.script import ScriptDirectory
 from alembic.util import CommandError
 from sqlalchemy import Connection, NullPool, create_engine
+from sqlalchemy.exc import OperationalError
 
 import pyrqlite
 from tests.support.busy_writer import Traffic, busy_writer
 from tests.support.servers import RunningServer
+from tests.support.slow_statements import lose_responses, record_timeouts
 
 ENV = """
 import sqlalchemy as sa
@@ -40,6 +42,8 @@ STEPS = {
     "fail": "1 / 0",
     "named": "op.execute(\"UPDATE sale SET note = upper(note) WHERE note <> 'alembic_version'\")",
     "create": "op.create_table('other', sa.Column('id', sa.Integer))",
+    "index": "op.create_index('by_note', 'sale', ['note'])",
+    "block": "with op.get_context().autocommit_block(): op.create_index('by_note', 'sale', ['note'])",
     "idle": "assert not op.get_bind().connection.driver_connection.in_transaction",
 }
 Writer = Callable[[], AbstractContextManager[Traffic]]
@@ -189,3 +193,46 @@ def test_with_sqlite3_isolation_levels_only_a_write_begins_the_transaction(
     with writer() as traffic:
         command.upgrade(config, "b")
     assert traffic.locks == 1
+
+
+@pytest.mark.parametrize("autocommit", [False, True])
+@pytest.mark.parametrize(
+    ("steps", "text"),
+    [
+        ("index", "CREATE INDEX by_note"),
+        ("block", "CREATE INDEX by_note"),
+        ("many", "upper(note)"),
+        ("rebuild", "INSERT INTO _alembic_tmp_"),
+    ],
+)
+def test_revision_waits_for_an_hour(
+    tmp_path: Path,
+    connection: Connection,
+    monkeypatch: pytest.MonkeyPatch,
+    steps: str,
+    text: str,
+    autocommit: bool,
+) -> None:
+    if autocommit:
+        connection.execution_options(isolation_level="AUTOCOMMIT")
+    config = project(tmp_path, connection, steps)
+    timeouts = record_timeouts(monkeypatch, text)
+    command.upgrade(config, "b")
+    connection.commit()
+    assert timeouts == {3600}
+
+    timeouts = record_timeouts(monkeypatch, "visit")
+    connection.exec_driver_sql("CREATE TABLE visit (n)")
+    connection.commit()
+    assert timeouts == {60}
+
+
+def test_unknown_outcome_says_when_to_stamp(
+    tmp_path: Path, connection: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    url = connection.engine.url.update_query_dict({"exactly_once": "false"})
+    with create_engine(url, poolclass=NullPool).connect() as unprotected:
+        config = project(tmp_path, unprotected, "index")
+        lose_responses(monkeypatch, "CREATE INDEX by_note")
+        with pytest.raises(OperationalError, match="alembic stamp"):
+            command.upgrade(config, "b")

@@ -1,0 +1,38 @@
+"""Observe the timeouts of requests, and lose their responses."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from pyrqlite import OutcomeUnknownError
+from pyrqlite._cluster.failover import send_request
+from pyrqlite._transport.sans_io import Request
+
+_SEND = "pyrqlite._database.state.session.send_request"
+
+
+def record_timeouts(monkeypatch: pytest.MonkeyPatch, text: str) -> set[float | None]:
+    """Return a set that collects the timeouts of the requests that contain `text`."""
+    timeouts = set()
+
+    def send(cluster: Any, request: Request) -> Any:
+        if text.encode() in (request.body or b""):
+            timeouts.add(request.timeout)
+        return send_request(cluster, request)
+
+    monkeypatch.setattr(_SEND, send)
+    return timeouts
+
+
+def lose_responses(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
+    """Apply the writes that contain `text`, but leave their outcome unknown."""
+
+    def send(cluster: Any, request: Request) -> Any:
+        response = yield from send_request(cluster, request)
+        if text.encode() in (request.body or b"") and not request.kind.repeatable:
+            raise OutcomeUnknownError("504 Gateway Timeout")
+        return response
+
+    monkeypatch.setattr(_SEND, send)
