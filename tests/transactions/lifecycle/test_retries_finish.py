@@ -11,9 +11,16 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
+from pyrqlite._transport.sans_io import Request
 from rqlite_embedded import EmbeddedServer, Options
 from tests.support.io_modes import IOMode
-from tests.transactions.clients import Connect, as_another_client, query, write_unless_locked
+from tests.transactions.clients import (
+    Connect,
+    as_another_client,
+    counting,
+    query,
+    write_unless_locked,
+)
 
 INSERT = "INSERT INTO t (a) VALUES (0)"
 
@@ -68,3 +75,26 @@ def test_user_who_may_only_read_keeps_retrying(tmp_path: Path) -> None:
         rival.execute("CREATE TABLE t (a)")
         assert pyrqlite.run_transaction(reader, report_overtaken_five_times(rival)) == 5
         assert not reader._session.database.locks.has_pending_deletes
+
+
+@pytest.mark.parametrize(("rows", "locks_early"), [(2000, False), (2001, True)])
+def test_large_commit_locks_after_one_conflict(
+    one: Connection, connect: Connect, rows: int, locks_early: bool
+) -> None:
+    site, runs = connect(autocommit=True, lock_timeout=0), []
+    site.execute(
+        "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?) "
+        "INSERT INTO t (id, a) SELECT i, i FROM n ORDER BY i",
+        [rows],
+    )
+
+    def insert_first(request: Request) -> None:
+        if request.path != "/db/query" and b"DELETE FROM t " in (request.body or b""):
+            runs.append(write_unless_locked(site, INSERT))
+
+    counting(one).before = insert_first
+    assert one.execute("DELETE FROM t WHERE a > 0").rowcount == rows
+    one.commit()
+    assert (len(runs) <= 4) is locks_early
+    assert query(site, "SELECT a FROM t") == [(0,)] * sum(runs)
+    assert write_unless_locked(site, INSERT)
