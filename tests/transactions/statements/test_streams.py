@@ -300,3 +300,19 @@ def test_streams_survive_failover(cluster_factory: ClusterFactory) -> None:
         cluster.leader().kill()
         with ThreadPoolExecutor(8) as pool:
             assert list(pool.map(list, streams)) == [ROWS[1:]] * 8
+
+
+@pytest.mark.filterwarnings("error::pyrqlite.PerformanceWarning")
+@pytest.mark.parametrize(("limit", "size"), [("_LARGE_ROWS", 40), ("_LARGE_BYTES", 300)])
+def test_large_stream_without_pages_warns_once(
+    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch, limit: str, size: int
+) -> None:
+    monkeypatch.setattr(f"pyrqlite._engine.stream.{limit}", size)
+    other.execute("CREATE INDEX t_a ON t (a)")
+    query = "SELECT * FROM t WHERE a >= 0"
+    with pytest.warns(pyrqlite.PerformanceWarning, match="primary key.*WHERE a >= 0") as caught:
+        assert len(list(stream(one, query))) == 40
+    assert len(caught) == 1
+    assert len(list(stream(one, f"{query} LIMIT 6"))) == 6
+    assert len(list(stream(one, f"{query} ORDER BY id"))) == 40
+    assert len(list(stream(one, "SELECT * FROM t WHERE +a BETWEEN 0 AND 2"))) == 40
