@@ -1,0 +1,175 @@
+"""Reads continue while a long write holds up the replica's polls."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from unittest import mock
+
+import pytest
+
+from pyrqlite import Connection, OutcomeUnknownError
+from pyrqlite._replica import replica_reads
+from pyrqlite._transport import Transport
+from pyrqlite._transport.sans_io import Request, Response, ResponseLost
+from pyrqlite.node import Node
+from tests.replica.sites import Site, from_replica
+from tests.support.fake_clock import FakeClock
+from tests.support.rqlited import NodeOptions, wait_until
+from tests.support.servers import ClusterFactory
+from tests.transactions.clients import counting, query
+
+READ = "SELECT n FROM t WHERE id = 1"
+AT_NODE = "SELECT n FROM t WHERE sqlite_version() > ''"
+WRITE = "UPDATE t SET n = n + 1"
+
+
+class BusyLeader:
+    """A transport that holds up polls and times out linearizable reads, as a long write does.
+
+    A strong read would wait for the write. Here it is only recorded in `levels`.
+    """
+
+    def __init__(self, inner: Transport) -> None:
+        self.inner, self.ended = inner, threading.Event()
+        self.levels: list[object] = []
+        self.loses_next_response = False
+
+    def send(self, node: Node, request: Request) -> Response:
+        if threading.current_thread().name == "pyrqlite file":
+            self.ended.wait()
+            return self.inner.send(node, request)
+        response = self.inner.send(node, request)
+        if self.loses_next_response:
+            self.loses_next_response = False
+            raise ResponseLost("timed out")
+        if request.path == "/db/query":
+            self.levels.append(request.parameters.get("level", "weak"))
+            if self.levels[-1] == "linearizable":
+                return response._replace(body=b'{"error":"index 9: timeout waiting for fsm"}')
+        return response
+
+    def close(self) -> None:
+        self.inner.close()
+
+
+@contextmanager
+def long_write(connection: Connection) -> Iterator[BusyLeader]:
+    connection.execute(READ, level="weak")  # confirms the writes that set up the test
+    sent = counting(connection)
+    leader = BusyLeader(sent.inner)
+    with (
+        mock.patch.object(replica_reads, "WAIT_SECONDS", 0.01),
+        mock.patch.object(sent, "inner", leader),
+    ):
+        try:
+            yield leader
+        finally:
+            leader.ended.set()
+
+
+def in_new_scope(connection: Connection, sql: str = READ) -> object:
+    connection.rollback()
+    return query(connection, sql)[0][0]
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+def test_reads_continue(site: Site, autocommit: bool) -> None:
+    connection, _ = site.warm()
+    connection.autocommit = autocommit
+    site.without_driver(WRITE)
+    with long_write(connection) as leader:
+        assert [in_new_scope(connection), in_new_scope(connection)] == [1, 1]
+        connection.commit()
+    assert set(leader.levels) == {"weak"}
+    assert from_replica(connection, READ) == [(1,)]
+
+
+def test_read_does_not_reload_an_expired_schema(site: Site, fake_clock: FakeClock) -> None:
+    connection, _ = site.warm()
+    with long_write(connection) as leader:
+        fake_clock.advance(61)
+        assert in_new_scope(connection) == 0
+    assert set(leader.levels) == {"weak"}
+
+
+def test_query_that_the_replica_cannot_serve(site: Site) -> None:
+    connection, _ = site.warm()
+    with long_write(connection) as leader:
+        assert in_new_scope(connection, AT_NODE) == 0
+    assert leader.levels == ["linearizable", "weak"]
+
+
+def test_reads_wait_after_a_failed_request(site: Site) -> None:
+    connection, _ = site.warm()
+    # A process that has written would wait in any case, to see its own writes.
+    with (
+        mock.patch.object(connection._session.database, "own_writes", None),
+        long_write(connection) as leader,
+    ):
+        leader.loses_next_response = True
+        assert [in_new_scope(connection), in_new_scope(connection)] == [0, 0]
+    assert leader.levels == ["weak", "linearizable", "strong", "linearizable", "strong"]
+
+
+@pytest.mark.parametrize("has_replica", [True, False])
+def test_read_waits_for_own_write_with_unknown_outcome(site: Site, has_replica: bool) -> None:
+    connection = (
+        site.warm(exactly_once=False)[0]
+        if has_replica
+        else site.connect(replica=None, exactly_once=False)
+    )
+    connection.execute(WRITE)
+    with long_write(connection) as leader:
+        leader.loses_next_response = True
+        with pytest.raises(OutcomeUnknownError):
+            connection.execute(WRITE)
+        assert connection.execute(READ, level="none").fetchall()
+        assert "strong" not in leader.levels
+        assert in_new_scope(connection) == 2
+    assert leader.levels[-1] == "strong"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("foreign_keys", [False, True])
+@pytest.mark.parametrize("seen_by", ["own write", "replica", "node"])
+def test_stale_leader_cannot_take_reads_back_in_time(
+    cluster_factory: ClusterFactory, tmp_path: Path, seen_by: str, foreign_keys: bool
+) -> None:
+    """A node that has left the cluster answers weak reads, like a deposed leader behind a proxy."""
+    cluster = cluster_factory(options=NodeOptions(foreign_keys=foreign_keys, raft_timeout="2s"))
+    leader, stale = cluster.leader(), cluster.followers()[0]
+    with Site(leader.url, tmp_path) as site:
+        connection, sent = site.warm()
+        index = leader.status("store.db_applied_index")
+        wait_until(lambda: stale.status("store.db_applied_index") >= index, what="replication")
+        leader.send("DELETE", "/remove", json.dumps({"id": stale.status("store.node_id")}).encode())
+        wait_until(lambda: not stale.status("store.leader")["addr"], what="the node has left")
+        if seen_by == "replica":
+            site.without_driver(WRITE)
+            assert in_new_scope(connection) == 1
+        send = sent.send
+
+        def answer_from_stale_node(node: Node, request: Request) -> Response:
+            response = send(node, request)
+            if request.parameters.get("level") != "weak":
+                return response
+            return response._replace(
+                body=stale.send("POST", "/db/query?level=none", request.body).body
+            )
+
+        if seen_by != "own write":
+            connection._session.database.own_writes = None  # as in a process that only reads
+        with long_write(connection) as busy:
+            if seen_by == "own write":
+                connection.execute(WRITE)
+            elif seen_by == "node":
+                site.without_driver(WRITE)
+                assert in_new_scope(connection) == 1
+            busy.levels.clear()
+            with mock.patch.object(sent, "send", answer_from_stale_node):
+                assert in_new_scope(connection) == 1
+        assert (busy.levels[0], busy.levels[-1]) == ("weak", "strong")
