@@ -7,6 +7,7 @@ import sys
 
 from benchmarks import change_log, everyday, peers, scale
 from benchmarks.latency import compare as latency
+from benchmarks.maintenance import compare as maintenance
 from benchmarks.postgres import compare
 from benchmarks.replica import compare as replica
 
@@ -18,6 +19,7 @@ BENCHMARKS = {
     "latency": latency,
     "replica": replica,
     "change_log": change_log,
+    "maintenance": maintenance,
 }
 
 

@@ -1,0 +1,1 @@
+"""Migrations and maintenance on a large database, beside live traffic."""

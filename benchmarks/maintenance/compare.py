@@ -1,0 +1,130 @@
+"""Migrate, purge, back up and verify a large database on three nodes, beside live traffic."""
+
+from __future__ import annotations
+
+import argparse
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+
+import psutil
+
+import pyrqlite
+from benchmarks.maintenance import site, traffic
+from benchmarks.scale import seconds
+from pyrqlite import events
+from pyrqlite.local_cluster import find_rqlited, how_to_install
+from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster
+
+LINE = "{:32}{:>9}{:>11}{:>15}{:>14}{:>8}{:>10}{:>11}"
+COLUMNS = (
+    "seconds",
+    "CPU ratio",
+    "slowest write",
+    "slowest read",
+    "errors",
+    "dry runs",
+    "conflicts",
+)
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the options of this benchmark."""
+    parser.add_argument(
+        "--rows", type=int, default=500_000, help="rows in the large table; 5,000,000 make 1 GB"
+    )
+
+
+def run(options: argparse.Namespace) -> None:
+    """Run the benchmark. Fail if an operation fails or the nodes end up different."""
+    binary = find_rqlited()
+    if binary is None:
+        sys.exit(how_to_install())
+    node_options = NodeOptions(foreign_keys=True, raft_timeout="1s")
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        running_cluster(binary, Path(folder, "nodes"), 3, node_options) as cluster,
+    ):
+        url = url_of(cluster)
+        path = Path(folder, "shop.db")
+        state = site.create(path, url, options.rows)
+        print(f"{options.rows:,} rows, {path.stat().st_size / 1e6:,.0f} MB, three nodes")
+        print(f"loaded in {seconds(partial(command, 'load', url, path)):.1f} s\n")
+        print(LINE.format("operation", *COLUMNS))
+        for title, operations in site.MIGRATIONS.items():
+            work = partial(site.migrate, "rqlite", state, operations)
+            began = time.process_time()
+            state = site.migrate("default", state, operations)
+            measure(cluster, title, work, sqlite_cpu=time.process_time() - began)
+        purge = partial(write, url, "DELETE FROM shop_event WHERE day < 100", autocommit=False)
+        measure(cluster, "delete a tenth in a transaction", purge)
+        measure(cluster, "backup", partial(command, "backup", url, Path(folder, "backup.db")))
+        measure(cluster, "verify", partial(command, "verify", url))
+        # This comes last, because a replica installs triggers that slow down all writes.
+        sql = "UPDATE shop_event SET amount = amount + 1 WHERE day BETWEEN 100 AND 299"
+        update = partial(write, url, sql, autocommit=True)
+        measure(cluster, "update a fifth, with a replica", update, replica=Path(folder, "copy.db"))
+
+
+def measure(
+    cluster: RqlitedCluster,
+    title: str,
+    work: Callable[[], object],
+    *,
+    sqlite_cpu: float | None = None,
+    replica: Path | None = None,
+) -> None:
+    """Run `work` beside a reader and a writer, and print a line of the report."""
+    calls: list[events.Call] = []
+    leader = psutil.Process(cluster.leader().pid)
+    with (
+        traffic.visitor(url_of(cluster), traffic.READ, replica) as reads,
+        traffic.visitor(url_of(cluster), traffic.WRITE) as writes,
+    ):
+        events.listeners.append(calls.append)
+        before = cpu_seconds(leader)
+        elapsed = seconds(work)
+        cpu = cpu_seconds(leader) - before
+        events.listeners.remove(calls.append)
+    line = LINE.format(
+        title,
+        f"{elapsed:.1f}",
+        f"{cpu / sqlite_cpu:.2f}" if sqlite_cpu else "",
+        f"{writes.slowest:.1f}",
+        f"{reads.slowest:.1f}",
+        reads.errors + writes.errors,
+        sum(len(call.dry_runs) for call in calls),
+        sum(call.conflicts for call in calls),
+    )
+    print(line, flush=True)
+
+
+def cpu_seconds(leader: psutil.Process) -> float:
+    """Return the CPU time that this process and the leader have used."""
+    times = leader.cpu_times()
+    return time.process_time() + times.user + times.system
+
+
+def url_of(cluster: RqlitedCluster) -> str:
+    """Return a URL that lists all nodes."""
+    return "http://" + ",".join(node.http_address for node in cluster.nodes)
+
+
+def command(*arguments: str | Path) -> None:
+    """Run the `pyrqlite` command, and exit with its output if it fails."""
+    words = [sys.executable, "-m", "pyrqlite", *arguments]
+    done = subprocess.run(words, capture_output=True, text=True, check=False)
+    if done.returncode:
+        sys.exit(done.stdout + done.stderr)
+
+
+def write(url: str, sql: str, *, autocommit: bool) -> None:
+    """Run and commit one statement."""
+    with closing(pyrqlite.connect(url, autocommit=autocommit)) as connection:
+        connection.execute(sql)
+        connection.commit()
