@@ -9,7 +9,15 @@ from pyrqlite._cluster.discovery import MAX_KNOWN_NODES, find_leader, update_nod
 from pyrqlite._cluster.leader_probe import MAX_PROBED_NODES
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cluster.single_flight import SingleFlight
-from pyrqlite._transport.sans_io import Flow, RequestKind, Response, SendAll, SendResult, Sleep
+from pyrqlite._transport.sans_io import (
+    Flow,
+    RequestKind,
+    Response,
+    ResponseLost,
+    SendAll,
+    SendResult,
+    Sleep,
+)
 from tests.unit.cluster.fake_cluster import FakeCluster, NodeState, listed, made, play, search
 from tests.unit.nodes import Nodes
 
@@ -29,6 +37,23 @@ class TestLeader:
             {"a": NodeState(term=3), "b": NodeState(leads=True, term=2), "c": NodeState(term=3)}
         )
         assert search(fake_cluster, made()).leader is None
+
+    @pytest.mark.parametrize("busy", ["b", "abc"])
+    def test_leader_whose_status_waits_for_a_write_is_kept(self, busy: str) -> None:
+        known = made()
+        states = {"a": NodeState(), "b": NodeState(leads=True), "c": NodeState()}
+        leader = search(FakeCluster(states), known).leader
+        timeout = ResponseLost("timed out", timed_out=True)
+        results = [
+            SendResult(node, timeout if node.host in busy else Response(200, {}, b"{}", node), 0.9)
+            for node in known.nodes.known
+        ]
+        flow = update_nodes(known)
+        next(flow)
+        with pytest.raises(StopIteration):
+            flow.send(results)
+        assert known.nodes.leader == leader
+        assert not any(map(known.nodes.is_in_backoff, known.nodes.known))
 
     def test_latest_term_wins(self) -> None:
         old, new = NodeState(leads=True, term=2), NodeState(leads=True, term=3, seconds=0.1)
