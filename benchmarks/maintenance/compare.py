@@ -8,7 +8,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 
@@ -19,8 +19,9 @@ from benchmarks.maintenance import site, traffic
 from benchmarks.scale import seconds
 from pyrqlite import events
 from pyrqlite.local_cluster import find_rqlited, how_to_install
-from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster
+from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
 
+MAX_LOAD_BYTES = 200_000_000
 LINE = "{:32}{:>9}{:>11}{:>15}{:>14}{:>8}{:>10}{:>11}"
 COLUMNS = (
     "seconds",
@@ -46,15 +47,17 @@ def run(options: argparse.Namespace) -> None:
     if binary is None:
         sys.exit(how_to_install())
     node_options = NodeOptions(foreign_keys=True, raft_timeout="1s")
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        running_cluster(binary, Path(folder, "nodes"), 3, node_options) as cluster,
-    ):
-        url = url_of(cluster)
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        nodes = [RqlitedNode(binary, Path(folder, name), node_options) for name in "abc"]
+        cluster = RqlitedCluster(nodes)
+        stack.callback(cluster.stop)
+        nodes[0].start()
+        nodes[0].wait_ready()
         path = Path(folder, "shop.db")
-        state = site.create(path, url, options.rows)
+        state = site.create(path, nodes[0].url, options.rows)
         print(f"{options.rows:,} rows, {path.stat().st_size / 1e6:,.0f} MB, three nodes")
-        print(f"loaded in {seconds(partial(command, 'load', url, path)):.1f} s\n")
+        print(f"imported in {seconds(partial(import_file, cluster, path)):.1f} s\n")
+        url = url_of(cluster)
         print(LINE.format("operation", *COLUMNS))
         for title, operations in site.MIGRATIONS.items():
             work = partial(site.migrate, "rqlite", state, operations)
@@ -69,6 +72,26 @@ def run(options: argparse.Namespace) -> None:
         sql = "UPDATE shop_event SET amount = amount + 1 WHERE day BETWEEN 100 AND 299"
         update = partial(write, url, sql, autocommit=True)
         measure(cluster, "update a fifth, with a replica", update, replica=Path(folder, "copy.db"))
+
+
+def import_file(cluster: RqlitedCluster, path: Path) -> None:
+    """Start the followers and import a file: with `boot` if it is large, otherwise with `load`."""
+    first, *others = cluster.nodes
+    is_large = path.stat().st_size > MAX_LOAD_BYTES
+    if is_large:
+        command("boot", first.url, path)
+    for node in others:
+        node.join = (first.raft_address,)
+        node.start()
+        node.wait_ready(600)
+        wait_until(partial(has_caught_up, node), what="a follower's snapshot", seconds=600)
+    if not is_large:
+        command("load", url_of(cluster), path)
+
+
+def has_caught_up(node: RqlitedNode) -> bool:
+    """Return whether a node has received the leader's log."""
+    return node.send("GET", "/readyz?sync&timeout=1s").status == 200
 
 
 def measure(
