@@ -29,7 +29,7 @@ class DeferredCopies:
 
     def add(self, write: Write) -> None:
         """Leave a write out of dry runs."""
-        write.is_deferred = True
+        write.set_deferred(True)
         self._writes.append(write)
         self._tables |= write.rw_sets.written - {SEQUENCES}
 
@@ -45,7 +45,7 @@ class DeferredCopies:
     def end(self) -> None:
         """Stop deferring the writes added so far, so that later dry runs execute them."""
         for write in self._writes:
-            write.is_deferred = False
+            write.set_deferred(False)
         self._writes, self._tables = [], set()
 
     def _may_see_rows(self, plan: Plan) -> bool:

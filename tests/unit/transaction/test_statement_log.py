@@ -10,13 +10,19 @@ from hypothesis import strategies as st
 
 from pyrqlite._database.state.transaction_mode import Isolation
 from pyrqlite._plan.conflicts.conflict_ranges import READS_ALL, WRITES_ALL, ConflictRange
-from pyrqlite._plan.plan import plan
+from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._protocol.messages import WireResult
 from pyrqlite._sql.statement import parse
 from pyrqlite._transaction.log import read_set as read_set_module
 from pyrqlite._transaction.log import statement_log as log_module
 from pyrqlite._transaction.log.digest import Digest
-from pyrqlite._transaction.log.log_entries import LoggedStatement, Write
+from pyrqlite._transaction.log.log_entries import (
+    LateError,
+    LoggedRead,
+    LoggedStatement,
+    Source,
+    Write,
+)
 from pyrqlite._transaction.log.read_set import Dependency
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite.errors import (
@@ -32,18 +38,25 @@ from tests.unit.plan.plain_sqlite import Database
 SCHEMA = Database("CREATE TABLE t(id INTEGER PRIMARY KEY, x)", "CREATE TABLE u(a)").schema
 
 
-def read(
-    sql: str, time: int, *rows: tuple[Any, ...], follows_writes: bool = False
-) -> LoggedStatement:
+def read(sql: str, time: int, *rows: tuple[Any, ...], follows_writes: bool = False) -> LoggedRead:
     def rows_in(results: Any) -> list[tuple[Any, ...]]:
         return [tuple(row) for row in results[-1].check().values]
 
     rw_sets = plan(parse(sql), SCHEMA).rw_sets_for([()])
-    return LoggedStatement(sql, rw_sets, [sql], rows_in, list(rows), time, follows_writes)
+    source = Source.DRY_RUN if follows_writes else Source.COMMITTED
+    return LoggedRead(sql, rw_sets, [sql], rows_in, list(rows), time=time, source=source)
 
 
 def write(sql: str, *, has_result: bool = True) -> Write:
-    return Write(sql, plan(parse(sql), SCHEMA).rw_sets_for([()]), [sql], has_result=has_result)
+    planned = WritePlan.of(parse(sql), SCHEMA)
+    return Write(
+        sql,
+        planned.rw_sets_for([()]),
+        [sql],
+        plan=planned,
+        source=Source.DRY_RUN if has_result else Source.PIPELINE,
+        late_error=LateError.CONFLICT if has_result else LateError.ORIGINAL,
+    )
 
 
 def result(*rows: list[Any], error: str | None = None) -> WireResult:
