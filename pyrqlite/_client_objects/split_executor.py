@@ -14,7 +14,6 @@ from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._client_objects.routing import has_own_ddl, schema_if_allowed
 from pyrqlite._database.prepare import Rows
 from pyrqlite._database.state.session import CallOptions, CursorResult
-from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.implicit_transaction import as_first_statement, in_own_transaction
 from pyrqlite._plan.binding.statement_shape import begins_with_cte
@@ -57,8 +56,8 @@ def write_split(
 
     def attempt(transaction: Transaction) -> Flow[CursorResult]:
         transaction.check_usable()
-        if locking_policy.writers_lock:  # lock first, to see the previous lock holder's writes
-            yield from transaction.abort_on_conflict(transaction.lock.acquire(WHOLE_DATABASE))
+        # Lock first, to see the previous lock holder's writes.
+        yield from transaction.abort_on_conflict(transaction.database_lock.before_write())
         used = yield from _split_of(session, statement)
         cursor_result = yield from run_split(session, transaction, used, rows, run)
         # The responses may have revealed that the cached schema was stale.

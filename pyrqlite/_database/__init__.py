@@ -8,5 +8,6 @@ prepare          replaces time and random functions with constants
 schema_loader    fills the schema cache
 group_commit     merges concurrent requests
 leases           acquires and releases locks
+lock_waits       waits for a lock, and evicts dead holders
 try_lock         non-blocking lock acquisition
 """

@@ -15,7 +15,6 @@ from typing import TypeVar
 from pyrqlite._cluster.retry_policies import CONFLICT_ATTEMPTS, Retries, conflict_retry
 from pyrqlite._database.leases import release_locks
 from pyrqlite._database.state.transaction_mode import Isolation
-from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._transaction.transaction import Transaction
@@ -23,8 +22,6 @@ from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import Error, OperationalError, ProgrammingError, SerializationError
 
 T = TypeVar("T")
-# Lock the database after this many conflicts, or a write that reads a whole table could starve.
-_CONFLICTS_BEFORE_LOCK = 2
 
 
 def in_own_transaction(
@@ -46,9 +43,9 @@ def in_own_transaction(
             transaction, state = Transaction(session, Isolation.SERIALIZABLE, is_block=True), None
         else:
             transaction, state = session.begin(is_block=True), copy(session.state)
-        locks = conflicts >= _CONFLICTS_BEFORE_LOCK
+        flow = _after_lock(transaction, attempt, conflicts)
         try:
-            return (yield from transaction.commit_after(_after_lock(transaction, attempt, locks)))
+            return (yield from transaction.commit_after(flow))
         except SerializationError as error:
             if state is not None:
                 vars(session.state).update(vars(state))  # restore the change counters
@@ -62,10 +59,9 @@ def in_own_transaction(
 
 
 def _after_lock(
-    transaction: Transaction, attempt: Callable[[Transaction], Flow[T]], locks: bool
+    transaction: Transaction, attempt: Callable[[Transaction], Flow[T]], conflicts: int
 ) -> Flow[T]:
-    if locks:
-        yield from transaction.lock.acquire(WHOLE_DATABASE)
+    yield from transaction.database_lock.before_rerun(conflicts)
     return (yield from attempt(transaction))
 
 

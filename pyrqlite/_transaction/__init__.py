@@ -10,10 +10,11 @@ transaction read has changed.
 - `statements`: runs statements and logs them.
 - `validation`: validates the read set and commits.
 - `read_policy`: decides where a transaction may read and when its reads are validated.
+- `database_lock`: decides when the database lock is taken, kept and given up.
 - `pending_schema`: the schema including uncommitted DDL.
 - `dry_run_cost`: tracks the cost of dry runs, in which the server runs the buffered writes and
   rolls them back.
 - `key_checks`: checks the foreign keys of several tables in one dry run.
-- `migration_lock`: decides when a migration locks the database.
+- `migration_lock`: finds the statements of a migration that would conflict with other writers.
 - `reflection_cache`: serves schema queries after uncommitted DDL.
 """

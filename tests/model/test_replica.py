@@ -120,7 +120,7 @@ MUTATIONS = {
         ),
     ),
     "a lock comes with the leader's clock": Mutation(
-        "_database.leases.CLOCK",
+        "_database.lock_waits.CLOCK",
         "SELECT 0, 0",
         on_replica("autocommit", f"shell {RAISE}", "0 immediate", f"0 {GET}"),
     ),

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from pyrqlite import Connection
-from pyrqlite._database import leases
+from pyrqlite._database import lock_waits
 from pyrqlite.connection import run_transaction
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.rqlited import RqlitedCluster
@@ -69,7 +69,7 @@ class TestInterleaved:
     @pytest.fixture(autouse=True)
     def _nobody_waits(self, monkeypatch: pytest.MonkeyPatch) -> None:
         """Never wait for a lock, because the holder runs in the same thread."""
-        monkeypatch.setattr(leases, "_OPTIONAL_SECONDS", -1.0)
+        monkeypatch.setattr(lock_waits, "_OPTIONAL_SECONDS", -1.0)
 
     @pytest.mark.parametrize("seed", SEEDS)
     def test_is_serializable(self, seed: int, connect: Connect, other: Connection) -> None:
