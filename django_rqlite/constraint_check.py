@@ -42,10 +42,10 @@ def _orphan_query(connection: pyrqlite.Connection) -> str | None:
 
     Return None if the caller should run `PRAGMA foreign_key_check` instead.
     """
-    keys = hooks.affected_foreign_keys(connection, min_rows=_MIN_ROWS)
-    if keys is None:
+    foreign_keys = hooks.affected_foreign_keys(connection, min_rows=_MIN_ROWS)
+    if foreign_keys is None:
         return None
-    conditions = ["0", *(_has_orphan(*map(pyrqlite.quote_name, names)) for names in keys)]
+    conditions = ["0", *(_has_orphan(*map(pyrqlite.quote_name, names)) for names in foreign_keys)]
     return f"SELECT 1 IN ({', '.join(conditions)})"  # Unlike OR, a list has no depth limit.
 
 

@@ -172,7 +172,7 @@ class _QueryScans(Scans):
         target = self._private_entry(write.target, (write.target.alias or write.target.name).folded)
         scope = Scope([target, ScopeEntry("")] if from_ else [target])
         if from_ is not None:
-            self._select(tree.Select(False, [], from_, None, [], None, []), None)
+            self._select(tree.Select(from_=from_), None)
         self._join([target])
         for node in write.children():
             if node is not from_:

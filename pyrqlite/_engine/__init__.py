@@ -4,16 +4,16 @@ The engine decides where a statement runs: in a transaction (`_transaction`), di
 cluster (`_database`), or in the client (`_client_objects`). It performs no I/O itself. Its
 functions return flows, which are generators that yield requests for the sync or asyncio runner.
 
-| module               | purpose                                                        |
-|----------------------|----------------------------------------------------------------|
-| execute              | the entry point, which routes a statement by its kind          |
-| engine_session       | a connection's open transaction, streams and client objects    |
-| transaction_control  | BEGIN, COMMIT, savepoints and `with` blocks                    |
-| implicit_transaction | transactions that the driver begins for a statement or script  |
-| script               | `executescript`                                                |
-| script_counters      | `last_insert_rowid()` and `changes()` inside a script          |
-| stream               | reading large results in batches                               |
-| pragma_emulation     | per-connection PRAGMAs                                         |
-| deferred_keys        | `PRAGMA defer_foreign_keys` set before a transaction begins    |
-| cluster_switch       | aborting open work when the DNS name moves to another cluster  |
+| module                | purpose                                                        |
+|-----------------------|----------------------------------------------------------------|
+| execute               | the entry point, which routes a statement by its kind          |
+| engine_session        | a connection's open transaction, streams and client objects    |
+| transaction_control   | BEGIN, COMMIT, savepoints and `with` blocks                    |
+| implicit_transaction  | transactions that the driver begins for a statement or script  |
+| script                | `executescript`                                                |
+| script_counters       | `last_insert_rowid()` and `changes()` inside a script          |
+| stream                | reading large results in batches                               |
+| pragma_emulation      | per-connection PRAGMAs                                         |
+| deferred_foreign_keys | `PRAGMA defer_foreign_keys` set before a transaction begins    |
+| cluster_switch        | aborting open work when the DNS name moves to another cluster  |
 """

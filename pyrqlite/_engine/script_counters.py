@@ -74,7 +74,9 @@ class ScriptCounters:
                 tree.ForeignKeyClause
             )
             is_off = self._state.foreign_keys is False
-            self._counts.append(writes_internally(plan.statement, schema, has_keys_off=is_off))
+            self._counts.append(
+                writes_internally(plan.statement, schema, has_foreign_keys_off=is_off)
+            )
             has_internal_write = reset_before(plan.statement) or analyzes(plan.statement)
             if self._counts[-1]:
                 self.values = replace(self.values, changes=None, total_changes=None)

@@ -51,8 +51,9 @@ def untrack(session: Session, table: str | None = None) -> Flow[Schema]:
 def _change_names(session: Session, wire_statements: Sequence[WireStatement]) -> Flow[Schema]:
     options = call_options(session.options)
     form = WriteForm(session.database.schema_cache.schema, begins_with_write=False)
+    with_lock = [version_table.TAKE_LOCK, *wire_statements]
     batch_result = yield from send_with_versions(
-        session, [version_table.TAKE_LOCK, *wire_statements], options, DDL, None, form
+        session, with_lock, options, DDL, schema=None, form=form
     )
     check_all(batch_result.results)
     return (yield from renewed_schema(session))

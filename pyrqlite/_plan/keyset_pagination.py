@@ -185,9 +185,8 @@ def plan_pages(
     key = _key(query, select, sources[0])
     if not key or limit is None or offset is None:
         return None
-    return _pages(
-        PageQuery(statement, values), select, sources, key, _is_descending(query), limit, offset
-    )
+    whole = PageQuery(statement, values)
+    return _pages(whole, select, sources, key, _is_descending(query), limit=limit, offset=offset)
 
 
 def _with_numbered_placeholders(statement: Statement) -> Statement:
@@ -372,7 +371,7 @@ def _hidden_rowid(table: Table) -> list[Column]:
     Return [] if the table has no index, because VACUUM may then renumber its rowids.
     """
     if table.indexes and table.rowid_name:
-        return [Column(table.rowid_name, "INTEGER", True, None, 0, 0)]
+        return [Column(table.rowid_name, "INTEGER", not_null=True)]
     return []
 
 

@@ -36,7 +36,7 @@ def text_for_replica(statement: Statement, schema: Schema) -> str:
     LIKE and GLOB operands are cast to text, so that blobs match as they do on the server:
 
         >>> from pyrqlite._sql.statement import parse
-        >>> empty_schema = Schema(0, False, {}, {}, {})
+        >>> empty_schema = Schema()
         >>> print(text_for_replica(parse("SELECT ? LIKE 'a%'"), empty_schema))
         SELECT CAST(? AS TEXT) LIKE CAST('a%' AS TEXT)
     """

@@ -9,7 +9,7 @@ The terminology follows https://www.sqlite.org/syntaxdiagrams.html
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import ClassVar, TypeVar, dataclass_transform
 
 N = TypeVar("N", bound="AstNode")
@@ -30,8 +30,8 @@ class AstNode:
     def children(self) -> list[AstNode]:
         """Return the node's direct children."""
         children: list[AstNode] = []
-        for field in self.__match_args__:
-            value = getattr(self, field)
+        for name in self.__match_args__:
+            value = getattr(self, name)
             if isinstance(value, AstNode):
                 children.append(value)
             elif isinstance(value, list):
@@ -57,7 +57,7 @@ class AstNode:
         return f"{type(self).__name__}({', '.join(fields)})"
 
 
-@dataclass_transform(eq_default=False)
+@dataclass_transform(eq_default=False, field_specifiers=(field,))
 def _node(cls: type[N]) -> type[N]:
     """Declare a node dataclass. Nodes compare by identity so that they can be dictionary keys."""
     return dataclass(eq=False, repr=False)(cls)
@@ -145,11 +145,11 @@ class FunctionCall(Expression):
     """A function call. Keywords such as CURRENT_TIMESTAMP also parse as calls."""
 
     function: str  # folded
-    is_distinct: bool
-    arguments: list[Expression]  # empty for count(*)
-    order: list[OrderingTerm]
-    filter: Expression | None
-    over: Window | Name | None
+    is_distinct: bool = False
+    arguments: list[Expression] = field(default_factory=list)  # empty for count(*)
+    order: list[OrderingTerm] = field(default_factory=list)
+    filter: Expression | None = None
+    over: Window | Name | None = None
 
 
 @_node
@@ -346,10 +346,10 @@ class Source(AstNode):
 
     join: tuple[str, ...]  # such as ("LEFT", "JOIN") or (",",); empty for the first entry
     relation: TableRef | Subquery | From
-    alias: Name | None
-    hint: IndexHint | None
-    on: Expression | None
-    using: NameList | None
+    alias: Name | None = None
+    hint: IndexHint | None = None
+    on: Expression | None = None
+    using: NameList | None = None
 
 
 @_node
@@ -363,13 +363,13 @@ class From(AstNode):
 class Select(AstNode):
     """A simple SELECT. WITH, ORDER BY and LIMIT belong to the enclosing `Query`."""
 
-    is_distinct: bool
-    columns: list[ResultColumn | Star]
-    from_: From | None
-    where: Expression | None
-    group: list[Expression]
-    having: Expression | None
-    windows: list[NamedWindow]
+    is_distinct: bool = False
+    columns: list[ResultColumn | Star] = field(default_factory=list)
+    from_: From | None = None
+    where: Expression | None = None
+    group: list[Expression] = field(default_factory=list)
+    having: Expression | None = None
+    windows: list[NamedWindow] = field(default_factory=list)
 
 
 @_node

@@ -112,10 +112,10 @@ class _ThisProcess:
             status, headers, chunks = self._handler.stream(
                 request.method,
                 request.target,
-                self._headers,
-                request.body or b"",
-                request.upload,
-                request.is_cancelled,
+                headers=self._headers,
+                body=request.body or b"",
+                upload=request.upload,
+                is_gone=request.is_cancelled,
             )
         except Exception as error:
             if not _is_database_failure(error):

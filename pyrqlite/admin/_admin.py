@@ -252,11 +252,15 @@ class Admin:
             if fmt == "sql":
                 with temporary_file() as copy:
                     self._run(
-                        backup_and_load.backup(self._session, form, copy, None, node, timeout)
+                        backup_and_load.backup(
+                            self._session, form, copy, progress=None, at=node, timeout=timeout
+                        )
                     )
                     return write_dump(copy, target, tables, compress, progress)
             return self._run(
-                backup_and_load.backup(self._session, form, target, progress, node, timeout)
+                backup_and_load.backup(
+                    self._session, form, target, progress=progress, at=node, timeout=timeout
+                )
             )
 
     def load(

@@ -246,12 +246,16 @@ class AsyncAdmin:
             if fmt == "sql":
                 async with _in_thread(temporary_file()) as copy:
                     await self._run(
-                        backup_and_load.backup(self._session, form, copy, None, node, timeout)
+                        backup_and_load.backup(
+                            self._session, form, copy, progress=None, at=node, timeout=timeout
+                        )
                     )
                     write = partial(write_dump, copy, target, tables, compress)
                     return await _write_in_thread(write, progress)
             return await self._run(
-                backup_and_load.backup(self._session, form, target, progress, node, timeout)
+                backup_and_load.backup(
+                    self._session, form, target, progress=progress, at=node, timeout=timeout
+                )
             )
 
     async def load(

@@ -30,20 +30,20 @@ class StatementInfo(NamedTuple):
     """
 
     sql: str
-    tail: str
-    parameters: int
-    names: Sequence[str | None]
-    readonly: bool
-    empty: bool
-    data_only: bool
-    returning: bool
+    tail: str = ""
+    parameters: int = 0
+    names: Sequence[str | None] = ()
+    readonly: bool = False
+    empty: bool = False
+    data_only: bool = False
+    returning: bool = False
 
 
 def describe(text: str, cursor: apsw.Cursor) -> StatementInfo:
     """Describe the first statement in `text`, which `cursor` has prepared."""
     sql = cursor.sql
     if not cursor.has_vdbe or sql is None:
-        return StatementInfo(text, "", 0, (), True, True, False, False)
+        return StatementInfo(text, readonly=True, empty=True)
     tail = text[len(sql) :].strip(_BLANKS)
     readonly = cursor.is_readonly
     keyword = _keyword(sql)

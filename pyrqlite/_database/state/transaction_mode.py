@@ -37,14 +37,21 @@ class LockingPolicy:
     # A write waits even for a lock taken by its own thread, since another thread may release it.
     waits_for_own_thread: bool = False
     # DROP TABLE and dumps behave as if foreign keys were off, until a PRAGMA says otherwise.
-    assumes_keys_off: bool = False
+    assumes_foreign_keys_off: bool = False
     # After a conflict at commit, statements fail until `rollback()` is called.
     conflict_needs_rollback: bool = False
 
 
 OPTIMISTIC = LockingPolicy()
 # The rules of `sqlite3.LEGACY_TRANSACTION_CONTROL`.
-LEGACY = LockingPolicy(True, True, True, True, True, True)
+LEGACY = LockingPolicy(
+    begins_at_first_write=True,
+    writers_lock=True,
+    gapless_keys=True,
+    waits_for_own_thread=True,
+    assumes_foreign_keys_off=True,
+    conflict_needs_rollback=True,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +64,7 @@ class CompatibilityFlags:
     hides_type_codes: bool = False
     # Foreign keys are off by default, as in `sqlite3`. The driver may therefore disable them on the
     # server for a whole transaction, including its earlier writes.
-    keys_start_off: bool = False
+    foreign_keys_start_off: bool = False
     # With `autocommit=False`, VACUUM and PRAGMA foreign_keys are always inside a transaction.
     always_in_transaction: bool = False
     # A script that the client runs statement by statement keeps its earlier changes on failure.
@@ -70,7 +77,16 @@ class CompatibilityFlags:
 
 
 PEP_249 = CompatibilityFlags()
-SQLITE3 = CompatibilityFlags(True, True, True, True, True, True, True, True)
+SQLITE3 = CompatibilityFlags(
+    connection_lastrowid=True,
+    hides_type_codes=True,
+    foreign_keys_start_off=True,
+    always_in_transaction=True,
+    partial_scripts=True,
+    allows_attach=True,
+    emulates_math=True,
+    conflict_needs_rollback=True,
+)
 
 
 @dataclass(frozen=True, slots=True)

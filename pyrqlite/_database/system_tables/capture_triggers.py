@@ -268,7 +268,15 @@ class _TriggerWriter:
             if index.origin == "u" or (index.origin == "pk" and not is_exact):
                 yield index
         if table.primary_key and table.rowid_column is None and table.rowid_name is not None:
-            yield Index("", True, "u", False, (table.rowid_name,), ("BINARY",), "")
+            yield Index(
+                name="",
+                unique=True,
+                origin="u",
+                partial=False,
+                columns=(table.rowid_name,),
+                collations=("BINARY",),
+                sql="",
+            )
 
     def _lookups(self, indexes: Sequence[Index]) -> list[str]:
         """Return INSERT and UPDATE triggers that log the rows that a new row collides with.

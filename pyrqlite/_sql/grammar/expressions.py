@@ -129,7 +129,7 @@ class ExpressionRules(TokenReader, ABC):
                 return self.enclosed(self._cast)
             case "RAISE":
                 return self.enclosed(self._raise)
-        return tree.FunctionCall(word.lower(), False, [], [], None, None)
+        return tree.FunctionCall(word.lower())
 
     def _reference(self) -> tree.Reference:
         schema, table, name = None, None, self.name()
@@ -201,7 +201,7 @@ class ExpressionRules(TokenReader, ABC):
         order = self.order_by()
         self.expect(")")
         return tree.FunctionCall(
-            function, is_distinct, arguments, order, self._filter(), self._over()
+            function, is_distinct, arguments, order, filter=self._filter(), over=self._over()
         )
 
     def _filter(self) -> tree.Expression | None:

@@ -85,12 +85,7 @@ def _constants(
 
 
 def try_split(
-    session: Session,
-    transaction: Transaction,
-    split: SplitWrite,
-    rows: Rows,
-    options: CallOptions,
-    run: Run,
+    transaction: Transaction, split: SplitWrite, rows: Rows, options: CallOptions, run: Run
 ) -> Flow[CursorResult | None]:
     """Run a write in split form if it uses random values or splitting avoids dry runs.
 
@@ -117,18 +112,21 @@ def try_split(
         if split.is_random:
             is_wanted = bool(rows)
         else:
-            is_wanted = yield from _saves_dry_runs(session, transaction, split, rows, options)
+            is_wanted = yield from _saves_dry_runs(transaction, split, rows, options)
         if is_wanted:
-            return (yield from run_split(session, transaction, split, rows, run_exactly))
+            return (
+                yield from run_split(transaction.session, transaction, split, rows, run_exactly)
+            )
     except NeedsServer:
         pass
     return None
 
 
 def _saves_dry_runs(
-    session: Session, transaction: Transaction, split: SplitWrite, rows: Rows, options: CallOptions
+    transaction: Transaction, split: SplitWrite, rows: Rows, options: CallOptions
 ) -> Flow[bool]:
     """Return whether the sandbox is likely to handle the split write. May raise NeedsServer."""
+    session = transaction.session
     write, schema, log = split.statement.tree, split.schema, transaction.log
     assert isinstance(write, tree.Write)
     if len(rows) != 1 or session.is_pipelined or transaction.migration or log.changes_schema:

@@ -59,7 +59,7 @@ def _reload(session: Session, transaction: Transaction, name: str) -> Flow[None]
     if not transaction.lock.has_database:
         yield from transaction.lock_database()
     prepared = prepare(session, query, [()], CallOptions())
-    result = yield from read_in(session, transaction, prepared, CallOptions())
+    result = yield from read_in(transaction, prepared, CallOptions())
     if not result.rows:
         log.forget_reads(len(log.entries) - 1)
         raise NeedsServer(f"it is larger than {MAX_BYTES // 1_000_000} MB")
