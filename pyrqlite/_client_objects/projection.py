@@ -20,8 +20,9 @@ from typing import TypeVar
 from pyrqlite._client_objects.python_functions import Functions
 from pyrqlite._plan.determinism.functional_dependencies import is_aggregate
 from pyrqlite._plan.replaced_builtins import operations_in
-from pyrqlite._plan.sandboxing.supported_sql import FUNCTIONS, compared
+from pyrqlite._plan.sandboxing.supported_sql import compared
 from pyrqlite._sql import tree
+from pyrqlite._sql.functions import SANDBOX_FUNCTIONS
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.text_edits import Edit, splice
@@ -100,7 +101,7 @@ class Projection:
                 raise CannotPushDown
             if compared(node) or function.startswith("json"):
                 may_be_bare = False
-            elif function in self._names - FUNCTIONS:
+            elif function in self._names - SANDBOX_FUNCTIONS:
                 may_be_bare = True
             waiting += ((child, may_be_bare) for child in reversed(node.children()))
 
@@ -110,7 +111,11 @@ class Projection:
         if node.over or node.filter or node.order or is_aggregate(node):
             return False
         function = self._functions.find(node.function, len(node.arguments))
-        return function.kind == "scalar" if function else node.function in FUNCTIONS | self._names
+        return (
+            function.kind == "scalar"
+            if function
+            else node.function in SANDBOX_FUNCTIONS | self._names
+        )
 
     def _uses_alias(self, root: tree.Query, select: tree.Select) -> bool:
         """Return whether an alias of a client-computed column may be used after the select list."""

@@ -11,12 +11,9 @@ import re
 from collections.abc import Iterator, Sequence
 
 from pyrqlite._plan.fallback import NeedsServer
-from pyrqlite._plan.sandboxing.supported_sql import (
-    CLOCK_KEYWORDS,
-    GUARDED_FUNCTIONS,
-    check_supported,
-)
+from pyrqlite._plan.sandboxing.supported_sql import check_supported
 from pyrqlite._sql import tree
+from pyrqlite._sql.functions import CLOCK_KEYWORDS, GUARDED_FUNCTIONS
 from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._sql.statement import Statement

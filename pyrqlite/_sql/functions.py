@@ -1,0 +1,69 @@
+"""What the driver knows about SQLite's built-in functions.
+
+To add a function, list it once in `_TRAITS`, in a row that has exactly its traits:
+
+    sandbox    The client may evaluate it: every supported server has it, and it depends on neither
+               connection state nor randomness. Other functions run on the server.
+    guarded    SQLite versions disagree for some arguments, so `supported_sql.is_supported_call`
+               checks each call.
+    text       It may convert its arguments to text. Old servers format a REAL differently.
+    no_real    It never returns a REAL.
+    bulk       It may move from VALUES to the SELECT of a bulk insert. JSON functions may not,
+               because a result loses its JSON subtype between a SELECT and a trigger.
+    aggregate  It is an aggregate with any number of arguments, unlike min() and max().
+    nests      It nests arguments that have the JSON subtype, and quotes other strings. The same is
+               assumed of its `jsonb` variant.
+    keyword    It is written without parentheses and reads the clock.
+
+A function that is not deterministic also needs a rule in `volatile_functions`. One that some
+supported servers lack belongs in `feature_versions`.
+"""
+
+_TRAITS = {
+    # Scalar functions
+    "abs coalesce ifnull iif nullif round sign": "sandbox bulk",
+    "likelihood likely unlikely max min zeroblob": "sandbox",
+    "char typeof": "sandbox no_real bulk",
+    # Strings
+    "hex instr length lower ltrim replace rtrim trim unhex upper": "sandbox text no_real bulk",
+    "concat octet_length quote unicode": "sandbox text no_real",
+    "concat_ws": "sandbox",  # `old_sqlite` leaves every call to an old server
+    "format glob like printf substring": "sandbox guarded text no_real",
+    "substr": "sandbox guarded text no_real bulk",
+    # Dates and times
+    "current_date current_time current_timestamp": "sandbox no_real keyword",
+    "date datetime strftime time": "sandbox guarded no_real",
+    "julianday timediff unixepoch": "sandbox guarded",
+    # Aggregates
+    "avg sum total": "sandbox aggregate",
+    "count": "sandbox no_real aggregate",
+    "group_concat string_agg": "sandbox text no_real aggregate",
+    "median percentile percentile_cont percentile_disc": "aggregate",
+    # Window functions
+    "cume_dist dense_rank ntile percent_rank rank row_number": "sandbox",
+    "first_value lag last_value lead nth_value": "sandbox",
+    # JSON
+    "-> ->> json_array_length json_extract json_type json_valid": "sandbox",
+    "json json_patch jsonb": "sandbox text no_real",
+    "json_array json_object json_quote": "sandbox text no_real nests",
+    "json_insert json_replace json_set": "sandbox text no_real nests",
+    "json_remove": "sandbox no_real",
+    "json_group_array": "sandbox text no_real aggregate nests",
+    "json_group_object": "sandbox aggregate nests",  # on an old server, like concat_ws
+    "jsonb_group_array jsonb_group_object": "aggregate",
+}
+
+
+def _having(trait: str) -> frozenset[str]:
+    rows = (names for names, traits in _TRAITS.items() if trait in traits.split())
+    return frozenset(name for names in rows for name in names.split())
+
+
+SANDBOX_FUNCTIONS = _having("sandbox")
+GUARDED_FUNCTIONS = _having("guarded")
+TAKE_TEXT = _having("text")
+RETURN_NO_REAL = _having("no_real")
+BULK_FUNCTIONS = _having("bulk")
+AGGREGATES = _having("aggregate")
+NEST_JSON = _having("nests")
+CLOCK_KEYWORDS = _having("keyword")
