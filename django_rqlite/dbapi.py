@@ -4,8 +4,6 @@
 version, see `ServerInfo.version`.
 """
 
-from __future__ import annotations
-
 from pyrqlite import (
     BINARY,
     DATETIME,
@@ -34,31 +32,3 @@ from pyrqlite import (
 
 MINIMUM_VERSION = (3, 41)
 sqlite_version_info = MINIMUM_VERSION
-
-__all__ = [
-    "BINARY",
-    "DATETIME",
-    "MINIMUM_VERSION",
-    "NUMBER",
-    "ROWID",
-    "STRING",
-    "Binary",
-    "DataError",
-    "DatabaseError",
-    "Date",
-    "Error",
-    "IntegrityError",
-    "InterfaceError",
-    "InternalError",
-    "NotSupportedError",
-    "OperationalError",
-    "ProgrammingError",
-    "Time",
-    "Timestamp",
-    "Warning",
-    "apilevel",
-    "connect",
-    "paramstyle",
-    "sqlite_version_info",
-    "threadsafety",
-]
