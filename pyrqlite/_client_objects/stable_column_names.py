@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from pyrqlite._plan.determinism.volatile_calls import keep_names
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.types import Value
@@ -22,11 +22,7 @@ from pyrqlite.types import Value
 def rewrite(statement: Statement, edits: Sequence[Edit]) -> Statement:
     """Apply `edits`, adding aliases so that edited result columns keep their original names."""
     columns = [column for column in statement.tree.walk(tree.ResultColumn) if column.alias is None]
-    aliases = [
-        Edit(column.stop, column.stop, f" AS {quote_name(column.label)}")
-        for column in columns
-        if any(column.start <= edit.start < column.stop for edit in edits)
-    ]
+    aliases = keep_names(columns, edits)
     return statement.variant(splice(statement.text, [*edits, *aliases])) if edits else statement
 
 

@@ -87,18 +87,6 @@ class Sandbox:
             raise SandboxLost(f"the rows of {layout.name} cannot be copied: {error}") from None
         return new
 
-    @contextmanager
-    def undone(self) -> Iterator[None]:
-        """Roll back everything loaded or written in the block, keeping an outer transaction open."""
-        loaded = len(self.loaded)
-        self.sqlite.execute("SAVEPOINT undone")
-        try:
-            yield
-        finally:
-            truncate(self.loaded, loaded)
-            if self.sqlite.in_transaction:  # some errors roll back the whole transaction
-                self.sqlite.execute("ROLLBACK TO undone; RELEASE undone")
-
     def enforce_foreign_keys(self, is_on: bool) -> None:
         """Turn foreign key enforcement on or off, even inside a transaction."""
         self.enforces_foreign_keys = is_on

@@ -61,7 +61,7 @@ def test_a_row_without_its_parent_leaves_keys_enforced_and_statements_compiled()
     assert apsw.SQLITE_UPDATE not in compiled
 
 
-def test_temp_rows_are_kept_and_fetched_rows_are_discarded() -> None:
+def test_fetched_rows_are_loaded_once_and_join_temp_rows() -> None:
     database = apsw.Connection(":memory:")
     database.execute("""
         PRAGMA foreign_keys = ON;
@@ -74,18 +74,10 @@ def test_temp_rows_are_kept_and_fetched_rows_are_discarded() -> None:
     sandbox.run("CREATE TEMP TABLE wanted (id INT)")
     join = "SELECT product FROM shelf JOIN wanted USING (id) ORDER BY id"
 
-    for key, end, expected in [(1, "COMMIT", [7]), (2, "ROLLBACK", [7, 8]), (3, "COMMIT", [7, 9])]:
-        sandbox.run("BEGIN")
-        sandbox.run("INSERT INTO wanted VALUES (?)", [key])
-        with sandbox.undone():
-            assert sandbox.load(shelf, [(1, 7), (2, 8)]) == [(1, 7), (2, 8)]
-            assert sandbox.load(shelf, [(2, 8), (3, 9)]) == [(3, 9)]
-            assert sandbox.run(join) == (
-                [("product", "integer")],
-                [(product,) for product in expected],
-            )
-        assert sandbox.run(join) == ([("product", "integer")], [])
-        sandbox.run(end)
+    sandbox.run("INSERT INTO wanted VALUES (?), (?)", [1, 3])
+    assert sandbox.load(shelf, [(1, 7), (2, 8)]) == [(1, 7), (2, 8)]
+    assert sandbox.load(shelf, [(2, 8), (3, 9)]) == [(3, 9)]
+    assert sandbox.run(join) == ([("product", "integer")], [(7,), (9,)])
 
     assert sandbox.describe("DELETE FROM wanted WHERE id > ? RETURNING 1 AS n", 1) == [("n", "")]
     assert sandbox.describe("DELETE FROM wanted", 0) == []
