@@ -25,7 +25,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.functions import SANDBOX_FUNCTIONS
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement import Statement
-from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.text_edits import Edit, splice, splice_span
 
 T = TypeVar("T")
 _INPUT = f"{INTERNAL_PREFIX}input"
@@ -145,6 +145,5 @@ class Projection:
 
 def _on_inputs(query: Statement, column: tree.ResultColumn, inputs: dict[int, tree.AstNode]) -> str:
     """Return a result column's SQL with its inputs replaced by c0, c1, ..."""
-    start = column.value.start
-    edits = (Edit(node.start - start, node.stop - start, f"c{n}") for n, node in inputs.items())
-    return splice(query.text_of(column.value), edits)
+    edits = (Edit(node.start, node.stop, f"c{n}") for n, node in inputs.items())
+    return splice_span(query.text, column.value.start, column.value.stop, edits)

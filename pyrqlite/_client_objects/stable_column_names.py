@@ -14,6 +14,7 @@ from collections.abc import Sequence
 
 from pyrqlite._plan.determinism.volatile_calls import keep_names
 from pyrqlite._sql import tree
+from pyrqlite._sql.parameters import numbering
 from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite.types import Value
@@ -28,8 +29,7 @@ def rewrite(statement: Statement, edits: Sequence[Edit]) -> Statement:
 
 def with_numbers(statement: Statement) -> Statement:
     """Rewrite placeholders as `?1`, `?2`, ..., so that fragments can be reused in other SQL."""
-    edits = [Edit(start, stop, f"?{n}") for n, _, start, stop in statement.placeholders.all]
-    return rewrite(statement, edits)
+    return rewrite(statement, numbering(statement.placeholders.all))
 
 
 def add_value(values: list[Value], value: Value) -> str:

@@ -36,10 +36,10 @@ from pyrqlite._protocol.messages import WireResult, WireStatement, first_error, 
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.operator_chains import join_terms
-from pyrqlite._sql.parameters import apply_templates, bind_stored
+from pyrqlite._sql.parameters import apply_templates, bind_stored, numbering
 from pyrqlite._sql.schema import Column, Schema, Table
 from pyrqlite._sql.statement import ParameterizedStatement, Statement, parse
-from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.text_edits import splice
 from pyrqlite._sql.volatile_functions import sources_of
 from pyrqlite.types import Value
 
@@ -175,7 +175,8 @@ def plan_pages(
     statement: Statement, values: Sequence[Value], schema: Schema
 ) -> PaginationPlan | None:
     """Return a pagination plan, or None if the query cannot be paginated."""
-    statement = _with_numbered_placeholders(statement)
+    # Number all placeholders, so that page queries can add and omit parameters.
+    statement = statement.variant(splice(statement.text, numbering(statement.placeholders.all)))
     query = statement.tree
     if not isinstance(query, tree.Query) or not (select := query.select) or not select.from_:
         return None
@@ -187,14 +188,6 @@ def plan_pages(
         return None
     whole = PageQuery(statement, values)
     return _pages(whole, select, sources, key, _is_descending(query), limit=limit, offset=offset)
-
-
-def _with_numbered_placeholders(statement: Statement) -> Statement:
-    """Number all placeholders, so that page queries can add and omit parameters."""
-    numbers = [
-        Edit(mark.start, mark.stop, f"?{mark.number}") for mark in statement.placeholders.all
-    ]
-    return statement.variant(splice(statement.text, numbers))
 
 
 def _limit_and_offset(query: tree.Query, values: Sequence[Value]) -> tuple[int | None, int | None]:

@@ -50,7 +50,8 @@ class BaseReplicaStatus:
 
         None until this process has seen the replica synchronize for the first time.
         """
-        return _age(self._in_use())
+        replica = self._in_use()
+        return replica.age if replica.asked_at else None
 
     @property
     def problem(self) -> str | None:
@@ -58,10 +59,6 @@ class BaseReplicaStatus:
         replica = self._in_use()
         problem = _problem(replica)
         return problem and f"the replica {replica.path} {problem}"
-
-
-def _age(replica: ReplicaFreshness) -> float | None:
-    return replica.age if replica.asked_at else None
 
 
 def _problem(replica: ReplicaFreshness) -> str | None:

@@ -35,6 +35,13 @@ def splice(text: str, edits: Iterable[Edit]) -> str:
     return "".join(spaced)
 
 
+def splice_span(text: str, start: int, stop: int, edits: Iterable[Edit]) -> str:
+    """Return `text[start:stop]` with the edits that start in it. Offsets refer to all of `text`."""
+    inside = (edit for edit in edits if start <= edit.start < stop)
+    moved = (Edit(edit.start - start, edit.stop - start, edit.text) for edit in inside)
+    return splice(text[start:stop], moved)
+
+
 def _can_join(character: str) -> bool:
     """Return whether `character` could merge with an adjacent character into a single token."""
     return character in "'\"`[$_" or character.isalnum() or not character.isascii()

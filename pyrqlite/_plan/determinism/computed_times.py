@@ -13,7 +13,7 @@ is 'localtime' or 'utc'.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from pyrqlite._plan.determinism.volatile_calls import keep_names, unnamed_results
 from pyrqlite._protocol.error_mapping import refuse_with
@@ -78,7 +78,7 @@ def guard_computed_times(statement: Statement, schema: Schema | None) -> Stateme
                 "and bind it"
             )
         before, after = guards[argument]
-        copy = _copy(statement, argument, edits)
+        copy = statement.numbered(argument.start, argument.stop, edits)
         edits.append(Edit(argument.start, argument.start, before))
         edits.append(Edit(argument.stop, argument.stop, f"{after} ELSE {copy} END"))
     return parse_once(splice(statement.text, edits))
@@ -133,18 +133,3 @@ def _outline(call: tree.FunctionCall) -> list[object]:
             case _ if not isinstance(node, tree.Parentheses):
                 parts.append(type(node))
     return parts
-
-
-def _copy(statement: Statement, node: tree.AstNode, edits: Sequence[Edit]) -> str:
-    """Return a node's SQL with `edits` applied and its placeholders numbered."""
-    numbers = [
-        Edit(mark.start, mark.stop, f"?{mark.number}")
-        for mark in statement.placeholders.all
-        if mark.text == "?"
-    ]
-    inside = [
-        Edit(start - node.start, stop - node.start, text)
-        for start, stop, text in (*edits, *numbers)
-        if node.start <= start < node.stop
-    ]
-    return splice(statement.text_of(node), inside)

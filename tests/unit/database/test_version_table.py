@@ -12,7 +12,6 @@ from pyrqlite._database.system_tables import version_table
 from pyrqlite._database.system_tables.version_table import (
     Clock,
     changed_ranges,
-    check_and_record,
     is_conflict,
 )
 from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL, ConflictRange
@@ -23,6 +22,11 @@ from tests.unit.plan.plain_sqlite import Database, Sql
 @pytest.fixture
 def database() -> Database:
     return Database("CREATE TABLE t(id INTEGER PRIMARY KEY)")
+
+
+def check_and_record(written, asserted, now, inserted=None, *, waits=True):
+    seen = version_table.assertion(asserted, waits=waits)
+    return version_table.version_bump(written, seen, now, inserted)
 
 
 def times(database: Database) -> dict[str, int]:
