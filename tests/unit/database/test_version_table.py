@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Collection, Mapping
 from functools import partial
 from itertools import count
 
@@ -15,7 +16,7 @@ from pyrqlite._database.system_tables.version_table import (
     is_conflict,
 )
 from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL, ConflictRange
-from pyrqlite._protocol.messages import WireResult
+from pyrqlite._protocol.messages import WireResult, WireStatement
 from tests.unit.plan.plain_sqlite import Database, Sql
 
 
@@ -24,7 +25,14 @@ def database() -> Database:
     return Database("CREATE TABLE t(id INTEGER PRIMARY KEY)")
 
 
-def check_and_record(written, asserted, now, inserted=None, *, waits=True):
+def check_and_record(
+    written: Collection[ConflictRange],
+    asserted: Mapping[ConflictRange, int],
+    now: int,
+    inserted: str | None = None,
+    *,
+    waits: bool = True,
+) -> WireStatement:
     seen = version_table.assertion(asserted, waits=waits)
     return version_table.version_bump(written, seen, now, inserted)
 
