@@ -38,6 +38,7 @@ DEFAULTS: dict[Any, list[Any]] = {
     models.UUIDField: [UUID(int=5)],
 }
 ADD_SOLD = AddField("Item", "sold", models.BooleanField(default=False))
+ADD_TO_OLD = AddField("Old", "sold", models.BooleanField(default=False))
 INSERT = "INSERT INTO store_item (code, note) VALUES (1, 'tea')"
 
 
@@ -151,6 +152,16 @@ def test_default_stays_until_a_rebuild(shop: Any, atomic: bool) -> None:
     assert rows(shop, "SELECT tax FROM store_item ORDER BY id") == [("5%",), ("5%",), (None,)]
 
 
+def test_rename_causes_only_one_rebuild(shop: Any) -> None:
+    state = ProjectState()
+    for step in create(unique_together=[("code", "note")]), RenameField("Item", "code", "sku"):
+        state = apply(shop.schema_editor(), state, [step])
+    add_tax = AddField("Item", "tax", models.IntegerField(default=0))
+    with CaptureQueriesContext(shop) as queries:
+        apply(shop.schema_editor(), state, [ADD_SOLD, add_tax])
+    assert str(list(queries)).count("DROP TABLE") == 1
+
+
 def test_other_fields_rebuild_the_table(shop: Any) -> None:
     state = one_item(shop)
     for field in (
@@ -211,8 +222,17 @@ def test_default_must_pass_the_check(shop: Any, before: list[Any]) -> None:
                 RenameField("Item", "new", "note"),
             ],
         ],
+        [[create()], [migrations.RenameModel("Item", "Old")], [ADD_TO_OLD], [create()]],
+        [
+            [create(unique_together=[("code", "note")])],
+            [
+                RenameField("Item", "note", "old"),
+                AddField("Item", "note", models.TextField(default="")),
+                migrations.AlterUniqueTogether("Item", [("code", "old"), ("code", "note")]),
+            ],
+        ],
     ],
-    ids=["pending", "pending and renamed", "name reused", "renamed"],
+    ids=["pending", "pending and renamed", "name reused", "renamed", "model reused", "unique"],
 )
 def test_indexes_match_sqlite(shop: Any, sqlite: Any, steps: list[list[Any]]) -> None:
     for database in shop, sqlite:
