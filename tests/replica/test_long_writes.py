@@ -96,6 +96,17 @@ def test_read_does_not_reload_an_expired_schema(site: Site, fake_clock: FakeCloc
     assert set(leader.levels) == {"weak"}
 
 
+@pytest.mark.parametrize("autocommit", [True, False])
+def test_schema_refresh_does_not_wait(site: Site, fake_clock: FakeClock, autocommit: bool) -> None:
+    connection = site.connect(replica=None)
+    with long_write(connection) as leader:
+        connection.autocommit = autocommit
+        fake_clock.advance(61)
+        assert [in_new_scope(connection), in_new_scope(connection)] == [0, 0]
+    assert leader.levels[0] == "linearizable"
+    assert set(leader.levels[1:]) == {"weak"}
+
+
 def test_query_that_the_replica_cannot_serve(site: Site) -> None:
     connection, _ = site.warm()
     with long_write(connection) as leader:
