@@ -107,6 +107,16 @@ def test_schema_refresh_does_not_wait(site: Site, fake_clock: FakeClock, autocom
     assert set(leader.levels[1:]) == {"weak"}
 
 
+def test_reload_after_a_schema_change_does_not_wait(site: Site) -> None:
+    connection = site.connect(replica=None)
+    with long_write(connection) as leader:
+        site.without_driver("ALTER TABLE t ADD COLUMN added INTEGER DEFAULT 7")
+        connection.autocommit = False
+        assert in_new_scope(connection) == 0
+        assert in_new_scope(connection, "SELECT added FROM t") == 7
+    assert set(leader.levels) == {"linearizable", "weak"}
+
+
 def test_query_that_the_replica_cannot_serve(site: Site) -> None:
     connection, _ = site.warm()
     with long_write(connection) as leader:
