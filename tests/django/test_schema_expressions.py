@@ -211,9 +211,8 @@ def test_constraints_and_indexes_outlive_migrations(ours: Any) -> None:
     # Too long for sqlparse.
     root = {"root": generated(f.Sqrt("x"), stored=False)}
     before = model(meta, **root)
-    after = model(
-        meta, root=generated(f.Sqrt("x"), stored=False), flag=models.BooleanField(default=0)
-    )
+    flag = models.BooleanField(default=bool)  # a callable default needs a rebuild
+    after = model(meta, root=generated(f.Sqrt("x"), stored=False), flag=flag)
     create(before)
     fill(before)
     with ours.schema_editor(collect_sql=True) as editor:

@@ -27,7 +27,7 @@ class DeferredCopies:
     def __bool__(self) -> bool:
         return bool(self._writes)
 
-    def add(self, write: Write) -> None:
+    def defer(self, write: Write) -> None:
         """Leave a write out of dry runs."""
         write.set_deferred(True)
         self._writes.append(write)

@@ -64,7 +64,7 @@ def _reload(session: Session, transaction: Transaction, name: str) -> Flow[None]
         log.forget_reads(len(log.entries) - 1)
         raise NeedsServer(f"it is larger than {MAX_BYTES // 1_000_000} MB")
     if not (entry := log.statements[-1]).is_local:  # otherwise, the table was no longer stale
-        transaction.workspace_for(schema).reloads[entry] = layout, result.rows
+        transaction.workspace_for(schema).add_reload(entry, layout, result.rows)
 
 
 def _query(layout: TableLayout, *, needs_keys: bool) -> str:

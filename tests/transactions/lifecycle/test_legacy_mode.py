@@ -237,7 +237,7 @@ def test_busy_timeout(one: Connection, connect: Connect) -> None:
     assert impatient.execute("PRAGMA busy_timeout").fetchone() == (5000,)
     assert impatient.execute("PRAGMA busy_timeout = 1").fetchone() == (1,)
     one.execute("INSERT INTO t(id) VALUES (1)")
-    with pytest.raises(OperationalError, match=r"lock_timeout \(0\.001 s\)"):
+    with pytest.raises(OperationalError, match=r"PRAGMA busy_timeout \(0\.001 s\)"):
         impatient.execute("INSERT INTO t(id) VALUES (2)")
 
 

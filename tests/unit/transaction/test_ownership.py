@@ -1,4 +1,4 @@
-"""Other modules must not assign to the fields of a transaction, its statement log or its lock."""
+"""Other modules must not assign to the fields of a transaction, its log and entries, or its lock."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ MUTATORS = {"append", "extend", "insert", "pop", "remove", "clear", "add", "upda
 FIELD = re.compile(r"\b_?(transaction|log|lock)\.\w")
 
 
-def changed_fields(source: str) -> Iterator[str]:
+def changed_fields(source: str, field: re.Pattern[str] = FIELD) -> Iterator[str]:
     """Return the fields that the code assigns other than through `self`."""
     for node in ast.walk(ast.parse(source)):
         match node:
@@ -28,13 +28,19 @@ def changed_fields(source: str) -> Iterator[str]:
                 target = ast.unparse(value)
             case _:
                 continue
-        if FIELD.search(target) or target.endswith("session._transaction"):
+        if field.search(target) or target.endswith("session._transaction"):
             yield target
 
 
 def test_no_other_module_sets_a_field() -> None:
     files = [file for file in PACKAGE.rglob("*.py") if any(changed_fields(file.read_text("utf-8")))]
     assert files == []
+
+
+def test_log_entries_set_their_own_fields() -> None:
+    field = re.compile(r"^(entry|write|failed|predicate)\.\w+$")
+    for file in (PACKAGE / "_transaction").rglob("*.py"):
+        assert list(changed_fields(file.read_text("utf-8"), field)) == [], file
 
 
 @pytest.mark.parametrize(

@@ -63,7 +63,7 @@ def result(*rows: list[Any], error: str | None = None) -> WireResult:
     return WireResult(["x"], [""], list(rows), None, 0, error)
 
 
-def opened(*entries: LoggedRead) -> StatementLog:
+def opened(*entries: LoggedRead | Write) -> StatementLog:
     log = StatementLog(Isolation.SERIALIZABLE)
     for entry in entries:
         log.add_write(entry) if isinstance(entry, Write) else log.add_read(entry)
