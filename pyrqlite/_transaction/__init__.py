@@ -14,7 +14,7 @@ transaction read has changed.
 - `pending_schema`: the schema including uncommitted DDL.
 - `dry_run_cost`: tracks the cost of dry runs, in which the server runs the buffered writes and
   rolls them back.
-- `key_checks`: checks the foreign keys of several tables in one dry run.
+- `foreign_key_checks`: checks the foreign keys of several tables in one dry run.
 - `migration_lock`: finds the statements of a migration that would conflict with other writers.
 - `reflection_cache`: serves schema queries after uncommitted DDL.
 """

@@ -31,7 +31,7 @@ from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transport.sans_io import Flow
 
 
-class KeyCheck(NamedTuple):
+class ForeignKeyCheck(NamedTuple):
     """The result of `PRAGMA foreign_key_check` for one table.
 
     `time` is the logical time of the dry run that produced the result, and `seen_at` is its
@@ -43,7 +43,7 @@ class KeyCheck(NamedTuple):
     seen_at: float
 
 
-class KeyChecks:
+class ForeignKeyChecks:
     """Runs a transaction's consecutive foreign key checks and caches their results.
 
     Table names are case-folded.
@@ -51,7 +51,7 @@ class KeyChecks:
 
     def __init__(self) -> None:
         self._asked: list[str] = []
-        self._results: dict[str, KeyCheck] = {}
+        self._results: dict[str, ForeignKeyCheck] = {}
         self._next_entry = -1  # the log index at which a check would continue the series
 
     def check(
@@ -59,7 +59,7 @@ class KeyChecks:
         log: StatementLog,
         table: str,
         run_after_writes: Callable[[Sequence[WireStatement]], Flow[DryRun]],
-    ) -> Flow[KeyCheck]:
+    ) -> Flow[ForeignKeyCheck]:
         """Check a table's foreign keys with the buffered writes applied.
 
         Server errors are raised. On success, the caller must add exactly one log entry.
@@ -78,7 +78,7 @@ class KeyChecks:
             # Results stop at the first error.
             for name, result in zip(tables, dry_run.results, strict=False):
                 if result.error is None:
-                    self._results[name] = KeyCheck(result, dry_run.time, monotonic.now())
+                    self._results[name] = ForeignKeyCheck(result, dry_run.time, monotonic.now())
         self._next_entry = place + 1
         return self._results.pop(table)
 
