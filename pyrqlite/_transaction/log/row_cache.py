@@ -56,7 +56,7 @@ class RowCache:
         # maps each row's key to all keys in the result, so that the rows can be fetched together.
         self._siblings: dict[Predicate, list[Predicate]] = {}
 
-    def add(
+    def add_read(
         self,
         cached_read: CachedRead,
         values: Row,
