@@ -15,10 +15,55 @@ if TYPE_CHECKING:
     from pyrqlite._sql.identifiers import quote_name
     from pyrqlite.connection import Connection, connect, run_transaction
     from pyrqlite.cursor import Cursor, Stream
-    from pyrqlite.errors import *
+    from pyrqlite.errors import (
+        AccessDeniedError,
+        DatabaseError,
+        DataError,
+        DeterminismWarning,
+        Error,
+        IntegrityError,
+        InterfaceError,
+        InternalError,
+        InvalidStatementError,
+        NoLeaderError,
+        NotReplicatedWarning,
+        NotSupportedError,
+        OperationalError,
+        OutcomeUnknownError,
+        PerformanceWarning,
+        PositionLostError,
+        ProgrammingError,
+        ProvisionalValueWarning,
+        RowcountWarning,
+        SerializationError,
+        UncommittedWarning,
+        UniqueConflictError,
+        UnreachableError,
+        Warning,
+    )
     from pyrqlite.feed import Change, Feed
     from pyrqlite.row import Row, class_row, dict_row, namedtuple_row, scalar_row
-    from pyrqlite.types import *
+    from pyrqlite.types import (
+        BINARY,
+        DATETIME,
+        NUMBER,
+        PARSE_COLNAMES,
+        PARSE_DECLTYPES,
+        ROWID,
+        STRING,
+        Binary,
+        Date,
+        DateFromTicks,
+        PrepareProtocol,
+        Time,
+        TimeFromTicks,
+        Timestamp,
+        TimestampFromTicks,
+        adapters,
+        converters,
+        register_adapter,
+        register_converter,
+    )
 
 apilevel = "2.0"
 threadsafety = 2

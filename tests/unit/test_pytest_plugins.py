@@ -42,8 +42,7 @@ def test_lazy_names_are_those_that_type_checkers_see() -> None:
     for node in ast.walk(ast.parse(Path(pyrqlite.__file__).read_text())):
         if isinstance(node, ast.ImportFrom) and node.module and "pyrqlite" in node.module:
             module = import_module(node.module)
-            is_star = node.names[0].name == "*"
-            for alias in map(ast.alias, module.__all__) if is_star else node.names:
+            for alias in node.names:
                 assert getattr(pyrqlite, alias.asname or alias.name) is getattr(module, alias.name)
 
 
