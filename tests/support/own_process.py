@@ -35,7 +35,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
         return None
     timeout = SLOW_TIMEOUT if pyfuncitem.get_closest_marker("slow") else TIMEOUT
     with TemporaryDirectory() as folder:
-        options = ["-q", "-p", "no:cacheprovider", f"--basetemp={folder}"]
+        options = ["-q", "-o", f"cache_dir={folder}", f"--basetemp={folder}"]
         with subprocess.Popen(
             [sys.executable, "-m", "pytest", *options, pyfuncitem.nodeid],
             cwd=pyfuncitem.config.rootpath,
