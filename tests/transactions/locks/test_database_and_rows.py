@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, OperationalError, SerializationError
-from pyrqlite._database.leases import MAX_TICKETS
 from pyrqlite._plan.binding.system_table_names import QUEUE
+from pyrqlite._transaction.database_lock import MAX_TICKETS
 from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect, query
 from tests.transactions.waiting import PROCESSES, Clock, keep

@@ -1,10 +1,14 @@
-"""A commit queues the next waiter of its process for the database lock."""
+"""A commit queues the next waiter of its process for the database lock.
+
+Tests that watch requests run without a replica, whose polls share the connection's transport.
+"""
 
 from __future__ import annotations
 
 import pytest
 
-from pyrqlite import Connection
+from pyrqlite import Connection, hooks
+from pyrqlite._database.state.lock_queue import Ticket
 from pyrqlite._database.state.session import send_repeatable
 from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
@@ -12,6 +16,7 @@ from pyrqlite._transport.sans_io import Request
 from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect, counting, query
 from tests.transactions.waiting import Clock, keep
+from tests.transactions.with_replica import nodes_only
 
 io_mode = sync_only
 
@@ -27,6 +32,7 @@ def holder(one: Connection, clock: Clock) -> Connection:
     return one
 
 
+@nodes_only
 def test_commit_grants_the_lock(holder: Connection, other: Connection) -> None:
     sent = counting(other)
     other.execute("BEGIN IMMEDIATE")
@@ -44,6 +50,7 @@ def test_other_process_is_not_overtaken(
     assert query(other, f"SELECT name FROM {QUEUE} WHERE ticket = 7") == []
 
 
+@nodes_only
 def test_late_waiter_does_not_trust_the_grant(
     holder: Connection, other: Connection, clock: Clock
 ) -> None:
@@ -57,6 +64,7 @@ def test_late_waiter_does_not_trust_the_grant(
     assert sent.paths == ["/db/execute", "/db/query"]
 
 
+@nodes_only
 def test_waiter_that_gave_up_leaves_no_ticket(holder: Connection, connect: Connect) -> None:
     queue = holder._session.database.locks
     waiter = queue.join(lock_tickets.WHOLE_DATABASE)
@@ -68,3 +76,26 @@ def test_waiter_that_gave_up_leaves_no_ticket(holder: Connection, connect: Conne
     holder.commit()
     keep(holder)
     assert query(connect(), f"SELECT * FROM {QUEUE}") == []
+
+
+@nodes_only
+def test_commit_after_a_lapse_grants_the_lock(
+    one: Connection, other: Connection, clock: Clock
+) -> None:
+    hooks.yield_idle_lock(one, True)
+    one.execute("BEGIN")
+    hooks.lock_database(one)
+    one.execute("INSERT INTO t (a) VALUES (1)")
+    clock.now += 11
+    queue = one._session.database.locks
+    waiters: list[Ticket] = []
+
+    def join_behind_holder(request: Request) -> None:
+        if not waiters:
+            waiters.append(queue.join(lock_tickets.WHOLE_DATABASE))
+
+    counting(one).before = join_behind_holder
+    one.commit()
+    assert waiters[0].is_handed_over
+    queue.remove(waiters[0])
+    assert query(other, "SELECT count(*) FROM t") == [(1,)]
