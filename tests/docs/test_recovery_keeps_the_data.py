@@ -72,8 +72,10 @@ def test_one_node_is_left(has_restarted: bool, rqlited_binary: Path, tmp_path: P
             start(0)
 
         title = (GUIDES / "recover.md").read_text().rpartition("\n## ")[2].splitlines()[0]
-        wait_until(lambda: title in diagnosis(), what="the advice to read the guide")
+        # A node that is still opening its store has no leader either, but cannot list the members.
+        wait_until(lambda: "3 voters, none leads" in diagnosis(), what="the loss of the leader")
         output = diagnosis()
+        assert title in output
         assert f"No node responds at {addresses[1]}, {addresses[2]}" in output.replace(
             "http://", ""
         )
