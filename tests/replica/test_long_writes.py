@@ -107,6 +107,18 @@ def test_schema_refresh_does_not_wait(site: Site, fake_clock: FakeClock, autocom
     assert set(leader.levels[1:]) == {"weak"}
 
 
+@pytest.mark.parametrize("autocommit", [True, False])
+def test_new_process_does_not_wait(site: Site, autocommit: bool) -> None:
+    site.connect(replica=None).execute(READ)  # confirms the writes that set up the test
+    connection = site.connect(replica=None, autocommit=autocommit, max_redirects=77)
+    sent = counting(connection)
+    leader = BusyLeader(sent.inner)
+
+    with mock.patch.object(sent, "inner", leader):
+        assert in_new_scope(connection) == 0
+    assert "strong" not in leader.levels
+
+
 def test_reload_after_a_schema_change_does_not_wait(site: Site) -> None:
     connection = site.connect(replica=None)
     with long_write(connection) as leader:
