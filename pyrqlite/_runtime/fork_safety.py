@@ -22,6 +22,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
+from pyrqlite._runtime.context import uses_gevent
 from pyrqlite._runtime.logging import pending_records
 
 if TYPE_CHECKING or sys.version_info >= (3, 12):
@@ -173,7 +174,7 @@ def start_thread(name: str, function: Callable[..., object], *arguments: object)
     """Start a daemon thread. Return False if the process is exiting or at its thread limit."""
     if sys.is_finalizing():  # in a `__del__`; Python 3.11 would wait for the thread forever
         return False
-    if (monkey := sys.modules.get("gevent.monkey")) and monkey.is_module_patched("threading"):
+    if uses_gevent():
         # A patched Thread would print a KeyError when it is killed in a child.
         def run() -> None:
             threading.current_thread().name = name
