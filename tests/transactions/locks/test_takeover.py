@@ -1,0 +1,41 @@
+"""The holder of a migration lock may pause for longer than the holders of other locks."""
+
+from __future__ import annotations
+
+import pytest
+
+from pyrqlite import Connection
+from pyrqlite._database.system_tables import lock_tickets
+from tests.support.io_modes import sync_only
+from tests.transactions.clients import Connect
+from tests.transactions.waiting import Clock
+
+io_mode = sync_only
+pytestmark = pytest.mark.every_case
+
+
+@pytest.mark.parametrize(("name", "seconds"), [("alembic", 20), ("django migrate", 20), ("job", 2)])
+def test_waiter_takes_over_from_a_silent_holder(
+    one: Connection, connect: Connect, clock: Clock, name: str, seconds: int
+) -> None:
+    one.lock(name)
+
+    assert connect(max_redirects=8).lock(name)
+    assert seconds <= clock.now <= seconds + 2
+
+
+@pytest.mark.parametrize(("seconds", "is_taken_over"), [(7, False), (21, True)])
+@pytest.mark.usefixtures("clock")
+def test_attempt_without_waiting(
+    one: Connection,
+    connect: Connect,
+    monkeypatch: pytest.MonkeyPatch,
+    seconds: int,
+    is_taken_over: bool,
+) -> None:
+    start = lock_tickets.stamp()
+    monkeypatch.setattr(lock_tickets, "stamp", lambda: start)
+    one.lock("alembic")
+    monkeypatch.setattr(lock_tickets, "stamp", lambda: start + seconds * 1000)
+
+    assert connect(max_redirects=8).lock("alembic", wait=False) == is_taken_over
