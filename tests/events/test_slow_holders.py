@@ -1,9 +1,10 @@
-"""A transaction that holds the database lock for long is logged while it still holds the lock."""
+"""A transaction that holds the database lock for long is logged at once, and again at its end."""
 
 from __future__ import annotations
 
 import logging
 from contextlib import closing
+from logging.handlers import QueueHandler
 from queue import SimpleQueue
 
 import pytest
@@ -11,7 +12,7 @@ import sqlalchemy as sa
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 import pyrqlite
-from pyrqlite._base import lease_renewal
+from pyrqlite._database.state import lock_queue
 from tests.events.test_log_handlers import Writer
 from tests.support.servers import RunningServer
 
@@ -20,16 +21,16 @@ INSERT = "INSERT INTO log VALUES (?)"
 
 @pytest.mark.every_case
 @pytest.mark.parametrize("shares_connection", [False, True])
-def test_only_handlers_that_use_the_database_wait(
+def test_custom_handlers_hear_of_the_lock_when_it_ends(
     server: RunningServer, monkeypatch: pytest.MonkeyPatch, shares_connection: bool
 ) -> None:
-    console = SimpleQueue[str]()
+    console = SimpleQueue[logging.LogRecord]()
 
     def store(line: str) -> None:
         with holder if shares_connection else other as connection:
             connection.execute(INSERT, [line])
 
-    handlers = [Writer(store), Writer(console.put)]
+    handlers = [Writer(store), QueueHandler(console)]
     monkeypatch.setattr(logging.getLogger("pyrqlite"), "handlers", handlers)
     with (
         closing(pyrqlite.connect(server.url)) as holder,
@@ -39,15 +40,36 @@ def test_only_handlers_that_use_the_database_wait(
         holder.execute("BEGIN IMMEDIATE")
         holder.execute(INSERT, ["secret"])
         holder.execute("SELECT count(*) FROM log")
-        monkeypatch.setattr(lease_renewal, "_SLOW_SECONDS", 0)
-        line = console.get(timeout=30)
-        other.commit()  # a call on another connection must not deliver the record yet
+        monkeypatch.setattr(lock_queue, "SLOW_SECONDS", 0)
+        first = console.get(timeout=30).getMessage()
+        other.commit()  # a call on another connection must not deliver a record yet
         assert holder.in_transaction
+
         holder.commit()
-        assert holder.execute("SELECT line FROM log").fetchall() == [("secret",), (line,)]
-    assert line.startswith("thread 'MainThread' has held the database lock")
-    assert line.endswith(f"began with: {INSERT}")
+        second = console.get_nowait().getMessage()
+        assert holder.execute("SELECT line FROM log").fetchall() == [("secret",), (second,)]
+
+    assert first.startswith("thread 'MainThread' has held the database lock")
+    assert second.startswith("thread 'MainThread' held the database lock")
+    assert first.endswith(f"began with: {INSERT}")
+    assert second.endswith(f"began with: {INSERT}")
     assert console.empty()
+
+
+def test_error_tracker_sees_the_warning(
+    server: RunningServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Sentry wraps `Logger.callHandlers` instead of adding a handler."""
+    tracked: list[logging.LogRecord] = []
+    monkeypatch.setattr(logging.getLogger("pyrqlite"), "callHandlers", tracked.append)
+    monkeypatch.setattr(lock_queue, "SLOW_SECONDS", 0)
+
+    with closing(pyrqlite.connect(server.url)) as holder:
+        holder.execute("BEGIN IMMEDIATE")
+        holder.execute("SELECT 4711")
+        holder.rollback()
+
+    assert tracked[-1].getMessage().endswith("began with: SELECT 4711")
 
 
 class Base(DeclarativeBase):
@@ -64,7 +86,7 @@ class Log(Base):
 def test_handler_keeps_using_its_sqlalchemy_session(
     server: RunningServer, monkeypatch: pytest.MonkeyPatch, flushes: bool
 ) -> None:
-    console = SimpleQueue[str]()
+    console = SimpleQueue[logging.LogRecord]()
     engine = sa.create_engine(server.url.replace("http", "sqlite+rqlite", 1))
     Base.metadata.create_all(engine)
 
@@ -75,13 +97,15 @@ def test_handler_keeps_using_its_sqlalchemy_session(
             session.execute(sa.insert(Log).values(line=line))
         session.commit()
 
-    handlers = [Writer(store), Writer(console.put)]
+    handlers = [Writer(store), QueueHandler(console)]
     monkeypatch.setattr(logging.getLogger("pyrqlite"), "handlers", handlers)
     with Session(engine) as session:
         with engine.begin() as holder:
             holder.execute(sa.insert(Log).values(line="work"))
-            with monkeypatch.context() as patch:
-                patch.setattr(lease_renewal, "_SLOW_SECONDS", 0)
-                line = console.get(timeout=30)
+            monkeypatch.setattr(lock_queue, "SLOW_SECONDS", 0)
+            console.get(timeout=30)
+
+        messages = [console.get_nowait().getMessage() for _ in range(console.qsize())]
+        [line] = [message for message in messages if "has held" not in message]
         assert set(session.scalars(sa.select(Log.line))) == {"work", line}
     engine.dispose()

@@ -50,6 +50,33 @@ def test_waiter_goes_ahead_and_the_holder_commits(
     assert query(holder, READ) == [(20,)]
 
 
+@pytest.mark.every_case
+@pytest.mark.parametrize("changed_row", [1, 2])
+def test_lapsed_lock_delays_no_writer(
+    holder: Connection,
+    connect: Connect,
+    clock: Clock,
+    is_locked: Callable[[], bool],
+    changed_row: int,
+) -> None:
+    holder.execute(f"{ADD} RETURNING a")
+    clock.now = 11
+    keep(holder)
+
+    other_process = connect(autocommit=True, max_redirects=8)
+    other_process.execute("UPDATE t SET a = 5 WHERE id = ?", [changed_row])
+    assert clock.now == 11
+
+    if changed_row == 1:
+        with pytest.raises(SerializationError, match="was idle"):
+            holder.execute(ADD)
+    else:
+        holder.execute(ADD)
+        assert is_locked()
+        holder.commit()
+        assert query(other_process, READ) == [(20,)]
+
+
 @pytest.mark.parametrize("sql", ["COMMIT", "DELETE FROM plain"])
 def test_conflict_says_how_to_keep_the_lock(
     holder: Connection, other: Connection, sql: str
