@@ -15,7 +15,7 @@ from asgiref.sync import async_to_sync
 from django.core.cache import cache
 from django.core.management import call_command
 from django.core.signals import request_finished
-from django.db import DatabaseError, OperationalError, connection, transaction
+from django.db import DatabaseError, OperationalError, connection, connections, transaction
 from django.db.models import F
 from django.db.utils import ConnectionHandler
 from django.http import HttpResponse
@@ -24,6 +24,7 @@ from django.urls import path
 
 import pyrqlite
 from django_rqlite import SerializationError, retry_on_conflict
+from django_rqlite.base import Cursor, DatabaseWrapper
 from pyrqlite import events
 from rqlite_embedded import EmbeddedServer, Options
 from tests.django.conftest import make_tables, use
@@ -49,9 +50,9 @@ def deposit(alias: str = "default") -> None:
     customers.using(alias).filter(name="ann").update(balance=F("balance") + 1)
 
 
-def is_locked() -> bool:
+def is_locked(alias: str = "default") -> bool:
     """Return whether another client's write would have to wait."""
-    url = connection.settings_dict["NAME"]
+    url = connections[alias].settings_dict["NAME"]
     with closing(pyrqlite.connect(url, autocommit=True, lock_timeout=0)) as other:
         try:
             other.execute("DELETE FROM shop_order")
@@ -150,13 +151,36 @@ def test_stale_alias_reads_without_a_lock_beside_default(
         use("other", ":memory:")
 
 
-def test_stale_alias_reads_without_a_lock_in_immediate_mode(url: str) -> None:
-    use("other", url, level="none", transaction_mode="IMMEDIATE")
+@pytest.mark.every_case
+@pytest.mark.parametrize("query", ["", "/?freshness=5s"])
+def test_stale_alias_reads_without_a_lock_in_immediate_mode(url: str, query: str) -> None:
+    use("other", url + query, level="none", transaction_mode="IMMEDIATE")
     try:
         with transaction.atomic(), transaction.atomic("other"):
             assert (customers.using("other").count(), is_locked()) == (1, False)
     finally:
         use("other", ":memory:")
+
+
+def test_stale_alias_of_another_cluster_obeys_immediate_mode() -> None:
+    with EmbeddedServer() as second:
+        make_tables(use("other", second.url, level="none", transaction_mode="IMMEDIATE"))
+        try:
+            with transaction.atomic(), transaction.atomic("other"):
+                customers.using("other").count()
+                assert is_locked("other")
+        finally:
+            use("other", ":memory:")
+
+
+def test_monitoring_package_may_replace_create_cursor(monkeypatch: pytest.MonkeyPatch) -> None:
+    def create_cursor(wrapper: DatabaseWrapper, name: str | None = None) -> Any:
+        return wrapper.connection.cursor(factory=Cursor)
+
+    monkeypatch.setattr(DatabaseWrapper, "create_cursor", create_cursor)
+    with transaction.atomic():
+        assert [customer.name for customer in customers.iterator()] == ["ann"]
+        assert is_locked()
 
 
 def test_user_who_may_only_read(tmp_path: Path) -> None:
