@@ -64,7 +64,8 @@ def connect(
         timeout: Seconds to wait for other writers, unless the `lock_timeout` option is given.
             A value above 60 also extends the wait for a response.
         detect_types: `PARSE_DECLTYPES`, `PARSE_COLNAMES`, both, or 0 to disable converters.
-        isolation_level: Controls implicit transactions, as in `sqlite3`.
+        isolation_level: Controls implicit transactions, as in `sqlite3`. The driver's
+            `SERIALIZABLE` raises ValueError unless `autocommit` is False.
         check_same_thread: Ignored.
         factory: A subclass of this module's `Connection` or of `sqlite3.Connection`.
         cached_statements: Ignored.
