@@ -1,6 +1,6 @@
 """A lending library built with the SQLAlchemy ORM, showing relationships and conflict retries.
 
-Usage: python examples/orm_library.py rqlite://localhost:4001/
+Usage: python examples/orm_library.py rqlite://localhost:4001/app
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ engine = create_engine(url)
 with engine.connect() as holder, engine.connect() as connection:
     # The lock prevents concurrent migrations. A separate connection holds it across commits.
     holder.exec_driver_sql("PRAGMA busy_timeout = 2000000000")  # milliseconds: 23 days
-    holder.connection.driver_connection.lock("alembic")
+    holder.connection.lock("alembic")
     context.configure(
         connection=connection,
         target_metadata=Base.metadata,

@@ -142,13 +142,15 @@ def report(scenario: str, users: list[User]) -> None:
 def run_application(name: str, visits: int, cluster: RqlitedCluster, folder: Path) -> None:
     """Install an application, kill the leader without and with a replica, and let a view hang."""
     user_class = APPLICATIONS[name]
+    hosts = [node.http_address for node in cluster.nodes]
     url = user_class.database_url.format(
-        hosts=",".join(node.http_address for node in cluster.nodes)
+        hosts=",".join(hosts), first_host=hosts[0], other_hosts=",".join(hosts[1:])
     )
     status = start_python(["-m", user_class.site, *USERNAMES], url, folder).wait()
     assert status == 0, "the installation failed"
     accepted: Counter[Write] = Counter()
-    for mode, query in {"no replica": "", "replica": "?replica=replica.db"}.items():
+    separator = "&" if "?" in url else "?"
+    for mode, query in {"no replica": "", "replica": f"{separator}replica=replica.db"}.items():
         cluster.revive()
         with running_site(user_class.site, url + query, folder) as address:
             users = [user_class(username, address) for username in USERNAMES]

@@ -104,7 +104,7 @@ class Member(User):
     """Replies to the same topic as all other members, and starts a topic in the same forum."""
 
     site = "tests.load.sites.forum"
-    database_url = "sqlite+rqlite://[{hosts}]/"
+    database_url = "sqlite+rqlite://{first_host}/app?host={other_hosts}"
     hang_label_query = "SELECT description FROM categories"
 
     def log_in(self) -> None:
