@@ -9,6 +9,7 @@ each statement.
     keyset_pagination    splits a large query into pages
     row_locks            lock names, and the queries behind SKIP LOCKED and NOWAIT
     provisional_values   columns that triggers fill with a time or random number at commit
+    volatile_columns     the data that such a value can reach, which a commit cannot recheck
     replaced_builtins    functions and collations overridden by a server extension
     binding/             name resolution for tables, columns, views and triggers
     conflicts/           read sets and write sets
