@@ -95,6 +95,12 @@ def arguments() -> argparse.ArgumentParser:
         "--generate", type=float, default=0, help="sample lines per second, until real logs arrive"
     )
     run.add_argument("--kafka", metavar="HOST:PORT", help="also send stored lines to this broker")
+    run.add_argument(
+        "--kafka-config",
+        type=Path,
+        metavar="FILE",
+        help="file of name=value producer settings, such as those for TLS and SASL",
+    )
     run.add_argument("--topic", default="logs", help="Kafka topic (default %(default)s)")
     search = commands.choices["search"]
     search.usage = "%(prog)s [options] [QUERY ...]"
@@ -114,9 +120,13 @@ async def run(options: argparse.Namespace) -> None:
     async with Store(options.url) as store, contextlib.AsyncExitStack() as listeners:
         kafka = None
         if options.kafka:
-            from .kafka import Kafka  # an optional dependency
+            from .kafka import Kafka, read_settings  # an optional dependency
 
-            kafka = Kafka(options.kafka, options.topic)
+            try:
+                settings = read_settings(options.kafka_config) if options.kafka_config else {}
+                kafka = Kafka(options.kafka, options.topic, settings)
+            except ValueError as error:
+                raise SystemExit(f"invalid Kafka settings: {error}") from None
         spool = Spool(options.spool, store, options.spool_mb << 20, kafka)
         if options.generate and not await store.search(parse("since:1h", time.time()), limit=1):
             add_history(spool)
@@ -227,6 +237,8 @@ def main() -> None:
             parser.error(f"unrecognized argument: {word}")
     if options.command == "run" and options.tls and not options.certificate:
         parser.error("--tls needs --certificate")
+    if options.command == "run" and options.kafka_config and not options.kafka:
+        parser.error("--kafka-config needs --kafka")
     try:
         asyncio.run(run(options) if options.command == "run" else search(options))
     except QueryError as error:

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import json
 import logging
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer
@@ -15,14 +18,43 @@ from .store import Row, as_dict
 log = logging.getLogger("logs")
 
 
-class Kafka:
-    """A producer for one topic. `brokers` is a comma-separated list of `host:port` addresses."""
+def read_settings(path: Path) -> dict[str, str]:
+    """Read a file of `name=value` lines, skipping blank lines and those that begin with `#`.
 
-    def __init__(self, brokers: str, topic: str) -> None:
+    Raises `ValueError` for any other line.
+    """
+    settings = {}
+    for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), start=1):
+        if not line.strip() or line.lstrip().startswith("#"):
+            continue
+
+        setting = re.fullmatch(r"([\w.]+)\s*=\s*(.*)", line.strip())
+        if setting is None:
+            # Do not quote the line, which may contain a password.
+            raise ValueError(f"{path}, line {number}: expected name=value")
+        name, value = setting.groups()
+        settings[name] = value
+    return settings
+
+
+class Kafka:
+    """A producer for one topic. `brokers` is a comma-separated list of `host:port` addresses.
+
+    `settings` holds further librdkafka properties, such as those for TLS and SASL. Raises
+    `ValueError` if librdkafka rejects them.
+    """
+
+    def __init__(self, brokers: str, topic: str, settings: Mapping[str, str] | None = None) -> None:
         self._topic = topic
+        self._options: dict[str, Any] = dict(settings or {})
+        self._options["bootstrap.servers"] = brokers
         # Idempotence preserves ordering when the client retries a request.
-        self._options: dict[str, Any] = {"bootstrap.servers": brokers, "enable.idempotence": True}
-        self._producer = Producer(self._options)
+        self._options["enable.idempotence"] = True
+
+        try:
+            self._producer = Producer(self._options)
+        except KafkaException as error:
+            raise ValueError(error.args[0].str()) from error
 
     async def send(self, rows: Sequence[Row]) -> bool:
         """Send lines, and return whether Kafka has confirmed all of them."""
@@ -45,11 +77,19 @@ class Kafka:
         return not failures
 
 
+def _event_id(row: Row) -> str:
+    """Return an ID that depends only on the stored line, so that a resent line keeps its ID."""
+    # The key is unique only in one database, but collectors with their own databases may share a
+    # topic. Hash the content as well as the key.
+    return hashlib.blake2b(json.dumps(row).encode(), digest_size=16).hexdigest()
+
+
 def _events(rows: Sequence[Row]) -> Iterator[tuple[str, bytes]]:
     """Yield the key and the value for each line."""
     for row in rows:
         line = as_dict(row)
         event = {
+            "id": _event_id(row),
             "priority": line["facility"] * 8 + row[0] % 8,
             "version": 1,
             "timestamp": line["timestamp"] or line["arrival"],
