@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import logging
 import sys
 from argparse import ArgumentParser
 from collections import Counter
@@ -39,6 +40,8 @@ def main() -> int:
     )
     options = parser.parse_args()
 
+    # Each lost response would log a warning.
+    logging.getLogger("pyrqlite").setLevel(logging.ERROR)
     # Collect rarely, because every full collection scans the large plan caches.
     gc.set_threshold(100_000)
     generate = large_program if options.large else random_program

@@ -24,14 +24,18 @@ class Abandoned(Exception):
 
 
 class Client:
-    def __init__(self, url: str, mode: Mode, program: Program, file: str | None) -> None:
+    def __init__(
+        self, url: str, mode: Mode, program: Program, file: str | None, **extra: Any
+    ) -> None:
         io_mode = ASYNCIO if program.asyncio else SYNC
         # With asyncio, each call runs in a new task and would block on a held lock.
         options = {"lock_timeout": 0, **OPTIONS[mode]} if program.asyncio else OPTIONS[mode]
         if program.replica:
             # `freshness` lets a transaction begin on a stale replica, which is the harder case.
             options = {"replica": file, "freshness": 1e6, **options}
-        self.connection = io_mode.connect(url, exactly_once=program.exactly_once, **options)
+        self.connection = io_mode.connect(
+            url, exactly_once=program.exactly_once, **options, **extra
+        )
         if program.calls_python:
             state_of(self.connection._session).define("scalar", "py", 1, py, False)
         self.mode = mode
@@ -117,7 +121,8 @@ class Client:
         """
         assert step.keys
         tags = step.keys.tags
-        if len(tags) == 1 and observed.lastrowid and "DO UPDATE" not in step.sql:
+        is_counted = observed.rowcount != -1
+        if len(tags) == 1 and observed.lastrowid and is_counted and "DO UPDATE" not in step.sql:
             return (observed.lastrowid if observed.rowcount else None,)
         was_open = self.connection.in_transaction
         found = dict(self.connection.execute(step.keys.query, (tags[0], tags[-1])).fetchall())

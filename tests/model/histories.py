@@ -7,14 +7,39 @@ from itertools import product
 from random import Random
 
 from tests.model.program import Call, Mode, Program, Step
+from tests.model.races import race_program
 from tests.model.schemas import COMMON, SEARCH, random_schema
 from tests.model.statements import Statements
 
 STEPS = 150
+RESENT_CALLS = ("execute", "executemany", "executescript", "pipeline", "commit")
 MODES: list[Mode] = ["serializable", "serializable", "autocommit", "autocommit", "read committed"]
 
 
 def random_program(seed: int, length: int = STEPS) -> Program:
+    """Return a general program for an even seed, and a program of races for an odd seed."""
+    if seed % 2:
+        tracks = seed % 4 == 3
+        program = race_program(seed, length, tracks=tracks)
+    else:
+        program = _general_program(seed // 2, length)
+    return _with_lost_responses(program, seed)
+
+
+def _with_lost_responses(program: Program, seed: int) -> Program:
+    """Lose some responses, except where the driver would not resend a write."""
+    if not program.exactly_once:
+        return program
+
+    random = Random(seed)
+    steps = list(program.steps)
+    for place, step in enumerate(steps):
+        if step.call in RESENT_CALLS and random.random() < 0.05:
+            steps[place] = step._replace(lost_response=random.choice([1, 1, 1, 2, 2, 3]))
+    return program._replace(steps=tuple(steps))
+
+
+def _general_program(seed: int, length: int) -> Program:
     random = Random(seed)
     schema = random_schema(random)
     statements = Statements(random, schema)
@@ -74,7 +99,7 @@ def with_replica(program: Program, seed: int) -> Program:
             steps.append(Step(0, "lag" if random.random() < 0.25 else "follow"))
         locks = step.call == "begin" and step.client == 0 and random.random() < 0.2
         steps.append(step._replace(sql="immediate") if locks else step)
-    return program._replace(steps=tuple(steps), replica=True)
+    return program._replace(steps=tuple(steps), replica=True, tracks=True)
 
 
 def _client(statements: Statements, has_private: bool) -> Iterator[Step]:

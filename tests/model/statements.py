@@ -211,6 +211,9 @@ GRAMMAR: dict[str, dict[str, float]] = {
 class Statements:
     """Generates steps for client 0 that operate on `table`."""
 
+    grammar = GRAMMAR
+    values = VALUES
+
     def __init__(self, random: Random, schema: Schema) -> None:
         self.random = random
         self.schema = schema
@@ -330,7 +333,7 @@ class Statements:
     def _value(self, column: str) -> Any:
         if column == "child":
             return self._child.key_of(self._number())[-1]
-        return self._key()["id"] if column == "id" else self.random.choice(VALUES[column])
+        return self._key()["id"] if column == "id" else self.random.choice(self.values[column])
 
     def _hold(self, value: Any) -> str:
         self._values.append(value)
@@ -340,8 +343,8 @@ class Statements:
         return [f"{column} = {self._hold(value)}" for column, value in values.items()]
 
     def _choose(self, rule: str) -> str:
-        if rule in GRAMMAR:
-            return self.random.choices(list(GRAMMAR[rule]), list(GRAMMAR[rule].values()))[0]
+        if weights := self.grammar.get(rule):
+            return self.random.choices(list(weights), list(weights.values()))[0]
         table, child, choice = self.table, self._child, self.random.choice
         search = "SELECT rowid, name FROM search WHERE search MATCH 'a OR b OR c' ORDER BY rowid"
         made = self.schema.statements
