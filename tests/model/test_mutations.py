@@ -12,8 +12,13 @@ import pytest
 
 from pyrqlite import SerializationError
 from pyrqlite._database.state.cursor_result import CursorResult
+from pyrqlite._plan.conflicts.conflict_ranges import has_buckets
+from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
+from pyrqlite._sql import tree
+from pyrqlite._transaction.log.statement_log import StatementLog
 from tests.model.histories import random_program
-from tests.model.program import Call, Difference, Mode, NewKeys, Program, Step
+from tests.model.program import Call, Difference, Mode, NewKeys, Program, Rival, Step
+from tests.model.races import NOISE
 from tests.model.search import Checker
 from tests.support.properties import SCALE
 
@@ -47,6 +52,47 @@ def row_by_row(
         write, values = split.write(rows[0], [row], len(row))
         yield from run(write, [values])
     return CursorResult(rowcount=len(found.rows))
+
+
+def volatile_after_subquery(*, on_target: bool) -> Callable[..., bool]:
+    """Return a `shows_volatile` that exempts too many tables from the commit's recheck.
+
+    If a write has a volatile trigger and a subquery, all tables that it changes are exempt.
+    `on_target` selects subqueries on the write's own table, rather than on other tables.
+    """
+    original = StatementLog.shows_volatile
+
+    def shows_volatile(log: StatementLog, rw_sets: ReadWriteSets) -> bool:
+        for write in log.writes:
+            root = write.plan.statement.tree
+            if not (write.is_volatile and isinstance(root, tree.Write)):
+                continue
+            sources = {source.name.folded for source in root.walk(tree.TableRef)}
+            target = {root.target.name.folded}
+            matches = sources == target if on_target else bool(sources - target)
+            if matches and write.rw_sets.written & rw_sets.tables:
+                return True
+        return original(log, rw_sets)
+
+    return shows_volatile
+
+
+def untracked_change_after(write: str) -> Program:
+    """Build a program that reads `t` after an audited write, and then meets an external write."""
+    program = history(
+        "serializable", f"0 {write}", "0 SELECT sum(n) FROM t", f"shell {RAISE}", "0 commit"
+    )
+    audit = "CREATE TRIGGER a AFTER UPDATE ON t BEGIN INSERT INTO noise VALUES ('t', random()); END"
+    return program._replace(setup=(*SETUP, NOISE, audit), tracks=False)
+
+
+def raced(own: str, rival: str, *ddl: str) -> Program:
+    """Build a program whose rival writes between the commit's recheck and its write request."""
+    program = history(
+        "serializable", f"1 {WORD}", f"0 {own}", "0 DELETE FROM word WHERE name = 'a'"
+    )
+    commit = Step(0, "commit", pause=0.05, rival=Rival(2, rival))
+    return program._replace(setup=(*SETUP, *ddl), steps=(*program.steps, commit))
 
 
 def history(mode: Mode, *lines: str) -> Program:
@@ -210,6 +256,39 @@ MUTATIONS = {
             *[MINE, "0 begin", "0 SAVEPOINT s", FILL, "0 ROLLBACK TO s", "0 SELECT * FROM mine"],
         ),
     ),
+    "a subquery on the target keeps the recheck": Mutation(
+        "_transaction.log.statement_log.StatementLog.shows_volatile",
+        volatile_after_subquery(on_target=True),
+        untracked_change_after("UPDATE t SET tag = (SELECT max(id) FROM t) WHERE id = 2"),
+    ),
+    "a subquery on another table keeps the recheck": Mutation(
+        "_transaction.log.statement_log.StatementLog.shows_volatile",
+        volatile_after_subquery(on_target=False),
+        untracked_change_after("UPDATE t SET tag = (SELECT count(*) FROM word) WHERE id = 2"),
+    ),
+    "a generated column has no buckets": Mutation(
+        "_plan.conflicts.conflict_ranges.has_buckets",
+        lambda table, column: has_buckets(table, column) or bool(column and column.hidden),
+        raced(
+            "SELECT count(*) FROM t WHERE twice = 4",
+            RAISE,
+            "ALTER TABLE t ADD twice INT AS (n * 2)",
+            "CREATE INDEX i ON t (twice)",
+        ),
+    ),
+    "a resent write is applied once": Mutation(
+        "_database.system_tables.idempotency_keys.IdempotencyKey.use",
+        returns("SELECT 1"),
+        Program(
+            SETUP,
+            (
+                Step(0, "execute", WORD),
+                Step(0, "execute", RAISE),
+                Step(0, "execute", RAISE, lost_response=1),
+            ),
+            ("autocommit",),
+        ),
+    ),
     "known is known": Mutation(
         "_database.state.cursor_result.ConnectionState.record",
         lambda state, _: state.forget(),
@@ -243,7 +322,7 @@ def test_checker_detects_missing_replay(checker: Checker) -> None:
 @pytest.mark.skipif(SCALE == 1, reason="takes minutes: set PYRQLITE_EXAMPLES")
 @pytest.mark.parametrize("rule", MUTATIONS)
 def test_random_programs_detect_mutation(checker: Checker, rule: str) -> None:
-    for program in map(random_program, range(round(300 * SCALE))):
+    for program in map(random_program, range(round(600 * SCALE))):
         with MUTATIONS[rule].applied():
             difference = checker.difference(program)
         if difference and not checker.difference(program):

@@ -17,13 +17,14 @@ from tests.model.search import Checker, refuses_too_much
 from tests.support.properties import SCALE
 
 
-def expect_no_difference(checker: Checker, programs: Iterable[Program]) -> None:
+def expect_no_difference(checker: Checker, programs: Iterable[Program]) -> Counter[str]:
     counts: Counter[str] = Counter()
     for program in programs:
         if difference := checker.difference(program, counts):
             pytest.fail(checker.report(program, difference), pytrace=False)
     assert counts["commits"] > counts["conflicts"] > 0
     assert not refuses_too_much(counts), counts
+    return counts
 
 
 @pytest.mark.parametrize(
@@ -37,7 +38,10 @@ def expect_no_difference(checker: Checker, programs: Iterable[Program]) -> None:
 )
 @pytest.mark.every_case
 def test_random_programs(checker: Checker, programs: int) -> None:
-    expect_no_difference(checker, map(random_program, range(round(programs * SCALE))))
+    counts = expect_no_difference(checker, map(random_program, range(round(programs * SCALE))))
+
+    for fault in "lost responses", "untracked writes", "rivals before a commit":
+        assert counts[fault] > 0, counts
 
 
 @pytest.mark.parametrize(
