@@ -12,6 +12,7 @@ from unittest import mock
 import pytest
 
 from pyrqlite import Connection, OutcomeUnknownError
+from pyrqlite._database.state import read_your_writes
 from pyrqlite._replica import replica_reads
 from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
@@ -108,14 +109,18 @@ def test_schema_refresh_does_not_wait(site: Site, fake_clock: FakeClock, autocom
 
 
 @pytest.mark.parametrize("autocommit", [True, False])
-def test_new_process_does_not_wait(site: Site, autocommit: bool) -> None:
-    site.connect(replica=None).execute(READ)  # confirms the writes that set up the test
+def test_new_process_does_not_wait(
+    site: Site, monkeypatch: pytest.MonkeyPatch, autocommit: bool
+) -> None:
+    # A new process has written nothing, and has no schema. The unusual option gives it a new cache.
+    monkeypatch.setattr(read_your_writes, "_last_writes", read_your_writes.LastWrites())
     connection = site.connect(replica=None, autocommit=autocommit, max_redirects=77)
     sent = counting(connection)
     leader = BusyLeader(sent.inner)
 
     with mock.patch.object(sent, "inner", leader):
         assert in_new_scope(connection) == 0
+    assert leader.levels[0] == "linearizable"
     assert "strong" not in leader.levels
 
 

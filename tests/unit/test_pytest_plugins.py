@@ -33,6 +33,7 @@ def test_the_plugins_import_only_themselves() -> None:
     # `fork_safety` guards lazy imports against forks, so it and its own imports cannot be lazy.
     assert set(loaded) == plugins | packages | {
         "pyrqlite._runtime",
+        "pyrqlite._runtime.context",
         "pyrqlite._runtime.fork_safety",
         "pyrqlite._runtime.logging",
     }
