@@ -324,3 +324,50 @@ def test_an_increment_does_not_fetch_other_rows_again(one: Connection, other: Co
         one.execute(WITHDRAW, (2,))
     assert query(one, BALANCE, 1) == [(10,)]
     one.commit()
+
+
+def test_failed_write_does_not_hide_read_skew(one: Connection, other: Connection) -> None:
+    with pytest.raises(IntegrityError):
+        one.execute("INSERT INTO account VALUES (9, 0, '')")
+
+    balances = query(one, BALANCE, 1)
+    other.execute(TRANSFER)
+
+    with suppress(SerializationError):
+        balances += query(one, BALANCE, 2)
+        one.commit()
+        assert balances == [(50,), (50,)]
+
+
+def test_rowcount_of_do_nothing_is_validated(one: Connection, other: Connection) -> None:
+    """Applications use this rowcount to handle a message only once."""
+    # The trigger's random value keeps the INSERT out of the sandbox.
+    other.executescript("""
+        CREATE TABLE inbox (id TEXT PRIMARY KEY, body);
+        CREATE TRIGGER logged AFTER INSERT ON inbox BEGIN INSERT INTO plain (x) VALUES (random()); END
+    """)
+    receive = "INSERT INTO inbox VALUES (?, ?) ON CONFLICT DO NOTHING"
+    with one:
+        assert one.execute(receive, ("first", "mine")).rowcount == 1
+
+    assert one.execute(receive, ("second", "mine")).rowcount == 1
+    other.execute(receive, ("second", "theirs"))
+
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
+def test_phantom_in_generated_column_index_conflicts(one: Connection, other: Connection) -> None:
+    """The UPDATE moves a row into the index range without naming the indexed column."""
+    other.executescript("""
+        CREATE TABLE booking (id INTEGER PRIMARY KEY, data TEXT, room TEXT AS (data ->> 'room'));
+        CREATE INDEX by_room ON booking (room);
+        INSERT INTO booking VALUES (1, json_object('room', 'red'))
+    """)
+    assert query(one, "SELECT count(*) FROM booking WHERE room = 'blue'") == [(0,)]
+    one.execute("INSERT INTO plain VALUES (1, 2)")
+
+    other.execute("UPDATE booking SET data = ? WHERE id = 1", ['{"room": "blue"}'])
+
+    with pytest.raises(SerializationError):
+        one.commit()

@@ -221,6 +221,17 @@ def test_rowids_of_a_series_take_one_dry_run(one: Connection) -> None:
     one.commit()
 
 
+@pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
+def test_lastrowid_of_explicit_rowids_is_not_counted_up(one: Connection) -> None:
+    for rowid in (10, 20, 5):
+        cursor = one.execute("INSERT INTO plain (rowid, x) VALUES (?, 0)", [rowid])
+        assert query(one, "SELECT last_insert_rowid()") == [(rowid,)]
+        assert cursor.lastrowid == rowid
+
+    one.commit()
+    assert query(one, "SELECT rowid FROM plain ORDER BY rowid") == [(5,), (10,), (20,)]
+
+
 @pytest.mark.usefixtures("without_sandbox")
 def test_lastrowid_of_updating_upsert_matches_sqlite_after_commit(one: Connection) -> None:
     one.execute("INSERT INTO user VALUES (7, 'ann', 0)")
