@@ -12,7 +12,7 @@ from tests.replica.sites import Site
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer, Server
-from tests.transactions.clients import Connect
+from tests.transactions.clients import Connect, Counting
 
 TABLES = """
 DROP TABLE t;
@@ -34,6 +34,12 @@ def long_timeouts(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> Non
     monkeypatch.setattr(log_applier, "RETRY_SECONDS", 0.02)
     monkeypatch.setattr(log_applier, "_FIRST_DELAY_SECONDS", 0.0)
     monkeypatch.setattr(replica_reads, "WAIT_SECONDS", 60.0)
+
+
+@pytest.fixture(autouse=True)
+def recorded_polls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Include the poller's requests in the request counts."""
+    monkeypatch.setattr(Counting, "records_polls", True)
 
 
 @pytest.fixture

@@ -28,7 +28,7 @@ from django.conf import settings
 from pyrqlite._replica import freshness, replica_reader
 from pyrqlite._replica import log_applier, replica_reads
 from tests.support.rqlited import wait_until
-from tests.transactions.clients import counting
+from tests.transactions.clients import Counting, counting
 
 _, url, path = sys.argv
 replica_reads.WAIT_SECONDS = replica_reader._MAX_SECONDS = 60
@@ -44,6 +44,7 @@ def requests(work):
     return len(sent.paths) - before
 
 shop.create("default")
+Counting.records_polls = True
 sent = counting(django.db.connection.connection)
 wait_until(lambda: not requests(shop.page), what="the replica answers the page")
 print(*map(requests, [shop.page, shop.checkout, shop.page, shop.page, shop.checkout, shop.checkout]))

@@ -1,7 +1,4 @@
-"""A commit queues the next waiter of its process for the database lock.
-
-Tests that watch requests run without a replica, whose polls share the connection's transport.
-"""
+"""A commit queues the next waiter of its process for the database lock."""
 
 from __future__ import annotations
 
@@ -16,7 +13,6 @@ from pyrqlite._transport.sans_io import Request
 from tests.support.io_modes import sync_only
 from tests.transactions.clients import Connect, counting, query
 from tests.transactions.waiting import Clock, keep
-from tests.transactions.with_replica import nodes_only
 
 io_mode = sync_only
 
@@ -32,7 +28,6 @@ def holder(one: Connection, clock: Clock) -> Connection:
     return one
 
 
-@nodes_only
 def test_commit_grants_the_lock(holder: Connection, other: Connection) -> None:
     sent = counting(other)
     other.execute("BEGIN IMMEDIATE")
@@ -50,7 +45,6 @@ def test_other_process_is_not_overtaken(
     assert query(other, f"SELECT name FROM {QUEUE} WHERE ticket = 7") == []
 
 
-@nodes_only
 def test_late_waiter_does_not_trust_the_grant(
     holder: Connection, other: Connection, clock: Clock
 ) -> None:
@@ -64,7 +58,6 @@ def test_late_waiter_does_not_trust_the_grant(
     assert sent.paths == ["/db/execute", "/db/query"]
 
 
-@nodes_only
 def test_waiter_that_gave_up_leaves_no_ticket(holder: Connection, connect: Connect) -> None:
     queue = holder._session.database.locks
     waiter = queue.join(lock_tickets.WHOLE_DATABASE)
@@ -78,7 +71,6 @@ def test_waiter_that_gave_up_leaves_no_ticket(holder: Connection, connect: Conne
     assert query(connect(), f"SELECT * FROM {QUEUE}") == []
 
 
-@nodes_only
 def test_commit_after_a_lapse_grants_the_lock(
     one: Connection, other: Connection, clock: Clock
 ) -> None:
