@@ -53,7 +53,8 @@ class Process:
     def output(self) -> str:
         """The output so far, without the `pyrqlite run` banner and the driver's warnings."""
         ours = r"pyrqlite: .* is redirected to .*\n|\S+: DeterminismWarning: .*\n  .*\n"
-        failover = r"(?m:^).*http://\S+ is not responding\n"
+        # The warning may follow a prompt on the same line, and has a prefix after `basicConfig()`.
+        failover = r"(?:WARNING:pyrqlite:)?http://\S+ is not responding\n"
         return re.sub(f"{ours}|{failover}", "", self.log.read_text())
 
     def wait_for(self, text: str, seconds: float = TIMEOUT) -> None:

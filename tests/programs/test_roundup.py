@@ -23,8 +23,7 @@ def test_issues(compare: ScenarioComparison, foreign_keys: bool) -> None:
     def scenario(site: ScenarioSite) -> list[str]:
         def run(*commands: str) -> str:
             (site.folder / "commands").write_text("\n".join([*commands, "commit", "exit\n"]))
-            # A failover warning is filtered out together with any prompt on the same line.
-            return site.run(f"{ADMIN} <commands").replace("roundup> ", "")
+            return site.run(f"{ADMIN} <commands")
 
         site.run(f"{ADMIN} install classic sqlite {SETTINGS}")
         site.run(f"{ADMIN} initialise secret")
