@@ -56,6 +56,21 @@ def test_custom_handlers_hear_of_the_lock_when_it_ends(
     assert console.empty()
 
 
+def test_first_warning_goes_to_standard_error_if_all_handlers_are_custom(
+    server: RunningServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    console = SimpleQueue[logging.LogRecord]()
+    monkeypatch.setattr(logging, "lastResort", QueueHandler(console))
+    monkeypatch.setattr(logging.getLogger("pyrqlite"), "handlers", [Writer(lambda line: None)])
+    monkeypatch.setattr(logging.getLogger("pyrqlite"), "propagate", False)
+    monkeypatch.setattr(lock_queue, "SLOW_SECONDS", 0)
+
+    with closing(pyrqlite.connect(server.url)) as holder:
+        holder.execute("BEGIN IMMEDIATE")
+        assert "has held the database lock" in console.get(timeout=30).getMessage()
+        holder.rollback()
+
+
 def test_error_tracker_sees_the_warning(
     server: RunningServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:

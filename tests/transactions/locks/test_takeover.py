@@ -39,3 +39,29 @@ def test_attempt_without_waiting(
     monkeypatch.setattr(lock_tickets, "stamp", lambda: start + seconds * 1000)
 
     assert connect(max_redirects=8).lock("alembic", wait=False) == is_taken_over
+
+
+def test_new_waiter_counts_the_earlier_silence(
+    one: Connection, connect: Connect, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start = lock_tickets.stamp()
+    monkeypatch.setattr(lock_tickets, "stamp", lambda: start)
+    one.lock("alembic")
+    monkeypatch.setattr(lock_tickets, "stamp", lambda: start + 15_000 + int(clock.now) * 1000)
+
+    assert connect(max_redirects=8).lock("alembic")
+    assert 5 <= clock.now <= 6
+
+
+def test_new_holder_is_not_taken_for_silent_because_it_has_waited(
+    one: Connection, connect: Connect, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    start = lock_tickets.stamp()
+    monkeypatch.setattr(lock_tickets, "stamp", lambda: start + int(clock.now) * 1000)
+    one.lock("alembic")
+    second = connect(max_redirects=8)
+    second.lock("alembic")
+    granted_at = clock.now
+
+    assert connect(max_redirects=9).lock("alembic")
+    assert clock.now - granted_at >= 19
