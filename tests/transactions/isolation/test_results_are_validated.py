@@ -371,3 +371,49 @@ def test_phantom_in_generated_column_index_conflicts(one: Connection, other: Con
 
     with pytest.raises(SerializationError):
         one.commit()
+
+
+@nodes_only  # reads another connection's later write
+def test_inserted_row_is_not_seen_with_rows_of_its_duplicate(
+    one: Connection, other: Connection
+) -> None:
+    one.execute("BEGIN")
+    one.execute("INSERT INTO u (id, name) VALUES (1, 'ann')")
+
+    with other.transaction():
+        other.execute("INSERT INTO u (id, name) VALUES (2, 'ann')")
+        other.execute("INSERT INTO t VALUES (1, 0, 'ann')")
+
+    with pytest.raises(SerializationError):
+        one.execute("SELECT b FROM t WHERE id = 1")
+
+
+def test_upsert_after_concurrent_increment_loses_nothing(
+    one: Connection, other: Connection
+) -> None:
+    upsert = "INSERT INTO account VALUES (?, 0, '') ON CONFLICT (id) DO UPDATE SET n = n + 1"
+    one.execute(upsert, (1,))
+    other.execute(upsert, (1,))
+
+    assert one.execute(upsert, (2,)).rowcount == 1
+    one.commit()
+
+    assert query(other, "SELECT n FROM account WHERE id <= 2 ORDER BY id") == [(52,), (51,)]
+
+
+@pytest.mark.parametrize("changed", [1, 2, 3])
+def test_large_reads_are_all_rechecked_for_writes_of_other_drivers(
+    server: RunningServer, one: Connection, other: Connection, fake_clock: FakeClock, changed: int
+) -> None:
+    """The results are too large to recheck in one request."""
+    other.execute("UPDATE account SET note = printf('%.*c', 1200000, 'x') WHERE id <= 3")
+    fake_clock.be_slow()
+    for key in (1, 2, 3):
+        query(one, "SELECT n, note FROM account WHERE id = ?", key)
+    one.execute("INSERT INTO plain VALUES ('total', 150)")
+
+    write = f"UPDATE account SET n = 0 WHERE id = {changed}"
+    send_once(server.url, "POST", "/db/execute", json.dumps([write]).encode())
+
+    with pytest.raises(SerializationError):
+        one.commit()

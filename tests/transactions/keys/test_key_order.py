@@ -231,3 +231,49 @@ def test_a_skipped_row_leaves_no_gap_without_reserved_keys(
         assert (
             query(other, "SELECT * FROM outbox") == plain.execute("SELECT * FROM outbox").fetchall()
         )
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "INSERT INTO outbox (id) VALUES (10)",
+        "UPDATE outbox SET id = 10",
+        "DELETE FROM outbox WHERE id = 1",
+    ],
+)
+def test_next_key_follows_a_change_of_the_largest_key(
+    server: RunningServer, outbox: str, change: str
+) -> None:
+    with (
+        closing(sqlite3.connect(":memory:")) as model,
+        closing(pyrqlite.sqlite3.connect(server.url)) as driver,
+    ):
+        model.execute(outbox)
+        model.execute(ADD, (1,))
+        model.execute(change)
+        expected = model.execute(ADD, (2,)).lastrowid
+
+        driver.execute(ADD, (1,))
+        driver.execute(change)
+        assert driver.execute(ADD, (2,)).lastrowid == expected
+
+        driver.commit()
+        assert driver.execute("SELECT id FROM outbox WHERE n = 2").fetchall() == [(expected,)]
+
+
+@pytest.mark.usefixtures("without_sandbox")
+def test_key_shown_by_a_scan_is_the_key_that_is_committed(
+    outbox: str, one: Connection, independent_client: Connection
+) -> None:
+    """A reservation moves the next key without changing any row of the table."""
+    add(one, 0)
+    with one.pipeline():
+        one.execute(ADD, (1,))
+    shown = query(one, "SELECT id, n FROM outbox ORDER BY id")
+
+    independent_client.execute(ADD, (2,))
+    independent_client.rollback()
+
+    with suppress(pyrqlite.SerializationError):
+        one.commit()
+        assert query(one, "SELECT id, n FROM outbox ORDER BY id") == shown

@@ -294,3 +294,31 @@ def test_second_begin_of_a_script_commits_nothing(other: Connection) -> None:
     with pytest.raises(DatabaseError, match="within a transaction"):
         other.executescript("BEGIN; INSERT INTO pair VALUES (1, 1); BEGIN")
     assert query(other, "SELECT * FROM pair") == []
+
+
+def test_lastrowid_is_not_counted_up_after_table_is_replaced(
+    one: Connection, other: Connection
+) -> None:
+    other.execute("CREATE TABLE spare (x, y)")
+    other.execute("INSERT INTO spare VALUES (1, 0), (2, 0), (3, 0)")
+    one.execute("INSERT INTO plain VALUES ('first', 0)")
+    assert query(one, "SELECT last_insert_rowid()") == [(1,)]
+
+    one.execute("DROP TABLE plain")
+    one.execute("ALTER TABLE spare RENAME TO plain")
+    cursor = one.execute("INSERT INTO plain VALUES ('second', 0)")
+    one.commit()
+
+    assert query(one, "SELECT rowid FROM plain WHERE x = 'second'") == [(4,)]
+    assert cursor.lastrowid == 4
+
+
+@pytest.mark.usefixtures("without_sandbox")
+def test_transaction_whose_upsert_only_updates_keeps_last_rowid(one: Connection) -> None:
+    with one.transaction():
+        one.execute("INSERT INTO user VALUES (7, 'ann', 0)")
+
+    with one.transaction():
+        one.execute(UPSERT, (8, "ann"))
+
+    assert query(one, "SELECT last_insert_rowid()") == [(7,)]
