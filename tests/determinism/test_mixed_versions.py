@@ -19,6 +19,7 @@ from pyrqlite._sql.statement import parse
 from tests.costs.meter import measure
 from tests.support.fake_clock import FakeClock
 from tests.support.servers import Server, fresh
+from tests.transactions.clients import counting
 
 OLD, NEW, DOWN = "v9.4.5", "v10.2.7", None
 NEW_DDL = "ALTER TABLE t ALTER COLUMN doc SET NOT NULL"
@@ -104,6 +105,32 @@ def test_new_sql_is_refused(cluster: Cluster) -> None:
     assert found == [(create,)]
     cluster.becomes(NEW)
     connection.execute(alter)
+
+
+def test_new_sql_is_refused_if_new_node_has_old_sqlite(cluster: Cluster) -> None:
+    """rqlite can be built with the operating system's SQLite."""
+    cluster.connection.execute(NEW_DDL)
+    cluster.connection._session.database.capabilities.sqlite_version = (3, 45, 0)
+
+    with pytest.raises(NotSupportedError, match="one node has an older SQLite"):
+        cluster.connection.execute("UPDATE t SET doc = json_array_insert(doc, '$[0]', 1)")
+
+
+@pytest.mark.parametrize("exactly_once", [True, False])
+def test_returned_floats_are_exact_if_a_node_is_old(
+    cluster: Cluster, embedded_server: Server, exactly_once: bool
+) -> None:
+    """The JSON functions of an old node round a REAL, so it must be formatted beforehand."""
+    cluster.becomes(OLD)
+    update = "UPDATE t SET x = 0.1 + 0.2 RETURNING x"
+
+    connection = pyrqlite.connect(embedded_server.url, autocommit=True, exactly_once=exactly_once)
+    with closing(connection):
+        connection.execute("SELECT 1")
+        sent = counting(connection)
+        assert connection.execute(update).fetchall() == [(0.1 + 0.2,)]
+
+    assert b"printf(" in (sent.requests[-1].body or b"")
 
 
 def test_new_ddl_refreshes_node_versions(cluster: Cluster, fake_clock: FakeClock) -> None:

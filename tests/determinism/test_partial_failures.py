@@ -129,6 +129,27 @@ def test_client_can_commit_after_refused_write(uneven: RqlitedCluster) -> None:
     assert held(uneven) == [{0, 1}] * 3
 
 
+def test_client_can_commit_after_check_fails_only_on_leader(uneven: RqlitedCluster) -> None:
+    diverge_follower(uneven, "0")
+    execute(
+        uneven,
+        f"CREATE TABLE checked(n CHECK (n < {MANY}))",
+        "CREATE TRIGGER copy AFTER INSERT ON watched "
+        "BEGIN INSERT INTO checked VALUES (total_changes()); END",
+    )
+
+    with connected(uneven) as connection:
+        with pytest.raises(pyrqlite.IntegrityError, match="CHECK constraint failed"):
+            write_alone(connection)
+
+        assert connection.execute("SELECT * FROM watched").fetchall() == []
+        connection.execute("INSERT INTO done VALUES (1)")
+        connection.commit()
+
+    wait_for_replication(uneven)
+    assert held(uneven) == [{0, 1}] * 3
+
+
 def test_read_from_diverged_node_conflicts(uneven: RqlitedCluster) -> None:
     """A transaction reads a stale row from the node that rejected a write."""
     node = diverge_follower(uneven, "0")

@@ -313,6 +313,39 @@ def test_interrupted_sender_hands_over_queue(callers: Callers) -> None:
 
 
 @only_threads
+def test_member_that_is_taken_during_its_interruption_counts_as_sent(
+    callers: Callers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, waiting = callers.behind_one(b"a")
+    leave = group_commit.GroupQueues.leave
+    seconds_to_wait = group_commit.GroupQueues.seconds_to_wait
+    groups: list[Sent] = []
+
+    def interrupt(
+        queues: group_commit.GroupQueues, member: group_commit.GroupMember
+    ) -> float | None:
+        if member.request.body == b"b":
+            raise KeyboardInterrupt
+        return seconds_to_wait(queues, member)
+
+    def leave_late(queues: group_commit.GroupQueues, member: group_commit.GroupMember) -> None:
+        if member.request.body == b"b" and not groups:
+            first.respond()
+            groups.append(callers.next())
+        leave(queues, member)
+
+    monkeypatch.setattr(group_commit.GroupQueues, "seconds_to_wait", interrupt)
+    monkeypatch.setattr(group_commit.GroupQueues, "leave", leave_late)
+
+    with pytest.raises(KeyboardInterrupt):
+        _runner.run(callers.flow(b"b"), callers.send)
+
+    assert respond_to(groups[0]) == b"a b"
+    assert results(waiting) == [b"a"]
+    assert callers.interruptions == {b"b": True}
+
+
+@only_threads
 def test_members_are_sent_separately_if_thread_cannot_start(
     callers: Callers, monkeypatch: pytest.MonkeyPatch
 ) -> None:

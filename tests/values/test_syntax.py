@@ -218,3 +218,16 @@ def test_rows_and_rowids_of_unknown_syntax(
             rows = cursor.fetchall() if cursor.description else []
             assert repr(rows) == repr(oracle.execute(sql).fetchall())
     connection.commit()
+
+
+def test_random_values_in_table_copy_of_unknown_syntax_are_refused(
+    server: RunningServer, connect: Connect
+) -> None:
+    """Each node would store a different value."""
+    connection = connect(server.url)
+    one = f"{'(' * 600}1{')' * 600}"
+
+    with pytest.raises(NotSupportedError, match="cannot parse the statement"):
+        connection.execute(f"CREATE TABLE copied AS SELECT random() AS a, {one} AS b")
+
+    assert connection.execute("SELECT 1 FROM sqlite_schema WHERE name = 'copied'").fetchall() == []

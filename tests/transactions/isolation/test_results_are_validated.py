@@ -357,6 +357,31 @@ def test_rowcount_of_do_nothing_is_validated(one: Connection, other: Connection)
         one.commit()
 
 
+@pytest.mark.usefixtures("without_sandbox")
+@pytest.mark.parametrize(
+    ("on_table", "on_insert"),
+    [
+        ("ON CONFLICT IGNORE", ""),
+        (
+            "",
+            "ON CONFLICT DO UPDATE SET version = excluded.version WHERE version < excluded.version",
+        ),
+    ],
+    ids=["constraint", "upsert"],
+)
+def test_rowcount_of_insert_that_may_skip_its_row_is_validated(
+    one: Connection, other: Connection, on_table: str, on_insert: str
+) -> None:
+    other.execute(f"CREATE TABLE page (name TEXT PRIMARY KEY {on_table}, version)")
+    save = f"INSERT INTO page VALUES (?, ?) {on_insert}"
+
+    assert one.execute(save, ("home", 1)).rowcount == 1
+    other.execute(save, ("home", 2))
+
+    with pytest.raises(SerializationError):
+        one.commit()
+
+
 def test_phantom_in_generated_column_index_conflicts(one: Connection, other: Connection) -> None:
     """The UPDATE moves a row into the index range without naming the indexed column."""
     other.executescript("""

@@ -233,6 +233,15 @@ def test_lastrowid_of_explicit_rowids_is_not_counted_up(one: Connection) -> None
 
 
 @pytest.mark.usefixtures("without_sandbox")
+def test_last_rowid_of_copied_keys_is_not_counted_up(one: Connection) -> None:
+    for first, last in (10, 20), (50, 70):
+        one.execute(f"INSERT INTO t SELECT column1, 0, 'x' FROM (VALUES ({first}), ({last}))")
+        assert query(one, "SELECT last_insert_rowid()") == [(last,)]
+
+    one.commit()
+
+
+@pytest.mark.usefixtures("without_sandbox")
 def test_lastrowid_of_updating_upsert_matches_sqlite_after_commit(one: Connection) -> None:
     one.execute("INSERT INTO user VALUES (7, 'ann', 0)")
     cursor = one.execute(UPSERT, (8, "ann"))
