@@ -12,7 +12,6 @@ report the deletion.
 from __future__ import annotations
 
 import os
-import shlex
 import struct
 import sys
 import zlib
@@ -22,6 +21,7 @@ import apsw
 
 import pyrqlite
 from pyrqlite._facade.database_paths import FileFingerprint, FileRedirect, routes
+from pyrqlite._runtime.shell import shell_quote
 from pyrqlite._sql.schema import PLACEHOLDER_ID, filter_user_objects
 from pyrqlite.errors import NotSupportedError, hides_locals
 
@@ -209,9 +209,3 @@ def hold(path: str, state: FileFingerprint) -> None:
         _held.add((path, state.inode))
         with suppress(OSError):
             os.open(path, os.O_PATH)
-
-
-def shell_quote(text: str) -> str:
-    """Quote a path or URL for a suggested shell command, using double quotes for cmd.exe."""
-    quoted = shlex.quote(text)
-    return f'"{text}"' if sys.platform == "win32" and quoted != text else quoted

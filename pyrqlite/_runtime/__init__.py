@@ -1,1 +1,1 @@
-"""Process-wide services that any layer may use: caches, logging, the clock and fork handling."""
+"""Services that any layer may use: caches, logging, the clock, forks and shell quoting."""

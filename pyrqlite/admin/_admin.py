@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
 from pyrqlite._database.state.session import DEFAULT
 from pyrqlite.admin import _node_operations
-from pyrqlite.admin._backup import backup_and_load
+from pyrqlite.admin._backup import backup_and_load, raft_log
 from pyrqlite.admin._backup.backup_files import (
     File,
     FileUpload,
@@ -268,31 +268,41 @@ class Admin:
         file: File,
         *,
         check: bool = True,
+        force: bool = False,
         progress: Progress | None = None,
         timeout: float | None = DEFAULT,
     ) -> None:
         """Replace the entire database with a SQLite file, or run a SQL script.
 
-        See rqlite's `backup guide <https://rqlite.io/docs/guides/backup/>`__.
+        The file becomes one Raft log entry, so it is limited to 100 MB, uncompressed. For a larger
+        one, see :doc:`/guides/backup-and-restore`. An in-process database has no limit.
+
+        Afterwards, each voter takes a snapshot, so that new nodes need not replay the file. If that
+        fails, for example without the `status`, `ready` and `snapshot` permissions, a warning is
+        logged.
 
         Args:
             file: A path or a binary file object, optionally gzip-compressed.
             check: Whether to check a SQLite file for corruption first. Loading a corrupt file stops
                 every node.
+            force: Whether to send a file of more than 100 MB, which can stop the cluster.
             progress: Called as `progress(bytes_sent, total_bytes)`.
-            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout plus two
+                seconds per megabyte.
 
         Raises:
-            ~pyrqlite.ProgrammingError: A transaction is open, or the file is not a complete SQLite
-                database or SQL script. Nothing was sent.
+            ~pyrqlite.ProgrammingError: A transaction is open, or the file is too large or is not a
+                complete SQLite database or SQL script. Nothing was sent.
             ~pyrqlite.NotSupportedError: The script would permanently change the server's connection
                 state. Nothing was sent.
             ~pyrqlite.OutcomeUnknownError: The response was lost. The message describes the possible
                 outcomes.
         """
         _node_operations.check_no_transaction(self._session, "the database is replaced")
-        with open_source(file, check=check) as source:
+        check_size = raft_log.size_check(self._session, force=force)
+        with open_source(file, check=check, check_size=check_size) as source:
             self._run(backup_and_load.load(self._session, FileUpload(source, progress), timeout))
+        self._run(raft_log.drop_loaded_file_or_warn(self._session, timeout))
 
     def boot(
         self,
@@ -306,7 +316,7 @@ class Admin:
         """Replace a single-node cluster's database with a SQLite file of any size.
 
         Unlike :meth:`load`, this bypasses the Raft log. Nodes that join later receive a copy of the
-        data. See rqlite's `backup guide <https://rqlite.io/docs/guides/backup/>`__.
+        data. To restore a cluster of several nodes, see :doc:`/guides/backup-and-restore`.
 
         Args:
             file: A path or a binary file object, optionally gzip-compressed.
@@ -314,7 +324,8 @@ class Admin:
                 every node.
             progress: Called as `progress(bytes_sent, total_bytes)`.
             node: The node to boot. Required if the connection URL lists several nodes.
-            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout plus two
+                seconds per megabyte.
 
         Raises:
             ~pyrqlite.ProgrammingError: A transaction is open, or the file is not a complete SQLite

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from pyrqlite._facade.placeholder_file import shell_quote
+from pyrqlite._runtime.shell import shell_quote
 from pyrqlite.sqlite3 import redirect
 from rqlite_embedded import EmbeddedServer
 from tests.support.servers import RunningServer

@@ -31,6 +31,11 @@ def add_commands(commands: Commands) -> None:
         parser.add_argument(
             "file", help="the input file (optionally gzip-compressed), or - for standard input"
         )
+    load.add_argument(
+        "--force",
+        action="store_true",
+        help="send a file of more than 100 MB, although it can stop the cluster",
+    )
     for parser in (load, boot):
         parser.set_defaults(is_boot=parser is boot)
         parser.add_argument(

@@ -434,7 +434,7 @@ class TestBoot:
         ("reply", "kind", "text"),
         [
             (Reply(503, b"not leader\n"), OperationalError, "nothing was applied"),
-            (Reply(503, b"not single-node\n"), OperationalError, "use load()"),
+            (Reply(503, b"not single-node\n"), OperationalError, "remove them first"),
             (Reply(503, b"error swapping database file\n"), OutcomeUnknownError, "old or the new"),
             (ResponseLost("reset"), OutcomeUnknownError, "reset"),
             (NotSent("refused"), UnreachableError, "refused"),

@@ -1,0 +1,286 @@
+"""The size limit of `load`, the checks of `boot`, and loads whose outcome is unknown."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import io
+import shlex
+import shutil
+import socket
+import sqlite3
+import sys
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import pyrqlite
+import pyrqlite.aio
+from pyrqlite._cli import load_steps, main
+from pyrqlite._cluster.node_info import NodeInfo
+from pyrqlite._transport.file_transfer import Transfer
+from pyrqlite._transport.sans_io import Flow, Request, Response, ResponseLost
+from pyrqlite.admin import _node_operations
+from pyrqlite.admin._backup import backup_and_load, backup_files, raft_log
+from pyrqlite.node import Node
+from tests.support.connections import Connect
+from tests.support.rqlited import NodeOptions, User, wait_until
+from tests.support.servers import ClusterFactory, NodeFactory, RunningServer
+
+Output = pytest.CaptureFixture[str]
+SCRIPT = f"CREATE TABLE photo (data); INSERT INTO photo VALUES ('{'x' * 30_000}');"
+
+
+@pytest.fixture(autouse=True)
+def backups(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "stdin", io.StringIO())
+    with closing(sqlite3.connect("app.db")) as database:
+        database.executescript(SCRIPT)
+    Path("app.db.gz").write_bytes(gzip.compress(Path("app.db").read_bytes()))
+    Path("app.sql").write_text(SCRIPT)
+
+
+@pytest.fixture
+def low_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(raft_log, "MAX_LOAD_BYTES", 20_000)
+
+
+@pytest.fixture
+def uploads(monkeypatch: pytest.MonkeyPatch) -> list[Request]:
+    """The requests that have sent a file."""
+    requests = []
+    send = Transfer.send
+
+    def record(self: Transfer, node: Node, request: Request) -> Response:
+        if request.upload is not None:
+            requests.append(request)
+        return send(self, node, request)
+
+    monkeypatch.setattr(Transfer, "send", record)
+    return requests
+
+
+def commands(output: str) -> list[list[str]]:
+    lines = [line for line in output.splitlines() if line.startswith("  pyrqlite ")]
+    return [shlex.split(line)[1:] for line in lines]
+
+
+def pretend_members(monkeypatch: pytest.MonkeyPatch, *nodes: NodeInfo) -> None:
+    def members(session: object) -> Flow[list[NodeInfo]]:
+        yield from ()
+        return list(nodes)
+
+    monkeypatch.setattr(raft_log, "members", members)
+
+
+@pytest.mark.usefixtures("low_limit")
+class TestSizeLimit:
+    @pytest.mark.parametrize("file", ["app.db", "app.db.gz", "app.sql"])
+    def test_command(
+        self, server: RunningServer, uploads: list[Request], capsys: Output, file: str
+    ) -> None:
+        assert main(["load", server.url, file, "--dry-run"]) == 1
+        assert main(["load", server.url, file, "--yes"]) == 1
+        assert "pyrqlite boot" in capsys.readouterr().err
+        assert uploads == []
+        assert main(["load", server.url, file, "--yes", "--force"]) == 0
+
+    @pytest.mark.parametrize("file", ["app.db", "app.db.gz", "app.sql"])
+    def test_method(
+        self, server: RunningServer, connect: Connect, uploads: list[Request], file: str
+    ) -> None:
+        connection = connect(server.url, autocommit=True)
+        with pytest.raises(pyrqlite.ProgrammingError, match=r"backup-and-restore.*force=True"):
+            connection.admin.load(file)
+        assert uploads == []
+
+        connection.admin.load(file, force=True)
+        assert connection.execute("SELECT count(*) FROM photo").fetchall() == [(1,)]
+
+    def test_coroutine(self, server: RunningServer, uploads: list[Request]) -> None:
+        async def load(force: bool) -> None:
+            connection = await pyrqlite.aio.connect(server.url)
+            try:
+                await connection.admin.load("app.db", force=force)
+            finally:
+                await connection.close()
+
+        with pytest.raises(pyrqlite.ProgrammingError, match="force=True"):
+            asyncio.run(load(False))
+        asyncio.run(load(True))
+        assert len(uploads) == 1
+
+    def test_in_process_database_has_no_limit(self, capsys: Output, connect: Connect) -> None:
+        connect(":memory:").admin.load("app.db")
+        assert main(["load", "file:other.db", "app.db"]) == 0
+        assert "warning" not in capsys.readouterr().out
+
+    def test_precedes_the_integrity_check(
+        self, server: RunningServer, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        monkeypatch.setattr(backup_files, "_check_integrity", lambda *_: pytest.fail("checked"))
+        assert main(["load", server.url, "app.db"]) == 1
+
+    def test_standard_input(
+        self, server: RunningServer, monkeypatch: pytest.MonkeyPatch, capsys: Output
+    ) -> None:
+        monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(Path("app.db").read_bytes())))
+        assert main(["load", server.url, "-", "--yes"]) == 1
+        output = capsys.readouterr().err
+        assert "Save it as restore.db" in output
+        assert ["boot", server.url, "restore.db", "--yes"] in commands(output)
+
+    def test_nodes_that_are_down_or_advertise_unreachable_addresses(
+        self,
+        server: RunningServer,
+        connect: Connect,
+        monkeypatch: pytest.MonkeyPatch,
+        capsys: Output,
+    ) -> None:
+        leader = connect(server.url).admin.nodes()[0]
+        pretend_members(
+            monkeypatch,
+            NodeInfo("read only", "r:4002", "http://r:4001", False, False, True),
+            replace(leader, api_address="http://127.0.0.1:1"),
+            NodeInfo("down", "d:4002", None, True, False, False),
+        )
+        expected = [
+            ["remove", server.url, "down", "--yes"],
+            ["remove", server.url, "read only", "--yes"],
+            ["boot", server.url, "app.db", "--yes"],
+            ["verify", server.url, "--wait", "3600"],
+        ]
+        for command in (["load"], ["boot"], ["boot", "--dry-run"]):
+            assert main([*command, server.url, "app.db"]) == 1
+            assert commands(capsys.readouterr().err) == expected
+
+    @pytest.mark.cluster
+    def test_user_who_cannot_list_the_nodes(
+        self, rqlited_factory: NodeFactory, capsys: Output
+    ) -> None:
+        users = (User("all", "a", ("all",)), User("app", "s3cret", ("load", "query", "execute")))
+        node = rqlited_factory(NodeOptions(users=users))
+        assert main(["load", f"http://app:s3cret@{node.http_address}", "app.db", "--yes"]) == 1
+        output = capsys.readouterr().err
+        assert "pyrqlite remove http://app@LEADER_HOST:PORT NODE_ID" in output
+        assert "s3cret" not in output
+
+
+def test_dry_run_of_boot_on_a_single_node(server: RunningServer, uploads: list[Request]) -> None:
+    assert main(["boot", server.url, "app.db", "--dry-run"]) == 0
+    assert main(["boot", server.url, "app.sql", "--dry-run"]) == 1
+    assert uploads == []
+
+
+@pytest.mark.cluster
+def test_dry_run_of_boot_needs_the_permission(rqlited_factory: NodeFactory, capsys: Output) -> None:
+    users = (User("all", "a", ("all",)), User("app", "b", ("status", "query", "execute")))
+    node = rqlited_factory(NodeOptions(users=users))
+    assert main(["boot", f"http://app:b@{node.http_address}", "app.db", "--dry-run"]) == 1
+    assert "load permission" in capsys.readouterr().err
+
+
+def test_upload_is_not_abandoned_for_a_pause(
+    server: RunningServer, connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send = Transfer.send
+    transfers: list[Transfer] = []
+    limits = []
+
+    def inspect(self: Transfer, node: Node, request: Request) -> Response:
+        assert request.watch is None
+        transfers.append(self)
+        return send(self, node, request)
+
+    def progress(done: int, total: int | None) -> None:
+        sock = transfers[0]._sock
+        if done == 0 and sock is not None and hasattr(socket, "TCP_USER_TIMEOUT"):
+            limits.append(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT))
+
+    monkeypatch.setattr(Transfer, "send", inspect)
+    connect(server.url).admin.load("app.db", progress=progress)
+    assert not any(limits)
+
+
+@pytest.mark.parametrize("command", ["load", "boot"])
+@pytest.mark.parametrize("error", [ResponseLost("timed out"), KeyboardInterrupt()])
+def test_pending_load_is_not_reported_as_failed(
+    server: RunningServer,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: Output,
+    command: str,
+    error: BaseException,
+) -> None:
+    send = Transfer.send
+
+    def swallow(self: Transfer, node: Node, request: Request) -> Response:
+        if request.upload is None:
+            return send(self, node, request)
+        request.upload.begin()
+        while request.upload.left:
+            request.upload.read(request.upload.left)
+        raise error
+
+    monkeypatch.setattr(Transfer, "send", swallow)
+    assert main([command, server.url, "app.db", "--yes"]) != 0
+    output = "".join(capsys.readouterr())
+    assert "can still take effect" in output
+    assert "stop rqlited" in output
+    for misleading in ("DIFFERS", "Nothing was changed", "compare"):
+        assert misleading not in output
+
+
+def test_stalled_writes_name_the_cure(
+    server: RunningServer, connect: Connect, monkeypatch: pytest.MonkeyPatch, capsys: Output
+) -> None:
+    def stall(*_: object) -> None:
+        raise pyrqlite.OperationalError("timed out enqueuing operation")
+
+    monkeypatch.setattr(backup_and_load, "invalidate_transactions", stall)
+    monkeypatch.setattr(load_steps, "invalidate_transactions", stall)
+    with pytest.raises(pyrqlite.OperationalError, match=r"was loaded.*stop rqlited on the leader"):
+        connect(server.url).admin.load("app.db")
+    assert main(["load", server.url, "app.db", "--yes"]) == 1
+    assert "stop rqlited on the leader" in capsys.readouterr().err
+
+
+def test_failed_snapshot_is_a_warning(
+    server: RunningServer,
+    connect: Connect,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    def refuse(*_: Any) -> None:
+        raise pyrqlite.OperationalError("busy")
+
+    monkeypatch.setattr(_node_operations, "snapshot", refuse)
+    connect(server.url).admin.load("app.db")
+    assert "may remain in the Raft log (busy)" in caplog.text
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize(("file", "is_command"), [("app.db", True), ("app.sql", False)])
+def test_new_node_gets_a_snapshot_from_any_leader(
+    cluster_factory: ClusterFactory, connect: Connect, file: str, is_command: bool
+) -> None:
+    cluster = cluster_factory(3, NodeOptions(raft_timeout="1s"))
+    url = cluster.followers()[0].url
+    if is_command:
+        assert main(["load", url, file]) == 0
+    else:
+        connect(url).admin.load(file)
+
+    connect(url).admin.step_down()
+    replaced = cluster.followers()[0]
+    replaced.kill()
+    shutil.rmtree(replaced.directory / "data")
+    replaced.join = [node.raft_address for node in cluster.nodes if node is not replaced]
+    replaced.restart()
+    wait_until(
+        lambda: replaced.send("GET", "/debug/vars").json["store"]["num_restores"] > 0,
+        what="a snapshot on the new node",
+    )
