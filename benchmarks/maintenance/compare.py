@@ -18,10 +18,10 @@ import pyrqlite
 from benchmarks.maintenance import site, traffic
 from benchmarks.scale import seconds
 from pyrqlite import events
+from pyrqlite.admin._backup.raft_log import MAX_LOAD_BYTES
 from pyrqlite.local_cluster import find_rqlited, how_to_install
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
 
-MAX_LOAD_BYTES = 200_000_000
 LINE = "{:32}{:>9}{:>11}{:>15}{:>14}{:>8}{:>10}{:>11}"
 COLUMNS = (
     "seconds",

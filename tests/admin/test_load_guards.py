@@ -278,7 +278,7 @@ def test_new_node_gets_a_snapshot_from_any_leader(
     replaced = cluster.followers()[0]
     replaced.kill()
     shutil.rmtree(replaced.directory / "data")
-    replaced.join = [node.raft_address for node in cluster.nodes if node is not replaced]
+    replaced.join = tuple(node.raft_address for node in cluster.nodes if node is not replaced)
     replaced.restart()
     wait_until(
         lambda: replaced.send("GET", "/debug/vars").json["store"]["num_restores"] > 0,
