@@ -9,14 +9,16 @@ from contextlib import contextmanager
 
 
 @contextmanager
-def step(title: str) -> Iterator[Callable[[int, int | None], None]]:
-    """Show `title` and the elapsed time, and yield a `(bytes_done, total)` progress callback.
+def step(title: str, unit: str = "B") -> Iterator[Callable[[int, int | None], None]]:
+    """Show `title` and the elapsed time, and yield a `(done, total)` progress callback.
 
     If standard error is not a terminal, only the title is printed.
     """
     from tqdm import tqdm
 
-    bar = tqdm(desc=title, unit="B", unit_scale=True, bar_format="{desc} [{elapsed}]", disable=None)
+    bar = tqdm(
+        desc=title, unit=unit, unit_scale=True, bar_format="{desc} [{elapsed}]", disable=None
+    )
     if bar.disable:
         print(f"{title} ...", file=sys.stderr, flush=True)
     ended = threading.Event()

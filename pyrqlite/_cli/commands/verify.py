@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import sys
 
 from pyrqlite._cli.arguments import Commands, add_url_command, password_of
 
@@ -41,15 +42,19 @@ def add_commands(commands: Commands) -> None:
 
 
 def _verify(options: argparse.Namespace) -> int:
-    from pyrqlite.admin._verify import verify
+    from pyrqlite._cli.progress import step
+    from pyrqlite.admin._verify.comparison import verify_in_steps
+    from pyrqlite.admin._verify.steps import silent_step
+    from pyrqlite.options import Options, resolve
 
-    report = verify(
-        options.url,
-        password=password_of(options.url),
+    report = verify_in_steps(
+        resolve(Options(options.url, password=password_of(options.url), autocommit=True)),
         tables=options.table,
         max_rows=options.rows,
         wait=options.wait,
         watch=options.watch,
+        # A scheduled job gets only the report, even if it merges the two output streams.
+        step=step if sys.stderr.isatty() else silent_step,
     )
     print(report.as_json() if options.json else report)
     return 0 if report.equal else 1

@@ -35,7 +35,9 @@ INSERT INTO T VALUES (1, 1), (2, 2), (3, 3);
         (["DROP TABLE t", "CREATE TABLE t (id, a)"], [], ["Writes by other programs could not"]),
     ],
 )  # fmt: skip
+@pytest.mark.parametrize("uses_backups", [False, True])
 def test_writes_during_verification(
+    uses_backups: bool,
     own: list[str],
     foreign: list[str],
     lines: list[str],
@@ -54,6 +56,9 @@ def test_writes_during_verification(
         "pyrqlite.admin._verify.untracked_writes.time", SimpleNamespace(sleep=write)
     )
     monkeypatch.setattr("pyrqlite.admin._verify.table_chunks._MAX_BYTES", 3)
+    if uses_backups:
+        monkeypatch.setattr("pyrqlite.admin._verify.backups._MIN_BYTES", 0)
+        monkeypatch.delattr("pyrqlite.admin._verify.untracked_writes._node_rows")
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.executescript(TABLES)
         connection.admin.track("tracked")
