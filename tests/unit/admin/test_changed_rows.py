@@ -63,7 +63,7 @@ def test_one_changed_row(
     script = f"CREATE TABLE t {definition}; INSERT INTO t (id, a) VALUES (1, {value}); {FILL}"
     one, other = two_files(tmp_path, script, f"UPDATE t SET {change} WHERE id = 1")
 
-    assert find_changed_rows(one, one, ["t"]) == {"t": set()}
+    assert find_changed_rows(one, one, ["t"]) == {"t": frozenset()}
     assert find_changed_rows(one, other, ["t"]) == {"t": rowids}
     wanted, actual = compare_contents(one, other)
     assert wanted["t"] != actual["t"]
@@ -73,7 +73,7 @@ def test_one_changed_row(
 def test_negative_zero(tmp_path: Path) -> None:
     script = "CREATE TABLE t (a); INSERT INTO t VALUES (0.0), (0.0)"
     files = two_files(tmp_path, script, "UPDATE t SET a = -0.0 WHERE rowid = 2")
-    assert find_changed_rows(*files, ["t"]) == {"t": {2}}
+    assert find_changed_rows(*files, ["t"]) == {"t": frozenset({2})}
 
 
 @pytest.mark.parametrize("change", ["SELECT 1", "PRAGMA page_size = 1024; VACUUM"])
@@ -101,7 +101,10 @@ def test_shadow_tables_beside_a_table_named_dbstat(tmp_path: Path) -> None:
         "INSERT INTO f VALUES ('one')"
     )
     files = two_files(tmp_path, script, "UPDATE f SET a = 'two'")
-    assert find_changed_rows(*files, ["f_content", "dbstat"]) == {"f_content": {1}, "dbstat": set()}
+    assert find_changed_rows(*files, ["f_content", "dbstat"]) == {
+        "f_content": frozenset({1}),
+        "dbstat": frozenset(),
+    }
 
 
 def test_tables_that_must_be_read_in_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

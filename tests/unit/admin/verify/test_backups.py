@@ -127,7 +127,7 @@ def test_rows_are_read_if_backups_are_unusable(
 def test_copies_are_private_and_removed_after_ctrl_c(
     cluster: ClusterWithBackups, tmp_path: Path
 ) -> None:
-    modes = []
+    modes: list[int] = []
 
     def interrupt(node: FakeNode) -> None:
         if node.name == "n3":
