@@ -20,6 +20,7 @@ package must never resend a write that may already have been applied.
 
 Each module imports only the modules listed below it:
 
+    backup_wait         retries a backup while the node is sending another backup
     failover            the retry loop
     watchdog            distinguishes slow requests from stalled requests
     discovery           searches for the leader and refreshes the node list

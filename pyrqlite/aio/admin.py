@@ -229,13 +229,15 @@ class AsyncAdmin:
             progress: Called as `progress(bytes_written, total_bytes)`. The total is None if
                 unknown.
             node: Back up this node instead of the leader. Its data may be stale.
-            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+            timeout: The request timeout in seconds, which also limits the wait for another backup
+                of the same node. Defaults to the connection's timeout.
 
         Returns:
             The number of bytes written.
 
         Raises:
-            ~pyrqlite.OperationalError: The backup is incomplete.
+            ~pyrqlite.OperationalError: The backup is incomplete, or another backup is still running
+                after `timeout`.
             ~pyrqlite.ProgrammingError: A table in `tables` does not exist, or another program is
                 using the destination file.
             ~pyrqlite.NotSupportedError: A SQL dump could not restore this database. Use a binary

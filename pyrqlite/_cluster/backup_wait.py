@@ -1,0 +1,84 @@
+"""Wait while a node refuses a backup because it is sending another backup.
+
+rqlite locks its database file for as long as a client is downloading it, and during a Raft
+snapshot. A second backup fails with HTTP 500 before any data is sent, so it is safe to retry.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import time
+from collections.abc import Callable
+
+from pyrqlite._transport.sans_io import Flow, Response, Sleep
+from pyrqlite.errors import OperationalError
+from pyrqlite.events import record_retry
+from pyrqlite.options import DEFAULT_TIMEOUT
+
+# A locked node reports a "CAS conflict" at once. If it has no new writes, recent versions instead
+# wait for the lock for _SERVER_WAIT_SECONDS, and then send the second message.
+_LOCKED = re.compile("CAS conflict|failed to acquire backup CAS lock")
+_SERVER_WAIT_SECONDS = 10.0
+# If a follower forwards the backup, the leader closes their connection without giving a reason. The
+# follower then reuses the closed connection for one more request.
+_CLOSED_BY_LEADER = re.compile("EOF|(read|write) protobuf .*(EOF|broken pipe|reset by peer)")
+_FIRST_BACKOFF = 0.1
+_MAX_BACKOFF = 1.0
+
+
+def wait_for_backup(send: Callable[[], Flow[Response]], timeout: float | None) -> Flow[Response]:
+    """Run `send`, which requests a backup, until the node is not locked. Return the response.
+
+    Raises OperationalError if the node is still locked after `timeout` seconds. None means no
+    limit, unless a follower hides the cause of the failure, which may then be permanent.
+    """
+    began = time.monotonic()
+    backoff = _FIRST_BACKOFF
+
+    while True:
+        try:
+            return (yield from send())
+        except OperationalError as error:
+            server_message = (error.body or "").strip() if error.http_status == 500 else ""
+            if _LOCKED.search(server_message):
+                limit = math.inf if timeout is None else timeout
+                cause = f"another backup is running on {error.node}, or it is taking a snapshot"
+            elif _CLOSED_BY_LEADER.fullmatch(server_message):
+                limit = DEFAULT_TIMEOUT if timeout is None else timeout
+                cause = (
+                    "another backup is running on the leader, or the leader's log shows another "
+                    f"reason why it refused the backup that {error.node} forwarded"
+                )
+            else:
+                _explain_short_timeout(error, timeout)
+                raise
+
+            remaining = began + limit - time.monotonic()
+            if remaining <= 0:
+                text = (
+                    f"{cause} ({server_message}). Gave up after {limit:g} s: try again later, or "
+                    "increase `timeout`"
+                )
+                raise _refusal(text, error) from error
+
+        yield Sleep(min(backoff, remaining))
+        record_retry()
+        backoff = min(2 * backoff, _MAX_BACKOFF)
+
+
+def _explain_short_timeout(error: OperationalError, timeout: float | None) -> None:
+    """Add a hint if the request timed out while the node may have been waiting for its lock."""
+    if timeout is None or timeout > _SERVER_WAIT_SECONDS:
+        return
+    if "no response within" in str(error):
+        error.args = (f"{error}. The node also stays silent while another backup is running",)
+
+
+def _refusal(text: str, origin: OperationalError) -> OperationalError:
+    """Return a plain OperationalError, even if `origin` calls the outcome unknown."""
+    error = OperationalError(text)
+    error.http_status = origin.http_status
+    error.body = origin.body
+    error.node = origin.node
+    return error
