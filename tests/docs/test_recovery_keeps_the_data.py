@@ -30,7 +30,7 @@ DATA = """
 def test_one_node_is_left(has_restarted: bool, rqlited_binary: Path, tmp_path: Path) -> None:
     http, raft = free_port(), free_port()
     addresses = [f"127.0.0.{number}:{http}" for number in (1, 2, 3)]
-    save, list_nodes, verify = files("recover.md", "bash")[3:]
+    save, list_nodes, wait, verify = files("recover.md", "bash")[5:]
 
     def here(text: str) -> str:
         text = text.replace(":4001 ", f":{http} ").replace(":4002", f":{raft}")
@@ -83,6 +83,7 @@ def test_one_node_is_left(has_restarted: bool, rqlited_binary: Path, tmp_path: P
 
         operator.follow(Step("", "sh", here(save)))
         start(1)
+        operator.follow(Step("", "sh", here(wait).replace(":4001;", f":{http};")))
         wait_until(lambda: has_data(1), what="the data on the second node", seconds=60)
         # The exit code reports that the third node is still missing.
         operator.follow(Step("", "sh", f"{here(list_nodes).strip()} || true"))
