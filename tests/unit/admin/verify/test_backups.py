@@ -165,3 +165,21 @@ def test_progress_only_on_a_terminal(
     assert json.loads(printed.out)["equal"]
     assert ("Downloading a backup of n2" in printed.err) == is_terminal
     assert ("Comparing rows" in printed.err) == is_terminal
+
+
+def test_writes_wait_as_long_as_a_lagging_node_may(
+    cluster: ClusterWithBackups, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After a restore, the leader has no quorum until a follower has received its snapshot."""
+    timeouts = set()
+    send = cluster.send
+
+    def record_timeout(node: Node, request: Request) -> Response:
+        if request.path == "/db/execute":
+            timeouts.add(request.timeout)
+        return send(node, request)
+
+    monkeypatch.setattr(cluster, "send", record_timeout)
+
+    assert cluster.verify(wait=3600).equal
+    assert timeouts == {3600}
