@@ -104,14 +104,18 @@ def _procedure(
     leader_url = _url_with_hosts(options.url, leader_hosts)
     cluster_url = _url_with_hosts(options.url, ",".join(all_hosts))
 
-    boot = f"pyrqlite boot {leader_url} {shell_quote(file)} --yes"
+    flags = ""
     if options.no_check:
-        boot += " --no-check"
+        flags += " --no-check"
     if options.allow_missing:
-        boot += " --allow-missing"
+        flags += " --allow-missing"
+    # The file has not been checked yet, and `boot` would refuse it only after the nodes are removed.
+    check = f"pyrqlite load {leader_url} {shell_quote(file)} --dry-run --force{flags}"
+    boot = f"pyrqlite boot {leader_url} {shell_quote(file)} --yes{flags}"
 
     if leader is None:
         steps += [
+            check,
             "# Repeat this for every node except the leader, starting with any that are down.",
             f"pyrqlite remove {leader_url} NODE_ID --yes",
             boot,
@@ -120,6 +124,8 @@ def _procedure(
     elif len(nodes) == 1:
         steps.append(boot)
     else:
+        steps.append(check)
+
         # Remove nodes that are down first, or the remaining nodes could lose their quorum.
         others = [node for node in nodes if node is not leader]
         others.sort(key=lambda node: node.reachable)

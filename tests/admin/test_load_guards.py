@@ -149,6 +149,7 @@ class TestSizeLimit:
             NodeInfo("down", "d:4002", None, True, False, False),
         )
         expected = [
+            ["load", server.url, "app.db", "--dry-run", "--force"],
             ["remove", server.url, "down", "--yes"],
             ["remove", server.url, "read only", "--yes"],
             ["boot", server.url, "app.db", "--yes"],
@@ -157,6 +158,24 @@ class TestSizeLimit:
         for command in (["load"], ["boot"], ["boot", "--dry-run"]):
             assert main([*command, server.url, "app.db"]) == 1
             assert commands(capsys.readouterr().err) == expected
+
+    def test_damaged_file_fails_before_a_node_is_removed(
+        self,
+        server: RunningServer,
+        connect: Connect,
+        monkeypatch: pytest.MonkeyPatch,
+        capsys: Output,
+    ) -> None:
+        leader = connect(server.url).admin.nodes()[0]
+        follower = NodeInfo("follower", "f:4002", "http://f:4001", True, False, True)
+        pretend_members(monkeypatch, leader, follower)
+        Path("app.db").write_bytes(Path("app.db").read_bytes()[:25_000])
+
+        assert main(["load", server.url, "app.db"]) == 1
+        first = commands(capsys.readouterr().err)[0]
+        assert "--dry-run" in first
+        assert main(first) == 1
+        assert "pyrqlite boot" not in capsys.readouterr().err
 
     @pytest.mark.cluster
     def test_user_who_cannot_list_the_nodes(
