@@ -304,7 +304,7 @@ class Admin:
         check_size = raft_log.size_check(self._session, force=force)
         with open_source(file, check=check, check_size=check_size) as source:
             self._run(backup_and_load.load(self._session, FileUpload(source, progress), timeout))
-        self._run(raft_log.drop_loaded_file_or_warn(self._session, timeout))
+        self._run(raft_log.drop_loaded_file_or_warn(self._session, source, timeout))
 
     def boot(
         self,

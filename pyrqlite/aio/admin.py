@@ -301,7 +301,7 @@ class AsyncAdmin:
             await self._run(
                 backup_and_load.load(self._session, FileUpload(source, progress), timeout)
             )
-        await self._run(raft_log.drop_loaded_file_or_warn(self._session, timeout))
+        await self._run(raft_log.drop_loaded_file_or_warn(self._session, source, timeout))
 
     async def boot(
         self,

@@ -29,6 +29,7 @@ from pyrqlite.node import Node
 from tests.support.connections import Connect
 from tests.support.rqlited import NodeOptions, User, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer
+from tests.transactions.clients import counting
 
 Output = pytest.CaptureFixture[str]
 SCRIPT = f"CREATE TABLE photo (data); INSERT INTO photo VALUES ('{'x' * 30_000}');"
@@ -281,11 +282,24 @@ def test_failed_snapshot_is_a_warning(
     assert "may remain in the Raft log (busy)" in caplog.text
 
 
+def test_small_script_leaves_the_log_alone(server: RunningServer, connect: Connect) -> None:
+    connection = connect(server.url)
+    sent = counting(connection)
+    connection.admin.load("app.sql")
+
+    assert "/snapshot" not in [request.path for request in sent.requests]
+
+
 @pytest.mark.cluster
 @pytest.mark.parametrize(("file", "is_command"), [("app.db", True), ("app.sql", False)])
 def test_new_node_gets_a_snapshot_from_any_leader(
-    cluster_factory: ClusterFactory, connect: Connect, file: str, is_command: bool
+    cluster_factory: ClusterFactory,
+    connect: Connect,
+    monkeypatch: pytest.MonkeyPatch,
+    file: str,
+    is_command: bool,
 ) -> None:
+    monkeypatch.setattr(raft_log, "_MIN_SCRIPT_BYTES", 0)
     cluster = cluster_factory(3, NodeOptions(raft_timeout="1s"))
     url = cluster.followers()[0].url
     if is_command:

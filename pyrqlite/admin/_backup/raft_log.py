@@ -12,7 +12,7 @@ from pyrqlite._database.writes.autocommit import invalidate_transactions
 from pyrqlite._runtime.logging import logger
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.admin import _node_operations
-from pyrqlite.admin._backup.backup_files import SizeCheck
+from pyrqlite.admin._backup.backup_files import SizeCheck, SourceFile
 from pyrqlite.errors import Error, OperationalError, ProgrammingError
 from pyrqlite.node import Node
 
@@ -22,6 +22,9 @@ STALL_CURE = (
     "If the cluster does not accept writes, stop rqlited on the leader, and start it again after "
     "the other nodes have elected a new leader."
 )
+# A smaller script is like any other write. Truncating the log for it would make a node that is
+# briefly down copy the whole database.
+_MIN_SCRIPT_BYTES = 1_000_000
 # The time that a node has to respond to its peers, or to say who it is.
 _CONTACT_SECONDS = 2.0
 # The time that a follower has to apply the file.
@@ -98,12 +101,16 @@ def find_address(session: Session, member: NodeInfo) -> Flow[Node]:
     )
 
 
-def drop_loaded_file(session: Session, timeout: float | None) -> Flow[str | None]:
+def drop_loaded_file(
+    session: Session, source: SourceFile, timeout: float | None
+) -> Flow[str | None]:
     """Truncate each node's Raft log, so that a node that joins later receives a snapshot.
 
     The load has succeeded even if this fails, so a failure is returned as the text of a warning.
     """
     if session.options.is_embedded:
+        return None
+    if not source.is_database and source.size < _MIN_SCRIPT_BYTES:
         return None
 
     problems = []
@@ -132,9 +139,11 @@ def drop_loaded_file(session: Session, timeout: float | None) -> Flow[str | None
     )
 
 
-def drop_loaded_file_or_warn(session: Session, timeout: float | None) -> Flow[None]:
+def drop_loaded_file_or_warn(
+    session: Session, source: SourceFile, timeout: float | None
+) -> Flow[None]:
     """Run `drop_loaded_file`, and log its warning."""
-    warning = yield from drop_loaded_file(session, timeout)
+    warning = yield from drop_loaded_file(session, source, timeout)
     if warning is not None:
         logger.warning("%s", warning)
 
