@@ -15,5 +15,6 @@ functions return flows, which are generators that yield requests for the sync or
 | stream                | reading large results in batches                               |
 | pragma_emulation      | per-connection PRAGMAs                                         |
 | deferred_foreign_keys | `PRAGMA defer_foreign_keys` set before a transaction begins    |
+| table_change          | changing a table in place, for the frameworks' migrations      |
 | cluster_switch        | aborting open work when the DNS name moves to another cluster  |
 """

@@ -7,6 +7,8 @@ each statement.
     fallback             exceptions that hand a statement over to the server
     write_splitting      splits a write into a query and a write with constant rows
     keyset_pagination    splits a large query into pages
+    in_place             replaces a table rebuild with statements that copy no rows
+    redefinition         SQL that replaces a table's definition without touching its rows
     row_locks            lock names, and the queries behind SKIP LOCKED and NOWAIT
     provisional_values   columns that triggers fill with a time or random number at commit
     volatile_columns     the data that such a value can reach, which a commit cannot recheck

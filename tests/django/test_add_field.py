@@ -152,14 +152,15 @@ def test_default_stays_until_a_rebuild(shop: Any, atomic: bool) -> None:
     assert rows(shop, "SELECT tax FROM store_item ORDER BY id") == [("5%",), ("5%",), (None,)]
 
 
-def test_rename_causes_only_one_rebuild(shop: Any) -> None:
+def test_renamed_index_is_built_only_once(shop: Any) -> None:
     state = ProjectState()
     for step in create(unique_together=[("code", "note")]), RenameField("Item", "code", "sku"):
         state = apply(shop.schema_editor(), state, [step])
     add_tax = AddField("Item", "tax", models.IntegerField(default=0))
     with CaptureQueriesContext(shop) as queries:
         apply(shop.schema_editor(), state, [ADD_SOLD, add_tax])
-    assert str(list(queries)).count("DROP TABLE") == 1
+    assert "DROP TABLE" not in str(list(queries))
+    assert str(list(queries)).count("CREATE UNIQUE INDEX") == 1
 
 
 def test_other_fields_rebuild_the_table(shop: Any) -> None:

@@ -1,0 +1,150 @@
+"""Decide whether a migration can change a table in place, given the transaction and the server.
+
+`_plan/in_place.py` compares the definitions. The table is still copied in these cases:
+
+    case                                            without the copy
+    the server refuses `writable_schema`            the redefinition would fail
+    a column is renamed or dropped, and the         SQLite would check them, and refuse the change
+      database has views or other triggers            if one is broken or uses the column
+    a foreign key is removed after a write that     the commit would still count the violations
+      may have violated it
+
+Foreign keys are turned off wherever the rebuild's DROP TABLE would have turned them off. Otherwise,
+a later statement that replaces a parent's rows would delete their children.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pyrqlite._database.state.session import CallOptions, send_query
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._plan.in_place import InPlacePlan, Step, Tolerance, plan_in_place
+from pyrqlite._plan.redefinition import PROBE, Redefinition
+from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF, WRITABLE_SCHEMA
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, SchemaObject
+from pyrqlite._sql.statement import parse_once
+from pyrqlite._transaction.log.statement_log import StatementLog
+from pyrqlite._transaction.log.version_probe import ask_version, follow_schema
+from pyrqlite._transaction.statements.dispatch import execute_in
+from pyrqlite._transaction.statements.pragma_choice import turn_foreign_keys_off
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import AccessDeniedError, OperationalError, ProgrammingError
+
+
+def schema_for_change(session: EngineSession, table: str) -> Flow[Schema]:
+    """Return the transaction's schema, and make its commit assert the definition of `table`.
+
+    A query on sqlite_master could need a dry run, which would repeat the transaction's DDL.
+    """
+    transaction = _open_transaction(session)
+    log = transaction.log
+
+    schema: Schema | None
+    if log.changes_schema:
+        schema = yield from transaction.own_schema()
+    else:
+        yield from ask_version(session, log)
+        schema = yield from follow_schema(session, log)
+    if schema is None:
+        raise AccessDeniedError("changing a table requires permission to read the schema")
+
+    log.schema.use({fold(table)}, log.schema.base)
+    return schema
+
+
+def application_objects(schema: Schema) -> list[SchemaObject]:
+    """Return the schema's objects without the driver's triggers, in the order of their creation."""
+    entries = [entry for group in schema.user_objects.values() for entry in group]
+    entries.sort(key=lambda entry: entry.place)
+    return [entry for entry in entries if not entry.name.startswith(INTERNAL_PREFIX)]
+
+
+def steps_in_place(
+    session: EngineSession, table: str, rebuild: Sequence[str], tolerance: Tolerance
+) -> Flow[list[Step] | None]:
+    """Return the steps that replace a rebuild of `table`, or None if it must be copied."""
+    transaction = _open_transaction(session)
+    if session.client is not None and session.client.has_tables:
+        return None  # the name may refer to a TEMP table or an attached file
+
+    schema = yield from schema_for_change(session, table)
+    stored = [
+        entry
+        for entry in schema.user_objects.get(fold(table), ())
+        if not entry.name.startswith(INTERNAL_PREFIX)
+    ]
+    plan = plan_in_place(stored, rebuild, tolerance)
+    if plan is None or not _suits_transaction(plan, fold(table), schema, transaction.log):
+        return None
+    if plan.redefines and not (yield from _allows_redefinition(session)):
+        return None
+
+    drop = parse_once(f"DROP TABLE {quote_name(table)}")
+    yield from turn_foreign_keys_off(session, transaction, drop, schema)
+    return plan.steps
+
+
+def redefine(session: EngineSession, step: Redefinition, options: CallOptions) -> Flow[None]:
+    """Add a redefinition from `steps_in_place` to the transaction."""
+    transaction = _open_transaction(session)
+    transaction.log.add_pragma(WRITABLE_SCHEMA)
+
+    options = options.replace(original_sql=f"ALTER TABLE {quote_name(step.table)}")
+    yield from execute_in(session, transaction, step.statement(), [()], options)
+
+
+def count_rows(session: EngineSession, table: str) -> Flow[int]:
+    """Return a table's number of committed rows, or 0 if it is new. The commit does not check it."""
+    name = fold(table)
+    for write in reversed(_open_transaction(session).log.writes):
+        match write.definition and write.definition.tree:
+            case tree.AlterTable(old, "RENAME TO", new=tree.Name(folded=new)) if new == name:
+                name = old.folded
+            case tree.Drop("table", name=dropped) if dropped.folded == fold(table):
+                name = dropped.folded  # an earlier rebuild, whose temporary table is new
+
+    [result] = (
+        yield from send_query(session, [f"SELECT count(*) FROM {quote_name(name)}"])
+    ).results
+    if result.error is not None:
+        return 0
+    return int(result.values[0][0])
+
+
+def _open_transaction(session: EngineSession) -> Transaction:
+    transaction = session.for_statement()
+    if transaction is None:
+        raise ProgrammingError("changing a table requires an open transaction: begin one first")
+    transaction.check_usable()
+    return transaction
+
+
+def _suits_transaction(plan: InPlacePlan, table: str, schema: Schema, log: StatementLog) -> bool:
+    if plan.alters_columns:
+        for entry in application_objects(schema):
+            if entry.kind in ("view", "trigger") and fold(entry.table) != table:
+                return False
+
+    enforces_foreign_keys = schema.enforces_foreign_keys and FOREIGN_KEYS_OFF not in log.pragmas
+    if plan.removes_foreign_key and enforces_foreign_keys:
+        linked = {table} | {key.parent for key in schema.tables[table].foreign_keys}
+        for write in log.writes:
+            if write.definition is not None:
+                continue
+            if not write.has_known_tables or not linked.isdisjoint(write.rw_sets.written):
+                return False
+    return True
+
+
+def _allows_redefinition(session: EngineSession) -> Flow[bool]:
+    try:
+        batch_result = yield from send_query(session, [PROBE])
+    except OperationalError as error:
+        if error.body is None:  # no node has answered
+            raise
+        return False
+    return batch_result.results[0].error is None
