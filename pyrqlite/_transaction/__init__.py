@@ -16,5 +16,6 @@ transaction read has changed.
   rolls them back.
 - `foreign_key_checks`: checks the foreign keys of several tables in one dry run.
 - `migration_lock`: finds the statements of a migration that would conflict with other writers.
+- `migration_reflection`: answers the schema queries of a migration without a dry run.
 - `reflection_cache`: serves schema queries after uncommitted DDL.
 """

@@ -29,6 +29,8 @@ class UsedSchema:
         # The tables and views in use, and whether any of them has changed in `latest`.
         self.names: set[str] = set()
         self.has_changed = False
+        # A result depends on the whole schema, including the absence of other tables.
+        self._uses_all = False
         # The cached schema has been checked against a server response.
         self.is_confirmed = False
         # The `schema_version` values seen in responses.
@@ -42,6 +44,11 @@ class UsedSchema:
         self.names |= names
         if base is not self.latest:
             self._compare(names, base)
+
+    def use_all(self) -> None:
+        """Make any change that another client makes to the schema a conflict."""
+        self._uses_all = True
+        self._compare(self.names, self.base)
 
     def use_confirmed(self, plan: Plan, base: Schema | None, cache: SchemaCache) -> bool:
         """Try to record the schema objects that `plan` uses, and return whether it succeeded.
@@ -80,6 +87,8 @@ class UsedSchema:
             self.has_changed |= any(
                 definition_of(old, name) != definition_of(new, name) for name in names
             )
+            if self._uses_all and not old.has_same_objects(new):
+                self.has_changed = True
 
     def add_version(self, version: int) -> bool:
         """Record a response's `schema_version`.
