@@ -1,0 +1,488 @@
+"""Migrations that change a table in place, compared with Django's SQLite backend.
+
+The embedded server refuses a redefinition, so there the same tests cover the rebuild.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pytest
+from django.db import DatabaseError, IntegrityError, connections, models, transaction
+from django.db.backends.sqlite3.base import DatabaseWrapper
+from django.db.migrations import (
+    AddConstraint,
+    AddField,
+    AlterField,
+    CreateModel,
+    RemoveField,
+    RenameField,
+    RenameModel,
+    RunPython,
+    RunSQL,
+    SeparateDatabaseAndState,
+)
+from django.db.migrations.state import ProjectState
+from django.db.models import F, Q
+from django.db.models.functions import Now
+from django.test.utils import CaptureQueriesContext
+
+import pyrqlite
+from pyrqlite import hooks, quote_name
+from tests.django.conftest import use
+from tests.django.test_add_field import apply, rows
+from tests.support.plain_http import send_once
+from tests.support.replicas import wait_for_download, without_timeouts
+from tests.support.servers import fresh
+
+pytestmark = pytest.mark.every_case
+
+
+class Project:
+    """A database, and the state of the migrations that have been applied to it."""
+
+    def __init__(self, database: Any, *, redefines: bool = False) -> None:
+        self.database = database
+        self.redefines = redefines  # whether the server allows a redefinition
+        self.state = ProjectState()
+        self.copies = 0  # in the last migration
+
+    def migrate(self, *operations: Any, atomic: bool = True) -> None:
+        with CaptureQueriesContext(self.database) as queries:
+            editor = self.database.schema_editor(atomic=atomic)
+            self.state = apply(editor, self.state.clone(), list(operations))
+        self.copies = sum(query["sql"].startswith('ALTER TABLE "new__') for query in queries)
+
+    def outcome(self, *operations: Any) -> str:
+        """Migrate, and return the name of the error's class, or "applied"."""
+        try:
+            self.migrate(*operations)
+        except DatabaseError as error:
+            return type(error).__name__
+        return "applied"
+
+    def sqlmigrate(self, *operations: Any) -> list[str]:
+        editor = self.database.schema_editor(collect_sql=True)
+        apply(editor, self.state.clone(), list(operations))
+        return list(editor.collected_sql)
+
+    def rows(self, sql: str) -> list[Any]:
+        return rows(self.database, sql)
+
+    def http(self, sql: str, path: str = "/db/request") -> Any:
+        """Run a statement without the driver, and return its rows or its error message."""
+        url = self.database.settings_dict["NAME"]
+        body = json.dumps([sql]).encode()
+        response = send_once(url, "POST", path, body, {"Content-Type": "application/json"})
+        [result] = response.json["results"]
+        return result.get("error") or result.get("values", [])
+
+    def describe(self) -> dict[str, Any]:
+        """Return the rows and schema, without column order or a NOT NULL column's DEFAULT."""
+        assert self.rows("PRAGMA integrity_check") == [("ok",)]
+
+        result = {}
+        tables = "SELECT name, sql FROM sqlite_master WHERE type = 'table' AND name GLOB '*store_*'"
+        for table, sql in self.rows(tables):
+            columns = self.rows(
+                """SELECT name, lower(type), "notnull", pk, iif("notnull", NULL, dflt_value)"""
+                f" FROM pragma_table_xinfo('{table}') ORDER BY name"
+            )
+            values = ", ".join(f"quote({quote_name(column[0])})" for column in columns)
+            indexes = (
+                """SELECT iif(origin = 'c', i.name, origin), "unique", c.name, coll"""
+                f" FROM pragma_index_list('{table}') AS i, pragma_index_xinfo(i.name) AS c"
+                ' WHERE c."key"'
+            )
+            keys = f"""SELECT "from", "table", "to" FROM pragma_foreign_key_list('{table}')"""
+
+            result[f"columns of {table}"] = columns
+            result[f"rows of {table}"] = sorted(self.rows(f'SELECT {values} FROM "{table}"'))
+            result[f"indexes of {table}"] = sorted(self.rows(indexes))
+            result[f"keys of {table}"] = sorted(self.rows(keys))
+            result[f"clauses of {table}"] = sorted(re.findall(r"CHECK \([^)]*|COLLATE \w+", sql))
+        return result
+
+
+def start() -> list[Any]:
+    maker = [("id", models.AutoField(primary_key=True)), ("name", models.CharField(max_length=9))]
+    item = [
+        ("id", models.AutoField(primary_key=True)),
+        ("maker", models.ForeignKey("store.Maker", models.CASCADE, null=True)),
+        ("sku", models.CharField(max_length=9, unique=True)),
+        ("ean", models.CharField(max_length=9, unique=True)),
+        ("code", models.CharField(max_length=9, db_index=True)),
+        ("size", models.PositiveIntegerField(null=True)),
+        ("stock", models.IntegerField()),
+        ("made", models.DateTimeField(null=True)),
+    ]
+    inserts = [
+        "INSERT INTO store_maker VALUES (1, 'Acme')",
+        "INSERT INTO store_item (id, maker_id, sku, ean, code, size, stock, made) VALUES"
+        " (1, 1, 'a', 'y', '07', NULL, 5, '2020-01-01 00:00:00'),"
+        " (900, 1, 'b', 'z', '8', 3, -1, '2020-01-02 00:00:00')",
+    ]
+    return [CreateModel("Maker", maker), CreateModel("Item", item), RunSQL(inserts)]
+
+
+@pytest.fixture(
+    params=[
+        "embedded_with_everything",
+        pytest.param("rqlited_with_keys", marks=pytest.mark.rqlited),
+        pytest.param("rqlited_node", marks=pytest.mark.rqlited),
+    ]
+)
+def project(request: pytest.FixtureRequest) -> Iterator[Project]:
+    """Makers and items on the embedded server, and on rqlited with and without `-fk`."""
+    url = request.getfixturevalue(request.param).url
+    fresh(url)
+    database = use("default", url)
+    project = Project(database, redefines=request.param.startswith("rqlited"))
+    project.migrate(*start())
+    yield project
+    database.close()
+    database.settings_dict.update(NAME=":memory:", OPTIONS={})
+
+
+@pytest.fixture
+def oracle(project: Project) -> Iterator[Project]:
+    """The same project on Django's SQLite backend."""
+    settings = {**project.database.settings_dict, "NAME": ":memory:", "OPTIONS": {}}
+    connections["plain"] = database = DatabaseWrapper(settings, "plain")
+    oracle = Project(database)
+    oracle.migrate(*start())
+    yield oracle
+    database.connection.close()
+    del connections["plain"]
+
+
+def alter(name: str, field: Any) -> Any:
+    return AlterField("Item", name, field)
+
+
+def add(name: str, field: Any) -> Any:
+    return AddField("Item", name, field)
+
+
+def check(name: str, condition: Any) -> Any:
+    return AddConstraint("Item", models.CheckConstraint(condition=condition, name=name))
+
+
+LONGER_CODE = alter("code", models.CharField(max_length=50, db_index=True))
+UNIQUE_CODE = alter("code", models.CharField(max_length=9, unique=True))
+ADD_SOLD = add("sold", models.BooleanField(default=False))
+INSERT = "INSERT INTO store_item (sku, ean, code, stock) VALUES ('c', 'x', 'new', 1)"
+TRIGGER = "CREATE TRIGGER audit AFTER DELETE ON store_item BEGIN SELECT 1; END"
+BY_HAND = RunSQL(["CREATE INDEX by_stock ON store_item (stock)", TRIGGER])
+
+# Each history is a list of migrations. Some of them fail.
+HISTORIES = {
+    "new constraints check old rows": [
+        [alter("size", models.PositiveIntegerField())],
+        [alter("stock", models.PositiveIntegerField())],
+        [check("big", Q(size__gt=3))],
+        [check("positive", Q(size__gt=0))],
+        [RunSQL("UPDATE store_item SET size = 0")],
+    ],
+    "check cannot use the time": [[check("past", Q(made__lte=Now()))], [RunSQL(INSERT)]],
+    "fill need not pass the old check": [[alter("size", models.IntegerField(default=-1))]],
+    "old rows keep their default": [
+        [add("a", models.CharField(max_length=5, default="old"))],
+        [alter("a", models.CharField(max_length=9, default="old"))],
+        [alter("a", models.CharField(max_length=9, null=True))],
+        [add("b", models.IntegerField(null=True))],
+        [alter("b", models.IntegerField(null=True, db_default=5))],
+        [add("c", models.IntegerField(db_default=1))],
+        [alter("c", models.IntegerField(db_default=2))],
+        [RunSQL(INSERT)],
+    ],
+    "outdated default is not used": [
+        [add("role", models.CharField(max_length=9, default="admin"))],
+        [alter("role", models.CharField(max_length=9, default="guest"))],
+        [RunSQL(INSERT)],
+    ],
+    "stored rows suit the definition": [
+        [alter("code", models.IntegerField(db_index=True))],
+        [alter("stock", models.TextField())],
+        [RunSQL("UPDATE store_item SET ean = 'Z' WHERE id = 900")],
+        [alter("ean", models.CharField(max_length=9, unique=True, db_collation="NOCASE"))],
+        [alter("sku", models.CharField(max_length=30, unique=True))],
+    ],
+    "trigger is created again": [
+        [BY_HAND],
+        [alter("stock", models.IntegerField(default=1)), BY_HAND],
+    ],
+    "removed key forgets its orphans": [
+        [RunSQL("DELETE FROM store_maker"), RemoveField("Item", "maker")]
+    ],
+}
+
+
+@pytest.mark.parametrize("history", HISTORIES)
+def test_history_matches_sqlite(project: Project, oracle: Project, history: str) -> None:
+    for operations in HISTORIES[history]:
+        assert project.outcome(*operations) == oracle.outcome(*operations), operations
+        assert project.describe() == oracle.describe(), operations
+
+
+@pytest.mark.parametrize("atomic", [True, False])
+def test_routine_changes_need_no_copy(project: Project, oracle: Project, atomic: bool) -> None:
+    without_redefinition = [
+        alter("stock", models.IntegerField(default=1)),
+        alter("stock", models.IntegerField(db_index=True)),
+        RenameField("Item", "maker", "brand"),
+        RemoveField("Item", "brand"),
+        add("slug", models.SlugField(default="none")),
+    ]
+    with_redefinition = [
+        LONGER_CODE,
+        alter("stock", models.BigIntegerField(null=True)),
+        alter("made", models.DateTimeField()),
+        alter("size", models.PositiveIntegerField(default=7)),
+        check("small", Q(size__lt=9) & ~Q(code="5%")),
+    ]
+    for operation in without_redefinition + with_redefinition:
+        project.migrate(operation, atomic=atomic)
+        oracle.migrate(operation)
+
+        is_copied = operation in with_redefinition and not project.redefines
+        assert project.copies == int(is_copied), operation
+        assert project.describe() == oracle.describe(), operation
+
+
+def test_replacing_an_altered_parents_rows_keeps_the_children(project: Project) -> None:
+    project.migrate(
+        RunSQL(
+            [
+                "CREATE TABLE child (maker_id REFERENCES store_maker (id) ON DELETE CASCADE)",
+                "INSERT INTO child VALUES (1)",
+            ]
+        )
+    )
+    replace = RunSQL(["DELETE FROM store_maker", "INSERT INTO store_maker VALUES (1, 'New')"])
+    for field in models.CharField(max_length=9, default=""), models.CharField(max_length=50):
+        project.migrate(AlterField("Maker", "name", field), replace)
+        assert project.rows("SELECT * FROM child") == [(1,)]
+
+    with pytest.raises(IntegrityError):
+        project.migrate(
+            AlterField("Maker", "name", models.TextField()), RunSQL("DELETE FROM store_maker")
+        )
+    assert project.rows("SELECT * FROM child") == [(1,)]
+
+
+# Other clients
+
+
+def test_late_row_must_pass_the_new_constraint(project: Project) -> None:
+    for operation in alter("made", models.DateTimeField()), check("old", ~Q(code="new")):
+        with pytest.raises(IntegrityError):
+            project.migrate(operation, RunPython(lambda *_: project.http(INSERT)))
+
+        assert project.rows("PRAGMA integrity_check") == [("ok",)]
+        assert project.http("DELETE FROM store_item WHERE code = 'new' RETURNING sku") == [["c"]]
+
+
+def test_late_type_change_is_not_overwritten(project: Project) -> None:
+    def change(*_: object) -> None:
+        project.http("ALTER TABLE store_item DROP COLUMN made")
+        project.http("ALTER TABLE store_item ADD COLUMN made text")
+
+    with pytest.raises(DatabaseError):
+        project.migrate(LONGER_CODE, RunPython(change))
+    query = "SELECT type FROM pragma_table_info('store_item') WHERE name = 'made'"
+    assert project.http(query) == [["TEXT"]]
+
+
+def test_replica_and_feed_follow_a_redefinition(project: Project, tmp_path: Path) -> None:
+    connection = project.database.connection
+    connection.admin.track()
+    *_, last = connection.changes(tables=["store_item"], follow=False)
+    url = project.database.settings_dict["NAME"]
+    query = "SELECT id, size FROM store_item ORDER BY id"
+
+    with (
+        without_timeouts(),
+        closing(pyrqlite.connect(url, replica=tmp_path / "replica.db")) as reader,
+    ):
+        assert reader.replica is not None
+        assert reader.replica.wait(60)
+        project.migrate(
+            alter("size", models.PositiveIntegerField(default=7)),
+            alter("stock", models.IntegerField(null=True)),
+        )
+        assert project.copies == (0 if project.redefines else 2)
+
+        # Only the tracking triggers report this write, which the old definition would refuse.
+        assert project.http("UPDATE store_item SET stock = NULL, size = 4 WHERE id = 900") == []
+        wait_for_download(reader)
+        reader.rollback()
+        assert rows(reader, query) == [(1, 7), (900, 4)]
+        with pytest.raises(pyrqlite.IntegrityError, match="NOT NULL"):
+            reader.execute("UPDATE store_item SET size = NULL WHERE id = 1")
+
+    feed = connection.changes(after=last.position, tables=["store_item"], follow=False)
+    latest = {change.row["id"]: change.row["size"] for change in feed if change.row}
+    assert latest == {1: 7, 900: 4}
+
+
+# The schema stays protected
+
+
+def assert_schema_is_protected(project: Project) -> None:
+    error = project.http("UPDATE sqlite_master SET sql = sql WHERE 0", "/db/execute")
+    assert "may not be modified" in error
+
+
+@pytest.mark.parametrize(
+    "later", [[], [RunSQL("PRAGMA foreign_key_check")]], ids=["commit", "dry run"]
+)
+@pytest.mark.parametrize(
+    "project", [pytest.param("rqlited_with_keys", marks=pytest.mark.rqlited)], indirect=True
+)
+class TestFailedRedefinition:
+    def test_failure_resets_the_pragma(
+        self, project: Project, later: list[Any], monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        before = project.describe()
+        original = hooks.Redefinition.sql
+
+        def fail_before_reset(step: hooks.Redefinition) -> str:
+            failure = "SELECT json('broken'); PRAGMA writable_schema = RESET"
+            return original(step).replace("PRAGMA writable_schema = RESET", failure)
+
+        monkeypatch.setattr(hooks.Redefinition, "sql", fail_before_reset)
+        with pytest.raises(DatabaseError, match="malformed JSON"):
+            project.migrate(LONGER_CODE, *later)
+
+        assert_schema_is_protected(project)
+        assert project.describe() == before
+        assert project.http(INSERT) == []
+
+    def test_full_database_resets_the_pragma(self, project: Project, later: list[Any]) -> None:
+        outcomes = set()
+        # The scratch table needs about 13 pages, and the new definition 10 more.
+        for spare in range(8, 28, 4):
+            project.http("VACUUM", "/db/execute")
+            [[pages]] = project.http("PRAGMA page_count", "/db/query")
+            project.http(f"PRAGMA max_page_count = {pages + spare}", "/db/execute")
+            try:
+                outcomes.add(project.outcome(check(f"long{spare}", ~Q(code="x" * 40_000)), *later))
+            finally:
+                project.http("PRAGMA max_page_count = 4294967294", "/db/execute")
+            assert_schema_is_protected(project)
+        assert outcomes != {"applied"}
+
+
+def test_applications_cannot_redefine_a_table(project: Project) -> None:
+    project.migrate(RunSQL(['CREATE TABLE "a" (x text)', 'CREATE TABLE "b" (x text NOT NULL)']))
+    connection = project.database.connection
+    with suppress(pyrqlite.Error):
+        connection.execute(hooks.Redefinition("a", "b").sql())
+    with suppress(pyrqlite.Error):
+        connection.executescript(hooks.Redefinition("a", "b").sql())
+
+    assert project.http("INSERT INTO a VALUES (NULL)") == []
+    assert_schema_is_protected(project)
+
+
+# Adding a field
+
+
+def test_new_field_keeps_what_the_model_lacks(project: Project) -> None:
+    twice = models.GeneratedField(
+        expression=F("stock") * 2, output_field=models.IntegerField(), db_persist=True
+    )
+    project.migrate(add("twice", twice))
+    project.migrate(
+        BY_HAND,
+        # These look like the names that Django generates.
+        RunSQL('CREATE INDEX "x_20240101" ON "store_item" ("code")'),
+        RunSQL('CREATE INDEX "y_20240101" ON "store_item" ("made")'),
+        SeparateDatabaseAndState(state_operations=[RemoveField("Item", "size")]),
+    )
+    objects = "SELECT name FROM sqlite_master WHERE tbl_name = 'store_item' ORDER BY name"
+    before = project.rows(objects)
+
+    project.migrate(ADD_SOLD)
+    assert project.copies == 0
+    assert project.rows(objects) == before
+    assert project.rows("SELECT size FROM store_item ORDER BY id") == [(None,), (3,)]
+
+
+def test_duplicate_column_raises_at_once(project: Project) -> None:
+    def add_again(apps: Any, editor: Any) -> None:
+        field = models.IntegerField(default=0)
+        field.set_attributes_from_name("stock")
+        with pytest.raises(DatabaseError, match="duplicate column"), transaction.atomic():
+            editor.add_field(apps.get_model("store", "Item"), field)
+
+    project.migrate(ADD_SOLD, RunPython(add_again))
+    assert project.rows("SELECT stock, +sold FROM store_item ORDER BY id") == [(5, 0), (-1, 0)]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"default": Decimal("0.00")},
+        {"default": 1e20},
+        {"db_default": Decimal("0.00")},
+        {"db_default": 1e20},
+    ],
+    ids=str,
+)
+def test_number_is_quoted_as_a_text_default(project: Project, options: dict[str, Any]) -> None:
+    # SQLite versions disagree on the text that older rows get from an unquoted number.
+    operation = add("fee", models.CharField(max_length=9, **options))
+    [sql] = project.sqlmigrate(operation)
+    assert re.search(r"ADD COLUMN .* DEFAULT '(0\.00|1e\+20)'", sql)
+
+    project.migrate(operation, RunSQL(INSERT))
+    assert len(project.rows("SELECT DISTINCT fee FROM store_item")) == 1
+
+
+# What the user is told
+
+
+def test_sqlmigrate_says_that_a_rebuild_may_be_avoided(project: Project) -> None:
+    comment, create, *_ = project.sqlmigrate(LONGER_CODE)
+    assert comment.startswith("-- migrate avoids this rebuild")
+    assert create.startswith('CREATE TABLE "new__store_item"')
+
+    always_copied = add("created", models.DateTimeField(auto_now_add=True))
+    assert project.sqlmigrate(always_copied)[0].startswith("CREATE TABLE")
+
+
+@pytest.mark.parametrize(
+    ("threshold", "operations", "table"),
+    [
+        (2, [UNIQUE_CODE], "store_item"),
+        (3, [UNIQUE_CODE], None),
+        (2, [alter("stock", models.IntegerField(default=1))], None),
+        (
+            2,
+            [RenameModel("Item", "Part"), AlterField("Part", "code", UNIQUE_CODE.field)],
+            "store_part",
+        ),
+    ],
+    ids=["large", "small with gaps in its keys", "not copied", "renamed"],
+)
+def test_large_copy_is_announced(
+    project: Project,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    threshold: int,
+    operations: list[Any],
+    table: str | None,
+) -> None:
+    monkeypatch.setattr("django_rqlite.schema._LARGE_TABLE_ROWS", threshold)
+    project.migrate(*operations)
+
+    announced = re.findall(r"copies the table (\w+), which has about (\d+) rows", caplog.text)
+    assert announced == ([(table, "2")] if table else [])
