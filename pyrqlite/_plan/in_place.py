@@ -376,8 +376,7 @@ class _Change:
                 case tree.NotNull(resolution=""):
                     if clause.column not in self._rebuild.fills:
                         violations.append(f"{quote_name(clause.column or '')} IS NULL")
-                case tree.Check(condition) if not _calls_function(condition):
-                    # A function that works in WHERE, such as date('now'), can fail in a CHECK.
+                case tree.Check(condition) if _suits_query(condition, self._new):
                     violations.append(f"NOT ({self._new.text_of(condition)})")
                 case tree.ForeignKeyClause(columns) if self._includes_empty_column(columns):
                     continue  # a key that contains NULL needs no parent
@@ -494,9 +493,16 @@ def _is_used_by_others(table: TableDefinition, column: str, lost: list[Clause]) 
     return False
 
 
-def _calls_function(condition: tree.Expression) -> bool:
-    # LIKE, GLOB and REGEXP are functions too.
-    return condition.has(tree.FunctionCall) or condition.has(tree.Like)
+def _suits_query(condition: tree.Expression, table: TableDefinition) -> bool:
+    """Return whether a CHECK has the same result in a query and in the scratch table."""
+    # A function that works in WHERE, such as date('now'), can fail in a CHECK. LIKE, GLOB and
+    # REGEXP are functions too.
+    if condition.has(tree.FunctionCall) or condition.has(tree.Like):
+        return False
+
+    # A row gets another rowid in the scratch table, where it could pass the CHECK.
+    names = {reference.name.folded for reference in condition.walk(tree.Reference)}
+    return names <= {*table.columns, "true", "false"}
 
 
 def _has(clauses: list[Clause], kind: type | UnionType) -> bool:

@@ -281,6 +281,7 @@ COPIED = {
     ),
     "not null with ON CONFLICT": orders(("NOCASE", "NOCASE NOT NULL ON CONFLICT IGNORE")),
     "check with a function": with_constraint("CHECK (placed < date('now'))"),
+    "check on the rowid": with_constraint("CHECK (rowid < 2)"),
     "check with LIKE": with_constraint("CHECK (code LIKE '0%')"),
     "check with the temporary name": with_constraint("CHECK (new_t.price > 0)"),
     "new foreign key": with_constraint("FOREIGN KEY (price) REFERENCES shop (id)"),
