@@ -29,7 +29,7 @@ from django.db.migrations import (
     SeparateDatabaseAndState,
 )
 from django.db.migrations.state import ProjectState
-from django.db.models import F, Q
+from django.db.models import F, Q, Value
 from django.db.models.functions import Now
 from django.test.utils import CaptureQueriesContext
 
@@ -434,6 +434,8 @@ def test_duplicate_column_raises_at_once(project: Project) -> None:
         {"default": 1e20},
         {"db_default": Decimal("0.00")},
         {"db_default": 1e20},
+        {"db_default": Value(1e20)},
+        {"db_default": Value(1e20), "null": True},
     ],
     ids=str,
 )
