@@ -416,6 +416,16 @@ def test_new_field_keeps_what_the_model_lacks(project: Project) -> None:
     assert project.rows("SELECT size FROM store_item ORDER BY id") == [(None,), (3,)]
 
 
+def test_hand_made_index_is_not_taken_for_a_missing_one(project: Project) -> None:
+    project.migrate(
+        # Django creates this field's own index at the end of the migration.
+        add("day", models.IntegerField(null=True, db_index=True)),
+        RunSQL('CREATE UNIQUE INDEX "one_day_20240101" ON "store_item" ("day")'),
+        ADD_SOLD,
+    )
+    assert "UNIQUE constraint failed" in project.http("UPDATE store_item SET day = 1")
+
+
 def test_duplicate_column_raises_at_once(project: Project) -> None:
     def add_again(apps: Any, editor: Any) -> None:
         field = models.IntegerField(default=0)
