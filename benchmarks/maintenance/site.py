@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import sys
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
 import django
 from django.conf import settings
+from django.core.management import call_command
 from django.db import connections, migrations, models
-from django.db.migrations.state import ProjectState
 
 CUSTOMERS = 20_000
 NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < %s)"
@@ -53,18 +55,34 @@ MIGRATIONS = {
         migrations.RunPython(save_customers),
     ],
 }
+STEPS = {"create the tables": TABLES, **MIGRATIONS}
+_NAMES = {title: f"{number:04}_step" for number, title in enumerate(STEPS, 1)}
+_MIGRATION_FILE = """\
+from django.db import migrations
+
+from {module} import STEPS
 
 
-def create(path: Path, url: str, rows: int) -> ProjectState:
+class Migration(migrations.Migration):
+    dependencies = {dependencies!r}
+    operations = STEPS[{title!r}]
+"""
+
+
+def create(path: Path, url: str, rows: int) -> None:
     """Configure the aliases "default" (SQLite) and "rqlite", and fill the SQLite file."""
+    _write_app(path.parent)
+    sys.path.insert(0, str(path.parent))
     settings.configure(
+        INSTALLED_APPS=["shop"],
         DATABASES={
             "default": {"ENGINE": "django.db.backends.sqlite3", "NAME": path},
             "rqlite": {"ENGINE": "django_rqlite", "NAME": url},
-        }
+        },
     )
     django.setup()
-    state = migrate("default", ProjectState(), TABLES)
+    import_module("django_rqlite.base")  # it must be loaded before `migrate` starts
+    migrate("default", "create the tables")
     with connections["default"].cursor() as cursor:
         cursor.execute(
             f"{NUMBERS} INSERT INTO shop_customer SELECT i, i || '@example.com', '' FROM n",
@@ -75,12 +93,22 @@ def create(path: Path, url: str, rows: int) -> ProjectState:
             "SELECT i, i * 1000 / %s, i * 7919 %% 10000, hex(randomblob(85)) FROM n",
             [rows, rows],
         )
-    return state
 
 
-def migrate(alias: str, state: ProjectState, operations: list[Any]) -> ProjectState:
-    """Apply the operations as one atomic migration, and return the new state."""
-    migration = migrations.Migration("step", "shop")
-    migration.operations = operations
-    with connections[alias].schema_editor() as editor:
-        return migration.apply(state.clone(), editor)
+def migrate(alias: str, title: str) -> None:
+    """Run `migrate` up to the migration with this title."""
+    call_command("migrate", "shop", _NAMES[title], database=alias, verbosity=0)
+
+
+def _write_app(folder: Path) -> None:
+    """Write the "shop" application, whose migration files take their operations from `STEPS`."""
+    package = folder / "shop" / "migrations"
+    package.mkdir(parents=True)
+    (package.parent / "__init__.py").touch()
+    (package / "__init__.py").touch()
+
+    dependencies: list[tuple[str, str]] = []
+    for title, name in _NAMES.items():
+        source = _MIGRATION_FILE.format(module=__name__, dependencies=dependencies, title=title)
+        (package / f"{name}.py").write_text(source)
+        dependencies = [("shop", name)]
