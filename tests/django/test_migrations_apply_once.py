@@ -64,6 +64,15 @@ PROGRAMS = {
     "explicit_import": DJANGO % (["app"], "import django_rqlite.base"),
     "alembic": ALEMBIC,
 }
+# Prints a warning whenever the database lock is released.
+WARN_AT_ONCE = """
+import logging, sys
+from pyrqlite._database.state import lock_queue
+lock_queue.SLOW_SECONDS = 0
+logging.getLogger("pyrqlite").addHandler(logging.StreamHandler(sys.stdout))
+"""
+PROGRAMS["django_with_warnings"] = WARN_AT_ONCE + PROGRAMS["explicit_import"]
+PROGRAMS["alembic_with_warnings"] = WARN_AT_ONCE + ALEMBIC
 
 
 @pytest.fixture
@@ -160,3 +169,26 @@ def test_two_migrations_may_replace_the_same_one(start: Any, tmp_path: Path) -> 
             f"    dependencies, replaces = {before}, [('old_app', '0001_initial')]\n"
         )
     assert start("explicit_import", str(tmp_path / "site.db")).wait(60) == 0
+
+
+@pytest.mark.parametrize(
+    ("program", "name"),
+    [
+        ("django_with_warnings", "migration app.0001_fill"),
+        ("alembic_with_warnings", "the Alembic migration to revision 3"),
+    ],
+)
+def test_lock_warning_names_the_migration(
+    start: Any, url: str, tmp_path: Path, program: str, name: str
+) -> None:
+    # Updating a whole table takes the database lock.
+    for path in (tmp_path / "versions/3_fill.py", tmp_path / "app/migrations/0001_fill.py"):
+        source = path.read_text()
+        path.write_text(
+            source.replace("INSERT INTO applied VALUES (1)", "UPDATE applied SET n = 2")
+        )
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        connection.execute("CREATE TABLE applied (n)")
+
+    output, _ = start(program, url).communicate(timeout=60)
+    assert f"Its transaction runs {name}." in output.decode()
