@@ -392,7 +392,7 @@ class _Change:
             if not column.has(tree.Generated)
         )
         return [
-            f"INSERT INTO {quote_name(scratch.name)} ({columns_sql}) SELECT {columns_sql}"
+            f"INSERT INTO {quote_name(scratch.name)} SELECT {columns_sql}"
             f" FROM {quote_name(self._table.name)} WHERE {' OR '.join(violations)} LIMIT 1"
         ]
 
