@@ -34,6 +34,9 @@ from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import AccessDeniedError, OperationalError, ProgrammingError
 
+# Copying a table with this many rows stops writers for about a second.
+_LARGE_TABLE_ROWS = 100_000
+
 
 def schema_for_change(session: EngineSession, table: str) -> Flow[Schema]:
     """Return the transaction's schema, and make its commit assert the definition of `table`.
@@ -64,7 +67,12 @@ def application_objects(schema: Schema) -> list[SchemaObject]:
 
 
 def steps_in_place(
-    session: EngineSession, table: str, rebuild: Sequence[str], tolerance: Tolerance
+    session: EngineSession,
+    table: str,
+    rebuild: Sequence[str],
+    tolerance: Tolerance,
+    *,
+    may_write_rows: bool,
 ) -> Flow[list[Step] | None]:
     """Return the steps that replace a rebuild of `table`, or None if it must be copied."""
     transaction = _open_transaction(session)
@@ -79,6 +87,8 @@ def steps_in_place(
     ]
     plan = plan_in_place(stored, rebuild, tolerance)
     if plan is None or not _suits_transaction(plan, fold(table), schema, transaction.log):
+        return None
+    if plan.writes_rows and not may_write_rows:
         return None
     if plan.redefines and not (yield from _allows_redefinition(session)):
         return None
@@ -97,7 +107,19 @@ def redefine(session: EngineSession, step: Redefinition, options: CallOptions) -
     yield from execute_in(session, transaction, step.statement(), [()], options)
 
 
-def count_rows(session: EngineSession, table: str) -> Flow[int]:
+def copy_warning(session: EngineSession, table: str) -> Flow[str | None]:
+    """Return the message to log before `table` is copied, or None if the table is small."""
+    rows = yield from _count_rows(session, table)
+    if rows < _LARGE_TABLE_ROWS:
+        return None
+
+    return (
+        f"This migration copies the table {table}, which has about {rows:,} rows. "
+        "Other writers must wait until it has finished."
+    )
+
+
+def _count_rows(session: EngineSession, table: str) -> Flow[int]:
     """Return a table's number of committed rows, or 0 if it is new. The commit does not check it."""
     name = fold(table)
     for write in reversed(_open_transaction(session).log.writes):

@@ -73,6 +73,8 @@ class InPlacePlan:
     # A column is renamed or dropped. SQLite then checks every view and trigger.
     alters_columns: bool
     removes_foreign_key: bool
+    # A step writes rows or builds an index, so its cost depends on the size of the table.
+    writes_rows: bool
 
     @property
     def redefines(self) -> bool:
@@ -237,6 +239,7 @@ class _Change:
             steps,
             alters_columns=bool(self._new_names or self._dropped),
             removes_foreign_key=_has(removed, tree.ForeignKeyClause),
+            writes_rows=bool(self._dropped or self._rebuild.fills or create_indexes),
         )
 
     def _may_keep_default(self, clause: Clause, tolerance: Tolerance) -> bool:

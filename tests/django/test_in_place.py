@@ -493,7 +493,7 @@ def test_large_copy_is_announced(
     operations: list[Any],
     table: str | None,
 ) -> None:
-    monkeypatch.setattr("django_rqlite.schema._LARGE_TABLE_ROWS", threshold)
+    monkeypatch.setattr("pyrqlite._engine.table_change._LARGE_TABLE_ROWS", threshold)
     project.migrate(*operations)
 
     announced = re.findall(r"copies the table (\w+), which has about (\d+) rows", caplog.text)

@@ -1,0 +1,177 @@
+"""Apply an Alembic batch without copying the table, if that has the same result.
+
+Alembic calls `prep_table_for_batch` once it has described the new table. The driver then compares
+both definitions. If it changes the table in place, the statements of the rebuild are discarded.
+Otherwise, the rebuild runs as usual (see `batch_mode.py`).
+
+Alembic chooses its implementation class by the dialect's name, so a subclass for "sqlite" would
+replace the application's own. This module wraps `BatchOperationsImpl.flush` instead.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from copy import copy
+from functools import cache, wraps
+from typing import TYPE_CHECKING, Any
+
+from sqlalchemy import select
+from sqlalchemy.schema import CreateIndex, CreateTable
+
+import pyrqlite
+from pyrqlite import hooks, quote_name
+from sqlalchemy_rqlite.batch_copy import needs_conversion
+from sqlalchemy_rqlite.batch_mode import commits_ddl, wait_for
+from sqlalchemy_rqlite.batch_reflection import warn_of_losses
+from sqlalchemy_rqlite.reflection import Reflection
+
+if TYPE_CHECKING:
+    from sqlalchemy import Connection
+
+
+def install(*_: object) -> None:
+    """Wrap Alembic's batch mode, if the application has imported Alembic."""
+    # The class is missing while another thread is still importing the module.
+    batch_class = getattr(sys.modules.get("alembic.operations.batch"), "BatchOperationsImpl", None)
+    if batch_class is not None:
+        _wrap_flush(batch_class)
+
+
+@cache
+def _wrap_flush(batch_class: Any) -> None:
+    original = batch_class.flush
+
+    @wraps(original)
+    def flush(batch: Any) -> None:
+        operations = batch.operations
+        is_ours = isinstance(batch.dialect, Reflection)
+        if is_ours and batch.recreate == "auto" and not operations.impl.as_sql:
+            batch.operations = copy(operations)
+            batch.operations.impl = _avoiding_copies(operations.impl)
+
+        try:
+            original(batch)
+        finally:
+            batch.operations = operations
+
+    batch_class.flush = flush
+
+
+def _avoiding_copies(original: Any) -> Any:
+    """Return a copy of an Alembic `DefaultImpl`, for use in one batch."""
+    impl = copy(original)
+
+    def prepare(rebuild: Any, table: Any) -> None:
+        original.prep_table_for_batch(rebuild, table)
+        if _change_in_place(impl.connection, rebuild):
+            impl._exec = _discard
+
+    impl.prep_table_for_batch = prepare
+    return impl
+
+
+def _discard(*_: object, **__: object) -> None:
+    """Skip a statement of a rebuild that is no longer needed."""
+
+
+def _change_in_place(connection: Connection, rebuild: Any) -> bool:
+    """Apply the changes of an `ApplyBatchImpl` if they need no copy, and return whether it did."""
+    statements = _statements(connection, rebuild)
+    if statements is None:
+        return False
+
+    dbapi: Any = connection.connection
+    driver = dbapi.driver_connection
+    commits = not driver.in_transaction and commits_ddl(connection)
+
+    with _wrapping_errors(connection):
+        if not driver.in_transaction:
+            dbapi.cursor().execute("BEGIN")
+
+        try:
+            with driver.migration():
+                is_changed = _run_steps(connection, rebuild, statements, is_last=commits)
+            if commits and is_changed:
+                dbapi.commit()
+        finally:
+            # A rebuild begins its own transaction, so that it knows to commit it.
+            if commits and not connection.invalidated and driver.in_transaction:
+                dbapi.rollback()
+
+    return is_changed
+
+
+def _run_steps(
+    connection: Connection, rebuild: Any, statements: list[str], *, is_last: bool
+) -> bool:
+    driver: Any = connection.connection.driver_connection
+
+    # A later statement of the transaction may need dry runs. They skip a copy, but would repeat
+    # a DROP COLUMN or CREATE INDEX on all rows.
+    planning = hooks.steps_in_place(
+        driver, rebuild.table.name, statements, hooks.Tolerance(), may_write_rows=is_last
+    )
+    steps = wait_for(connection, planning)
+    if steps is None:
+        return False
+
+    warn_of_losses(connection, rebuild.table, rebuild.new_table)
+    for step in steps:
+        if isinstance(step, str):
+            connection.exec_driver_sql(step)
+        else:
+            wait_for(connection, hooks.redefine(driver, step))
+    return True
+
+
+def _statements(connection: Connection, rebuild: Any) -> list[str] | None:
+    """Return the SQL that Alembic is about to run, or None if only a copy will do."""
+    old = rebuild.table
+    new = rebuild.new_table
+    if old.schema is not None or new.indexes:
+        return None
+    if new.dispatch.after_create or old.dispatch.before_drop:
+        return None  # these listeners expect both tables to exist
+
+    values = {
+        key: transfer["expr"]
+        for key, transfer in rebuild.column_transfers.items()
+        if "expr" in transfer
+    }
+    if not values:
+        return None
+    for key, value in values.items():
+        if needs_conversion(value, new.c[key], connection.dialect):
+            return None
+
+    insert = new.insert().inline().from_select(list(values), select(*values.values()))
+    return [
+        str(CreateTable(new).compile(connection)).strip(),
+        str(insert.compile(connection)),
+        f"DROP TABLE {quote_name(old.name)}",
+        f"ALTER TABLE {quote_name(new.name)} RENAME TO {quote_name(old.name)}",
+        *_index_statements(connection, rebuild),
+    ]
+
+
+def _index_statements(connection: Connection, rebuild: Any) -> list[str]:
+    new = rebuild.new_table
+    temporary_name = new.name
+    new.name = rebuild.table.name
+    try:
+        indexes = rebuild._gather_indexes_from_both_tables()
+        return [str(CreateIndex(index).compile(connection)) for index in indexes]
+    finally:
+        new.name = temporary_name
+        new.indexes.clear()  # or a rebuild would create them together with the table
+
+
+@contextmanager
+def _wrapping_errors(connection: Connection) -> Iterator[None]:
+    """Raise the driver's errors as SQLAlchemy's, as if a statement had caused them."""
+    try:
+        yield
+    except pyrqlite.Error as error:
+        connection._handle_dbapi_exception(error, None, None, None, None)
