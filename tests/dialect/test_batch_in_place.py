@@ -184,7 +184,11 @@ def test_copy_from_needs_no_copy(engine: sa.Engine) -> None:
 def test_listener_sees_the_rebuild(engine: sa.Engine) -> None:
     with engine.connect() as connection:
         table = create(connection)
-        sa.event.listen(table, "before_drop", sa.DDL("DELETE FROM _alembic_tmp_run WHERE id = 1"))
+
+        @sa.event.listens_for(table, "before_drop")
+        def delete(*_: object, **__: object) -> None:
+            connection.exec_driver_sql("DELETE FROM _alembic_tmp_run WHERE id = 1")
+
         assert alter(connection, INSTANT["rename"], copy_from=table)
         assert connection.exec_driver_sql("SELECT id FROM run").all() == [(5,)]
 

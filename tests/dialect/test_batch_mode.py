@@ -141,7 +141,7 @@ def test_table_is_copied_once_with_a_concurrent_writer(
             monkeypatch, fk_server, f"INSERT INTO {TABLE} (code) VALUES (?)", False
         ) as traffic:
             for column in ("old", "up"):
-                with batch(connection) as table:
+                with batch(connection, recreate="always") as table:
                     table.drop_column(column)
             execute(connection, "UPDATE version SET v = 'b' WHERE v = 'a'")
             connection.commit()
