@@ -243,7 +243,9 @@ class _Change:
         )
 
     def _may_keep_default(self, clause: Clause, tolerance: Tolerance) -> bool:
-        if not isinstance(clause.node, tree.Default) or clause.column not in tolerance.defaults:
+        if clause.column is None or not isinstance(clause.node, tree.Default):
+            return False
+        if clause.column not in tolerance.defaults:
             return False
 
         # In a nullable column, an INSERT that omits the column must store NULL.

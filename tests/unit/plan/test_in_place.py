@@ -368,7 +368,9 @@ def test_other_spelling_changes_nothing() -> None:
         setup=[BY_NOTE],
         later=['CREATE INDEX "by_note" ON "t" ("note")'],
     )
-    assert change.plan() == InPlacePlan([], alters_columns=False, removes_foreign_key=False)
+    assert change.plan() == InPlacePlan(
+        [], alters_columns=False, removes_foreign_key=False, writes_rows=False
+    )
 
 
 def test_plan_reports_what_the_caller_must_check() -> None:
