@@ -49,9 +49,16 @@ MIGRATIONS = {
     "rename a field": [migrations.RenameField("Event", "is_read", "is_seen")],
     "remove a field": [migrations.RemoveField("Event", "is_seen")],
     "add an index": [migrations.AddIndex("Event", models.Index(fields=["amount"], name="amount"))],
-    "rebuild the table": [migrations.AlterField("Event", "note", models.TextField())],
+    "lengthen a field, allow NULL": [
+        migrations.AlterField("Event", "note", models.CharField(max_length=300, null=True))
+    ],
+    "make a field NOT NULL": [
+        migrations.AlterField("Event", "note", models.CharField(max_length=300))
+    ],
+    # A DEFAULT clause cannot change in place.
+    "rebuild the table": [migrations.AlterField("Event", "note", models.TextField(db_default=""))],
     f"rebuild and save {CUSTOMERS:,} rows": [
-        migrations.AlterField("Customer", "name", models.CharField(max_length=50)),
+        migrations.AlterField("Customer", "name", models.CharField(max_length=50, db_default="")),
         migrations.RunPython(save_customers),
     ],
 }
