@@ -35,6 +35,7 @@ from django.test.utils import CaptureQueriesContext
 
 import pyrqlite
 from pyrqlite import hooks, quote_name
+from tests.costs.meter import measure
 from tests.django.conftest import use
 from tests.django.test_add_field import apply, rows
 from tests.support.plain_http import send_once
@@ -426,9 +427,27 @@ def test_hand_made_index_is_not_taken_for_a_missing_one(project: Project) -> Non
     assert "UNIQUE constraint failed" in project.http("UPDATE store_item SET day = 1")
 
 
-def test_duplicate_column_raises_at_once(project: Project) -> None:
+def test_nullable_fields_with_a_check_do_not_repeat_earlier_steps(
+    project: Project, oracle: Project
+) -> None:
+    operations = [
+        RemoveField("Item", "maker"),
+        add("rank", models.PositiveIntegerField(null=True)),
+        add("votes", models.PositiveIntegerField(null=True)),
+        add("extra", models.JSONField(null=True)),
+    ]
+    project.migrate(ADD_SOLD)
+    alone = measure(lambda: project.migrate(RemoveField("Item", "code")))
+    assert measure(lambda: project.migrate(*operations)).entries <= alone.entries
+
+    oracle.migrate(ADD_SOLD, RemoveField("Item", "code"), *operations)
+    assert project.describe() == oracle.describe()
+
+
+@pytest.mark.parametrize("options", [{"default": 0}, {"null": True}], ids=str)
+def test_duplicate_column_raises_at_once(project: Project, options: dict[str, Any]) -> None:
     def add_again(apps: Any, editor: Any) -> None:
-        field = models.IntegerField(default=0)
+        field = models.PositiveIntegerField(**options)
         field.set_attributes_from_name("stock")
         with pytest.raises(DatabaseError, match="duplicate column"), transaction.atomic():
             editor.add_field(apps.get_model("store", "Item"), field)
