@@ -163,6 +163,20 @@ def test_renamed_index_is_built_only_once(shop: Any) -> None:
     assert str(list(queries)).count("CREATE UNIQUE INDEX") == 1
 
 
+def test_name_of_a_leftover_index_is_freed(shop: Any) -> None:
+    """Django keeps the index if a field loses `db_index` and changes its column at once."""
+    state = one_item(shop)
+    for operation in (
+        AlterField("Item", "code", models.IntegerField(db_column="old")),
+        RenameField("Item", "code", "old"),
+        AddField("Item", "code", models.SlugField(default="")),
+    ):
+        state = apply(shop.schema_editor(), state, [operation])
+
+    query = "SELECT c.name FROM pragma_index_list('store_item') i, pragma_index_info(i.name) c"
+    assert sorted(rows(shop, query)) == [("code",), ("old",)]
+
+
 def test_other_fields_rebuild_the_table(shop: Any) -> None:
     state = one_item(shop)
     for field in (

@@ -444,6 +444,22 @@ def test_nullable_fields_with_a_check_do_not_repeat_earlier_steps(
     assert project.describe() == oracle.describe()
 
 
+def test_later_indexes_do_not_repeat_a_change_in_place(project: Project, oracle: Project) -> None:
+    operations = [RemoveField("Item", "maker")]
+    for number in range(3):
+        constraint = models.UniqueConstraint(
+            fields=["id"], condition=models.Q(id__gt=number), name=f"partial_{number}"
+        )
+        operations.append(AddConstraint("Maker", constraint))
+
+    project.migrate(ADD_SOLD)
+    alone = measure(lambda: project.migrate(RemoveField("Item", "code")))
+    assert measure(lambda: project.migrate(*operations)).entries <= alone.entries
+
+    oracle.migrate(ADD_SOLD, RemoveField("Item", "code"), *operations)
+    assert project.describe() == oracle.describe()
+
+
 @pytest.mark.parametrize("options", [{"default": 0}, {"null": True}], ids=str)
 def test_duplicate_column_raises_at_once(project: Project, options: dict[str, Any]) -> None:
     def add_again(apps: Any, editor: Any) -> None:
