@@ -232,7 +232,9 @@ def test_batches_in_one_transaction_read_rows_once(
             alter(connection, REDEFINITIONS["check"])
             alter(connection, COPIES["unique"], "tag")
 
-        assert traffic.count("_alembic_tmp_run (id") + traffic.count('_alembic_tmp_run" ("id') == 3
+        assert (
+            traffic.count("_alembic_tmp_run (id") + traffic.count('_alembic_tmp_run" SELECT') == 3
+        )
         assert not traffic.locks
         assert len(describe(connection)[1]) == 2 + traffic.inserts
 

@@ -247,7 +247,12 @@ def test_constraints_and_indexes_outlive_migrations(ours: Any) -> None:
             editor.remove_constraint(rest, short)
         rest.objects.using(alias).create(start=ROWS[0]["start"], end=start + DAY * 999)
     assert described[0] == described[1]
-    assert_same("SELECT * FROM sample ORDER BY id")
+
+    # A change in place keeps the order of the columns, and SQLite's rebuild does not.
+    names = "SELECT name FROM pragma_table_xinfo('sample') ORDER BY name"
+    assert_same(names)
+    columns = ", ".join(f'"{name}"' for (name,) in fetch_all("default", names))
+    assert_same(f"SELECT {columns} FROM sample ORDER BY id")
 
 
 def test_a_query_uses_the_index() -> None:
