@@ -31,7 +31,7 @@ jobs:
           - {os: ubuntu, environment: lint, python: "3.11"}
           - {os: ubuntu, environment: docs, python: "3.13"}
           - {os: ubuntu, environment: oldest, python: "3.11"}
-          - {os: ubuntu, environment: package, python: "3.14"}
+          - {os: ubuntu, environment: "package,package-minimal,package-django", python: "3.14"}
           - {os: ubuntu, environment: test, python: "3.14t"}
           - {os: macos, environment: test, python: "3.14"}
           - {os: windows, environment: test, python: "3.14"}
