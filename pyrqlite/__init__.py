@@ -160,6 +160,7 @@ if not TYPE_CHECKING:  # type checkers would accept any name if they saw `__geta
         elif name.isidentifier() and find_spec(f"{__name__}.{name}"):
             with _fork_barrier():
                 return import_module(f"{__name__}.{name}")
+
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
     def __dir__() -> list[str]:

@@ -33,6 +33,7 @@ class Feed(BaseFeed):
     ) -> None:
         super().__init__(after, tables, follow)
         self._connection = connection
+
         session = connection._session
         run(self._begin(session), session.cluster.transport.send)
 
@@ -40,7 +41,10 @@ class Feed(BaseFeed):
         return self
 
     def __next__(self) -> Change:
-        if (change := self._take() or self.poll(None)) is None:
+        change = self._take()
+        if change is None:
+            change = self.poll(None)
+        if change is None:
             raise StopIteration
         return change
 

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from pyrqlite._database.state.database import forget_clusters
 from pyrqlite.connection import connect
 from pyrqlite.errors import Error, InterfaceError, OperationalError
+from pyrqlite.options import DEFAULT_PORT
 
 if TYPE_CHECKING:
     from typing import Self
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
 __all__ = ["LocalCluster", "LocalNode", "find_rqlited"]
 
 _RELEASE = "10.2.7"
+# The names that rqlite's release archives use for processor architectures.
+_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 _START_SECONDS = 30.0
 
 
@@ -58,9 +61,9 @@ def how_to_install() -> str:
         return (
             "get rqlited from https://github.com/rqlite/rqlite/releases, and put its folder on PATH"
         )
-    machine = {"x86_64": "amd64", "aarch64": "arm64"}.get(
-        platform.machine(), platform.machine().lower()
-    )
+
+    machine = platform.machine()
+    machine = _ARCHITECTURES.get(machine, machine.lower())
     name = f"rqlite-v{_RELEASE}-{system}-{machine}"
     address = f"https://github.com/rqlite/rqlite/releases/download/v{_RELEASE}/{name}"
     return f"curl -L {address}.tar.gz | tar xz && export PATH=$PWD/{name}:$PATH"
@@ -81,6 +84,7 @@ class LocalNode:
         self.number = number
         self.url = f"http://127.0.0.1:{port}"
         self.raft_address = f"127.0.0.1:{port + 1}"
+
         self._executable = program
         self._data = directory / f"node-{number}"
         self._address = f"127.0.0.1:{port}"
@@ -113,6 +117,7 @@ class LocalNode:
         arguments += ["-auto-optimize-int=0"]  # keep query plans identical across nodes
         if join is not None:
             arguments += ["-join", join, "-join-interval", "200ms", "-join-attempts", "50"]
+
         self._data.parent.mkdir(parents=True, exist_ok=True)
         with self.log_file.open("ab") as log:
             self._process = subprocess.Popen(
@@ -161,13 +166,22 @@ class LocalCluster:
     ) -> None:
         if size < 1:
             raise InterfaceError("a cluster needs at least one node")
+
         program = find_rqlited()
         if program is None:
             raise InterfaceError(f"rqlited was not found on PATH. Install it: {how_to_install()}")
+
         self._is_temporary = directory is None
         self._directory = Path(directory or tempfile.mkdtemp(prefix="rqlite-"))
-        first = port or (_free_ports(2 * size) if directory is None else 4001)
         self._flags = flags
+
+        if port:
+            first = port
+        elif directory is None:
+            first = _free_ports(2 * size)
+        else:
+            first = DEFAULT_PORT
+
         self._ports = range(first, first + 2 * size)
         self.nodes = [
             LocalNode(program, self._directory, number + 1, first + 2 * number, flags)
@@ -177,9 +191,8 @@ class LocalCluster:
     @property
     def url(self) -> str:
         """The cluster URL to pass to `pyrqlite.connect`."""
-        return ",".join(
-            [self.nodes[0].url, *(node.url[len("http://") :] for node in self.nodes[1:])]
-        )
+        addresses = [node.url.removeprefix("http://") for node in self.nodes]
+        return "http://" + ",".join(addresses)
 
     def start(self) -> None:
         """Start all nodes and wait until they have a leader and are up to date.
@@ -195,12 +208,15 @@ class LocalCluster:
                     f"port {port} is in use: stop the process that is listening on it, or choose "
                     "another port"
                 )
+
         first, *others = self.nodes
         is_new = not first.has_data
         self._check_flags(is_new)
+
         first.start()
         if is_new:  # an existing cluster needs a quorum before it can elect a leader
             self._wait(lambda: _is_ready(self.nodes[0]))
+
         for node in others:
             node.start(join=first.raft_address if is_new else None)
         for node in self.nodes:
@@ -214,11 +230,15 @@ class LocalCluster:
         """
         names = {f"-{flag.lstrip('-').partition('=')[0]}" for flag in self._flags}
         flags = " and ".join(name for name in ("-fk", "-extensions-path") if name in names)
+
         file = self._directory / "flags"
         if is_new or not file.exists():
             self._directory.mkdir(parents=True, exist_ok=True)
             file.write_text(flags)
-        elif (stored_flags := file.read_text()) != flags:
+            return
+
+        stored_flags = file.read_text()
+        if stored_flags != flags:
             raise OperationalError(
                 f"the data in {self._directory} was written with "
                 f"{stored_flags or 'neither -fk nor -extensions-path'}. Start with the same flags, because "
@@ -254,11 +274,12 @@ class LocalCluster:
         while not is_done():
             ended = [node for node in self.nodes if node.log_file.exists() and not node.is_running]
             if ended or time.monotonic() > deadline:
-                node = (ended or self.nodes)[0]
+                node = ended[0] if ended else self.nodes[0]
                 last = node.log_file.read_text(errors="replace").splitlines()[-3:]
                 raise OperationalError(
                     f"the cluster failed to start; node {node.number} logged: {' / '.join(last)}"
                 )
+
             time.sleep(0.05)
 
     def __enter__(self) -> Self:
@@ -275,9 +296,11 @@ class LocalCluster:
 
 def _is_ready(node: LocalNode) -> bool:
     """Return whether the node has a leader and has caught up with it."""
+    port = int(node.url.rpartition(":")[2])
     with socket.socket() as probe:  # the driver would log a warning until the node listens
-        if probe.connect_ex(("127.0.0.1", int(node.url.rpartition(":")[2]))):
+        if probe.connect_ex(("127.0.0.1", port)) != 0:
             return False
+
     with (
         contextlib.suppress(Error),
         contextlib.closing(connect(node.url, timeout=2.0)) as connection,
@@ -291,6 +314,8 @@ def _free_ports(count: int) -> int:
     for first in random.sample(range(15001, 32000, count), 100):
         with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
             for port in range(first, first + count):
-                stack.enter_context(socket.socket()).bind(("127.0.0.1", port))
+                probe = stack.enter_context(socket.socket())
+                probe.bind(("127.0.0.1", port))
             return first
+
     raise OperationalError("could not find a range of free ports: set the port explicitly")

@@ -51,19 +51,23 @@ EMBEDDED = Node("embedded", "", 0)
 def split_nodes(nodes: str) -> list[str]:
     """Split a comma-separated list of addresses. The whole list may be enclosed in brackets."""
     bracketed = _BRACKETED_NODES.fullmatch(nodes)
-    return [address.strip() for address in (bracketed[1] if bracketed else nodes).split(",")]
+    if bracketed:
+        nodes = bracketed[1]
+    return [address.strip() for address in nodes.split(",")]
 
 
 def split_address(address: str) -> tuple[str, int | None]:
     """Parse `host`, `host:port`, `[IPv6]:port` or `IPv6`. Raise ValueError if malformed."""
     if address.count(":") > 1 and "[" not in address:
         address = f"[{address}]"
+
     with suppress(ValueError):
         parts = urlsplit(f"//{address}")
         if _ADDRESS.fullmatch(address) and parts.hostname and parts.port != 0:
             if "[" in address:
                 IPv6Address(parts.hostname)  # urlsplit checks it only since Python 3.11.4
             return parts.hostname, parts.port
+
     raise ValueError(
         "the address must have the form host, host:port or [address]:port, with a port from 1 to "
         "65535"
@@ -75,6 +79,9 @@ def node_from_url(url: str) -> Node:
     match = _URL.fullmatch(url)
     if match is None:
         raise ValueError("not a valid node URL")
+
     scheme = match[1].lower()
     host, port = split_address(match[2])
-    return Node(scheme, host, port or (443 if scheme == "https" else 80))
+    if port is None:
+        port = 443 if scheme == "https" else 80
+    return Node(scheme, host, port)

@@ -84,9 +84,11 @@ class Row(tuple[Any, ...]):
     def __getitem__(self, key: SupportsIndex | slice | str, /) -> Any:
         if not isinstance(key, str):
             return super().__getitem__(key)
+
         for name, value in zip(self._names, self, strict=True):
             if name == key or (name.lower() == key.lower() and (name + key).isascii()):
                 return value
+
         raise IndexError(f"No item with the key {key!r}. The columns are {', '.join(self._names)}")
 
     def __eq__(self, other: object) -> bool:
@@ -102,7 +104,8 @@ class Row(tuple[Any, ...]):
 
     def __repr__(self) -> str:
         pairs = zip(self._names, self, strict=True)
-        return f"<Row {', '.join(f'{name}={value!r}' for name, value in pairs)}>"
+        fields = ", ".join(f"{name}={value!r}" for name, value in pairs)
+        return f"<Row {fields}>"
 
 
 def _restored(kind: type[Row], names: tuple[str, ...], values: tuple[Any, ...]) -> Row:

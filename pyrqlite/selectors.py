@@ -56,15 +56,18 @@ class Nearest:
         self._chosen: Node | None = None
 
     def select(self, candidates: Candidates) -> Node:
-        chosen = self._chosen
-        latency = candidates.latency
         if len(candidates.nodes) == 1:
             return candidates.nodes[0]
+
+        chosen = self._chosen
+        latency = candidates.latency
         best = min(candidates.nodes, key=lambda node: latency.get(node, float("inf")))
+
         if chosen is not None and chosen in latency and chosen in candidates.nodes:
             needed = min(latency[chosen] * 2 / 3, latency[chosen] - 0.0005)
             if latency.get(best, needed) >= needed:
                 return chosen
+
         self._chosen = best
         return best
 
@@ -98,6 +101,7 @@ def make_selector(chosen: str | NodeSelector) -> NodeSelector:
     """Create a built-in selector by name, or return a custom selector unchanged."""
     if not isinstance(chosen, str) and hasattr(chosen, "select"):
         return chosen
+
     try:
         return SELECTORS[str(chosen)]()
     except KeyError:

@@ -39,7 +39,9 @@ def __getattr__(name: str) -> Any:
     """Look up a name in `pyrqlite`, falling back to the standard `sqlite3` module."""
     if name.startswith("__"):  # forwarding __path__ would expose the standard submodules
         raise AttributeError(name)
-    return getattr(pyrqlite if name in pyrqlite.__all__ else sqlite3, name)
+    if name in pyrqlite.__all__:
+        return getattr(pyrqlite, name)
+    return getattr(sqlite3, name)
 
 
 @_errors.hides_locals
@@ -73,7 +75,8 @@ def connect(
         autocommit: The transaction control mode, as in `sqlite3`.
         **options: Additional options for `pyrqlite.connect`.
     """
-    connection: Connection = _proxy_classes.with_stand_in(factory, _proxy_connection.ClusterMixin)(
+    connection_class = _proxy_classes.with_stand_in(factory, _proxy_connection.ClusterMixin)
+    connection: Connection = connection_class(
         database,
         timeout=timeout,
         detect_types=detect_types,

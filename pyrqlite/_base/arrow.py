@@ -30,6 +30,7 @@ def arrow_stream(columns: Sequence[tuple[str, str | None]], rows: Sequence[tuple
         _infer_type(name, declared, column)
         for (name, declared), column in zip(columns, values, strict=True)
     ]
+
     try:
         import pyarrow as pa
     except ImportError:
@@ -56,25 +57,32 @@ class ColumnTypes:
 
         Integers in a DECIMAL column or an expression are inconclusive, because floats may follow.
         """
-        return all(
-            sample.keys() - {int, type(None)}
-            or (declared and affinity_of(declared) != "NUMERIC")
-            or (declared in ("bool", "boolean") and int in sample)
-            for (_, declared), sample in zip(self._columns, self._samples, strict=True)
-        )
+        for (_, declared), sample in zip(self._columns, self._samples, strict=True):
+            has_other_types = bool(sample.keys() - {int, type(None)})
+            has_fixed_affinity = bool(declared and affinity_of(declared) != "NUMERIC")
+            holds_booleans = declared in ("bool", "boolean") and int in sample
+            if not (has_other_types or has_fixed_affinity or holds_booleans):
+                return False
+
+        return True
 
     def schema(self) -> Any:
         """Return the pyarrow schema for the rows seen so far."""
-        return _pyarrow().schema(
-            (name, _infer_type(name, declared, list(sample.values()))[0])
-            for (name, declared), sample in zip(self._columns, self._samples, strict=True)
-        )
+        pa = _pyarrow()
+
+        fields = []
+        for (name, declared), sample in zip(self._columns, self._samples, strict=True):
+            kind, _ = _infer_type(name, declared, list(sample.values()))
+            fields.append((name, kind))
+
+        return pa.schema(fields)
 
 
 def record_batch(schema: Any, rows: Sequence[tuple[Any, ...]]) -> Any:
     """Return rows as a RecordBatch. Raises DataError if they do not fit the schema."""
     pa = _pyarrow()
     examples = {pa.type_for_alias(name): kind() for kind, name in _TYPES.items()}
+
     arrays = []
     for field, column in zip(schema, zip(*rows, strict=True), strict=True):
         # Prepend a sample value of the schema's type, so that type inference also takes the earlier
@@ -86,6 +94,7 @@ def record_batch(schema: Any, rows: Sequence[tuple[Any, ...]]) -> Any:
                 "had only integers: use CAST(... AS REAL) in the query"
             )
         arrays.append(pa.array(values[1:], kind))
+
     return pa.RecordBatch.from_arrays(arrays, schema=schema)
 
 
@@ -108,19 +117,25 @@ def _infer_type(
     """Infer a column's Arrow type, and return it with the values converted to that type."""
     value_types = set(map(type, values)) - {type(None)}
     if not value_types:
-        return _EMPTY_TYPES.get(affinity_of(declared), "null") if declared else "null", values
-    if value_types == {int, float} and all(
-        value is None or float(value) == value for value in values
-    ):
-        return "float64", [None if value is None else float(value) for value in values]
-    kind = _TYPES.get(next(iter(value_types))) if len(value_types) == 1 else None
-    if kind is None:
-        types = " and ".join(sorted(value_type.__name__ for value_type in value_types))
-        raise DataError(
-            f"the column {name!r} has values of type {types}, which cannot be converted to an "
-            "Arrow column: cast the column in the query, for example with CAST(... AS TEXT)"
-        )
-    return kind, values
+        if not declared:
+            return "null", values
+        return _EMPTY_TYPES.get(affinity_of(declared), "null"), values
+
+    if value_types == {int, float}:
+        is_exact = all(value is None or float(value) == value for value in values)
+        if is_exact:
+            return "float64", [None if value is None else float(value) for value in values]
+
+    if len(value_types) == 1:
+        [value_type] = value_types
+        if value_type in _TYPES:
+            return _TYPES[value_type], values
+
+    types = " and ".join(sorted(value_type.__name__ for value_type in value_types))
+    raise DataError(
+        f"the column {name!r} has values of type {types}, which cannot be converted to an "
+        "Arrow column: cast the column in the query, for example with CAST(... AS TEXT)"
+    )
 
 
 def _with_nanoarrow(
@@ -132,16 +147,19 @@ def _with_nanoarrow(
         raise NotSupportedError(
             "Arrow export requires nanoarrow or pyarrow: pip install nanoarrow"
         ) from None
+
     fields = [
         na.Schema(getattr(na, kind)(), name=name)
         for name, (kind, _) in zip(names, arrays, strict=True)
     ]
-    children = [
-        na.c_array_from_buffers(na.null(), count, [], null_count=count)
-        if kind == "null"
-        else na.c_array(values, getattr(na, kind)())
-        for kind, values in arrays
-    ]
+
+    children = []
+    for kind, values in arrays:
+        if kind == "null":
+            children.append(na.c_array_from_buffers(na.null(), count, [], null_count=count))
+        else:
+            children.append(na.c_array(values, getattr(na, kind)()))
+
     table = na.c_array_from_buffers(
         na.struct(fields), count, [None], null_count=0, children=children
     )

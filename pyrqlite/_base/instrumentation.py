@@ -52,6 +52,7 @@ def observed(flow: Flow[T], nodes: NodePool) -> Flow[T]:
         flow.close()
         running_call.set(None)
         call.seconds = time.monotonic() - began
+
         if call.statement is not None or call.requests or call.commits or call.lock_seconds:
             call.leader_changes = nodes.take_leader_changes()
             call.operation = _operation(call)
@@ -66,25 +67,32 @@ def _requests(
     if isinstance(io_operation, Send):
         results = [(io_operation, outcome, seconds)]
     elif isinstance(io_operation, SendAll):
-        by_node: dict[object, SendResult] = (
-            {result.node: result for result in outcome} if isinstance(outcome, list) else {}
-        )
+        by_node: dict[object, SendResult] = {}
+        if isinstance(outcome, list):
+            by_node = {result.node: result for result in outcome}
+
         for send in io_operation.sends:
-            result = by_node.get(send.node)
-            results.append((send, result and result.outcome, result.seconds if result else seconds))
+            arrived = by_node.get(send.node)
+            if arrived is None:
+                results.append((send, None, seconds))
+            else:
+                results.append((send, arrived.outcome, arrived.seconds))
+
     now = time.time()
     for send, result, elapsed in results:
         request = send.request
         size = request.upload.size if request.upload else len(request.body or b"")
         sent = SentRequest(str(send.node), request.target, now - elapsed, elapsed, size)
+
         if isinstance(result, Response):
-            sent.status, sent.received_bytes = result.status, len(result.body)
+            sent.status = result.status
+            sent.received_bytes = len(result.body)
             if isinstance(request.download, Spool) and result.status == 200:
                 sent.received_bytes = request.download.size
+        elif result is None:
+            sent.error = "no response yet"
         else:
-            sent.error = (
-                "no response yet" if result is None else str(result) or type(result).__name__
-            )
+            sent.error = str(result) or type(result).__name__
         yield sent
 
 
@@ -92,7 +100,10 @@ def _operation(call: Call) -> str:
     if call.statement is None:
         if call.commits:
             return "COMMIT"
-        return "" if call.lock_seconds is None else "LOCK"
+        if call.lock_seconds is not None:
+            return "LOCK"
+        return ""
+
     try:
         return parse_padded(call.statement).verb
     except (Error, UnicodeError):  # a script, or not a statement

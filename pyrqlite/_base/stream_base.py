@@ -36,9 +36,11 @@ class BaseStream(Generic[R]):
         self._arguments = (operation, parameters, {**options, "batch_rows": size})
         self._batches: Batches | None = None  # None until the statement has run
         self._is_closed = False
+
         # The current batch as tuples, and its unread rows as built by the row factory.
         self._values: list[tuple[Any, ...]] = []
         self._rows: deque[R] = deque()
+
         if size < 1:
             raise ProgrammingError(f"a stream cannot read {size} rows at a time: pass 1 or more")
 
@@ -46,6 +48,7 @@ class BaseStream(Generic[R]):
         """Run the statement on first use, then fetch pages until a batch is ready."""
         if self._is_closed:
             return
+
         if self._batches is None:
             try:
                 yield from self._cursor._execute(*self._arguments)
@@ -54,6 +57,7 @@ class BaseStream(Generic[R]):
                 self.close()  # it may be a write, which must not run twice
                 raise
             self._batches = self._cursor._batches
+
         while self._batches is not None and self._batches.needs_page:
             yield from self._batches.fetch()
 
@@ -64,7 +68,9 @@ class BaseStream(Generic[R]):
         """
         if self._rows:
             return self._values[-len(self._rows) :]
-        return [] if self._batches is None else self._cursor._convert_batch(self._batches.peek())
+        if self._batches is None:
+            return []
+        return self._cursor._convert_batch(self._batches.peek())
 
     def _advance(self) -> None:
         """Consume the rows that `_peek` returned."""
@@ -79,6 +85,7 @@ class BaseStream(Generic[R]):
         rows = self._cursor._make_rows(self._values)
         self._advance()
         self._rows.extend(rows)
+
         if not rows:
             self.close()
         return bool(rows)
@@ -90,10 +97,12 @@ class BaseStream(Generic[R]):
         yield from self._fetch()
         types = ColumnTypes(self._cursor._declared_types())
         types.add(self._cursor._apply_text_factory(self._peek()))
+
         if self._batches is not None and not types.is_settled:
             yield from self._batches.store()
             for rows in self._batches.stored():
                 types.add(self._cursor._apply_text_factory(self._cursor._convert_batch(rows)))
+
         return types.schema()
 
     def _arrow_batch(self, schema: Any) -> Flow[Any]:
@@ -101,9 +110,11 @@ class BaseStream(Generic[R]):
         from pyrqlite._base.arrow import record_batch
 
         yield from self._fetch()
-        if not (rows := self._peek()):
+        rows = self._peek()
+        if not rows:
             self.close()
             return None
+
         batch = record_batch(schema, self._cursor._apply_text_factory(rows))
         self._advance()
         return batch
@@ -112,6 +123,7 @@ class BaseStream(Generic[R]):
         """Discard the remaining rows without contacting the server. The cursor remains usable."""
         if self._batches is not None:
             self._batches.close()
+
         self._is_closed = True
         self._batches = None
         self._values = []

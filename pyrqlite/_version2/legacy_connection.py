@@ -92,16 +92,15 @@ class Connection(connection.Connection):
         self.parse_decltypes = self.detect_types & PARSE_DECLTYPES
         self.parse_colnames = self.detect_types & PARSE_COLNAMES
 
-    @property
-    def _session(self) -> EngineSession:
-        """The connection's session. Accessing it after `close()` reopens the connection.
+    def _require_session(self) -> EngineSession:
+        """Return the connection's session. After `close()`, reopen the connection.
 
         A connection to an embedded database is not reopened, because its data may be gone.
         """
         if self.closed and not self.options.is_embedded:
             with self._lock:
                 self._session_or_none = self._session_or_none or self._new_session()
-        return super()._session
+        return super()._require_session()
 
     def execute(self, *arguments: Any, **options: Any) -> Any:
         """Execute a statement on a new cursor and return the cursor. See `Cursor.execute`."""

@@ -36,13 +36,15 @@ class Block:
 
         Tasks that it creates from now on inherit this permission.
         """
-        _joined.set((*(block for block in _joined.get() if block.opener is not None), self))
+        still_open = [block for block in _joined.get() if block.opener is not None]
+        _joined.set((*still_open, self))
 
     def admits_current_task(self) -> bool:
         """Return whether this block allows the current task to use the connection."""
         opener = self.opener
         if opener is None or self.is_orphaned or self in _joined.get():
             return True
+
         # An async pytest fixture opens a block in one task, and leaves it open for the test's task.
         return opener.done() and not opener.cancelled() and opener.exception() is None
 
@@ -62,6 +64,7 @@ class OpenBlocks(list[Block]):
                 "another task has ended the enclosing transaction block: wait for child tasks "
                 "before leaving a block"
             )
+
         if not self.admit_current_task():
             raise other_task_error()
 
@@ -77,5 +80,6 @@ class OpenBlocks(list[Block]):
         if not block.is_orphaned:
             for inner in self[self.index(block) + 1 :]:
                 inner.is_orphaned = True
+
         self.remove(block)
         block.opener = None  # contexts may outlive the block, and must not keep its task alive

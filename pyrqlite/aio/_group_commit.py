@@ -33,11 +33,14 @@ async def send_in_group(
     """Send a request and return its response. It may be merged with the requests of other tasks."""
     if not may_wait(request):
         return await send(node, request)
-    loop = asyncio.get_running_loop()
+
     # Store the queues on the loop, so that an unclosed loop can still be garbage collected.
+    loop = asyncio.get_running_loop()
     queues: GroupQueues | None = vars(loop).get("_pyrqlite_queues")
     if queues is None:
-        queues = vars(loop)["_pyrqlite_queues"] = GroupQueues(partial(_start_task, loop, set()))
+        queues = GroupQueues(partial(_start_task, loop, set()))
+        vars(loop)["_pyrqlite_queues"] = queues
+
     member = GroupMember(node, request, send)
     try:
         is_read = request.kind in _READS
@@ -45,13 +48,17 @@ async def send_in_group(
             queues.collect(member)
         elif queues.join(member):
             return await send(node, request)
+
         try:
             while not member.is_done:
                 woken = loop.create_future()
                 member.wake = partial(complete, woken)
                 if is_read and request.until is None:  # the group enforces the same timeout
                     await woken
-                elif (seconds := queues.seconds_to_wait(member)) is not None:
+                    continue
+
+                seconds = queues.seconds_to_wait(member)
+                if seconds is not None:
                     timer = loop.call_later(seconds, member.wake)
                     try:
                         await woken
@@ -59,10 +66,13 @@ async def send_in_group(
                         timer.cancel()
         except BaseException as error:
             raise_interruption(queues, member, error)
+
         outcome = member.outcome
         if isinstance(outcome, Exception):
             raise outcome
-        return outcome or await send(node, member.alone())
+        if outcome:
+            return outcome
+        return await send(node, member.alone())
     finally:
         queues.leave(member)
 
@@ -72,6 +82,7 @@ def _start_task(
 ) -> bool:
     if not loop.is_running():
         return False
+
     # Bypass the loop's task factory. An eager factory would start the task immediately, and the
     # task would take its group from the queue while the caller is still modifying the queue.
     task = asyncio.Task(_flush(next_group), loop=loop, name="pyrqlite groups", context=Context())
@@ -91,7 +102,8 @@ def _end_task(
 async def _flush(next_group: NextGroup) -> None:
     while group := next_group():
         try:
-            group.distribute(await group.send(group.node, group.request(partial(_watch, group))))
+            request = group.request(partial(_watch, group))
+            group.distribute(await group.send(group.node, request))
         except BaseException as error:
             group.fail(error)
             if not isinstance(error, Exception):
@@ -100,7 +112,10 @@ async def _flush(next_group: NextGroup) -> None:
 
 async def _watch(group: Group) -> bool:
     member = group.watcher()
-    if member is None or member.request.watch is None:
-        return member is not None
+    if member is None:
+        return False
+    if member.request.watch is None:
+        return True
+
     # The member's deadline may have ended the watch early.
     return await member.request.watch() or member.is_done

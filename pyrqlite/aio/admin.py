@@ -173,9 +173,8 @@ class AsyncAdmin:
             ~pyrqlite.InterfaceError: `trailing_logs` is negative.
             ~pyrqlite.OperationalError: The node did not respond.
         """
-        return await self._run(
-            _node_operations.snapshot(self._session, node, trailing_logs, timeout)
-        )
+        flow = _node_operations.snapshot(self._session, node, trailing_logs, timeout)
+        return await self._run(flow)
 
     async def track(self, table: str | None = None) -> None:
         """Install triggers that log changes to a table.
@@ -245,20 +244,20 @@ class AsyncAdmin:
         """
         form = backup_and_load.BackupFormat(fmt, compress, tables)
         async with _in_thread(open_target(file)) as target:
-            if fmt == "sql":
-                async with _in_thread(temporary_file()) as copy:
-                    await self._run(
-                        backup_and_load.backup(
-                            self._session, form, copy, progress=None, at=node, timeout=timeout
-                        )
-                    )
-                    write = partial(write_dump, copy, target, tables, compress)
-                    return await _write_in_thread(write, progress)
-            return await self._run(
-                backup_and_load.backup(
+            if fmt != "sql":
+                download = backup_and_load.backup(
                     self._session, form, target, progress=progress, at=node, timeout=timeout
                 )
-            )
+                return await self._run(download)
+
+            async with _in_thread(temporary_file()) as copy:
+                download = backup_and_load.backup(
+                    self._session, form, copy, progress=None, at=node, timeout=timeout
+                )
+                await self._run(download)
+
+                write = partial(write_dump, copy, target, tables, compress)
+                return await _write_in_thread(write, progress)
 
     async def load(
         self,
@@ -296,11 +295,12 @@ class AsyncAdmin:
                 outcomes.
         """
         _node_operations.check_no_transaction(self._session, "the database is replaced")
+
         check_size = raft_log.size_check(self._session, force=force)
         async with _in_thread(open_source(file, check=check, check_size=check_size)) as source:
-            await self._run(
-                backup_and_load.load(self._session, FileUpload(source, progress), timeout)
-            )
+            upload = FileUpload(source, progress)
+            await self._run(backup_and_load.load(self._session, upload, timeout))
+
         await self._run(raft_log.drop_loaded_file_or_warn(self._session, source, timeout))
 
     async def boot(
@@ -333,10 +333,10 @@ class AsyncAdmin:
             ~pyrqlite.OutcomeUnknownError: The node may have either the old or the new data.
         """
         _node_operations.check_no_transaction(self._session, "the database is replaced")
+
         async with _in_thread(open_source(file, check=check)) as source:
-            await self._run(
-                backup_and_load.boot(self._session, FileUpload(source, progress), node, timeout)
-            )
+            upload = FileUpload(source, progress)
+            await self._run(backup_and_load.boot(self._session, upload, node, timeout))
 
 
 async def _write_in_thread(write: Callable[[Progress], int], progress: Progress | None) -> int:
@@ -384,6 +384,7 @@ async def _finish_in_thread(function: Callable[[], T]) -> T:
             await asyncio.wait([running])
         except asyncio.CancelledError as error:
             cancellation = error
+
     if cancellation is not None:
         raise cancellation from running.exception()
     return running.result()

@@ -40,7 +40,10 @@ class AsyncFeed(BaseFeed):
         return self
 
     async def __anext__(self) -> Change:
-        if (change := self._take() or await self.poll(None)) is None:
+        change = self._take()
+        if change is None:
+            change = await self.poll(None)
+        if change is None:
             raise StopAsyncIteration
         return change
 

@@ -76,6 +76,46 @@ def test_types() -> None:
         assert_type(mapping, dict[str, Any] | None)
 
 
+def test_run_transaction_keeps_the_row_type() -> None:
+    def find(connection: pyrqlite.Connection[Person]) -> Person | None:
+        return connection.execute(PERSON).fetchone()
+
+    with pyrqlite.connect(":memory:", row_factory=class_row(Person)) as people:
+        found = pyrqlite.run_transaction(people, lambda same: same.execute(PERSON).fetchall())
+        assert_type(found, list[Person])
+        assert found == [Person(1, "Ann")]
+        assert_type(pyrqlite.run_transaction(people, find), Person | None)
+
+
+def test_run_transaction_keeps_the_row_type_with_asyncio() -> None:
+    async def read() -> None:
+        async with aio.connect(":memory:", row_factory=class_row(Person)) as people:
+            cursor = await aio.run_transaction(people, lambda same: same.execute(PERSON))
+            assert_type(cursor, aio.AsyncCursor[Person])
+            assert await cursor.fetchall() == [Person(1, "Ann")]
+
+    asyncio.run(read())
+
+
+def test_misspelled_statement_option_is_a_type_error() -> None:
+    """In strict mode, mypy reports an ignore comment that is not needed."""
+
+    async def misspell() -> None:
+        async with aio.connect(":memory:") as connection:
+            with pytest.raises(TypeError, match="levl"):
+                await connection.execute(PERSON, levl="none")  # type: ignore[call-arg]
+            with pytest.raises(TypeError, match="levl"):
+                await connection.executemany(PERSON, [], levl="none")  # type: ignore[call-arg]
+
+    asyncio.run(misspell())
+
+    with pyrqlite.connect(":memory:") as connection:
+        with pytest.raises(TypeError, match="levl"):
+            connection.execute(PERSON, levl="none")  # type: ignore[call-arg]
+        with pytest.raises(TypeError, match="levl"):
+            connection.executemany(PERSON, [], levl="none")  # type: ignore[call-arg]
+
+
 def test_types_of_asyncio() -> None:
     async def read() -> None:
         async with aio.connect(":memory:", row_factory=class_row(Person)) as people:
