@@ -23,13 +23,18 @@ T = TypeVar("T")
 
 def on_one_cluster(session: EngineSession, flow: Flow[T]) -> Flow[T]:
     """Pin `flow` to the cluster that the DNS name resolves to when the flow starts."""
-    return flow if session.cluster.names is None else _resolve_and_run(session, flow)
+    if session.cluster.names is None:
+        return flow
+    return _resolve_and_run(session, flow)
 
 
 def release_own_locks(session: Session) -> Flow[None]:
     """Release the connection's locks on the cluster it last used, without a DNS lookup."""
-    names, flow = session.names or session.cluster.names, release_locks(session)
-    return flow if names is None else names.pinned(flow)
+    names = session.names or session.cluster.names
+    flow = release_locks(session)
+    if names is None:
+        return flow
+    return names.pinned(flow)
 
 
 def _resolve_and_run(session: EngineSession, flow: Flow[T]) -> Flow[T]:
@@ -37,10 +42,12 @@ def _resolve_and_run(session: EngineSession, flow: Flow[T]) -> Flow[T]:
     cluster = session.cluster
     names = cluster.names
     assert names is not None
+
     if names.is_due():
         yield from names.check_if_due(session.options.deadline)
     if names.has_moved:
         names = cluster.current_names() or names
+
     if session.names is not None and session.names is not names:
         _abort_open_work(session)
     session.names = names
@@ -56,21 +63,25 @@ def _abort_open_work(session: EngineSession) -> None:
         and (not transaction.log.is_empty or transaction.lock.is_taken)
     ):
         transaction.fail(ClusterMovedError())
+
     for reference in list(session.streams):
-        if (batches := reference()) is not None and batches.may_see(None):
+        batches = reference()
+        if batches is not None and batches.may_see(None):
             batches.fail(
                 OperationalError(
                     "the DNS name has moved to another cluster since this stream began: run the query "
                     "again"
                 )
             )
+
     # The new cluster cannot confirm whether an interrupted write was applied on the old cluster.
-    session.interrupted_writes = {
-        caller: tuple(
-            write
-            if write.idempotency_key and write.idempotency_key.is_applied is not None
-            else PendingWrite(None, None)
-            for write in writes
-        )
-        for caller, writes in session.interrupted_writes.copy().items()
-    }
+    interrupted_writes = {}
+    for caller, writes in session.interrupted_writes.copy().items():
+        outcomes = []
+        for write in writes:
+            if write.idempotency_key and write.idempotency_key.is_applied is not None:
+                outcomes.append(write)
+            else:
+                outcomes.append(PendingWrite(None, None))
+        interrupted_writes[caller] = tuple(outcomes)
+    session.interrupted_writes = interrupted_writes

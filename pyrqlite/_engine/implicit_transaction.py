@@ -37,24 +37,31 @@ def in_own_transaction(
     Every statement on the session joins this transaction unless `is_hidden` is true. Set it if
     other threads or tasks may be using the session, because a conflict would undo their writes.
     """
-    retries, conflicts = None, 0  # a retry policy is expensive to create and rarely needed
+    retries = None  # a retry policy is expensive to create and rarely needed
+    conflicts = 0
     while retries is None or (yield from retries.next()):
         if is_hidden:
-            transaction, state = Transaction(session, Isolation.SERIALIZABLE, is_block=True), None
+            saved_state = None
+            transaction = Transaction(session, Isolation.SERIALIZABLE, is_block=True)
         else:
-            transaction, state = session.begin(is_block=True), copy(session.state)
+            transaction = session.begin(is_block=True)
+            saved_state = copy(session.state)
+
         flow = _after_lock(transaction, attempt, conflicts)
         try:
             return (yield from transaction.commit_after(flow))
         except SerializationError as error:
-            if state is not None:
-                vars(session.state).update(vars(state))  # restore the change counters
-            retries = retries or Retries(conflict_retry(CONFLICT_ATTEMPTS))
+            if saved_state is not None:
+                vars(session.state).update(vars(saved_state))  # restore the change counters
+
+            if retries is None:
+                retries = Retries(conflict_retry(CONFLICT_ATTEMPTS))
             conflicts += 1
             retries.failed(error)
         except (Error, NeedsServer):
             yield from release_locks(session)
             raise
+
     raise AssertionError("the retry policy ended without raising an error")
 
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from enum import Enum, auto
 
 from pyrqlite._database.state.cursor_result import ConnectionState, CursorResult
 from pyrqlite._database.system_tables.tracked_tables import reset_before
@@ -25,7 +26,7 @@ from pyrqlite._plan.effects.change_counters import (
     writes_internally,
 )
 from pyrqlite._plan.plan import Plan, WritePlan
-from pyrqlite._protocol.messages import WireResult
+from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._protocol.sql_errors import fail_with
 from pyrqlite._sql import tree
 from pyrqlite._sql.analyze import analyzes
@@ -36,26 +37,32 @@ _UNKNOWN = "pyrqlite-unknown-rowid"
 _CHECKED_ROWID = f"coalesce(nullif(last_insert_rowid(), {NO_ROWID}), {fail_with(_UNKNOWN)})"
 
 
+class _OtherEffect(Enum):
+    """The effect of a statement other than DML on the counters."""
+
+    NONE = auto()
+    UNKNOWN = auto()  # DDL that writes rows
+
+
 class ScriptCounters:
     """Tracks a connection's last rowid and change counters across the statements in a script."""
 
     def __init__(self, state: ConnectionState, statements: Sequence[Statement]) -> None:
         self._state = state
-        # One item per statement: CounterEffects for DML, True for DDL that writes rows, or False.
-        self._counts: list[CounterEffects | bool] = []
+        self._counts: list[CounterEffects | _OtherEffect] = []  # one item per statement
         # Whether the script's DDL may have added foreign keys that the cached schema lacks.
         self._may_add_keys = False
-        rowid = state.last_insert_rowid
+
         # Statements sent before the script to restore last_insert_rowid().
-        self.lead = (
-            set_rowid(NO_ROWID if rowid is None else rowid)
-            if any(map(needs_own_rowid, statements))
-            else []
-        )
+        self.lead: Sequence[WireStatement] = []
+        rowid_sql = None
+        if any(map(needs_own_rowid, statements)):
+            rowid = state.last_insert_rowid
+            self.lead = set_rowid(NO_ROWID if rowid is None else rowid)
+            rowid_sql = _CHECKED_ROWID
+
         # The values or SQL to substitute for the counter functions in the next statement.
-        self.values = ConnectionValues(
-            _CHECKED_ROWID if self.lead else None, state.changes, state.total_changes
-        )
+        self.values = ConnectionValues(rowid_sql, state.changes, state.total_changes)
 
     def add(self, plan: Plan, schema: Schema | None, *, is_current: bool) -> None:
         """Record a statement's effect on the counters, and update `values` for the next statement.
@@ -63,26 +70,31 @@ class ScriptCounters:
         `is_current` is true if `plan` reflects all earlier DDL in the script. `schema` is the
         cached schema, which may predate that DDL.
         """
-        if isinstance(plan, WritePlan) and plan.statement.kind is StatementKind.WRITE:
+        statement = plan.statement
+        if isinstance(plan, WritePlan) and statement.kind is StatementKind.WRITE:
             counts = plan.counts
-            self._counts.append(counts if is_current else counts._replace(has_side_effects=True))
+            if not is_current:
+                counts = counts._replace(has_side_effects=True)
+            self._counts.append(counts)
             self.values = replace(self.values, changes="changes()", total_changes=None)
-        else:
-            if self._may_add_keys and schema is not None and schema.enforces_foreign_keys:
-                schema = None
-            self._may_add_keys |= plan.statement.verb == "ALTER" or plan.statement.tree.has(
-                tree.ForeignKeyClause
-            )
-            is_off = self._state.foreign_keys is False
-            self._counts.append(
-                writes_internally(plan.statement, schema, has_foreign_keys_off=is_off)
-            )
-            has_internal_write = reset_before(plan.statement) or analyzes(plan.statement)
-            if self._counts[-1]:
-                self.values = replace(self.values, changes=None, total_changes=None)
-            elif self.values.changes == "changes()" and has_internal_write:
-                # The driver's internal write has overwritten the server's changes() value.
-                self.values = replace(self.values, changes=None)
+            return
+
+        if self._may_add_keys and schema is not None and schema.enforces_foreign_keys:
+            schema = None
+        if statement.verb == "ALTER" or statement.tree.has(tree.ForeignKeyClause):
+            self._may_add_keys = True
+
+        has_foreign_keys_off = self._state.foreign_keys is False
+        if writes_internally(statement, schema, has_foreign_keys_off=has_foreign_keys_off):
+            self._counts.append(_OtherEffect.UNKNOWN)
+            self.values = replace(self.values, changes=None, total_changes=None)
+            return
+
+        self._counts.append(_OtherEffect.NONE)
+        has_internal_write = reset_before(statement) or analyzes(statement)
+        if self.values.changes == "changes()" and has_internal_write:
+            # The driver's internal write has overwritten the server's changes() value.
+            self.values = replace(self.values, changes=None)
 
     def record(self, results: Sequence[WireResult]) -> None:
         """Update the connection's counters from `results`, or raise the first statement error.
@@ -94,9 +106,11 @@ class ScriptCounters:
             if _UNKNOWN in (result.error or ""):
                 raise unknown_state("last_insert_rowid")
             result.check()
+
         if results[0].rows_affected < 0:  # the response was lost
             self.forget()
             return
+
         for counts, result in zip(self._counts, results[len(self.lead) :], strict=False):
             if isinstance(counts, CounterEffects):
                 cursor_result = CursorResult(rowcount=result.rows_affected)
@@ -105,13 +119,14 @@ class ScriptCounters:
                 cursor_result.infer_changes(counts, 1)
                 cursor_result.infer_rowid(counts)
                 state.record(cursor_result)
-            elif counts:
+            elif counts is _OtherEffect.UNKNOWN:
                 state.forget()
+
         if self.lead:
             rowid = results[-1].last_insert_id
             state.record_rowid(None if rowid == NO_ROWID else rowid)
 
     def forget(self) -> None:
         """Mark the connection's counters as unknown if the script contains writes."""
-        if any(self._counts):
+        if any(counts is not _OtherEffect.NONE for counts in self._counts):
             self._state.forget()

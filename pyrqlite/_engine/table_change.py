@@ -85,6 +85,7 @@ def steps_in_place(
         for entry in schema.user_objects.get(fold(table), ())
         if not entry.name.startswith(INTERNAL_PREFIX)
     ]
+
     plan = plan_in_place(stored, rebuild, tolerance)
     if plan is None or not _suits_transaction(plan, fold(table), schema, transaction.log):
         return None
@@ -123,15 +124,16 @@ def _count_rows(session: EngineSession, table: str) -> Flow[int]:
     """Return a table's number of committed rows, or 0 if it is new. The commit does not check it."""
     name = fold(table)
     for write in reversed(_open_transaction(session).log.writes):
-        match write.definition and write.definition.tree:
+        if write.definition is None:
+            continue
+        match write.definition.tree:
             case tree.AlterTable(old, "RENAME TO", new=tree.Name(folded=new)) if new == name:
                 name = old.folded
             case tree.Drop("table", name=dropped) if dropped.folded == fold(table):
                 name = dropped.folded  # an earlier rebuild, whose temporary table is new
 
-    [result] = (
-        yield from send_query(session, [f"SELECT count(*) FROM {quote_name(name)}"])
-    ).results
+    batch_result = yield from send_query(session, [f"SELECT count(*) FROM {quote_name(name)}"])
+    [result] = batch_result.results
     if result.error is not None:
         return 0
     return int(result.values[0][0])
