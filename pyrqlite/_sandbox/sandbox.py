@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from operator import attrgetter
 from typing import Any
 
 import apsw
@@ -25,14 +24,14 @@ from pyrqlite.types import Value
 
 Columns = list[tuple[str, str]]  # names and declared types
 STORAGE_ERRORS = (apsw.FullError, apsw.IOError, apsw.CantOpenError)
-_IS_DEFERRED = attrgetter("is_deferred")
 
 
 class Sandbox:
     """A copy of a schema, and some of the server's rows."""
 
     def __init__(self, copy: SchemaCopy) -> None:
-        self.copy, self.sqlite = copy, copy.connection
+        self.copy = copy
+        self.sqlite = copy.connection
         self.enforces_foreign_keys = bool(self.sqlite.pragma("foreign_keys"))
         # Identities of the loaded rows, in load order, including rows deleted since.
         self.loaded: dict[tuple[Value, ...], None] = {}
@@ -44,8 +43,10 @@ class Sandbox:
         columns: Columns = []
         cursor = self.sqlite.cursor()
         cursor.exec_trace = partial(_take_columns, columns, True)
+
         try:
-            return columns, cursor.execute(text, tuple(values), can_cache=can_cache).fetchall()
+            rows = cursor.execute(text, tuple(values), can_cache=can_cache).fetchall()
+            return columns, rows
         finally:
             cursor.close(force=True)
 
@@ -54,6 +55,7 @@ class Sandbox:
         columns: Columns = []
         cursor = self.sqlite.cursor()
         cursor.exec_trace = partial(_take_columns, columns, False)
+
         with suppress(apsw.ExecTraceAbort):
             cursor.execute(text, [None] * placeholders, can_cache=False)
         return columns
@@ -68,9 +70,11 @@ class Sandbox:
         """
         new: list[Row] = []
         for row in rows:
-            if (identity := layout.identity(row)) not in self.loaded:
+            identity = layout.identity(row)
+            if identity not in self.loaded:
                 self.loaded[identity] = None
                 new.append(tuple(row))
+
         table = table or layout.table
         try:
             if len(new) == 1 and not table.triggers:
@@ -104,6 +108,7 @@ class Sandbox:
             options.append(apsw.SQLITE_DBCONFIG_ENABLE_FKEY)
         if options or table.triggers:  # hooks are harmless but slow to compile
             options.append(apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER)
+
         try:
             for option in options:
                 self.sqlite.config(option, 0)
@@ -119,15 +124,14 @@ class Sandbox:
         already takes effect when it is compiled, so EXPLAIN is used to compile it without executing
         it.
         """
-        execute = self.sqlite.execute
         try:
-            execute("EXPLAIN PRAGMA defer_foreign_keys = 1", can_cache=False).close()
-            execute(insert, row)
+            self.sqlite.execute("EXPLAIN PRAGMA defer_foreign_keys = 1", can_cache=False).close()
+            self.sqlite.execute(insert, row)
         finally:
-            execute("EXPLAIN PRAGMA defer_foreign_keys = 0", can_cache=False).close()
+            self.sqlite.execute("EXPLAIN PRAGMA defer_foreign_keys = 0", can_cache=False).close()
 
     def _needs_parents(self, table: Table) -> bool:
-        return self.enforces_foreign_keys and not all(map(_IS_DEFERRED, table.foreign_keys))
+        return self.enforces_foreign_keys and not all(key.is_deferred for key in table.foreign_keys)
 
 
 def truncate(entries: dict[Any, None], length: int) -> None:
