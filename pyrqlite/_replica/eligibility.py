@@ -8,7 +8,7 @@ sent to a node.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.sandboxing.supported_sql import check_supported
@@ -40,31 +40,33 @@ def text_for_replica(statement: Statement, schema: Schema) -> str:
     query = statement.tree
     if not isinstance(query, tree.Query):
         raise NeedsServer("the driver cannot parse the query")
+
     for node in _with_definitions(query, schema):
         check_supported(node)
         if any(call.function in CLOCK_KEYWORDS for call in node.walk(tree.FunctionCall)):
             raise NeedsServer("the query reads the clock")
         if node is not query and any(True for _ in _pattern_operands(node)):
             raise NeedsServer("a view or a generated column uses LIKE or GLOB")
+
     # In apsw's SQLite build, patterns never match blobs. The server treats blobs as text.
     edits: list[Edit] = []
     for operand in _pattern_operands(query):
-        edits += (
-            Edit(operand.start, operand.start, "CAST("),
-            Edit(operand.stop, operand.stop, " AS TEXT)"),
-        )
+        edits.append(Edit(operand.start, operand.start, "CAST("))
+        edits.append(Edit(operand.stop, operand.stop, " AS TEXT)"))
     if edits and any(_NAMES_PATTERN.search(name.folded) for name in query.walk(tree.Name)):
         raise NeedsServer("rewriting LIKE or GLOB could rename a subquery column")
+
     return splice(statement.text, edits)
 
 
 def counts_table(statement: Statement) -> bool:
     """Return whether a query may count all the rows in a table, which SQLite cannot interrupt."""
-    return any(
-        select.where is None
-        and any(call.function == "count" for call in select.walk(tree.FunctionCall))
-        for select in statement.tree.walk(tree.Select)
-    )
+    for select in statement.tree.walk(tree.Select):
+        if select.where is not None:
+            continue
+        if any(call.function == "count" for call in select.walk(tree.FunctionCall)):
+            return True
+    return False
 
 
 def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.AstNode]:
@@ -75,28 +77,36 @@ def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.AstNod
     waiting: list[tree.AstNode] = [query]
     seen: set[str] = set()
     while waiting:
-        yield (node := waiting.pop())
+        node = waiting.pop()
+        yield node
+
         ctes = {cte.name.folded for cte in node.walk(tree.CTE)}
         for reference in node.walk(tree.TableRef):
             name = reference.name.folded
-            table, view = schema.tables.get(name), schema.views.get(name)
-            is_plain = table.kind == "table" if table else bool(view) or name in ctes
+            table = schema.tables.get(name)
+            view = schema.views.get(name)
+
+            if table:
+                is_plain = table.kind == "table"
+            else:
+                is_plain = bool(view) or name in ctes
             if not is_plain or reference.arguments or name.startswith(_INTERNAL):
                 raise NeedsServer(f"{name} is not an ordinary table")
+
             if name not in seen and (table or view):
                 seen.add(name)
                 if view:
                     waiting.append(view.definition)
                 elif table and any(column.generated for column in table.columns):
-                    waiting += list(table.definition.walk(tree.Generated)) or [table.definition]
+                    generated = list(table.definition.walk(tree.Generated))
+                    waiting += generated or [table.definition]
 
 
 def _pattern_operands(root: tree.AstNode) -> Iterator[tree.AstNode]:
     """Yield both operands of every LIKE and GLOB."""
     for node in root.walk(tree.Expression):
-        operands: Sequence[tree.AstNode] = ()
         if isinstance(node, tree.Like):
-            operands = node.operand, node.pattern
+            yield node.operand
+            yield node.pattern
         elif isinstance(node, tree.FunctionCall) and node.function in _PATTERN_FUNCTIONS:
-            operands = node.arguments[:2]
-        yield from operands
+            yield from node.arguments[:2]

@@ -58,16 +58,21 @@ class BaseReplicaStatus:
         """A message explaining why the replica is not up to date, or None if it is up to date."""
         replica = self._in_use()
         problem = _problem(replica)
-        return problem and f"the replica {replica.path} {problem}"
+        if problem is None:
+            return None
+        return f"the replica {replica.path} {problem}"
 
 
 def _problem(replica: ReplicaFreshness) -> str | None:
-    return replica.problem or (None if replica.asked_at else IS_LATE)
+    if problem := replica.problem:
+        return problem
+    return None if replica.asked_at else IS_LATE
 
 
 def _is_ready(session: Session, replica: ReplicaFreshness) -> bool:
     if _problem(replica) is None:
         return True
+
     options = call_options(session.options)
     is_offline = replica.is_cut_off and options.allows_stale
     return is_offline and required_time(session, replica, options) is not None
@@ -75,17 +80,24 @@ def _is_ready(session: Session, replica: ReplicaFreshness) -> bool:
 
 def wait_until_ready(session: Session, timeout: float | None) -> Flow[bool]:
     """Wait for a poll and any download it triggers. Return whether the replica is ready."""
-    end = inf if timeout is None else monotonic() + timeout
-    replica, options = freshness_of(session), call_options(session.options)
+    deadline = inf if timeout is None else monotonic() + timeout
+    replica = freshness_of(session)
+    options = call_options(session.options)
+
     replica.want_poll(monotonic(), options.replace(level=None, freshness=None))
     polled = replica.ask(session.database.clock.latest)
+
     while True:
         yield from wait_for_replica(session, replica, options, waits=False)
         if polled.done() and _is_ready(session, replica):
             return True
-        if (left := end - monotonic()) <= 0:
+
+        remaining = deadline - monotonic()
+        if remaining <= 0:
             return False
-        yield Sleep(min(left, _CHECK_SECONDS), None if polled.done() else polled)
+
+        wakeup = None if polled.done() else polled
+        yield Sleep(min(remaining, _CHECK_SECONDS), wakeup)
 
 
 def replica_ages() -> dict[str, float]:

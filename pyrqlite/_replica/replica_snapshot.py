@@ -38,7 +38,8 @@ T = TypeVar("T")
 
 MAX_WAL_BYTES = 64 << 20
 # Each connection takes two file descriptors, and up to 2 MB for its cache.
-_MAX_OPEN, _MAX_IDLE = 100, 16
+_MAX_OPEN = 100
+_MAX_IDLE = 16
 # Each cancellation check must acquire the GIL, so a background query checks infrequently.
 _STEPS_IN_THREAD = 1_000_000
 _WAIT_SECONDS = 0.1
@@ -56,9 +57,14 @@ class ReplicaSnapshot(ReplicaReader):
         `shared` must be open, and the caller must hold its lock.
         """
         super().__init__(shared.path)
+        self._shared = shared
+        self._is_closing = False
+        self._is_in_thread = False
+
         # Sharing the schema and generation lets the shared reader rerun this snapshot's queries.
-        self._shared, self._schema, self.generation = shared, shared._schema, shared.generation
-        self._is_closing = self._is_in_thread = False
+        self._schema = shared._schema
+        self.generation = shared.generation
+
         shared.snapshots.add(self)
         self._install_hooks(self._connect())
 
@@ -71,15 +77,18 @@ class ReplicaSnapshot(ReplicaReader):
         """
         if has_large_wal(shared.path):
             return None
+
         try:
             snapshot: ReplicaReader | None = shared.idle_snapshots.pop()
         except IndexError:
             with shared._lock:
-                if sum(reader._connection is not None for reader in shared.snapshots) >= _MAX_OPEN:
+                opened = sum(reader._connection is not None for reader in shared.snapshots)
+                if opened >= _MAX_OPEN:
                     return None
                 snapshot = shared._run(lambda _: cls(shared), opens=True)
         if not isinstance(snapshot, ReplicaSnapshot):
             return None
+
         snapshot._run(snapshot._begin)
         if snapshot.shows(database, time):
             return snapshot
@@ -110,7 +119,9 @@ class ReplicaSnapshot(ReplicaReader):
             replica_result = self._run(self._query_all, reads)
             if replica_result is not None or not _are_slow(reads):
                 return replica_result
-        done, result = Wakeup[None](), Future[ReplicaResult | None]()
+
+        done = Wakeup[None]()
+        result = Future[ReplicaResult | None]()
 
         def work() -> None:
             try:
@@ -128,6 +139,7 @@ class ReplicaSnapshot(ReplicaReader):
         except BaseException:  # a cancellation or a deadline stops the query too
             self.close()
             raise
+
         self._is_in_thread = False
         return result.result()
 
@@ -136,6 +148,7 @@ class ReplicaSnapshot(ReplicaReader):
     ) -> ReplicaResult | None:
         if not connection.in_transaction:  # SQLite rolls back after some errors
             return None
+
         results = [self._rows(connection, query, values) for query, values in reads]
         self._shared.hits += 1
         return ReplicaResult(self._state, results, self._steps())
@@ -149,7 +162,10 @@ class ReplicaSnapshot(ReplicaReader):
             result = self._query_all(connection, reads)
         finally:
             self._limit_time(connection)
-        return result and ReplicaResult(result.state, result.results, _STEPS_IN_THREAD)
+
+        if result is None:
+            return None
+        return ReplicaResult(result.state, result.results, _STEPS_IN_THREAD)
 
     def _run(
         self, work: Callable[..., T | None], *arguments: object, opens: bool = False
@@ -161,14 +177,17 @@ class ReplicaSnapshot(ReplicaReader):
         with self._lock:
             if self._connection is None:
                 return None
-            self._until, self._ticks = 0.0, 0
+
+            self._until = 0.0
+            self._ticks = 0
             try:
                 return work(self._connection, *arguments)
             except errors_of_queries():
                 return None
             except errors_of_files() as error:
                 self._fail(error)
-                self._shared.is_damaged |= self.is_damaged
+                if self.is_damaged:
+                    self._shared.is_damaged = True
                 return None
             except BaseException:
                 self.close()
