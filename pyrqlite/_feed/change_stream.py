@@ -63,7 +63,9 @@ class _ChangeEntry(NamedTuple):
     row: Row | None = None
 
     def at(self, position: FeedPosition) -> Change:
-        return Change(self.table, self.key, self.row, not self.key, position.text())
+        return Change(
+            self.table, self.key, self.row, is_reset=not self.key, position=position.text()
+        )
 
 
 class _FeedTable:
@@ -72,11 +74,15 @@ class _FeedTable:
     def __init__(self, table: Table) -> None:
         self.name = table.name
         self.column_names = tuple(column.name for column in table.columns)
-        logged, order = logged_table(table), in_copy_order(table)
+        self.has_key = bool(table.primary_key)
+
+        order = in_copy_order(table)
         rowid = tuple(name for name in order.key if name not in self.column_names)
+        self.is_copied_by_rowid = bool(rowid)
+
         columns = self.column_names + rowid
-        self.logged, self.order = logged._replace(columns=columns), order._replace(columns=columns)
-        self.has_key, self.is_copied_by_rowid = bool(table.primary_key), bool(rowid)
+        self.logged = logged_table(table)._replace(columns=columns)
+        self.order = order._replace(columns=columns)
 
     def entry(self, values: tuple[Any, ...]) -> _ChangeEntry:
         row = Row(self, values[: len(self.column_names)])
@@ -91,29 +97,34 @@ class FeedReader:
     """Reads a feed in batches. A failed or interrupted read can be retried without a gap."""
 
     def __init__(self, after: str | None, tables: Sequence[str] | None) -> None:
-        self._names = None if tables is None else tuple(dict.fromkeys(map(fold, tables)))
+        self._names: tuple[str, ...] | None = None
+        if tables is not None:
+            self._names = tuple(dict.fromkeys(map(fold, tables)))
+
         self._tables: dict[str, _FeedTable] = {}
         # None whenever the schema needs to be loaded.
         self._log: LogReader | None = None
         # The `seq` of the latest reset that the loaded schema accounts for.
         self._known_reset = 0
+
         self.begins_now = after == NOW
-        self.position = (
-            None
-            if after is None or self.begins_now
-            else self._resume_from(FeedPosition.parse(after))
-        )
+        self.position: FeedPosition | None = None
+        if after is not None and not self.begins_now:
+            self.position = self._resume_from(FeedPosition.parse(after))
 
     def _resume_from(self, position: FeedPosition) -> FeedPosition:
-        had, names = position.tables, self._names
-        if had is not None and (names is None or not set(names).issubset(had)):
+        previous = position.tables
+        names = self._names
+        if previous is not None and (names is None or not set(names).issubset(previous)):
             raise PositionLostError(
-                f"this position comes from a feed that follows only {', '.join(had)} and cannot "
+                f"this position comes from a feed that follows only {', '.join(previous)} and cannot "
                 "be used for other tables. Pass the same tables, or start a new feed without a "
                 "position"
             )
-        has_same_tables = set(had or ()) == set(names or ())
-        return position._replace(tables=names, anchor=position.anchor if has_same_tables else None)
+
+        if set(previous or ()) == set(names or ()):
+            return position._replace(tables=names)
+        return position._replace(tables=names, anchor=None)
 
     def begin(self, session: Session) -> Flow[None]:
         """Start tracking the tables of a new feed, and choose its start position.
@@ -128,11 +139,13 @@ class FeedReader:
             try:
                 if self._log is None or self.position is None:
                     self.position, self._log = yield from self._follow_schema(session)
+
                 position = self.position
                 if position.copy is None and position.may_be_renumbered:
                     position = position._replace(
                         copy=CopyProgress("", "without key"), may_be_renumbered=False, handled=0
                     )
+
                 if position.copy is None:
                     page = yield from self._log.read_page(
                         session, position.log, subset=position.subset
@@ -140,6 +153,7 @@ class FeedReader:
                     changes, self.position = self._changes_in(page, position)
                     has_more = self.position.copy is not None or self.position.log != page.position
                     return changes, page.is_end and not has_more
+
                 changes, self.position = yield from self._copy(session, position, position.copy)
                 return changes, False
             except NewSchemaError:
@@ -148,6 +162,7 @@ class FeedReader:
                 if not (yield from self._skip_other_tables(session)):
                     raise
                 return [], False
+
         raise OperationalError("the schema changes too often to read the feed: try again later")
 
     def _skip_other_tables(self, session: Session) -> Flow[bool]:
@@ -158,10 +173,13 @@ class FeedReader:
         position = self.position
         if position is None or position.subset is None:
             return False
+
         log = yield from skip_trimmed(session, position.log, position.subset)
-        if log is not None:
-            self.position = position._replace(log=log)
-        return log is not None
+        if log is None:
+            return False
+
+        self.position = position._replace(log=log)
+        return True
 
     def _follow_schema(self, session: Session) -> Flow[tuple[FeedPosition, LogReader]]:
         """Reload the schema, and return the feed's position and a log reader for that schema.
@@ -169,15 +187,18 @@ class FeedReader:
         For a new feed, also start tracking its tables and choose its start position.
         """
         schema = yield from _schema_with_triggers(session)
+
         position = self.position
         if position is None:
             for name in self._names or ():
                 if name not in logged_tables(schema):
                     schema = yield from track(session, name)
             _check_has_log(schema)
+
             end, anchor = yield from read_end(session, schema.version, self._names)
             copy = None if self.begins_now else CopyProgress("", "all")
             position = FeedPosition(end, self._names, copy, anchor=anchor)
+
         logged = logged_tables(schema)
         for name in self._names or ():
             if name in schema.tables and name not in logged:
@@ -185,11 +206,10 @@ class FeedReader:
                     f"{name} is not tracked any more, so its changes are missing. Start a new "
                     "feed without a position"
                 )
-        self._tables = {
-            name: _FeedTable(schema.tables[name])
-            for name in self._names or parents_first(schema, logged)
-            if name in logged
-        }
+
+        names = self._names or parents_first(schema, logged)
+        self._tables = {name: _FeedTable(schema.tables[name]) for name in names if name in logged}
+
         if position.log.schema_version != schema.version:
             copy = position.copy
             if copy and copy.table in self._tables and self._tables[copy.table].is_copied_by_rowid:
@@ -198,36 +218,46 @@ class FeedReader:
             position = FeedPosition(
                 log, self._names, copy, may_be_renumbered=True, anchor=position.anchor
             )
-        return position, LogReader({name: table.logged for name, table in self._tables.items()})
+
+        reader = LogReader({name: table.logged for name, table in self._tables.items()})
+        return position, reader
 
     def _check_resets(self, resets: Mapping[str, int]) -> None:
         """Raise NewSchemaError if `resets` includes a table reset that has not been seen before.
 
         The reset may come from a restore, which can change the schema but not the schema version.
         """
-        if (last := max(resets.values(), default=0)) > self._known_reset:
+        last = max(resets.values(), default=0)
+        if last > self._known_reset:
             self._known_reset = last
             raise NewSchemaError
 
     def _changes_in(self, page: LogPage, before: FeedPosition) -> tuple[list[Change], FeedPosition]:
         """Return a page's changes up to its first reset, and the position after them."""
         self._check_resets(page.resets)
+
         resets = sorted(
             (seq, name)
             for name, seq in page.resets.items()
             if self._names is None or fold(name) in self._names
         )
-        stop = min([page.position.seq, *(seq for seq, _ in resets)])
+        reset_tables = {fold(name) for _, name in resets}
+
+        stop = page.position.seq
+        if resets:
+            stop = min(stop, resets[0][0])
+
         # One log entry can produce several changes, and the first `before.handled` of them were
         # already delivered. Skipping them is safe: if their rows have changed since, a later log
         # entry emits them all again.
-        entries = sorted(
-            (seq, number, entry)
-            for name in page.changes.keys() - {fold(name) for _, name in resets}
-            for seq, of_row in groupby(self._entries(page, name), itemgetter(0))
-            for number, (_, entry) in enumerate(of_row)
-            if seq <= stop and (seq - 1, number) >= (before.log.seq, before.handled)
-        )
+        first_unhandled = (before.log.seq, before.handled)
+        entries = []
+        for name in page.changes.keys() - reset_tables:
+            for seq, group in groupby(self._entries(page, name), itemgetter(0)):
+                for number, (_, entry) in enumerate(group):
+                    if seq <= stop and (seq - 1, number) >= first_unhandled:
+                        entries.append((seq, number, entry))
+        entries.sort()
 
         def at(seq: int, handled: int = 0) -> FeedPosition:
             return before._replace(
@@ -241,11 +271,15 @@ class FeedReader:
             table = self._tables.get(fold(name))
             if table is not None and table.name == name:
                 after = after._replace(copy=CopyProgress(fold(name), "one", ()))
+
         # Each change carries the position just before the next change.
-        positions = [*(at(seq - 1, number) for seq, number, _ in entries[1:]), after]
-        return [
-            entry.at(position) for (*_, entry), position in zip(entries, positions, strict=False)
-        ], after
+        positions = [at(seq - 1, number) for seq, number, _ in entries[1:]]
+        positions.append(after)
+
+        changes = []
+        for (_, _, entry), position in zip(entries, positions, strict=False):
+            changes.append(entry.at(position))
+        return changes, after
 
     def _entries(self, page: LogPage, name: str) -> Iterator[tuple[int, _ChangeEntry]]:
         table = self._tables[name]
@@ -263,14 +297,16 @@ class FeedReader:
     ) -> Flow[tuple[list[Change], FeedPosition]]:
         """Return the next rows of the tables that are being copied, and the position after them."""
         names = self._to_copy(copy)
-        if copy != copy.with_done(
-            names[: copy.done]
-        ):  # the table order changed, so resuming could skip a table
+        if copy != copy.with_done(names[: copy.done]):
+            # The table order changed, so resuming could skip a table.
             copy = CopyProgress("", copy.which)
         if copy.done == len(names):
             return [], before._replace(copy=None)
+
         name = names[copy.done]
-        table, after = self._tables[name], copy.after if name == copy.table else None
+        table = self._tables[name]
+        after = copy.after if name == copy.table else None
+
         head, rows, is_end = yield from read_copy(
             session, before.log, table.order, after or (), before.subset
         )
@@ -285,16 +321,25 @@ class FeedReader:
         following = at(None, copy.with_done(names[: copy.done + 1]))
         if name in map(fold, head.resets):  # the table will be copied when its reset is reached
             return [], following
-        changes = [_ChangeEntry(table.name).at(at(()))] if after is None else []
-        changes += (table.entry(row).at(at(_key_in(row, table.order))) for row in rows)
-        return changes, following if is_end else at(_key_in(rows[-1], table.order))
+
+        changes = []
+        if after is None:
+            reset = _ChangeEntry(table.name)
+            changes.append(reset.at(at(())))
+        for row in rows:
+            position = at(_key_in(row, table.order))
+            changes.append(table.entry(row).at(position))
+
+        if is_end:
+            return changes, following
+        return changes, at(_key_in(rows[-1], table.order))
 
     def _to_copy(self, copy: CopyProgress) -> list[str]:
         if copy.which == "one":
             return [copy.table] if copy.table in self._tables else []
-        return [
-            name for name, table in self._tables.items() if copy.which == "all" or not table.has_key
-        ]
+        if copy.which == "all":
+            return list(self._tables)
+        return [name for name, table in self._tables.items() if not table.has_key]
 
 
 def _schema_with_triggers(session: Session) -> Flow[Schema]:

@@ -28,6 +28,7 @@ def track(session: Session, table: str | None = None) -> Flow[Schema]:
     and AccessDeniedError without the `query` and `execute` permissions.
     """
     schema = yield from renewed_schema(session)
+
     if table is not None:
         definition = schema.table(table)
         if definition is None and schema.view(table) is None:
@@ -38,8 +39,10 @@ def track(session: Session, table: str | None = None) -> Flow[Schema]:
                 "key or a rowid. For a view or a virtual table, track the underlying tables"
             )
         table = definition.name
+
     naming = version_table.name_database(secrets.randbits(53) + 1)
-    return (yield from _change_names(session, [*tracked_tables.track(table), naming]))
+    wire_statements = [*tracked_tables.track(table), naming]
+    return (yield from _change_names(session, wire_statements))
 
 
 def untrack(session: Session, table: str | None = None) -> Flow[Schema]:
@@ -52,8 +55,10 @@ def _change_names(session: Session, wire_statements: Sequence[WireStatement]) ->
     options = call_options(session.options)
     form = WriteForm(session.database.schema_cache.schema, begins_with_write=False)
     with_lock = [version_table.TAKE_LOCK, *wire_statements]
+
     batch_result = yield from send_with_versions(
         session, with_lock, options, DDL, schema=None, form=form
     )
     check_all(batch_result.results)
+
     return (yield from renewed_schema(session))

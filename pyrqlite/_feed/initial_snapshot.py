@@ -40,11 +40,12 @@ def parents_first(schema: Schema, names: Collection[str]) -> list[str]:
     stack = sorted(names, key=lambda name: schema.objects[name][0].place, reverse=True)
     unseen = set(names)
     ordered: dict[str, None] = {}
+
     while stack:
-        unseen.discard(stack[-1])
-        parents = [
-            key.parent for key in schema.tables[stack[-1]].foreign_keys if key.parent in unseen
-        ]
+        table = stack[-1]
+        unseen.discard(table)
+
+        parents = [key.parent for key in schema.tables[table].foreign_keys if key.parent in unseen]
         if parents:
             stack.append(parents[0])
         else:
@@ -83,15 +84,17 @@ def read_copy(
         )
         if sent != log_reader.packing_for(session, packing):
             continue  # the response revealed an older server, which needs a different packing
+
         try:
             rows = sorted(log_reader.rows_in(result), key=lambda row: row[0])
         except WrongForm:
             packing = HEX
             continue
-        is_full = len(rows) == log_reader.PAGE_ROWS or any(
-            row[0] > log_reader.PAGE_BYTES for row in rows
-        )
-        return CopyPage(head, [row[1:] for row in rows], not is_full)
+
+        # Each row starts with the running total of bytes.
+        is_too_large = any(row[0] > log_reader.PAGE_BYTES for row in rows)
+        is_full = is_too_large or len(rows) == log_reader.PAGE_ROWS
+        return CopyPage(head, [row[1:] for row in rows], is_end=not is_full)
 
 
 def _query(table: LoggedTable, after: Sequence[Value], packing: str) -> str:
@@ -107,26 +110,36 @@ def _query(table: LoggedTable, after: Sequence[Value], packing: str) -> str:
 
     is_later = "1"
     if len(after) == len(key):
-        is_later = f"({', '.join(key)}) > ({collated(list(map(_literal, after)))})"
+        literals = [_literal(value) for value in after]
+        is_later = f"({', '.join(key)}) > ({collated(literals)})"
+
     listed = ", ".join(f"{value} AS {name}" for value, name in zip(key, names, strict=True))
     sized = (
         f"SELECT {listed}, 1 + {log_reader.size_of(columns)} AS size FROM {source}"
         f" WHERE {is_later} ORDER BY {collated(key)} LIMIT {log_reader.PAGE_ROWS}"
     )
     summed = f"SELECT *, sum(size) OVER (ORDER BY {collated(names)}) AS bytes FROM ({sized})"
+
+    select_list = log_reader.packed(["c.bytes", *columns], packing)
     return (
-        f"SELECT {log_reader.packed(['c.bytes', *columns], packing)} FROM ({summed}) AS c"
-        f" CROSS JOIN {source} ON {log_reader.has_key(table)} WHERE c.bytes - c.size <= {log_reader.PAGE_BYTES}"
+        f"SELECT {select_list} FROM ({summed}) AS c"
+        f" CROSS JOIN {source} ON {log_reader.has_key(table)}"
+        f" WHERE c.bytes - c.size <= {log_reader.PAGE_BYTES}"
     )
 
 
 def _literal(value: Value) -> str:
+    if value is None:
+        return "NULL"
     if isinstance(value, bytes):
         return f"x'{value.hex()}'"
     if isinstance(value, float):
         return f"({real_literal(value)})"
     if not isinstance(value, str):
-        return "NULL" if value is None else f"({value})"
+        return f"({value})"
+
     data = value.encode(errors="surrogateescape")
     is_valid = data.decode(errors="replace") == value
-    return string_literal(value) if is_valid else f"CAST(x'{data.hex()}' AS TEXT)"
+    if is_valid:
+        return string_literal(value)
+    return f"CAST(x'{data.hex()}' AS TEXT)"

@@ -37,7 +37,8 @@ class CopyProgress(NamedTuple):
 
     def with_done(self, names: Sequence[str]) -> CopyProgress:
         """Return a new `CopyProgress` in which the tables in `names` are marked as fully copied."""
-        return self._replace(done=len(names), digest=zlib.crc32("\0".join(sorted(names)).encode()))
+        text = "\0".join(sorted(names))
+        return self._replace(done=len(names), digest=zlib.crc32(text.encode()))
 
 
 class FeedPosition(NamedTuple):
@@ -71,17 +72,22 @@ class FeedPosition(NamedTuple):
         try:
             data = base64.urlsafe_b64decode(text.split(".")[1] + "==")
             log, tables, copy, may_be_renumbered, handled, anchor = json.loads(data)
+
             if copy is not None:
                 table, which, after, done, digest = copy
-                key = None if after is None else tuple(map(_value, after))
-                copy = CopyProgress(str(table), which, key, int(done), int(digest))
-            names = None if tables is None else tuple(map(str, tables))
-            anchor = None if anchor is None else Anchor(*map(int, anchor))
-            position = cls(
-                LogPosition(*map(int, log)), names, copy, may_be_renumbered, int(handled), anchor
-            )
+                if after is not None:
+                    after = tuple(map(_value, after))
+                copy = CopyProgress(str(table), which, after, int(done), int(digest))
+            if tables is not None:
+                tables = tuple(map(str, tables))
+            if anchor is not None:
+                anchor = Anchor(*map(int, anchor))
+
+            log_position = LogPosition(*map(int, log))
+            position = cls(log_position, tables, copy, may_be_renumbered, int(handled), anchor)
         except (AttributeError, LookupError, TypeError, ValueError):
             position = None
+
         # Re-encoding verifies the checksum. A corrupted token could otherwise skip changes.
         if position is None or position.text() != text.strip():
             raise ProgrammingError(
@@ -91,4 +97,8 @@ class FeedPosition(NamedTuple):
 
 
 def _value(value: object) -> Value:
-    return value if isinstance(value, int | float | str) else bytes.fromhex(*value)  # type: ignore[misc]
+    if isinstance(value, int | float | str):
+        return value
+
+    # A blob is stored as a list that holds one hexadecimal string.
+    return bytes.fromhex(*value)  # type: ignore[misc]
