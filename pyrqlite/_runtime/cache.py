@@ -77,11 +77,15 @@ def sized_cache(function: F) -> F:
 
 def _add(entries: _Entries, key: tuple[Any, ...], value: Any) -> Any:
     global _new_bytes
+
     shared: list[SharedObject] = []
     size = _ENTRY_BYTES + _estimate((*key, value), shared)
-    _new_bytes += size + sum(shared_object.estimated_bytes for shared_object in shared)
+    shared_bytes = sum(shared_object.estimated_bytes for shared_object in shared)
+    _new_bytes += size + shared_bytes
+
     if size < MAX_BYTES // 2:  # a larger entry would displace most others
         entries[key] = _CacheEntry(value, size, shared, next(_clock))
+
     if _new_bytes > _SWEEP_BYTES:
         _new_bytes = 0
         _sweep()
@@ -112,10 +116,10 @@ def _sweep() -> None:
     for reference in _fronts.copy():
         if (front := reference()) is not None:
             front.cache_clear()
-            candidates += [
-                (entry, key, front.entries) for key, entry in front.entries.copy().items()
-            ]
+            for key, entry in front.entries.copy().items():
+                candidates.append((entry, key, front.entries))
     candidates.sort(key=lambda candidate: candidate[0].last_use, reverse=True)
+
     total = 0
     counted = set()
     for entry, key, entries in candidates:
@@ -124,5 +128,6 @@ def _sweep() -> None:
             if shared_object not in counted:
                 counted.add(shared_object)
                 total += shared_object.estimated_bytes
+
         if total > MAX_BYTES:
             entries.pop(key, None)

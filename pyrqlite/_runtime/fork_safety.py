@@ -64,7 +64,8 @@ def with_lock(owner: T, in_child: Callable[[T], object] | None = None) -> None:
 
 def lock_owners() -> list[HasLock]:
     """Return the live objects registered by `with_lock`."""
-    return [owner for reference in _owners.keyrefs() if (owner := reference()) is not None]
+    owners = [reference() for reference in _owners.keyrefs()]
+    return [owner for owner in owners if owner is not None]
 
 
 # How long a fork waits for a thread. The wait is bounded because a thread running application code,
@@ -108,7 +109,8 @@ def fork_barrier(seconds: float = _FORK_SECONDS) -> AbstractContextManager[objec
     """
     barrier = _thread.barrier
     if barrier is None:
-        barrier = _thread.barrier = _Barrier(seconds)
+        barrier = _Barrier(seconds)
+        _thread.barrier = barrier
         with _forking:
             _barriers.add(weakref.ref(barrier, _barriers.discard))
     return barrier.lock
@@ -122,15 +124,21 @@ before_fork: list[Callable[[], list[Any]]] = []
 def _stop_threads() -> None:
     """Wait for other threads to leave `fork_barrier`, and block re-entry until after the fork."""
     _forking.acquire()
-    held = _thread.held = [_forking]
+    held: list[Any] = [_forking]
+    _thread.held = held
+
     barriers = [reference() for reference in _barriers.copy()]
-    held.extend(barrier.lock for barrier in barriers if barrier is not None and barrier.close())
+    for barrier in barriers:
+        if barrier is not None and barrier.close():
+            held.append(barrier.lock)
+
     for prepare in before_fork:
         held += prepare()
 
 
 def _resume_threads() -> None:
-    held, _thread.held = _thread.held, None
+    held = _thread.held
+    _thread.held = None
     for lock in held or ():
         lock.release()
 
@@ -151,16 +159,25 @@ def notice_fork() -> None:
 
 def _after_fork() -> None:
     global _pid, _forking
+
     _resume_threads()
     _forking = threading.RLock()
-    _barriers.intersection_update([weakref.ref(_thread.barrier)] if _thread.barrier else [])
+
+    # Only the forking thread exists in the child.
+    if _thread.barrier:
+        _barriers.intersection_update([weakref.ref(_thread.barrier)])
+    else:
+        _barriers.clear()
+
     pending_records.clear()  # the parent emits them
     while _greenlets:
         _greenlets.pop().kill(block=False)
+
     for owner, in_child in list(_owners.items()):
         owner._lock = threading.RLock()
         if in_child is not None:
             in_child(owner)
+
     _pid = os.getpid()
 
 
@@ -174,6 +191,7 @@ def start_thread(name: str, function: Callable[..., object], *arguments: object)
     """Start a daemon thread. Return False if the process is exiting or at its thread limit."""
     if sys.is_finalizing():  # in a `__del__`; Python 3.11 would wait for the thread forever
         return False
+
     if uses_gevent():
         # A patched Thread would print a KeyError when it is killed in a child.
         def run() -> None:
@@ -182,6 +200,7 @@ def start_thread(name: str, function: Callable[..., object], *arguments: object)
 
         _greenlets.add(sys.modules["gevent"].spawn(run))
         return True
+
     try:
         threading.Thread(target=function, args=arguments, name=name, daemon=True).start()
     except RuntimeError:  # Python 3.12 also refuses new threads in `atexit` callbacks
