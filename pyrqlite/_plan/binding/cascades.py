@@ -33,9 +33,9 @@ class TableChange(NamedTuple):
 
     def may_set(self, columns: Iterable[str]) -> bool:
         """Return whether this change may assign any of `columns`."""
-        return self.event != "DELETE" and (
-            self.columns is None or not self.columns.isdisjoint(columns)
-        )
+        if self.event == "DELETE":
+            return False
+        return self.columns is None or not self.columns.isdisjoint(columns)
 
 
 def changes_of(write: tree.Write, outer_resolution: str = "") -> Iterator[TableChange]:
@@ -46,6 +46,7 @@ def changes_of(write: tree.Write, outer_resolution: str = "") -> Iterator[TableC
     table = write.target.name.folded
     chosen = outer_resolution or write.resolution
     columns = frozenset(assigned_names(write))
+
     match write:
         case tree.Insert():
             yield TableChange(table, "INSERT", chosen)
@@ -65,11 +66,12 @@ def own_changes(statement: Statement, schema: Schema) -> list[TableChange]:
     """
     if isinstance(statement.tree, tree.Write):
         return list(changes_of(statement.tree))
-    return [
-        TableChange(table, event, resolution(statement))
-        for table in names_in(statement.tree) & {*schema.tables, *schema.views}
-        for event in ("INSERT", "UPDATE", "DELETE")
-    ]
+
+    changes = []
+    for table in names_in(statement.tree) & {*schema.tables, *schema.views}:
+        for event in ("INSERT", "UPDATE", "DELETE"):
+            changes.append(TableChange(table, event, resolution(statement)))
+    return changes
 
 
 def consequences(schema: Schema, changes: Iterable[TableChange]) -> list[TableChange]:
@@ -90,9 +92,13 @@ def _caused_by(schema: Schema, change: TableChange) -> Iterator[TableChange]:
     for trigger in fired_by(schema, change):
         for write in writes_of(trigger):
             yield from changes_of(write, change.resolution)
+
     if may_replace(schema, change):
-        passed_on = "REPLACE" if schema.has_recursion else ""
-        yield TableChange(change.table, "DELETE", passed_on, None, schema.has_recursion)
+        if schema.has_recursion:
+            yield TableChange(change.table, "DELETE", "REPLACE")
+        else:
+            yield TableChange(change.table, "DELETE", fires_triggers=False)
+
     for child, key, action in actions_after(schema, change):
         if action == "CASCADE" and change.event == "DELETE":
             yield TableChange(child, "DELETE")
@@ -105,7 +111,10 @@ def actions_after(schema: Schema, change: TableChange) -> Iterator[tuple[str, Fo
 
     A change invokes an enforced foreign key if it may delete a parent row or modify the parent key.
     """
-    references = schema.references.get(change.table, ()) if schema.enforces_foreign_keys else ()
+    if not schema.enforces_foreign_keys:
+        return
+
+    references = schema.references.get(change.table, ())
     for child in {name for name, _ in references}:
         for key in schema.tables[child].foreign_keys:
             if action := action_of(schema, key, change):
@@ -115,7 +124,10 @@ def actions_after(schema: Schema, change: TableChange) -> Iterator[tuple[str, Fo
 def fired_by(schema: Schema, *changes: TableChange) -> Iterator[Trigger]:
     """Yield the triggers that each change may fire."""
     for change in changes:
-        for trigger in schema.triggers_on(change.table) if change.fires_triggers else ():
+        if not change.fires_triggers:
+            continue
+
+        for trigger in schema.triggers_on(change.table):
             node = trigger.definition
             columns = node.columns if isinstance(node, tree.CreateTrigger) else ()
             watched = {name.folded for name in columns}
@@ -125,8 +137,9 @@ def fired_by(schema: Schema, *changes: TableChange) -> Iterator[Trigger]:
 
 def writes_of(trigger: Trigger) -> list[tree.Write]:
     """Return a trigger's writes in order, or [] if the trigger could not be parsed."""
-    body = trigger.definition.body if isinstance(trigger.definition, tree.CreateTrigger) else []
-    return [step for step in body if isinstance(step, tree.Write)]
+    if not isinstance(trigger.definition, tree.CreateTrigger):
+        return []
+    return [step for step in trigger.definition.body if isinstance(step, tree.Write)]
 
 
 def may_replace(schema: Schema, change: TableChange) -> bool:
@@ -134,15 +147,16 @@ def may_replace(schema: Schema, change: TableChange) -> bool:
     table = schema.tables.get(change.table)
     if table is None or change.event == "DELETE":
         return False
-    if isinstance(table.definition, tree.Unknown) and table.resolves_conflicts:
+    if change.resolution == "REPLACE":
         return True
-    return change.resolution == "REPLACE" or (
-        table.resolves_conflicts
-        and any(
-            isinstance(constraint, tree.PrimaryKey | tree.Unique)
-            and constraint.resolution == "REPLACE"
-            for constraint in table.definition.walk(tree.Constraint)
-        )
+
+    if not table.resolves_conflicts:
+        return False
+    if isinstance(table.definition, tree.Unknown):
+        return True
+    return any(
+        isinstance(constraint, tree.PrimaryKey | tree.Unique) and constraint.resolution == "REPLACE"
+        for constraint in table.definition.walk(tree.Constraint)
     )
 
 
@@ -158,6 +172,7 @@ def may_remove_parent(schema: Schema, key: ForeignKey, change: TableChange) -> b
     parent = schema.tables.get(key.parent)
     if parent is None or key.parent != change.table:
         return False
+
     columns = key.parent_columns or [fold(column.name) for column in parent.primary_key]
     return may_remove(parent, columns, change)
 
@@ -166,5 +181,6 @@ def may_remove(table: Table, columns: Sequence[str], change: TableChange) -> boo
     """Return whether a change may delete a row from `table` or modify any of `columns`."""
     if change.event != "UPDATE":
         return change.event == "DELETE"
+
     generated = {fold(column.name) for column in table.columns if column.generated}
     return not generated.isdisjoint(columns) or change.may_set([*columns, *ROWID_NAMES])

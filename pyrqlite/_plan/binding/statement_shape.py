@@ -18,21 +18,17 @@ def may_insert_into(statement: Statement, tables: Collection[str]) -> bool:
     match statement.tree:
         case tree.Insert(target=target):
             return target.name.folded in tables
-        case tree.Unknown(names=names):
-            return statement.kind is StatementKind.WRITE and any(
-                name.folded in tables for name in names
-            )
+        case tree.Unknown(names=names) if statement.kind is StatementKind.WRITE:
+            return any(name.folded in tables for name in names)
     return False
 
 
 def ends_with_returning(statement: Statement) -> bool:
     """Return whether RETURNING is the last clause of a write."""
     node = statement.tree
-    return (
-        isinstance(node, tree.Write)
-        and node.returning is not None
-        and node.returning.stop == node.stop
-    )
+    if not isinstance(node, tree.Write) or node.returning is None:
+        return False
+    return node.returning.stop == node.stop
 
 
 def begins_with_cte(statement: Statement) -> bool:
@@ -62,9 +58,9 @@ def dropped_table(statement: Statement) -> str | None:
 def only_adds(ddl: Statement) -> bool:
     """Return whether DDL is CREATE or ADD COLUMN, which affect only the tables they name."""
     node = ddl.tree
-    return isinstance(node, tree.Create) or (
-        isinstance(node, tree.AlterTable) and node.action == "ADD COLUMN"
-    )
+    if isinstance(node, tree.AlterTable):
+        return node.action == "ADD COLUMN"
+    return isinstance(node, tree.Create)
 
 
 def resolution(statement: Statement) -> str:
