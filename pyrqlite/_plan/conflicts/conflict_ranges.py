@@ -123,13 +123,19 @@ def row_name(table: Table, key: Sequence[Value]) -> str:
     for column, value in zip(table.primary_key, key, strict=True):
         if isinstance(value, str):
             collation = table.collation(column)
-            text = fold(value) if collation == "NOCASE" else value
-            values.append(text.rstrip(" ") if collation == "RTRIM" else text)
+            if collation == "NOCASE":
+                values.append(fold(value))
+            elif collation == "RTRIM":
+                values.append(value.rstrip(" "))
+            else:
+                values.append(value)
         elif isinstance(value, int) or (isinstance(value, float) and value.is_integer()):
             values.append(int(value))
         else:
             values.append(value)
-    return f"{key_prefix(fold(table.name))}{joint_bucket(values) or 0} {values!a}"
+
+    number = joint_bucket(values) or 0
+    return f"{key_prefix(fold(table.name))}{number} {values!a}"
 
 
 def is_row_name(name: str) -> bool:
@@ -154,7 +160,9 @@ def partition_range(conflict_range: ConflictRange) -> tuple[str, str]:
     If the range is not a bucket, both bounds are the range itself.
     """
     prefix = conflict_range.rstrip("0123456789")
-    return prefix, prefix if prefix == conflict_range else f"{prefix}9999"
+    if prefix == conflict_range:
+        return prefix, prefix
+    return prefix, f"{prefix}9999"
 
 
 class Partition:
@@ -198,15 +206,18 @@ class Partition:
         joint = 0
         for value in values:
             if type(value) is not int or self._has_text:
-                is_known = all(map(is_unconverted, self.columns, values))
-                return joint_bucket(values) if is_known else None
+                if not all(map(is_unconverted, self.columns, values)):
+                    return None
+                return joint_bucket(values)
             joint = joint * _SPREAD + value
         return joint & BUCKET_MASK
 
     def range_of(self, values: Sequence[Value]) -> ConflictRange | None:
         """Return the conflict range for these column values, or None if it is unknown."""
         number = self.bucket_of(values)
-        return None if number is None else self.prefix + _NUMBERS[number]  # type: ignore[return-value]
+        if number is None:
+            return None
+        return self.prefix + _NUMBERS[number]  # type: ignore[return-value]
 
 
 def short_write_set(conflict_ranges: frozenset[ConflictRange]) -> frozenset[ConflictRange]:
@@ -239,7 +250,8 @@ def _oversized_partitions(
     """Return (prefix, ranges) for each partition with more than MAX_BUCKETS ranges in the set."""
     partitions: dict[str, list[ConflictRange]] = {}
     for conflict_range in conflict_ranges:
-        partitions.setdefault(partition_range(conflict_range)[0], []).append(conflict_range)
+        prefix, _ = partition_range(conflict_range)
+        partitions.setdefault(prefix, []).append(conflict_range)
     return [(prefix, ranges) for prefix, ranges in partitions.items() if len(ranges) > MAX_BUCKETS]
 
 
@@ -259,12 +271,13 @@ def bucket(value: Value) -> int | None:
     """
     if isinstance(value, int):
         return value & BUCKET_MASK
+
     if isinstance(value, bytes):
         value = value.hex()  # as `bucket_sql` returns it
     if isinstance(value, str) and "\ufffd" not in value:  # U+FFFD may hide invalid UTF-8
-        # NOCASE ignores everything after a NUL.
-        folded = value.encode(errors="surrogatepass").lower().partition(b"\0")[0].rstrip(b" ")
-        return zlib.crc32(folded) & BUCKET_MASK
+        folded = value.encode(errors="surrogatepass").lower()
+        before_nul = folded.partition(b"\0")[0]  # NOCASE ignores everything after a NUL
+        return zlib.crc32(before_nul.rstrip(b" ")) & BUCKET_MASK
     return None
 
 
@@ -272,7 +285,8 @@ def joint_bucket(values: Iterable[Value]) -> int | None:
     """Return the combined bucket for several values, or None if any value has no bucket."""
     joint = 0
     for value in values:
-        if (number := bucket(value)) is None:
+        number = bucket(value)
+        if number is None:
             return None
         joint = joint * _SPREAD + number
     return joint & BUCKET_MASK
@@ -302,13 +316,11 @@ def has_buckets(table: Table, column: Column | None) -> bool:
     Equal values must get the same hash. This rules out REAL, ANY and generated columns, and custom
     collations.
     """
-    return (
-        column is not None
-        and column.affinity != "REAL"
-        and fold(column.declared_type) != "any"  # ANY has a different affinity in STRICT tables
-        and not column.hidden
-        and table.collation(column) in ("BINARY", "NOCASE", "RTRIM")
-    )
+    if column is None or column.hidden or column.affinity == "REAL":
+        return False
+    if fold(column.declared_type) == "any":  # ANY has a different affinity in STRICT tables
+        return False
+    return table.collation(column) in ("BINARY", "NOCASE", "RTRIM")
 
 
 def key_partition(table: Table) -> Partition | None:
@@ -321,13 +333,17 @@ def key_partition(table: Table) -> Partition | None:
 
 def lookup_partitions(table: Table) -> list[Partition]:
     """Return a partition for each foreign key and index prefix, with the most columns first."""
-    if (key := key_partition(table)) is None:
+    key = key_partition(table)
+    if key is None:
         return []
-    partitions = [
-        Partition.by_columns(fold(table.name), tuple(filter(None, map(table.column, names))))
-        for names in {tuple(sorted(lookup)) for lookup in _lookups(table)}
-        if names and not set(names).issuperset(key.names)
-    ]
+
+    partitions = []
+    for names in {tuple(sorted(lookup)) for lookup in _lookups(table)}:
+        if not names or set(names).issuperset(key.names):
+            continue
+        columns = tuple(filter(None, map(table.column, names)))
+        partitions.append(Partition.by_columns(fold(table.name), columns))
+
     return sorted(partitions, key=lambda lookup: (-len(lookup.columns), lookup.prefix))
 
 
@@ -337,7 +353,9 @@ def _lookups(table: Table) -> Iterator[set[str]]:
 
     for index in table.indexes:
         names = [fold(name or "") for name in takewhile(is_usable, index.columns)]
-        yield from (set(names[: last + 1]) for last in range(len(names)))
+        for length in range(1, len(names) + 1):
+            yield set(names[:length])
+
     for key in table.foreign_keys:
         yield set(filter(is_usable, key.columns))
 
