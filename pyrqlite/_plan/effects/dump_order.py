@@ -25,22 +25,27 @@ def filled_before_parents(statements: Sequence[Statement]) -> list[str]:
     """
     if not any(statement.verb == "CREATE" for statement in statements):
         return []
+
     parents: dict[str, set[str]] = {}  # the parent tables of each new table
     needed: set[str] = set()  # the tables referenced by the rows inserted so far
-    is_early = has_triggers = False
+    has_child_before_parent = False
+    has_triggers = False
+
     for statement in statements:
-        match node := statement.tree:
+        node = statement.tree
+        match node:
             case tree.CreateTable(if_not_exists=False, name=name) if not _replaces(node):
-                parents[name.folded] = {
-                    key.parent.folded for key in node.walk(tree.ForeignKeyClause)
-                }
-                is_early |= name.folded in needed
+                keys = node.walk(tree.ForeignKeyClause)
+                parents[name.folded] = {key.parent.folded for key in keys}
+                if name.folded in needed:
+                    has_child_before_parent = True
             case tree.Insert() | tree.Delete() if node.target.name.folded.startswith("sqlite_"):
                 continue
-            case tree.Insert(resolution="", target=tree.Target(name)) if (
-                name.folded in parents and not (node.upserts or has_triggers)
-            ):
-                is_early |= name.folded in needed
+            case tree.Insert(resolution="", target=tree.Target(name)):
+                if name.folded not in parents or node.upserts or has_triggers:
+                    return []
+                if name.folded in needed:
+                    has_child_before_parent = True
                 needed |= parents[name.folded]
             case tree.CreateTrigger():
                 has_triggers = True
@@ -48,7 +53,10 @@ def filled_before_parents(statements: Sequence[Statement]) -> list[str]:
                 continue
             case _ if statement.kind is not StatementKind.EMPTY and statement.verb != "ANALYZE":
                 return []
-    return [name for name, referenced in parents.items() if referenced and is_early]
+
+    if not has_child_before_parent:
+        return []
+    return [name for name, referenced in parents.items() if referenced]
 
 
 def _replaces(table: tree.CreateTable) -> bool:

@@ -49,14 +49,19 @@ def violation_of(text: str, statement: Statement, schema: Schema) -> Violation:
     changes = consequences(schema, own_changes(statement, schema))
     triggers = fired_by(schema, *changes)
     raised = raised_resolutions(text, (trigger.definition for trigger in triggers))
-    actions = raised or {
-        change.resolution or declared or "ABORT"
-        for change in changes
-        if change.event != "DELETE" and change.table in schema.tables
-        for declared in _declared_resolutions(text, schema.tables[change.table])
-    }
+
+    actions = set(raised)
+    if not raised:
+        for change in changes:
+            if change.event == "DELETE" or change.table not in schema.tables:
+                continue
+            for declared in _declared_resolutions(text, schema.tables[change.table]):
+                actions.add(change.resolution or declared or "ABORT")
+
     if "FAIL" in actions and _fails_before_any_change(text, statement, schema, changes):
-        actions = actions - {"FAIL"} | {"ABORT"}
+        actions.remove("FAIL")
+        actions.add("ABORT")
+
     # If IGNORE or REPLACE cannot resolve a conflict, SQLite aborts.
     resolutions = {action if action in ("FAIL", "ROLLBACK") else "ABORT" for action in actions}
     return Violation(bool(raised), frozenset(resolutions or {"ABORT"}))
@@ -67,19 +72,24 @@ def violation_of(text: str, statement: Statement, schema: Schema) -> Violation:
 
 def trigger_definitions(schema: Schema | None) -> list[tree.AstNode]:
     """Return the syntax trees of all triggers."""
-    by_table = () if schema is None else schema.triggers.values()
-    return [trigger.definition for triggers in by_table for trigger in triggers]
+    if schema is None:
+        return []
+    return [trigger.definition for triggers in schema.triggers.values() for trigger in triggers]
 
 
 def raised_resolutions(text: str, definitions: Iterable[tree.AstNode]) -> set[str]:
     """Return the resolutions of the RAISE calls that can produce the message `text`."""
+    # Assume that a computed message is never one of SQLite's own. `(?!)` matches nothing.
     computed = "(?!)" if is_built_in_message(text) else ".*"
-    return {
-        call.resolution
-        for definition in definitions
-        for call in definition.walk(tree.Raise)
-        if call.message is not None and re.fullmatch(_pattern(call.message, computed), text, re.S)
-    }
+
+    resolutions = set()
+    for definition in definitions:
+        for call in definition.walk(tree.Raise):
+            if call.message is None:
+                continue
+            if re.fullmatch(_pattern(call.message, computed), text, re.S):
+                resolutions.add(call.resolution)
+    return resolutions
 
 
 def _pattern(message: tree.Expression, computed: str) -> str:
@@ -91,8 +101,10 @@ def _pattern(message: tree.Expression, computed: str) -> str:
         case tree.Literal(value=str(text)) | tree.Reference(table=None, name=tree.Name(text=text)):
             return re.escape(text)
         case tree.Binary(left, "||", right):
-            is_known = isinstance(left, tree.Literal | tree.Binary)
-            return _pattern(left, computed) + _pattern(right, ".*" if is_known else computed)
+            left_pattern = _pattern(left, computed)
+            if isinstance(left, tree.Literal | tree.Binary):
+                return left_pattern + _pattern(right, ".*")
+            return left_pattern + _pattern(right, computed)
     return computed
 
 
@@ -107,15 +119,21 @@ def _fails_before_any_change(
     table = written_table(statement, schema)
     if table is None or not isinstance(node, tree.Write):
         return False
+
     direct = set(changes_of(node))
     for change in changes:
         for trigger in fired_by(schema, change):
-            is_first = change in direct and not trigger.fires_after
-            if trigger.writes if is_first else raised_resolutions(text, [trigger.definition]):
+            if change in direct and not trigger.fires_after:
+                if trigger.writes:
+                    return False
+            elif raised_resolutions(text, [trigger.definition]):
                 return False
-        other = None if change in direct else schema.tables.get(change.table)
-        if other is not None and _declared_resolutions(text, other):
-            return False
+
+        if change not in direct:
+            other = schema.tables.get(change.table)
+            if other is not None and _declared_resolutions(text, other):
+                return False
+
     if isinstance(node, tree.Insert):
         return node.query is None and len(node.rows) <= 1
     return is_found_by_key(node, schema, needs_constants=True)
@@ -135,6 +153,7 @@ def names_primary_key(text: str, schema: Schema) -> bool:
     table = schema.tables.get(name)
     if kind != "unique" or table is None:
         return False
+
     key = {f"{name}.{fold(column.name)}" for column in table.columns if column.primary_key}
     return key == set(subject.split(", "))
 
@@ -154,21 +173,24 @@ def _declared_resolutions(text: str, table: Table) -> list[str]:
         return [""]
     if not subject.startswith(f"{table.name}."):
         return []
-    return [
-        declared
-        for declared_kind, columns, declared in _constraints(table)
-        if declared
-        and declared_kind == kind
-        and fold(subject) == ", ".join(f"{fold(table.name)}.{column}" for column in columns)
-    ] or [""]
+
+    resolutions = []
+    for declared_kind, columns, declared in _constraints(table):
+        if not declared or declared_kind != kind:
+            continue
+        names = ", ".join(f"{fold(table.name)}.{column}" for column in columns)
+        if fold(subject) == names:
+            resolutions.append(declared)
+    return resolutions or [""]
 
 
 def _constraints(table: Table) -> Iterator[tuple[str, list[str], str]]:
     """Yield (kind, folded columns, resolution) for each constraint that supports ON CONFLICT."""
-    columns = table.definition.walk(tree.ColumnDefinition)
-    on_column = {
-        constraint: [column.name.folded] for column in columns for constraint in column.constraints
-    }
+    on_column: dict[tree.AstNode, list[str]] = {}
+    for column in table.definition.walk(tree.ColumnDefinition):
+        for constraint in column.constraints:
+            on_column[constraint] = [column.name.folded]
+
     for constraint in table.definition.walk(tree.Constraint):
         if isinstance(constraint, tree.NotNull):
             yield "NOT NULL", on_column[constraint], constraint.resolution

@@ -14,9 +14,8 @@ Throughout this module, `settings` is the set of PRAGMA names that the connectio
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence, Set
+from collections.abc import Iterator, Sequence, Set
 from dataclasses import replace
-from operator import call
 
 from pyrqlite._plan.binding.cascades import (
     TableChange,
@@ -41,10 +40,11 @@ RECURSION = "recursive_triggers"
 
 def depends_on_settings(statement: Statement, settings: Set[str]) -> bool:
     """Return whether `case_sensitive_like` is on and the statement could run a stored LIKE."""
-    return "case_sensitive_like" in settings and (
-        statement.kind in (StatementKind.READ, StatementKind.WRITE)
-        or ddl_may_run_like(statement.tree)
-    )
+    if "case_sensitive_like" not in settings:
+        return False
+    if statement.kind in (StatementKind.READ, StatementKind.WRITE):
+        return True
+    return ddl_may_run_like(statement.tree)
 
 
 def refuse_other_effect(statement: Statement, schema: Schema | None, settings: Set[str]) -> None:
@@ -53,8 +53,13 @@ def refuse_other_effect(statement: Statement, schema: Schema | None, settings: S
         return
     if RECURSION in settings:
         schema = with_recursion(schema) or schema
-    find: Callable[..., str | None] = schema.keep if statement.recurs else call
-    if name := find(definition_with_like, statement, schema):
+
+    if statement.recurs:
+        name = schema.keep(definition_with_like, statement, schema)
+    else:
+        name = definition_with_like(statement, schema)
+
+    if name:
         raise NotSupportedError(
             f"the server does not support case_sensitive_like, so the LIKE in {name} would "
             "ignore case: use GLOB there, or set PRAGMA case_sensitive_like = OFF"
@@ -65,6 +70,7 @@ def with_recursion(schema: Schema | None) -> Schema | None:
     """Return a copy of the schema for planning writes with recursive triggers enabled."""
     if schema is None or schema.has_recursion:
         return schema
+
     cached: Schema = schema.keep(_recursive_copy, schema)
     return cached
 
@@ -81,10 +87,15 @@ def may_recurse(statement: Statement, schema: Schema | None) -> bool:
     """
     if statement.kind is not StatementKind.WRITE:
         return False
-    if schema is None or not schema.triggers:
-        return schema is None
-    find: Callable[..., bool] = schema.keep if statement.recurs else call
-    return find(_may_recurse, statement, schema)
+    if schema is None:
+        return True
+    if not schema.triggers:
+        return False
+
+    if not statement.recurs:
+        return _may_recurse(statement, schema)
+    cached: bool = schema.keep(_may_recurse, statement, schema)
+    return cached
 
 
 def mixed_recursion() -> NotSupportedError:
@@ -96,16 +107,20 @@ def mixed_recursion() -> NotSupportedError:
 
 
 def _may_recurse(statement: Statement, schema: Schema) -> bool:
-    return any(
-        (may_replace(schema, change) and any(fired_by(schema, TableChange(change.table, "DELETE"))))
-        or any(_fires_itself(schema, trigger) for trigger in fired_by(schema, change))
-        for change in _all_changes(statement, schema)
-    )
+    for change in _all_changes(statement, schema):
+        if may_replace(schema, change):
+            deletion = TableChange(change.table, "DELETE")
+            if any(fired_by(schema, deletion)):
+                return True
+        if any(_fires_itself(schema, trigger) for trigger in fired_by(schema, change)):
+            return True
+    return False
 
 
 def _fires_itself(schema: Schema, trigger: Trigger) -> bool:
     if isinstance(trigger.definition, tree.Unknown):
         return fold(trigger.table) in trigger.writes
+
     changes = (change for write in writes_of(trigger) for change in changes_of(write))
     return trigger in fired_by(schema, *consequences(schema, changes))
 
@@ -118,30 +133,41 @@ def definition_with_like(statement: Statement, schema: Schema) -> str | None:
     used = list(_run_by_writes(statement, schema))
     if ddl_may_run_like(statement.tree):
         used.append(("this statement", statement.tree))
-    views = views_in([statement.tree, *(node for _, node in used)], schema)
-    used += [(view.name, view.definition) for view in views]
-    code = [statement.tree, *(node for _, node in used)]
-    read = sorted(set[str]().union(*map(relations_in, code)))
-    for table in filter(None, map(schema.tables.get, read)):
-        if _may_read_generated(code, table):
+
+    code = [statement.tree] + [node for _, node in used]
+    for view in views_in(code, schema):
+        used.append((view.name, view.definition))
+        code.append(view.definition)
+
+    read = {name for node in code for name in relations_in(node)}
+    for name in sorted(read):
+        table = schema.tables.get(name)
+        if table and _may_read_generated(code, table):
             computed = table.definition.walk(tree.Generated)
             used += [(table.name, clause) for clause in computed if not clause.is_stored]
-    return next((name for name, node in used if depends_on_case(node)), None)
+
+    for name, node in used:
+        if depends_on_case(node):
+            return name
+    return None
 
 
 def _may_read_generated(code: Sequence[tree.AstNode], table: Table) -> bool:
     generated = {fold(column.name) for column in table.columns if column.generated}
-    return bool(generated) and any(
+    if not generated:
+        return False
+
+    return any(
         _reads_unnamed_columns(node) or not generated.isdisjoint(names_in(node)) for node in code
     )
 
 
 def _reads_unnamed_columns(node: tree.AstNode) -> bool:
-    return (
-        node.has(tree.Star)
-        or any("NATURAL" in source.join for source in node.walk(tree.Source))
-        or any(isinstance(test.among, tree.TableRef) for test in node.walk(tree.In))
-    )
+    if node.has(tree.Star):
+        return True
+    if any("NATURAL" in source.join for source in node.walk(tree.Source)):
+        return True
+    return any(isinstance(test.among, tree.TableRef) for test in node.walk(tree.In))
 
 
 def may_read_view(node: tree.AstNode, schema: Schema) -> bool:
@@ -166,19 +192,27 @@ def ddl_may_run_like(node: tree.AstNode) -> bool:
 
 def _run_by_writes(statement: Statement, schema: Schema) -> Iterator[tuple[str, tree.AstNode]]:
     for change in _all_changes(statement, schema):
-        yield from ((trigger.name, trigger.definition) for trigger in fired_by(schema, change))
+        for trigger in fired_by(schema, change):
+            yield trigger.name, trigger.definition
+
         table = schema.tables.get(change.table)
-        if table is not None and change.event != "DELETE":
-            yield table.name, table.definition
-            for index in table.indexes:
-                if not index.unique or (node := index.definition) is None:
-                    continue
-                if change.may_set(names_in(node)) or _may_read_generated([node], table):
-                    yield index.name, node
+        if table is None or change.event == "DELETE":
+            continue
+        yield table.name, table.definition
+
+        for index in table.indexes:
+            if not index.unique or index.definition is None:
+                continue
+            node = index.definition
+            if change.may_set(names_in(node)) or _may_read_generated([node], table):
+                yield index.name, node
 
 
 def _all_changes(statement: Statement, schema: Schema) -> list[TableChange]:
-    changes = own_changes(statement, schema) if statement.kind is StatementKind.WRITE else []
+    if statement.kind is not StatementKind.WRITE:
+        return []
+
+    changes = own_changes(statement, schema)
     if isinstance(statement.tree, tree.Unknown):  # it may be a REPLACE
         changes = [change._replace(resolution="REPLACE") for change in changes]
     return consequences(schema, changes)
