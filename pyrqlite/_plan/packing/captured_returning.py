@@ -74,8 +74,10 @@ class Capture(NamedTuple):
         """Return the SQL that creates the triggers. `packing` is a `result_columns` template."""
         values = self.packed.values
         length = "iif(typeof({0}) IN ('text','blob'),length(CAST({0} AS BLOB)),0)"
-        size = f"{_BYTES_PER_VALUE * len(values)}+" + join_terms("+", map(length.format, values))
+        lengths = join_terms("+", (length.format(value) for value in values))
+        size = f"{_BYTES_PER_VALUE * len(values)}+{lengths}"
         row = "||char(10)||".join(self.packed.arrays(packing))
+
         # In a query with min(), SQLite takes the bare column `sequence` from the row that has the
         # minimum. Slots count down, so that is the most recently captured row.
         body = (
@@ -83,8 +85,10 @@ class Capture(NamedTuple):
             f" iif(size > {MAX_BYTES}, RAISE(ABORT, '{TOO_LARGE}'), size), {row}"
             f" FROM (SELECT ifnull(min(slot), 0) - 1 AS n, ifnull(sequence, 0) + {size} AS size {_ROWS})"
         )
+
         return "; ".join(
-            f"CREATE TEMP TRIGGER {INTERNAL_PREFIX}{event} AFTER {event} ON main.{self.table} BEGIN {body}; END"
+            f"CREATE TEMP TRIGGER {INTERNAL_PREFIX}{event} AFTER {event} ON main.{self.table} "
+            f"BEGIN {body}; END"
             for event in self.events
         )
 
@@ -102,11 +106,13 @@ def plan_capture(statement: Statement, schema: Schema | None) -> Capture | None:
         return None
     if table.kind != "table" or table.name.startswith(("sqlite_", INTERNAL_PREFIX)):
         return None
+
     packed = pack_returning(statement, schema)
     name = quote_name(table.name)
     is_plain = all(value.startswith(f"{name}.") for value in packed.values)
     if not is_plain or _may_be_nested(write, schema):
         return None
+
     row = "OLD" if isinstance(write, tree.Delete) else "NEW"
     values = tuple(row + value.removeprefix(name) for value in packed.values)
     events = tuple(change.event for change in changes_of(write))
@@ -123,5 +129,6 @@ def _may_be_nested(write: tree.Write, schema: Schema) -> bool:
     triggers = fired_by(schema, *direct, *others)
     if any(isinstance(trigger.definition, tree.Unknown) for trigger in triggers):
         return True
+
     kinds = {(change.table, change.event) for change in direct}
     return any((change.table, change.event) in kinds for change in others)

@@ -64,12 +64,16 @@ class PackedReturning:
         rows: Rows = [sum(row, ()) for row in zip(*parts, strict=True)]
         if not self.with_rowid:
             return rows, None
-        return [row[:-1] for row in rows], rows[-1][-1] if rows else None
+
+        last_rowid = rows[-1][-1] if rows else None
+        return [row[:-1] for row in rows], last_rowid
 
 
 @sized_cache
 def _arrays(values: tuple[str, ...], width: int, packing: str) -> Sequence[str]:
-    packed = [*map(packing.format, values[:width]), *values[width:]]
+    packed = [packing.format(value) for value in values[:width]]
+    packed += values[width:]  # the rowid needs no packing
+
     return [
         f"json_array({','.join(packed[start : start + MAX_ARGUMENTS])})"
         for start in range(0, len(packed), MAX_ARGUMENTS)
@@ -82,14 +86,20 @@ def pack_returning(statement: Statement, schema: Schema | None) -> PackedReturni
     Raises DatabaseError if a `*` cannot be expanded.
     """
     view = view_returned(statement, schema) if schema else None
-    table = schema.described.get(view) if schema and view else written_table(statement, schema)
+    if schema and view:
+        table = schema.described.get(view)
+    else:
+        table = written_table(statement, schema)
+
     write = statement.tree
     assert isinstance(write, tree.Write)
     assert write.returning is not None
+
     outputs = list(_output_columns(statement, write.returning, table))
     values = [output.sql for output in outputs]
     if table and table.kind == "table" and table.rowid_name and makes_rowid(statement, schema):
         values.append(_qualify(table, table.rowid_name))
+
     return PackedReturning(
         head=statement.text[: write.returning.start],
         tail=statement.text[write.returning.stop :],
@@ -107,6 +117,7 @@ def returns_only_key(statement: Statement, schema: Schema | None) -> bool:
         return False
     if table is None or table.kind != "table" or table.rowid_column is None:
         return False
+
     key = _table_output_column(table, table.rowid_column).sql
     return all(
         isinstance(entry, tree.ResultColumn) and _output_column(statement, entry, table).sql == key
@@ -122,6 +133,7 @@ def view_returned(statement: Statement, schema: Schema) -> View | Table | None:
     write = statement.tree
     if not isinstance(write, tree.Write) or write.returning is None:
         return None
+
     table = written_table(statement, schema)
     if table is None:
         return schema.views.get(write.target.name.folded)
@@ -137,12 +149,13 @@ def makes_rowid(statement: Statement, schema: Schema | None) -> bool:
             name = into
         case _:
             return False
+
     table = _inserted_table(statement, schema)
-    if table is None:
-        return statement.kind is StatementKind.WRITE and (
-            schema is None or name not in schema.views
-        )
-    return not table.without_rowid
+    if table is not None:
+        return not table.without_rowid
+
+    is_view = schema is not None and name in schema.views
+    return statement.kind is StatementKind.WRITE and not is_view
 
 
 def makes_primary_key(statement: Statement, schema: Schema | None) -> bool:
@@ -175,7 +188,9 @@ def _output_columns(
     for entry in clause.columns:
         if isinstance(entry, tree.ResultColumn):
             output = _output_column(statement, entry, table)
-            yield output._replace(name=entry.alias.text) if entry.alias else output
+            if entry.alias:
+                output = output._replace(name=entry.alias.text)
+            yield output
         elif entry.table is not None:
             raise statement_error('RETURNING may not use "TABLE.*" wildcards')
         elif table is None:
@@ -185,7 +200,7 @@ def _output_columns(
             )
         else:
             for column in table.columns:
-                if column.hidden != 1:
+                if column.hidden != 1:  # 1 marks a hidden column of a virtual table
                     yield _table_output_column(table, column)
 
 
@@ -196,17 +211,22 @@ def _output_column(
     # Wrap the expression in CASE rather than parentheses: SQLite would parse `(with)` as the start
     # of a subquery, even if `with` is a column name.
     sql = f"CASE WHEN 1 THEN {statement.numbered(entry.value.start, entry.value.stop)} END"
+
     value = tree.unwrap(entry.value)
-    if isinstance(value, tree.Reference) and value.schema is None:
-        name = value.name.text
-        if table is None:
-            return _OutputColumn(name, "", sql)
-        if value.table is None or value.table.folded == fold(table.name):
-            is_rowid = table.is_rowid(name)
-            if column := table.rowid_column if is_rowid else table.column(name):
-                return _table_output_column(table, column)
-            if is_rowid:
-                return _OutputColumn("rowid", "integer", _qualify(table, name))
+    if not isinstance(value, tree.Reference) or value.schema is not None:
+        return _OutputColumn(entry.label, "", sql)
+
+    name = value.name.text
+    if table is None:
+        return _OutputColumn(name, "", sql)
+
+    if value.table is None or value.table.folded == fold(table.name):
+        is_rowid = table.is_rowid(name)
+        column = table.rowid_column if is_rowid else table.column(name)
+        if column:
+            return _table_output_column(table, column)
+        if is_rowid:
+            return _OutputColumn("rowid", "integer", _qualify(table, name))
     return _OutputColumn(entry.label, "", sql)
 
 

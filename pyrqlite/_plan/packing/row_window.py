@@ -20,7 +20,8 @@ class RowWindow(Sequence[tuple[Any, ...]]):
     def __init__(self, rows: Sequence[tuple[Any, ...]]) -> None:
         self._rows = rows
         self._count = len(rows)
-        self._start = self._stop = 0
+        self._start = 0
+        self._stop = 0
         self._window: list[tuple[Any, ...]] = []
         self._rest: Iterator[tuple[Any, ...]] | None = None  # the rows after the window
 
@@ -38,8 +39,9 @@ class RowWindow(Sequence[tuple[Any, ...]]):
             if start < self._start or stop > self._stop:
                 self._move(start, stop)
             return self._window[start - self._start : stop - self._start]
+
         if not self._start <= index < self._stop:
-            index = range(self._count)[index]
+            index = range(self._count)[index]  # resolves a negative index, or raises IndexError
             self._move(index, index + 1)
         return self._window[index - self._start]
 
@@ -47,12 +49,22 @@ class RowWindow(Sequence[tuple[Any, ...]]):
         """Make the window include the rows from `start` up to `stop`."""
         # An interrupt would leave the iterator at an unknown row, so clear `_rest` now and set it
         # again only on success.
-        rest, self._rest = self._rest, None
+        rest = self._rest
+        self._rest = None
+
         if start < self._start:
-            start, window, rest = 0, list(self._rows), None
+            start = 0
+            window = list(self._rows)
+            rest = None
         else:
             rest = rest or islice(self._rows, self._stop, None)
-            window = self._window[start - self._start :]
+            skipped = max(start - self._stop, 0)
             missing = max(stop - self._stop, 0)
-            window += islice(rest, max(start - self._stop, 0), missing + _WINDOW_ROWS)
-        self._start, self._stop, self._window, self._rest = start, start + len(window), window, rest
+            window = self._window[start - self._start :]
+            window += islice(rest, skipped, missing + _WINDOW_ROWS)
+
+        stop = start + len(window)
+
+        # Use one statement, so that an interrupt cannot separate the window from its bounds.
+        self._start, self._stop, self._window = start, stop, window
+        self._rest = rest
