@@ -194,6 +194,7 @@ class _Change:
     ) -> None:
         if not stored or stored[0].kind != "table":
             raise _NeedsCopyError("there is no such table")
+
         self._table, *self._dependents = stored
         self._rebuild = rebuild
         self._alter = f"ALTER TABLE {quote_name(self._table.name)}"
@@ -232,9 +233,8 @@ class _Change:
             *create_indexes,
         ]
 
-        removed = self._lost + [
-            clause for clause in self._old.clauses if clause.column in self._dropped
-        ]
+        dropped_clauses = [clause for clause in self._old.clauses if clause.column in self._dropped]
+        removed = self._lost + dropped_clauses
         return InPlacePlan(
             steps,
             alters_columns=bool(self._new_names or self._dropped),

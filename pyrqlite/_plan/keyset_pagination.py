@@ -86,23 +86,34 @@ class PaginationPlan:
 
     def after(self, key: Sequence[Value], size: int) -> PageQuery:
         """Return the query for `size` rows after `key`. An empty key selects the first page."""
-        return self._page(key, self.is_descending, size, 0 if key else self.offset)
+        offset = 0 if key else self.offset
+        return self._page(key, self.is_descending, size, offset)
 
     def last_row(self) -> PageQuery:
         """Return the query for the row with the last key."""
-        return self._page((), not self.is_descending, 1, 0)
+        return self._page((), not self.is_descending, size=1, offset=0)
 
     def _page(self, key: Sequence[Value], is_descending: bool, size: int, offset: int) -> PageQuery:
         values = [*self.whole.values, *key, size, offset]
-        *marks, limit, skip = (f"?{n + 1}" for n in range(len(self.whole.values), len(values)))
+        numbers = range(len(self.whole.values) + 1, len(values) + 1)
+        *key_marks, limit_mark, offset_mark = [f"?{number}" for number in numbers]
+
+        if is_descending:
+            operator = "<"
+            order = ",".join(f"{column} DESC" for column in self.key)
+        else:
+            operator = ">"
+            order = ",".join(self.key)
+
         condition = self.condition
         if key:
-            operator = "<" if is_descending else ">"
-            condition = (
-                f"({','.join(self.key)}) {operator} ({','.join(marks)}) AND {self.later_condition}"
-            )
-        order = ",".join(f"{column} DESC" if is_descending else column for column in self.key)
-        text = f"{self.head} WHERE {condition} ORDER BY {order} LIMIT {limit} OFFSET {skip}"
+            is_past_key = f"({','.join(self.key)}) {operator} ({','.join(key_marks)})"
+            condition = f"{is_past_key} AND {self.later_condition}"
+
+        text = (
+            f"{self.head} WHERE {condition} "
+            f"ORDER BY {order} LIMIT {limit_mark} OFFSET {offset_mark}"
+        )
         return PageQuery(parse(text), values)
 
     def key_of(self, row: Sequence[Value]) -> tuple[Value, ...]:
@@ -118,15 +129,17 @@ class PaginationPlan:
 
     def checks(self) -> list[WireStatement]:
         """Return the statements that check whether pagination is safe. See `is_confirmed`."""
-        queries = (self.whole.bind(), self.after([0] * len(self.key), 1000).bind())
-        wire_statements = [
-            wire_statement(f"EXPLAIN QUERY PLAN {query.statement.text}", query.values)
-            for query in queries
-        ]
-        wire_statements.insert(0, self.schema_check())
+        whole = self.whole.bind()
+        sample_page = self.after([0] * len(self.key), size=1000).bind()
+        wire_statements = [self.schema_check()]
+        for query in (whole, sample_page):
+            explain = f"EXPLAIN QUERY PLAN {query.statement.text}"
+            wire_statements.append(wire_statement(explain, query.values))
+
         # Extensions may define aggregate functions that the driver does not know.
         calls = self.whole.statement.tree.walk(tree.FunctionCall)
-        if names := sorted({call.function for call in calls}):
+        names = sorted({call.function for call in calls})
+        if names:
             marks = ",".join("?" * len(names))
             text = (
                 f"SELECT 1 FROM pragma_function_list WHERE type <> 's' AND lower(name) IN ({marks})"
@@ -143,13 +156,24 @@ class PaginationPlan:
         """
         if first_error(results) is not None:
             return False
+
         schema, whole, page, *aggregates = (result.values for result in results)
-        loops = [loop for row in whole + page if (loop := _LOOP.fullmatch(row[-1]))]
-        if not (schema[0][0] and page) or any(aggregates) or len(loops) < len(whole + page):
+        is_schema_unchanged = schema[0][0]
+        if not is_schema_unchanged or not page or any(aggregates):
             return False
-        paged, unpaged = loops[len(whole)], loops[0]
+
+        loops = []
+        for row in whole + page:
+            loop = _LOOP.fullmatch(row[-1])
+            if loop is None:
+                return False
+            loops.append(loop)
+        unpaged = loops[0]
+        paged = loops[len(whole)]
+
+        operator = "<" if self.is_descending else ">"
         marks = "?" if len(self.key) == 1 else f"({','.join('?' * len(self.key))})"
-        seeks = f"{'<' if self.is_descending else '>'}{marks}" in (paged["range"] or "")
+        seeks = f"{operator}{marks}" in (paged["range"] or "")
         return seeks and paged.group("table", "index") == unpaged.group("table", "index")
 
 
@@ -167,8 +191,9 @@ class _PagedTable(NamedTuple):
         """
         if not isinstance(value, tree.Reference):
             return None
-        is_this_table = value.table is None or value.table.folded == self.alias
-        return self.table.column(value.name.text) if is_this_table else None
+        if value.table is not None and value.table.folded != self.alias:
+            return None
+        return self.table.column(value.name.text)
 
 
 def plan_pages(
@@ -176,16 +201,25 @@ def plan_pages(
 ) -> PaginationPlan | None:
     """Return a pagination plan, or None if the query cannot be paginated."""
     # Number all placeholders, so that page queries can add and omit parameters.
-    statement = statement.variant(splice(statement.text, numbering(statement.placeholders.all)))
+    numbered = splice(statement.text, numbering(statement.placeholders.all))
+    statement = statement.variant(numbered)
+
     query = statement.tree
-    if not isinstance(query, tree.Query) or not (select := query.select) or not select.from_:
+    if not isinstance(query, tree.Query):
         return None
-    if not _is_row_by_row(query, select) or not (sources := _sources(query, select.from_, schema)):
+    select = query.select
+    if not select or not select.from_ or not _is_row_by_row(query, select):
         return None
+
+    sources = _sources(query, select.from_, schema)
+    if not sources:
+        return None
+
     limit, offset = _limit_and_offset(query, values)
     key = _key(query, select, sources[0])
     if not key or limit is None or offset is None:
         return None
+
     whole = PageQuery(statement, values)
     return _pages(whole, select, sources, key, _is_descending(query), limit=limit, offset=offset)
 
@@ -194,6 +228,7 @@ def _limit_and_offset(query: tree.Query, values: Sequence[Value]) -> tuple[int |
     """Return (LIMIT, OFFSET). Either value is None if it is not a plain integer."""
     if not query.limit:
         return ALL, 0
+
     offset = _integer(query.limit.offset, values) if query.limit.offset else 0
     return _integer(query.limit.count, values), offset
 
@@ -214,21 +249,29 @@ def _pages(
     assert select.from_ is not None
     statement = whole.statement
     first = sources[0]
+
     names = [f"{quote_name(first.alias)}.{quote_name(column.name)}" for column in key]
     selected = [first.column(entry.value) for entry in _leading_entries(select)]
-    added = [] if all(column in selected for column in key) else names
+    if all(column in selected for column in key):
+        added = []
+        places: Sequence[int] = [selected.index(column) for column in key]
+    else:
+        added = names
+        places = range(len(key))
+
     entries = statement.text[select.columns[0].start : select.from_.stop]
     later = [
         f"({_without_start(statement, part, first, key[0], is_descending)})"
         for part in tree.conjuncts(select.where)
     ]
+
     return PaginationPlan(
         whole,
         head=f"SELECT {', '.join([*added, entries])}",
         condition=statement.text_of(select.where) if select.where else "1",
         later_condition=join_terms(" AND ", later) or "1",
         key=names,
-        places=range(len(key)) if added else [selected.index(column) for column in key],
+        places=places,
         hidden=len(added),
         is_descending=is_descending,
         limit=max(limit, ALL),
@@ -239,9 +282,11 @@ def _pages(
 
 def _definitions(sources: Sequence[_PagedTable]) -> list[str]:
     """Return the CREATE statements of these tables and of their unique indexes."""
-    tables = [source.table for source in sources]
-    unique = [index.sql for table in tables for index in table.indexes if index.unique]
-    return sorted({*(table.sql for table in tables), *unique} - {""})
+    definitions = set()
+    for source in sources:
+        definitions.add(source.table.sql)
+        definitions.update(index.sql for index in source.table.indexes if index.unique)
+    return sorted(definitions - {""})
 
 
 def _without_start(
@@ -259,18 +304,26 @@ def _without_start(
 
     def is_bound(column: tree.Expression, value: tree.Expression) -> bool:
         # A cast or collation may compare values in a different order from the key.
-        is_plain = not any(map(value.has, (tree.Reference, tree.Cast, tree.Collate)))
+        is_plain = not any(value.has(kind) for kind in (tree.Reference, tree.Cast, tree.Collate))
         return is_plain and source.column(column) == key
 
     match part:
         case tree.Binary(left, "<" | "<=" | ">" | ">=" as operator, right):
-            is_forward = ("<" in operator) == is_descending
-            if is_bound(left, right) if is_forward else is_bound(right, left):
+            starts_at_right = ("<" in operator) == is_descending
+            if starts_at_right and is_bound(left, right):
+                return "1"
+            if not starts_at_right and is_bound(right, left):
                 return "1"
         case tree.Between(column, False, low, high):
-            start, operator, end = (high, ">=", low) if is_descending else (low, "<=", high)
+            if is_descending:
+                start, end = high, low
+                operator = ">="
+            else:
+                start, end = low, high
+                operator = "<="
             if is_bound(column, start):
                 return f"{statement.text_of(column)} {operator} ({statement.text_of(end)})"
+
     return statement.text_of(part)
 
 
@@ -283,13 +336,15 @@ def _is_row_by_row(query: tree.Query, select: tree.Select) -> bool:
         return False
     if any(map(is_aggregate, query.walk(tree.FunctionCall))):
         return False
+
     # Numbering the placeholder would change the name of an unaliased column.
     columns = select.walk(tree.ResultColumn)
     if any(column.has(tree.Parameter) and not column.alias for column in columns):
         return False
-    return not (
-        query.has(tree.Subquery) or any(test.has(tree.TableRef) for test in query.walk(tree.In))
-    )
+
+    if query.has(tree.Subquery):
+        return False
+    return not any(test.has(tree.TableRef) for test in query.walk(tree.In))
 
 
 def _sources(query: tree.Query, from_: tree.From, schema: Schema) -> list[_PagedTable]:
@@ -299,39 +354,50 @@ def _sources(query: tree.Query, from_: tree.From, schema: Schema) -> list[_Paged
     """
     if not all(_JOINS.issuperset(source.join) for source in from_.sources):
         return []
+
     entries = own_entries(query, schema)
     tables: list[_PagedTable] = []
     for place, entry in enumerate(entries):
-        if (table := entry.table) is None or table.kind != "table":
+        table = entry.table
+        if table is None or table.kind != "table":
             return []
+
         fixed = _fixed_columns(entry, table, entries[:place])
-        if tables and not any(map(fixed.issuperset, _unique_keys(table))):
+        if tables and not any(fixed.issuperset(key) for key in _unique_keys(table)):
             return []
         tables.append(_PagedTable(entry.alias, table, fixed))
     return tables
 
 
 def _fixed_columns(entry: ScopeEntry, table: Table, earlier: Sequence[ScopeEntry]) -> set[Column]:
-    return {
-        term.column
-        for term in entry.terms
-        if term.is_constant
-        or (
-            (other := term.partner) is not None
-            and other.entry in earlier
-            and compare_like_parameter(table, term.column, other.table, other.column)
-        )
-    }
+    fixed = set()
+    for term in entry.terms:
+        other = term.partner
+        if term.is_constant:
+            fixed.add(term.column)
+        elif other is not None and other.entry in earlier:
+            if compare_like_parameter(table, term.column, other.table, other.column):
+                fixed.add(term.column)
+    return fixed
 
 
 def _unique_keys(table: Table) -> Iterator[list[Column]]:
     """Yield the keys that are unique under their columns' own collations."""
     if table.rowid_column is not None:
         yield [table.rowid_column]
+
     for index in table.indexes:
-        columns = [column for name in index.columns if name and (column := table.column(name))]
-        collations = list(map(str.upper, index.collations))
-        if index.unique and not index.partial and list(map(table.collation, columns)) == collations:
+        if not index.unique or index.partial:
+            continue
+
+        columns = []
+        for name in index.columns:
+            column = table.column(name) if name else None
+            if column:
+                columns.append(column)
+
+        own_collations = [table.collation(column) for column in columns]
+        if own_collations == [collation.upper() for collation in index.collations]:
             yield columns
 
 
@@ -340,22 +406,28 @@ def _key(query: tree.Query, select: tree.Select, source: _PagedTable) -> list[Co
 
     Pages would skip or repeat rows unless the key is unique and a prefix of the sort order.
     """
-    table, fixed = source.table, source.fixed
-    keys = [[column for column in key if column not in fixed] for key in _unique_keys(table)]
+    table = source.table
+    keys = []
+    for key in _unique_keys(table):
+        keys.append([column for column in key if column not in source.fixed])
     if not all(keys):  # WHERE fixes a whole key, so one page is enough
         return []
+
     if not (query.order or _is_read_by_primary_key(source)):
         return _hidden_rowid(table)
+
     order = _row_order(query, select, source)
-    prefixes = (key for key in keys if order[: len(key)] == key)
-    return next((key for key in prefixes if _finds_nulls(key, table, query)), [])
+    for key in keys:
+        if order[: len(key)] == key and _finds_nulls(key, table, query):
+            return key
+    return []
 
 
 def _is_read_by_primary_key(source: _PagedTable) -> bool:
     table = source.table
-    return bool(
-        table.without_rowid or table.rowid_column or source.fixed & set(table.primary_key[:1])
-    )
+    if table.without_rowid or table.rowid_column:
+        return True
+    return not source.fixed.isdisjoint(table.primary_key[:1])
 
 
 def _hidden_rowid(table: Table) -> list[Column]:
@@ -377,6 +449,7 @@ def _row_order(query: tree.Query, select: tree.Select, source: _PagedTable) -> l
             order = source.table.primary_key
     elif _has_one_direction(query):
         order = [source.column(_ordered_value(term, select)) for term in query.order]
+
     return [column for column in order if column not in source.fixed]
 
 
@@ -426,5 +499,8 @@ def _leading_entries(select: tree.Select) -> Iterator[tree.ResultColumn]:
 
 def _integer(expression: tree.Expression, values: Sequence[Value]) -> int | None:
     operand = operand_of(expression)
-    value = None if operand is None else operand.value(values)
+    if operand is None:
+        return None
+
+    value = operand.value(values)
     return value if isinstance(value, int) else None

@@ -59,9 +59,11 @@ def volatile_after(
             if action == "RENAME TO" and isinstance(new, tree.Name):
                 return earlier | {(new.folded, None)}
             return earlier | {(name.folded, None)}
+
         case tree.CreateTableAs(name=name, query=query):
             if schema is None or _Propagation(schema, earlier).volatile_reads(query):
                 return earlier | {(name.folded, None)}
+
         case _ if statement.is_dml:
             if schema is None:
                 return earlier | {(WRITES_ALL, None)}
@@ -90,8 +92,11 @@ def _after_write(statement: Statement, schema: Schema, earlier: VolatileColumns)
         return earlier | {(WRITES_ALL, None)}
 
     write = statement.tree
-    tables = filter(None, map(schema.table, used.written))
-    definitions = [*used.reach.definitions, *(table.definition for table in tables)]
+    definitions = list(used.reach.definitions)
+    for name in used.written:
+        if written := schema.table(name):
+            definitions.append(written.definition)
+
     is_parsed = not any(isinstance(definition, tree.Unknown) for definition in definitions)
     if not (is_parsed and isinstance(write, tree.Write)):
         return earlier | {(table, None) for table in used.written}
@@ -221,6 +226,7 @@ class _Propagation:
             sources = _underlying_tables(name, self._schema)
             if reads_all:
                 sources |= {name}
+
             has_volatile_source = any(table in sources for table, _ in self.columns)
             if has_volatile_source or (name, None) in self.columns or shows_connection(name):
                 yield relation
@@ -269,4 +275,6 @@ def _underlying_tables(name: str, schema: Schema) -> frozenset[str]:
         return frozenset()
 
     used = used_tables(parse(f"SELECT * FROM {quote_name(name)}"), schema)
-    return frozenset(schema.tables) if used is None else used.read
+    if used is None:
+        return frozenset(schema.tables)
+    return used.read
