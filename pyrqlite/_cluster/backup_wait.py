@@ -40,7 +40,10 @@ def wait_for_backup(send: Callable[[], Flow[Response]], timeout: float | None) -
         try:
             return (yield from send())
         except OperationalError as error:
-            server_message = (error.body or "").strip() if error.http_status == 500 else ""
+            server_message = ""
+            if error.http_status == 500:
+                server_message = (error.body or "").strip()
+
             if _LOCKED.search(server_message):
                 limit = math.inf if timeout is None else timeout
                 cause = f"another backup is running on {error.node}, or it is taking a snapshot"

@@ -30,13 +30,16 @@ class Credentials:
                 "HTTP basic authentication does not allow a colon in the user name: "
                 "choose another name"
             )
-        self._user, self._password = options.user, options.password
+
+        self._user = options.user
+        self._password = options.password
         self._transport_options = transport_options
         # Incremented whenever the header changes.
         self.version = 0
         # Called after each 401.
         self.on_refusal: Callable[[], object] = lambda: None
         with_lock(self)
+
         # A password callable is not called until first use, because a slow call here could block
         # other connections.
         if not callable(self._password):
@@ -76,11 +79,15 @@ class Credentials:
 
     @hides_locals
     def _set_header(self) -> None:
-        password: object = self._password() if callable(self._password) else self._password
+        password: object = self._password
+        if callable(self._password):
+            password = self._password()
+
         if inspect.iscoroutine(password):
             password.close()
         if callable(self._password) and not isinstance(password, str):
             raise InterfaceError("the password callable must return a str and must not be async")
+
         header = _basic(f"{self._user}:{password or ''}")
         if header != self._transport_options.headers.get("Authorization"):
             self._transport_options.set_authorization(header)
@@ -89,5 +96,6 @@ class Credentials:
 
 def _basic(pair: str) -> str:
     with suppress(UnicodeEncodeError):  # the exception would expose the password
-        return f"Basic {base64.b64encode(pair.encode(errors='surrogateescape')).decode()}"
+        encoded = base64.b64encode(pair.encode(errors="surrogateescape"))
+        return f"Basic {encoded.decode()}"
     raise InterfaceError("the user name or password is not valid Unicode")

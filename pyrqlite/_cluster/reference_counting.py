@@ -39,11 +39,13 @@ class RefCountedRegistry(Generic[T]):
     def values(self) -> list[T]:
         """Return all objects, including idle objects."""
         with self._lock:
-            return [*(value for value, _ in self._used.values()), *self._idle.values()]
+            used = [value for value, _ in self._used.values()]
+            return [*used, *self._idle.values()]
 
     def users(self, key: Hashable) -> int:
         """Return the reference count for `key`."""
-        return self._used.get(key, (None, 0))[1]
+        _, users = self._used.get(key, (None, 0))
+        return users
 
     def acquire(self, key: Hashable, make: Callable[[], T]) -> T:
         """Return the object for `key`, creating it with `make` if necessary.
@@ -52,12 +54,17 @@ class RefCountedRegistry(Generic[T]):
         """
         if key is None:
             return make()
+
         notice_fork()
         while True:
             with self._lock:
                 closed = self._closing.get(key)
                 if closed is None:
-                    value, users = self._used.get(key) or (self._idle.pop(key, None) or make(), 0)
+                    if key in self._used:
+                        value, users = self._used[key]
+                    else:
+                        value = self._idle.pop(key, None) or make()
+                        users = 0
                     self._used[key] = (value, users + 1)
                     return value
             closed.wait()
@@ -74,14 +81,18 @@ class RefCountedRegistry(Generic[T]):
                 if users > 1:
                     self._used[key] = (value, users - 1)
                     return
+
                 del self._used[key]
                 if keep:
                     self._idle[key] = value
                     if len(self._idle) <= MAX_IDLE:
                         return
-                    value = self._idle.pop(next(iter(self._idle)))
+                    oldest_key = next(iter(self._idle))
+                    value = self._idle.pop(oldest_key)
                 else:
-                    closed = self._closing[key] = threading.Event()
+                    closed = threading.Event()
+                    self._closing[key] = closed
+
         try:
             self._close(value)
         finally:
@@ -91,6 +102,7 @@ class RefCountedRegistry(Generic[T]):
 
     def close_idle(self) -> None:
         with self._lock:
-            idle, self._idle = self._idle, {}
+            idle = self._idle
+            self._idle = {}
         for value in idle.values():
             self._close(value)

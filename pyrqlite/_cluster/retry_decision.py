@@ -80,11 +80,14 @@ _ACTIONS = {
 
 def action_after(failure: Failure, kind: RequestKind) -> RetryAction:
     """Return the retry action for a failure and request kind."""
-    read, write = _ACTIONS[failure]
-    if kind.repeatable:
-        # Waiting for a leader does not help a follower read when no node is fresh enough.
-        return RetryAction.ELSEWHERE if failure is Failure.STALE and not kind.needs_leader else read
-    return write
+    read_action, write_action = _ACTIONS[failure]
+    if not kind.repeatable:
+        return write_action
+
+    # Waiting for a leader does not help a follower read when no node is fresh enough.
+    if failure is Failure.STALE and not kind.needs_leader:
+        return RetryAction.ELSEWHERE
+    return read_action
 
 
 class FailedAttempt(NamedTuple):
@@ -125,10 +128,13 @@ def classify_response(
         server_message = request_error_text(response.body)
         if server_message is None:
             return None
-        failure = _failure_from_message(server_message, is_forwarded and not kind.repeatable)
-        return (
-            None if failure is None else FailedAttempt(failure, f"200 {server_message}", response)
-        )
+
+        is_forwarded_write = is_forwarded and not kind.repeatable
+        failure = _failure_from_message(server_message, is_forwarded_write)
+        if failure is None:
+            return None
+        return FailedAttempt(failure, f"200 {server_message}", response)
+
     text = response.body.decode(errors="replace").strip()
     failure = _failure_of(response.status)
     if response.status in (500, 503) and text == "leader not found":
@@ -156,23 +162,25 @@ def _failure_of(status: int) -> Failure:
         return _STATUSES[status]
     if status > 500:
         return Failure.GATEWAY  # gateways have many statuses of their own
-    return Failure.REFUSED if 300 <= status < 500 else Failure.BROKEN
+    if 300 <= status < 500:
+        return Failure.REFUSED
+    return Failure.BROKEN
 
 
 def request_error_text(body: bytes) -> str | None:
     """Return the top-level error message in a 200 response body, or None."""
     with suppress(ValueError, AttributeError):
         server_message = json.loads(body).get("error")
-        return server_message if isinstance(server_message, str) and server_message else None
+        if isinstance(server_message, str) and server_message:
+            return server_message
     return None
 
 
 def _failure_from_message(server_message: str, forwarded: bool) -> Failure | None:
-    failure = (
-        Failure.DISTURBED
-        if _BETWEEN_NODES.search(server_message)
-        else _FAILURES_BY_MESSAGE.get(server_message)
-    )
+    failure = _FAILURES_BY_MESSAGE.get(server_message)
+    if _BETWEEN_NODES.search(server_message):
+        failure = Failure.DISTURBED
+
     if failure is None and not is_sqlite_error(server_message):
         return Failure.UNSURE
     if forwarded and failure not in (None, Failure.TRANSFER):
@@ -182,4 +190,5 @@ def _failure_from_message(server_message: str, forwarded: bool) -> Failure | Non
 
 def classify_error(error: TransportError) -> FailedAttempt:
     """Classify a request that failed without a response."""
-    return FailedAttempt(Failure.LOST if error.sent else Failure.NOT_SENT, str(error), error)
+    failure = Failure.LOST if error.sent else Failure.NOT_SENT
+    return FailedAttempt(failure, str(error), error)

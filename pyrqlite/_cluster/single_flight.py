@@ -11,10 +11,7 @@ from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
 from pyrqlite._runtime.fork_safety import with_lock
-from pyrqlite._transport.sans_io import (
-    Flow,
-    Sleep,
-)
+from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import OperationalError
 
 T = TypeVar("T")
@@ -45,9 +42,11 @@ class SingleFlight(Generic[T]):
 
         Returns None if the deadline expires while waiting.
         """
-        finished, now = self._finished, time.monotonic()
+        finished = self._finished
+        now = time.monotonic()
         if self._kept and now < self._kept_until:
             return self._result
+
         while not self._start():
             try:
                 yield Sleep(_POLL_SECONDS)
@@ -55,10 +54,12 @@ class SingleFlight(Generic[T]):
                 return None
             if self._finished > finished:
                 return self._result
+
         try:
             result = yield from make()
             with self._lock:
-                self._result, self._finished = result, self._finished + 1
+                self._result = result
+                self._finished += 1
                 self._kept_until = now + self._kept
             return result
         finally:
