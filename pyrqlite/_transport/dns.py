@@ -45,10 +45,11 @@ class DnsLookup:
 
     def run(self) -> None:
         """Resolve the host, blocking without a timeout."""
-        host, port = self._node.host, self._node.port
+        host = self._node.host
         try:
             with fork_barrier(_FORK_SECONDS):
-                records = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+                records = socket.getaddrinfo(host, self._node.port, type=socket.SOCK_STREAM)
+
             # Try ::1 last. For "localhost", rqlited listens only on 127.0.0.1, and Windows takes
             # two seconds to refuse ::1.
             records = sorted(records, key=lambda record: record[4][0] == "::1")
@@ -75,11 +76,14 @@ class _Lookups:
             lookup = self._running.get(node)
             if lookup is not None and not lookup.done.done():
                 return lookup
-            lookup = DnsLookup(node)
+
             # Register it only once it runs. After an interrupt, it might otherwise never finish.
+            lookup = DnsLookup(node)
             if start_thread("pyrqlite lookup", lookup.run):
                 self._running[node] = lookup
                 return lookup
+
+        # No thread could be started, so resolve the name in this thread.
         lookup.run()
         return lookup
 

@@ -28,7 +28,8 @@ from pyrqlite.errors import InterfaceError, NotSupportedError, OperationalError
 from pyrqlite.node import Node, node_from_url
 
 # How long to wait for another process to open the file, and the delay between attempts (seconds).
-_OPEN_TIMEOUT, _RETRY_DELAY = 30.0, 0.002
+_OPEN_TIMEOUT = 30.0
+_RETRY_DELAY = 0.002
 
 
 class EmbeddedHandler(Protocol):
@@ -82,6 +83,7 @@ class _OtherProcess:
 
         pair = base64.b64encode(f"process:{password}".encode()).decode()
         headers = {**options.headers, "Authorization": f"Basic {pair}"}
+
         self._transport = BlockingTransport(replace(options, headers=headers))
         self._address = node_from_url(url)
         self.close = self._transport.close
@@ -89,11 +91,13 @@ class _OtherProcess:
     def send(self, node: Node, request: Request) -> Response:
         """Send the request. Raises NotSent if the owning process definitely did not run it."""
         response = self._transport.send(self._address, request._replace(watch=None))
+
         is_closing = response.status == 503 and response.body.startswith(b"leader not found")
         # If the owner has exited, another program may have reused its port.
         is_other_server = response.status == 401 or not response.headers.get("x-rqlite-version", "")
         if is_closing or is_other_server:
             raise NotSent("the process that has the file open is closing it: try again")
+
         return response._replace(node=node)
 
 
@@ -108,6 +112,7 @@ class _ThisProcess:
     def send(self, node: Node, request: Request) -> Response:
         if request.upload is not None:
             request.upload.begin()
+
         try:
             status, headers, chunks = self._handler.stream(
                 request.method,
@@ -123,13 +128,16 @@ class _ThisProcess:
             raise OperationalError(
                 f"the database cannot be used: {reason(error)}; check the file, or restore a backup"
             ) from error
+
         body = b""
         with closing(chunks):
             if request.download is None or status != 200:
                 body = b"".join(chunks)
             else:
                 _write_download(chunks, request.download)
-        return Response(status, {name.lower(): headers[name] for name in headers}, body, node)
+
+        lowercase_headers = {name.lower(): value for name, value in headers.items()}
+        return Response(status, lowercase_headers, body, node)
 
 
 class EmbeddedTransport:
@@ -152,7 +160,10 @@ class EmbeddedTransport:
 
     def send(self, node: Node, request: Request) -> Response:
         """Send the request, retrying if the owning process exited before running it."""
-        end = time.monotonic() + _OPEN_TIMEOUT if request.until is None else request.until
+        end = request.until
+        if end is None:
+            end = time.monotonic() + _OPEN_TIMEOUT
+
         while True:
             server = self._server or self._replace(None)
             try:
@@ -163,6 +174,7 @@ class EmbeddedTransport:
                     raise
                 if time.monotonic() > end:
                     raise
+
             time.sleep(_RETRY_DELAY)
             self._replace(server)
 
@@ -174,6 +186,7 @@ class EmbeddedTransport:
         with self._lock:
             if self._is_closed:  # reopening would leak the file
                 raise OperationalError("the database was closed during a request")
+
             if self._server is server or self._server is None:
                 if server is not None:
                     server.close()
@@ -189,8 +202,10 @@ class EmbeddedTransport:
                 f"the embedded server cannot be loaded ({error}): "
                 'in your clone of pyrqlite, run pip install ".[embedded]"'
             ) from error
+
         try:
-            return _ThisProcess(self._options, open_database(self._path, **self._settings))
+            handler = open_database(self._path, **self._settings)
+            return _ThisProcess(self._options, handler)
         except (TypeError, ExtensionError) as error:
             raise InterfaceError(f"invalid value for the embedded option: {error}") from error
         except Exception as error:

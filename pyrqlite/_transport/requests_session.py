@@ -41,6 +41,7 @@ class RequestsTransport:
                 "ssl_context cannot be used with a requests.Session: pass ca_cert, client_cert "
                 "and client_key instead, or mount an adapter that uses your ssl_context"
             )
+
         self._options = options
         self._session = session
 
@@ -48,16 +49,23 @@ class RequestsTransport:
     def send(self, node: Node, request: Request) -> Response:
         options = self._options
         connect_seconds = options.connect_seconds(request)
+
         tls: dict[str, object] = {}
-        if options.insecure or options.ca_cert:
-            tls["verify"] = False if options.insecure else options.ca_cert
-        if options.client_cert:
-            tls["cert"] = (
-                (options.client_cert, options.client_key)
-                if options.client_key
-                else options.client_cert
-            )
-        auth = _keep if "Authorization" in options.headers else None
+        if options.insecure:
+            tls["verify"] = False
+        elif options.ca_cert:
+            tls["verify"] = options.ca_cert
+        if options.client_cert and options.client_key:
+            tls["cert"] = (options.client_cert, options.client_key)
+        elif options.client_cert:
+            tls["cert"] = options.client_cert
+
+        auth = None
+        if request.is_anonymous:
+            auth = _anonymous
+        elif "Authorization" in options.headers:
+            auth = _keep
+
         try:
             response = self._session.request(
                 request.method,
@@ -66,7 +74,7 @@ class RequestsTransport:
                 headers=dict(options.headers),
                 timeout=(connect_seconds, request.timeout),
                 allow_redirects=False,
-                auth=_anonymous if request.is_anonymous else auth,
+                auth=auth,
                 stream=True,
                 **tls,  # type: ignore[arg-type]
             )
@@ -74,9 +82,9 @@ class RequestsTransport:
         except requests.RequestException as error:
             if _was_not_sent(error):
                 raise NotSent(reason(error, "connection", connect_seconds)) from error
-            timed_out = isinstance(error, requests.Timeout) or isinstance(
-                innermost(error), TimeoutError
-            )
+
+            cause = innermost(error)
+            timed_out = isinstance(error, requests.Timeout) or isinstance(cause, TimeoutError)
             text = reason(error, "response", request.timeout)
             raise sending_error(request, text, timed_out=timed_out) from error
         except LocationParseError as error:
@@ -85,6 +93,7 @@ class RequestsTransport:
             raise InterfaceError(
                 f"the TLS certificates cannot be read ({error}): check ca_cert, client_cert and client_key"
             ) from error
+
         headers = {name.lower(): value for name, value in response.headers.items()}
         return Response(response.status_code, headers, body, node)
 
@@ -114,8 +123,10 @@ def _read(response: requests.Response, request: Request) -> bytes:
         # not mistake that response for its own.
         response.close()
         raise requests.ConnectionError(f"{response.status_code} is not a final response")
+
     if request.download is None or response.status_code != 200:
         return response.content
+
     with response:
         length = response.headers.get("Content-Length", "")
         request.download.begin(int(length) if length.isdecimal() else None)
@@ -134,6 +145,7 @@ def _was_not_sent(error: requests.RequestException) -> bool:
         return isinstance(
             error, (requests.exceptions.InvalidURL, requests.exceptions.InvalidSchema)
         )
+
     cause = error.args[0] if error.args else None
     cause = getattr(cause, "reason", cause)
     return isinstance(cause, (NewConnectionError, NameResolutionError, ConnectTimeoutError))
