@@ -38,8 +38,9 @@ def attach(
             _check_file(client, name.text)
         case tree.Attachment("ATTACH", [operand, *_]):
             query = parse_once(f"SELECT CAST({statement.text_of(operand)} AS TEXT)")
-            [[file]] = sandbox.execute(query, arranged(query, values))[1]
+            _, [[file]] = sandbox.execute(query, arranged(query, values))
             _check_file(client, str(file or ""))
+
     _with_files.add(sandbox)
     with sandbox.opening_files():
         sandbox.execute(statement, values)
@@ -51,7 +52,12 @@ def _check_file(client: ClientState, name: str) -> None:
             "only local files can be attached, but this name refers to a cluster: open a separate "
             "connection to it"
         )
-    path = os.path.realpath(unquote(urlsplit(name).path) if name.startswith("file:") else name)
+
+    path = name
+    if name.startswith("file:"):
+        path = unquote(urlsplit(name).path)
+    path = os.path.realpath(path)
+
     # Two SQLite libraries in one process ignore each other's locks and may delete each other's WAL.
     is_attached = any(path in sandbox.files.values() for sandbox in list(_with_files))
     if not is_attached and _is_open(f"{path}-shm"):
@@ -68,6 +74,7 @@ def _is_open(path: str) -> bool:
         descriptors = os.listdir("/dev/fd")
     except OSError:
         return False
+
     for descriptor in descriptors:
         with suppress(OSError):  # the descriptor may have been closed since the listing
             if os.path.samestat(file, os.fstat(int(descriptor))):

@@ -26,20 +26,24 @@ def constant_calls(
     required)` returns true. `required` means that the result is passed to a virtual table on the
     server, so the query cannot run without folding.
     """
-    parts: list[tuple[tree.AstNode | None, bool]] = [
-        *((select.where, False) for select in root.walk(tree.Select)),
-        *(
-            (table.arguments, table.name.folded not in JSON_TABLES)
-            for table in root.walk(tree.TableRef)
-        ),
-        *((like.pattern, True) for like in root.walk(tree.Like) if like.operator == "MATCH"),
-    ]
-    calls = {
-        call: is_needed
-        for part, is_needed in parts
-        for call in (part.walk(tree.FunctionCall) if part else ())
-        # An argument's explicit collation propagates to the result, and folding would lose it.
-        if not (call.has(tree.Reference) or call.has(tree.Query) or call.has(tree.Collate))
-        and all(is_constant(inner, is_needed) for inner in call.walk(tree.FunctionCall))
-    }
+    parts: list[tuple[tree.AstNode | None, bool]] = []
+    for select in root.walk(tree.Select):
+        parts.append((select.where, False))
+    for table in root.walk(tree.TableRef):
+        parts.append((table.arguments, table.name.folded not in JSON_TABLES))
+    for like in root.walk(tree.Like):
+        if like.operator == "MATCH":
+            parts.append((like.pattern, True))
+
+    calls = {}
+    for part, is_needed in parts:
+        if not part:
+            continue
+        for call in part.walk(tree.FunctionCall):
+            # An argument's explicit collation propagates to the result, and folding would lose it.
+            if call.has(tree.Reference) or call.has(tree.Query) or call.has(tree.Collate):
+                continue
+            if all(is_constant(inner, is_needed) for inner in call.walk(tree.FunctionCall)):
+                calls[call] = is_needed
+
     return sorted(calls.items(), key=lambda item: item[0].start)

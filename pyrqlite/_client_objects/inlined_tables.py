@@ -52,47 +52,65 @@ def inline_tables(
     """
     root = query.tree
     assert isinstance(root, tree.Query)
+
     uses = [table for table in root.walk(tree.TableRef) if table in placement.private]
     aliases = {source.relation: source.alias for source in root.walk(tree.Source)}
     owners = {(aliases.get(use) or use.name).folded for use in uses}
     renamed = {use.name.folded: f"{INTERNAL_PREFIX}temp{n}" for n, use in enumerate(uses)}
-    if (
-        set(placement.private.values()) != {TEMP}
-        or any(cte.name.folded in renamed for cte in root.walk(tree.CTE))
-        # A compound subquery's column affinity depends on the query plan.
-        or any(inner.operators for inner in root.walk(tree.Query) if inner is not root)
-        or any(
-            ref.name.folded in ROWID_NAMES and (ref.table is None or ref.table.folded in owners)
-            for ref in root.walk(tree.Reference)
-        )
-    ):
+
+    if set(placement.private.values()) != {TEMP}:
         raise CannotPushDown
+    if any(cte.name.folded in renamed for cte in root.walk(tree.CTE)):
+        raise CannotPushDown
+
+    # A compound subquery's column affinity depends on the query plan.
+    if any(inner.operators for inner in root.walk(tree.Query) if inner is not root):
+        raise CannotPushDown
+
+    # A CTE has no rowid.
+    for reference in root.walk(tree.Reference):
+        may_be_inlined = reference.table is None or reference.table.folded in owners
+        if may_be_inlined and reference.name.folded in ROWID_NAMES:
+            raise CannotPushDown
+
     named = {name.folded for name in root.walk(tree.Name)}
     uses_all = (
         root.has(tree.Star)
         or any("NATURAL" in source.join for source in root.walk(tree.Source))
         or any(use not in aliases for use in uses)  # x IN table
     )
-    ctes = []
     scanned = _scanned_columns(root)
-    for name, new in renamed.items():
+
+    ctes = []
+    for name, cte_name in renamed.items():
         table = sandbox.table(TEMP, name)
         if table is None or table.definition.has(tree.Generated):  # JSON subtypes would be lost
             raise CannotPushDown
+
         columns = [column for column in table.columns if uses_all or fold(column.name) in named]
-        columns = columns or [table.columns[0]]
+        if not columns:
+            columns = [table.columns[0]]
+
         maximum = _MAX_VALUES // len(columns)
         is_scanned = any(fold(column.name) in scanned for column in columns)
         if is_scanned and sandbox.is_indexed(TEMP, name):
             maximum = min(maximum, _MAX_SCANNED_ROWS)
+
         rows = _as_query(table, columns, maximum, values, sandbox)
-        ctes.append(f"{new} AS MATERIALIZED ({rows})")
-    start = root.with_.tables[0].start if root.with_ else root.start
-    edits = [Edit(start, start, ("{}, " if root.with_ else "WITH {} ").format(", ".join(ctes)))]
+        ctes.append(f"{cte_name} AS MATERIALIZED ({rows})")
+
+    definitions = ", ".join(ctes)
+    if root.with_:
+        start = root.with_.tables[0].start
+        edits = [Edit(start, start, f"{definitions}, ")]
+    else:
+        edits = [Edit(root.start, root.start, f"WITH {definitions} ")]
+
     for use in uses:
-        needs_alias = use in aliases and aliases[use] is None
-        alias = f" AS {quote_name(use.name.name.text)}" if needs_alias else ""
-        edits.append(Edit(use.name.start, use.name.stop, renamed[use.name.folded] + alias))
+        replacement = renamed[use.name.folded]
+        if use in aliases and aliases[use] is None:
+            replacement += f" AS {quote_name(use.name.name.text)}"
+        edits.append(Edit(use.name.start, use.name.stop, replacement))
     return rewrite(query, edits)
 
 
@@ -103,9 +121,8 @@ def _scanned_columns(root: tree.Query) -> set[str]:
     """
     names: set[str] = set()
     for node in root.walk(tree.Expression):
-        if isinstance(node, tree.Between) or (
-            isinstance(node, tree.Binary) and node.operator in _WITHOUT_AUTOMATIC_INDEX
-        ):
+        is_unindexed = isinstance(node, tree.Binary) and node.operator in _WITHOUT_AUTOMATIC_INDEX
+        if is_unindexed or isinstance(node, tree.Between):
             used = [reference.name.folded for reference in node.walk(tree.Reference)]
             if len(used) > 1:
                 names.update(used)
@@ -123,22 +140,30 @@ def _as_query(
     names = [quote_name(column.name) for column in columns]
     read = parse_once(f"SELECT {','.join(names)} FROM temp.{quote_name(table.name)} LIMIT ?")
     try:
-        rows = sandbox.execute(read, [maximum + 1])[1]
+        _, rows = sandbox.execute(read, [maximum + 1])
     except UnicodeDecodeError:
         raise CannotPushDown from None
     if len(rows) > maximum:
         raise CannotPushDown
-    typed = ",".join(
-        _typed(table, column, {type(row[n]) for row in rows if row[n] is not None})
-        for n, column in enumerate(columns)
-    )
+
+    typed = []
+    for index, column in enumerate(columns):
+        types = {type(row[index]) for row in rows if row[index] is not None}
+        typed.append(_typed(table, column, types))
+
     # An untyped column has BLOB affinity, but a VALUES column has none. A UNION with this empty
     # query restores BLOB affinity.
-    source = f"SELECT {','.join(f'value AS {name}' for name in names)} FROM temp.json_each('[]')"
+    untyped = ",".join(f"value AS {name}" for name in names)
+    source = f"SELECT {untyped} FROM temp.json_each('[]')"
+
     if rows:
-        listed = "),(".join(",".join(add_value(values, value) for value in row) for row in rows)
-        source += f" UNION ALL VALUES ({listed})"
-    return f"SELECT {typed} FROM ({source})"
+        tuples = []
+        for row in rows:
+            placeholders = ",".join(add_value(values, value) for value in row)
+            tuples.append(f"({placeholders})")
+        source += f" UNION ALL VALUES {','.join(tuples)}"
+
+    return f"SELECT {','.join(typed)} FROM ({source})"
 
 
 def _typed(table: Table, column: Column, types: set[type]) -> str:
@@ -146,11 +171,14 @@ def _typed(table: Table, column: Column, types: set[type]) -> str:
 
     `types` is the set of Python types among the column's values.
     """
-    name, collation = quote_name(column.name), table.collation(column)
+    name = quote_name(column.name)
+    collation = table.collation(column)
     cast, kept = _CASTS.get(column.affinity, ("", types))
+
     # In a STRICT table, an ANY column has no affinity, although the usual rules imply NUMERIC.
     if collation not in ("BINARY", "NOCASE") or fold(column.declared_type) == "any":
         raise CannotPushDown
+
     value = f"CAST({name} AS {cast})" if cast else name
     if types - kept:
         # CAST would alter some values, such as strings in a DATE column. Use a scalar subquery

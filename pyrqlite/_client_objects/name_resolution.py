@@ -66,7 +66,9 @@ class Placement:
     def __init__(
         self, statement: Statement, objects: PrivateObjects, schema: Schema | None
     ) -> None:
-        self.objects, self._schema = objects, schema
+        self.objects = objects
+        self._schema = schema
+
         # Maps each reference to a private table, including inside TEMP views, to its database.
         self.private: dict[tree.AstNode, str] = {}
         # The TEMP views that the statement uses.
@@ -81,8 +83,12 @@ class Placement:
         self.cause: str | None = None
         # Whether the result depends on cluster schema objects that the statement does not name.
         self.shows_schema = False
+
         root = statement.tree
-        self._add(root.statement if isinstance(root, tree.Explain) else root)
+        if isinstance(root, tree.Explain):
+            self._add(root.statement)
+        else:
+            self._add(root)
 
     def _add(self, root: tree.AstNode) -> None:
         match root:
@@ -102,17 +108,20 @@ class Placement:
                 self._add_pragma(root, name.folded, argument, _database(name))
             case tree.Unknown():
                 self.shared = names_in(root)
-                self.cause = min(
-                    self.shared & {*self.objects.temporary, *self.objects.files}, default=None
-                )
+                private_names = {*self.objects.temporary, *self.objects.files}
+                self.cause = min(self.shared & private_names, default=None)
+
         self._add_tables(root)
 
     def _add_tables(self, root: tree.AstNode) -> None:
         ctes = {cte.name.folded for cte in root.walk(tree.CTE)}
         for table in root.walk(tree.TableRef):
-            name, database = table.name.folded, _database(table.name)
-            if name.startswith("pragma_") and name[7:] in _OF_OBJECT | _LISTS:
-                self._add_pragma_function(table, name[7:])
+            name = table.name.folded
+            database = _database(table.name)
+            pragma = name.removeprefix("pragma_")
+
+            if name.startswith("pragma_") and pragma in _OF_OBJECT | _LISTS:
+                self._add_pragma_function(table, pragma)
             elif name in _TEMP_CATALOGS or (name in _CATALOGS and database == TEMP):
                 self.catalogs.add(table)
                 if self.objects.temporary:  # otherwise the server returns the same result
@@ -135,6 +144,7 @@ class Placement:
             if not is_cte or self._schema is None or name.folded in self._schema.objects:
                 self.shared.add(name.folded)
             return None
+
         self._mark(node, database, name.name.text)
         self._add_view(database, name.folded)
         return database
@@ -144,24 +154,33 @@ class Placement:
 
         Other views are skipped, because they can only use tables in their own database.
         """
-        view = self.objects.temporary.get(name) if database == TEMP else None
+        if database != TEMP:
+            return
+
+        view = self.objects.temporary.get(name)
         if view is not None and name not in self.views:
             self.views[name] = view
             self._add_tables(view.definition)
 
     def _mark(self, node: tree.AstNode, database: str, name: str) -> None:
         self.private[node] = database
-        self.cause = self.cause or f"{database}.{name}"
+        if not self.cause:
+            self.cause = f"{database}.{name}"
 
     def database_of(self, name: str, database: str | None = None) -> str | None:
         """Return the private database that `name` resolves to, or None if it is not private."""
-        objects, schema = self.objects, self._schema
         if database is not None:
-            return database if database == TEMP or database in objects.files else None
-        if name in objects.temporary:
+            is_private = database == TEMP or database in self.objects.files
+            return database if is_private else None
+
+        if name in self.objects.temporary:
             return TEMP
+
+        schema = self._schema
         is_shared = schema is None or name in schema.objects or name in schema.owners
-        return None if is_shared or not objects.files else objects.file_with(name)
+        if is_shared or not self.objects.files:
+            return None
+        return self.objects.file_with(name)
 
     def _add_creation(self, create: tree.Create) -> None:
         database = TEMP if create.is_temporary else _database(create.name)
@@ -175,8 +194,10 @@ class Placement:
                 database = database or TEMP
         if database is None or self.database_of("", database) is None:
             return
+
         self.target = database
         self._mark(create, database, create.name.name.text)
+
         if isinstance(create, tree.CreateTrigger) and database == TEMP:
             self._use(create.table, create.table)
             for target in create.walk(tree.Target):
@@ -188,14 +209,15 @@ class Placement:
             self.target = name.folded  # VACUUM and ANALYZE accept a database name
         else:
             self.target = self.database_of(name.folded, _database(name))
+
         if self.target is None:
             self.shared.add(name.folded)
             return
         self._mark(root, self.target, name.name.text)
+
         # ALTER TABLE checks every view in the database, so the tables they use must exist.
-        self.shows_schema = isinstance(root, tree.AlterTable) and any(
-            self.objects.temporary.values()
-        )
+        is_alter = isinstance(root, tree.AlterTable)
+        self.shows_schema = is_alter and any(self.objects.temporary.values())
 
     def _add_pragma(
         self, node: tree.AstNode, name: str, argument: str | None, database: str | None
@@ -203,20 +225,24 @@ class Placement:
         if database is None and name in _LISTS and (argument is None or name == "database_list"):
             self._add_all(node, name)
             return
-        of_object = (
-            fold(argument) if argument is not None and name in _OF_OBJECT | _CHECKS else None
-        )
-        if of_object is None and database is None:
+
+        object_name = None
+        if argument is not None and name in _OF_OBJECT | _CHECKS:
+            object_name = fold(argument)
+        if object_name is None and database is None:
             return
-        if owner := self.database_of(of_object or "", database):
+
+        if owner := self.database_of(object_name or "", database):
             self._mark(node, owner, argument or name)
-            self._add_view(owner, of_object or "")
-        elif of_object is not None:
-            self.shared.add(of_object)
+            self._add_view(owner, object_name or "")
+        elif object_name is not None:
+            self.shared.add(object_name)
 
     def _add_pragma_function(self, table: tree.TableRef, name: str) -> None:
         self.catalogs.add(table)
-        match table.arguments.items if table.arguments else []:
+
+        arguments = table.arguments.items if table.arguments else []
+        match arguments:
             case [_, tree.Literal(str(database))] if not self.database_of("", fold(database)):
                 self.shows_schema = True
             case [tree.Literal(str(argument))]:
@@ -226,6 +252,7 @@ class Placement:
 
     def _add_all(self, node: tree.AstNode, name: str) -> None:
         """Record the use of a PRAGMA that can also report on TEMP and attached databases."""
-        self.shows_schema |= name != "database_list"
+        if name != "database_list":
+            self.shows_schema = True
         if self.objects.temporary or self.objects.files:
             self._mark(node, TEMP, name)

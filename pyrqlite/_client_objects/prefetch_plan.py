@@ -78,14 +78,21 @@ def query_predicates(
     def predicate(scan: Scan) -> Predicate:
         if scan.condition:  # already includes the equality terms
             return Predicate(scan.layout.name, condition=scan.condition)
-        lists = {name: among(term) for name, term in scan.terms.items()}
-        conditions = [
-            f"{quote_name(name)} IN ({sql})" for name, sql in lists.items() if sql is not None
-        ]
-        head = "WHERE " if conditions else ""
-        return Predicate(scan.layout.name, condition=head + join_terms(" AND ", conditions))
+
+        conditions = []
+        for name, term in scan.terms.items():
+            sql = among(term)
+            if sql is not None:
+                conditions.append(f"{quote_name(name)} IN ({sql})")
+
+        condition = join_terms(" AND ", conditions)
+        if conditions:
+            condition = f"WHERE {condition}"
+        return Predicate(scan.layout.name, condition=condition)
 
     predicates = {predicate(scan): scan.layout for scan in scans}
+
+    # If a whole table is fetched, its other predicates are redundant.
     return {
         candidate: layout
         for candidate, layout in predicates.items()
@@ -98,9 +105,8 @@ def is_fetched_by_keys(
 ) -> bool:
     """Return whether the statement looks up all its cluster rows by unique key."""
     try:
-        return all(
-            scan.key for scan in _scans(statement, list(values), schema, placement, frozenset())
-        )
+        scans = _scans(statement, list(values), schema, placement, frozenset())
+        return all(scan.key for scan in scans)
     except NeedsServer:
         return False
 
@@ -109,7 +115,10 @@ def uses_time_zone(node: tree.AstNode, values: Sequence[Value]) -> bool:
     """Return whether the result may depend on the time zone, which can differ on the server."""
     constants = [literal.value for literal in node.walk(tree.Literal)]
     constants += (values[parameter.number - 1] for parameter in node.walk(tree.Parameter))
-    return not operations_in(node).isdisjoint(DATE_FUNCTIONS) and any(
+
+    if operations_in(node).isdisjoint(DATE_FUNCTIONS):
+        return False
+    return any(
         isinstance(value, str) and value.lower() in ("localtime", "utc") for value in constants
     )
 
@@ -124,12 +133,13 @@ def _scans(
     """Return the statement's scans of cluster tables. Raise NeedsServer if analysis fails."""
 
     class QueryScans(_QueryScans):
-        names, parameters, places = client_names, values, placement
+        names = client_names
+        parameters = values
+        places = placement
 
     try:
-        scans = QueryScans(
-            statement.tree, statement.text, schema, layouts_of(schema).__getitem__
-        ).all
+        layouts = layouts_of(schema)
+        scans = QueryScans(statement.tree, statement.text, schema, layouts.__getitem__).all
     except RecursionError:
         raise NeedsServer("the subqueries are nested too deeply") from None
     return [scan for scan in scans if not isinstance(scan, _PrivateScan)]
@@ -148,12 +158,15 @@ class _PrivateScan(Scan):
         )
         if len(distinct) <= _MAX_LISTED:
             return ",".join(add_value(values, value) for value in distinct)
+
         is_exact = all(
             type(value) is int or (type(value) is str and value.isprintable()) for value in distinct
         )
         if len(distinct) > _MAX_VALUES or not is_exact:
             return None
-        return f"SELECT value FROM temp.json_each({add_value(values, json.dumps(distinct))})"
+
+        placeholder = add_value(values, json.dumps(distinct))
+        return f"SELECT value FROM temp.json_each({placeholder})"
 
 
 class _QueryScans(Scans):
@@ -169,33 +182,39 @@ class _QueryScans(Scans):
     def _change(self, write: tree.Update | tree.Delete, outer: Scope | None) -> None:
         """Analyze an UPDATE or DELETE on a private table as the equivalent SELECT."""
         from_ = write.from_ if isinstance(write, tree.Update) else None
-        target = self._private_entry(write.target, (write.target.alias or write.target.name).folded)
+        alias = write.target.alias or write.target.name
+        target = self._private_entry(write.target, alias.folded)
         scope = Scope([target, ScopeEntry("")] if from_ else [target])
+
         if from_ is not None:
             self._select(tree.Select(from_=from_), None)
         self._join([target])
+
         for node in write.children():
             if node is not from_:
                 self._visit(node, scope)
 
     def _source(self, relation: Any, alias: tree.Name | None) -> ScopeEntry:
-        if isinstance(relation, tree.TableRef) and (
-            relation in self.places.private or relation in self.places.catalogs
-        ):
-            return self._private_entry(relation, (alias or relation.name).folded)
+        if isinstance(relation, tree.TableRef):
+            if relation in self.places.private or relation in self.places.catalogs:
+                return self._private_entry(relation, (alias or relation.name).folded)
         return super()._source(relation, alias)
 
     def _private_entry(self, relation: tree.TableRef | tree.Target, alias: str) -> ScopeEntry:
-        name, database = relation.name.folded, self.places.private.get(relation)
-        if database == TEMP and (view := self.places.views.get(name)):
-            self.all += type(self)(view.definition, view.sql, self._schema, self._layout).all
-        elif (
-            database
-            and name not in self._cte_names
-            and (table := self.places.objects.table(database, name))
-        ):
-            with suppress(NeedsServer):
-                return self._entry(alias, _PrivateScan(TableLayout(table), database=database))
+        name = relation.name.folded
+        database = self.places.private.get(relation)
+
+        if database == TEMP and name in self.places.views:
+            view = self.places.views[name]
+            view_scans = type(self)(view.definition, view.sql, self._schema, self._layout)
+            self.all += view_scans.all
+        elif database and name not in self._cte_names:
+            table = self.places.objects.table(database, name)
+            if table is not None:
+                with suppress(NeedsServer):
+                    scan = _PrivateScan(TableLayout(table), database=database)
+                    return self._entry(alias, scan)
+
         return ScopeEntry(alias)
 
     def _join(self, sources: Sequence[ScopeEntry]) -> None:
@@ -204,7 +223,7 @@ class _QueryScans(Scans):
         The client already has their rows, so they can supply join keys for the cluster tables.
         """
         private = [entry for entry in sources if isinstance(self._scan_of.get(entry), _PrivateScan)]
-        self.all += map(self._scan_of.__getitem__, private)
+        self.all += [self._scan_of[entry] for entry in private]
         super()._join([entry for entry in sources if entry not in private])
 
     def _in_private(
@@ -219,35 +238,39 @@ class _QueryScans(Scans):
                 operand,
                 False,
                 tree.Subquery(tree.Query(with_=None, select=tree.Select() as select)),
-            ) if (
-                isinstance(column_ref := scope.resolve(operand), ResolvedColumn)
-                and column_ref.entry is source
             ):
-                match select:
-                    case tree.Select(
-                        columns=[tree.ResultColumn(value)],
-                        from_=tree.From(
-                            [tree.Source(relation=tree.TableRef() as table, alias=alias)]
-                        ),
-                    ) if (
-                        table in self.places.private and table.name.folded not in self.places.views
-                    ):
-                        inner = self._private_entry(table, (alias or table.name).folded)
-                        other, scan = Scope([inner]).resolve(value), self._scan_of.get(inner)
-                        if (
-                            isinstance(other, ResolvedColumn)
-                            and isinstance(scan, _PrivateScan)
-                            and compare_like_parameter(
-                                column_ref.table, column_ref.column, other.table, other.column
-                            )
-                        ):
-                            if (outer_scan := self._scan_of.get(source)) is not None:
-                                link = Link(scan, fold(other.column.name))
-                                outer_scan.terms.setdefault(fold(column_ref.column.name), link)
-                            listed = scan.listed(other.column.name, self.places, self.parameters)
-                            if listed is not None:
-                                return f"{quote_name(column_ref.column.name)} IN ({listed})"
-        return None
+                outer = scope.resolve(operand)
+            case _:
+                return None
+        if not isinstance(outer, ResolvedColumn) or outer.entry is not source:
+            return None
+
+        # The subquery must select one column of one private table.
+        match select:
+            case tree.Select(
+                columns=[tree.ResultColumn(value)],
+                from_=tree.From([tree.Source(relation=tree.TableRef() as table, alias=alias)]),
+            ) if table in self.places.private and table.name.folded not in self.places.views:
+                entry = self._private_entry(table, (alias or table.name).folded)
+            case _:
+                return None
+
+        inner = Scope([entry]).resolve(value)
+        inner_scan = self._scan_of.get(entry)
+        if not isinstance(inner, ResolvedColumn) or not isinstance(inner_scan, _PrivateScan):
+            return None
+        if not compare_like_parameter(outer.table, outer.column, inner.table, inner.column):
+            return None
+
+        outer_scan = self._scan_of.get(source)
+        if outer_scan is not None:
+            link = Link(inner_scan, fold(inner.column.name))
+            outer_scan.terms.setdefault(fold(outer.column.name), link)
+
+        listed = inner_scan.listed(inner.column.name, self.places, self.parameters)
+        if listed is None:
+            return None
+        return f"{quote_name(outer.column.name)} IN ({listed})"
 
     def _check(self, node: tree.AstNode) -> None:
         if isinstance(node, tree.Unknown):
@@ -263,8 +286,12 @@ class _QueryScans(Scans):
         conjuncts = list(tree.conjuncts(where))
         for_server = [part for part in conjuncts if self._is_for_server(part, scope)]
         parts = [f"({self._text[part.start : part.stop]})" for part in for_server]
-        parts += filter(None, (self._in_private(part, source, scope) for part in conjuncts))
-        if parts and (scan := self._scan_of.get(source)) is not None:
+        for part in conjuncts:
+            if in_list := self._in_private(part, source, scope):
+                parts.append(in_list)
+
+        scan = self._scan_of.get(source)
+        if parts and scan is not None:
             scan.condition = f"AS {quote_name(source.alias)} WHERE {join_terms(' AND ', parts)}"
 
     def _is_for_server(self, condition: tree.Expression, scope: Scope) -> bool:
@@ -272,6 +299,7 @@ class _QueryScans(Scans):
             check_supported(condition)
         except NeedsServer:
             return False
+
         return (
             self.names.isdisjoint(operations_in(condition))
             and not uses_time_zone(condition, self.parameters)

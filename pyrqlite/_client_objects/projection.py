@@ -29,6 +29,8 @@ from pyrqlite._sql.text_edits import Edit, splice, splice_span
 
 T = TypeVar("T")
 _INPUT = f"{INTERNAL_PREFIX}input"
+# An expression that contains none of these nodes is a constant.
+_VARIABLE_NODES = (tree.Reference, tree.FunctionCall, tree.Query, tree.TableRef)
 
 
 class CannotPushDown(Exception):
@@ -46,27 +48,38 @@ class Projection:
         root = query.tree
         if not isinstance(root, tree.Query) or root.select is None or root.select.is_distinct:
             raise CannotPushDown
-        self._names, self._functions = names, functions
+
+        self._names = names
+        self._functions = functions
         # Maps each client-computed result column to the indexes of its inputs.
         self._inputs: dict[tree.ResultColumn, range] = {}
-        edits, results, count = [], [], 0
+
+        edits = []
+        results = []
+        count = 0
         for column in root.select.columns:
             if isinstance(column, tree.Star) or names.isdisjoint(operations_in(column)):
                 continue
             inputs = dict(enumerate(self._inputs_of(column.value), count))
+
             # An explicit collation propagates through function calls, and would be lost in transit.
             # A function without inputs may count its calls: SQLite calls it before sorting the
             # rows, whereas the client would call it afterwards.
             if column.has(tree.Collate) or (root.order and not inputs):
                 raise CannotPushDown
-            sent = [f"{query.text_of(node)} AS {_INPUT}{n}" for n, node in inputs.items()]
-            sent = sent or [f"NULL AS {_INPUT}{count}"]
+
+            if inputs:
+                sent = [f"{query.text_of(node)} AS {_INPUT}{n}" for n, node in inputs.items()]
+            else:
+                sent = [f"NULL AS {_INPUT}{count}"]
             edits.append(Edit(column.start, column.stop, ", ".join(sent)))
             results.append(_on_inputs(query, column, inputs))
             self._inputs[column] = range(count, count + len(sent))
             count += len(sent)
+
         if not results or self._uses_alias(root, root.select):
             raise CannotPushDown
+
         edits += self._renumbered(root, root.select)
         self.for_server = query.variant(splice(query.text, edits))
         self.input_names = [f"{_INPUT}{n}" for n in range(count)]
@@ -80,7 +93,9 @@ class Projection:
         """
         merged = list(row)
         for numbers, result in zip(reversed(self._inputs.values()), reversed(results), strict=True):
-            merged[places[numbers[0]] : places[numbers[-1]] + 1] = [result]
+            first = places[numbers[0]]
+            last = places[numbers[-1]]
+            merged[first : last + 1] = [result]
         return merged
 
     def _inputs_of(self, value: tree.Expression) -> Iterator[tree.AstNode]:
@@ -89,16 +104,16 @@ class Projection:
         while waiting:
             node, may_be_bare = waiting.pop()
             if isinstance(node, tree.Expression) and self._names.isdisjoint(operations_in(node)):
-                if any(
-                    map(node.has, (tree.Reference, tree.FunctionCall, tree.Query, tree.TableRef))
-                ):
+                if any(map(node.has, _VARIABLE_NODES)):
                     if not may_be_bare:
                         raise CannotPushDown
                     yield node
                 continue
-            function = node.function if isinstance(node, tree.FunctionCall) else ""
+
             if isinstance(node, tree.Query | tree.TableRef) or not self._is_scalar(node):
                 raise CannotPushDown
+
+            function = node.function if isinstance(node, tree.FunctionCall) else ""
             if compared(node) or function.startswith("json"):
                 may_be_bare = False
             elif function in self._names - SANDBOX_FUNCTIONS:
@@ -110,12 +125,11 @@ class Projection:
             return True
         if node.over or node.filter or node.order or is_aggregate(node):
             return False
+
         function = self._functions.find(node.function, len(node.arguments))
-        return (
-            function.kind == "scalar"
-            if function
-            else node.function in SANDBOX_FUNCTIONS | self._names
-        )
+        if function is not None:
+            return function.kind == "scalar"
+        return node.function in SANDBOX_FUNCTIONS or node.function in self._names
 
     def _uses_alias(self, root: tree.Query, select: tree.Select) -> bool:
         """Return whether an alias of a client-computed column may be used after the select list."""
@@ -133,10 +147,14 @@ class Projection:
         for number, column in enumerate(select.columns, 1):
             if isinstance(column, tree.Star):
                 break
-            if column not in self._inputs:
+            if column in self._inputs:
+                place += len(self._inputs[column])
+            else:
                 moved[number] = place
-            place += len(self._inputs.get(column, [place]))
-        for term in (*select.group, *(ordering.value for ordering in root.order)):
+                place += 1
+
+        order = [ordering.value for ordering in root.order]
+        for term in (*select.group, *order):
             if isinstance(term, tree.Literal) and type(term.value) is int and term.value in moved:
                 yield Edit(term.start, term.stop, str(moved[term.value]))
             elif not (term.has(tree.Reference) or term.has(tree.FunctionCall)):

@@ -45,25 +45,35 @@ def push_down(
     values = list(parameters)
     roots = [query.tree, *(view.definition for view in views_in([query.tree], schema))]
     operations = operations_of(roots, schema)
-    if (
-        not isinstance(query.tree, tree.Query)
-        or client.authorizer is not None
-        or query.calls_state
-        or placement.catalogs
-        or operations & session.database.capabilities.overridden
-        or any(uses_time_zone(root, values) for root in roots)
-        # Fetching by unique key is cheap, and keeps the transaction's read set small.
-        or is_fetched_by_keys(query, values, schema, placement)
-    ):
+
+    if not isinstance(query.tree, tree.Query) or query.calls_state:
         return None
+    if client.authorizer is not None or placement.catalogs:
+        return None
+    if operations & session.database.capabilities.overridden:
+        return None
+    if any(uses_time_zone(root, values) for root in roots):
+        return None
+
+    # Fetching by unique key is cheap, and keeps the transaction's read set small.
+    if is_fetched_by_keys(query, values, schema, placement):
+        return None
+
     names = client.names | MATH_FUNCTIONS
     sandbox = client.open(session)
     try:
-        sent = inline_tables(query, values, placement, sandbox) if placement.private else query
-        projection = Projection(sent, names, client.functions) if names & operations else None
-        sent = projection.for_server if projection else sent
+        sent = query
+        if placement.private:
+            sent = inline_tables(query, values, placement, sandbox)
+
+        projection = None
+        if names & operations:
+            projection = Projection(sent, names, client.functions)
+            sent = projection.for_server
+
         if (yield from client_cause(session, sent, options)):
             return None
+
         with sandbox.with_tables(schema, placement.shared):
             columns = sandbox.compile(query)
         cursor_result = yield from send(sent, values)
@@ -73,6 +83,7 @@ def push_down(
         if error.sqlite_errorname != "SQLITE_ERROR":
             raise
         return None  # the server may lack a function, or fail on an input that CASE would skip
+
     if projection is not None:
         cursor_result = _project(session, projection, cursor_result, values)
     if len(cursor_result.columns or ()) != len(columns):
@@ -89,15 +100,19 @@ def _project(
     """Evaluate the client-side select list for each row in the server's result."""
     client = state_of(session)
     described = server_result.columns or []
-    places = list(map([name for name, _ in described].index, projection.input_names))
+    column_names = [name for name, _ in described]
+    places = [column_names.index(name) for name in projection.input_names]
+
     inputs = [[row[place] for place in places] for row in server_result.rows]
     if session.has_text_factory:
         check_strings(inputs)  # invalid UTF-8 cannot be loaded into the sandbox
+
     sandbox = client.open(session)
     with sandbox.with_tables(None, ()):
         staged = sandbox.stage(len(places), inputs)
         query = projection.for_server.variant(f"SELECT {projection.select_list} FROM ({staged})")
         columns, results = sandbox.execute(query, arranged(query, values), client.must_stop)
+
     rows = [
         tuple(projection.merge(row, places, result))
         for row, result in zip(server_result.rows, results, strict=True)

@@ -48,15 +48,19 @@ class Functions:
         if "\0" in name:
             raise ValueError("embedded null character")
         name.encode()  # raises for lone surrogates, as in `sqlite3`
+
         if count is not None and not -1 <= count <= _MAX_ARGUMENTS:
-            error = statement_error if function.kind != "window" else ProgrammingError
-            raise error(
+            message = (
                 f"the number of arguments must be between -1 and {_MAX_ARGUMENTS}, not {count}"
             )
+            if function.kind == "window":
+                raise ProgrammingError(message)
+            raise statement_error(message)
         if count is None and fold(name) == "binary":
             raise NotSupportedError(
                 "cannot override the default collation BINARY: choose another name"
             )
+
         merged = {**self._all, (fold(name), count): function}
         kept = {key: entry for key, entry in merged.items() if entry.callback is not None}
         return Functions(kept)
@@ -72,6 +76,7 @@ class Functions:
                 sqlite.create_collation(name, None)
             else:
                 sqlite.create_scalar_function(name, None, count)
+
         for (name, count), (kind, callback, is_deterministic) in self._all.items():
             if count is None:
                 sqlite.create_collation(name, partial(_compare, callback))
@@ -114,9 +119,8 @@ class _Aggregate:
         return _call(self._method(method), _METHOD_FAILED.format(method))
 
     def _method(self, name: str) -> Any:
-        return _guarded(
-            getattr, f"user-defined aggregate's '{name}' method not defined", self._object, name
-        )
+        failure = f"user-defined aggregate's '{name}' method not defined"
+        return _guarded(getattr, failure, self._object, name)
 
 
 def _guarded(callback: Callable[..., Any], failure: str, *values: Any) -> Any:
@@ -124,9 +128,10 @@ def _guarded(callback: Callable[..., Any], failure: str, *values: Any) -> Any:
         return callback(*values)
     except MemoryError:
         raise
+    except OverflowError as error:
+        raise statement_error("string or blob too big") from error
     except Exception as error:
-        is_too_large = isinstance(error, OverflowError)
-        raise statement_error("string or blob too big" if is_too_large else failure) from error
+        raise statement_error(failure) from error
 
 
 def _call(callback: Callable[..., Any], failure: str, *values: Value) -> Value:
@@ -141,6 +146,7 @@ def _as_value(result: Any) -> Value:
         result.encode()  # raises for lone surrogates
     if result is None or isinstance(result, (int, float, str)):
         return result
+
     view = memoryview(result)
     if not view.contiguous:
         raise BufferError("the buffer is not contiguous")
@@ -149,4 +155,10 @@ def _as_value(result: Any) -> Value:
 
 def _compare(callback: Callable[[str, str], Any], left: str, right: str) -> int:
     order = callback(left, right)
-    return (order > 0) - (order < 0) if isinstance(order, int) else 0
+    if not isinstance(order, int):
+        return 0
+    if order > 0:
+        return 1
+    if order < 0:
+        return -1
+    return 0

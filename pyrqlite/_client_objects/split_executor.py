@@ -21,7 +21,7 @@ from pyrqlite._plan.effects.pragma_effects import RECURSION, with_recursion
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.write_splitting import SplitWrite
 from pyrqlite._sql import tree
-from pyrqlite._sql.schema import written_table
+from pyrqlite._sql.schema import View, written_table
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.statements.split_write import run_split
 from pyrqlite._transaction.transaction import Transaction
@@ -49,6 +49,7 @@ def write_split(
             "this write cannot be queued because the driver must run a query first: run it "
             "without `queue`"
         )
+
     session.drop_refused()
     split = yield from _split_of(session, statement)
     was_open = session.transaction is not None and session.transaction.is_open
@@ -56,13 +57,16 @@ def write_split(
 
     def attempt(transaction: Transaction) -> Flow[CursorResult]:
         transaction.check_usable()
+
         # Lock first, to see the previous lock holder's writes.
         yield from transaction.abort_on_conflict(transaction.database_lock.before_write())
         used = yield from _split_of(session, statement)
         cursor_result = yield from run_split(session, transaction, used, rows, run)
+
         # The responses may have revealed that the cached schema was stale.
-        now = yield from _split_of(session, statement)
-        if now.key != used.key or now.allows_one_row > used.allows_one_row:
+        current = yield from _split_of(session, statement)
+        is_stricter = current.allows_one_row and not used.allows_one_row
+        if current.key != used.key or is_stricter:
             error = SerializationError(
                 "another client has changed this table's definition: run the transaction again"
             )
@@ -71,15 +75,16 @@ def write_split(
         return cursor_result
 
     # `sqlite3` checks only the first keyword, so WITH ... INSERT does not begin a transaction.
-    transaction = session.for_statement(
-        writes=not (locking_policy.begins_at_first_write and begins_with_cte(statement))
-    )
+    hides_write = locking_policy.begins_at_first_write and begins_with_cte(statement)
+    transaction = session.for_statement(writes=not hides_write)
     if not rows:
         return CursorResult(rowcount=0)
-    if transaction is None and split.is_of_values:
-        return (yield from run_split(session, None, split, rows, run))
+
     if transaction is None:
+        if split.is_of_values:
+            return (yield from run_split(session, None, split, rows, run))
         return (yield from in_own_transaction(session, attempt))
+
     flow = attempt(transaction)
     if locking_policy.begins_at_first_write and not was_open:
         flow = as_first_statement(session, transaction, flow)
@@ -92,12 +97,17 @@ def _split_of(session: EngineSession, statement: Statement) -> Flow[SplitWrite]:
     if is_change and not (written_table(statement, schema) or has_own_ddl(session)):
         session.database.expire_schema()  # another client may have just created the table
         schema = yield from schema_if_allowed(session)
+
     if RECURSION in session.state.settings:
         schema = with_recursion(schema)
     if schema is None:
         raise NeedsServer("the user lacks permission to read the schema")
+
     sandbox = state_of(session).sandbox
-    views = tuple(filter(None, sandbox.temporary.values())) if sandbox else ()
+    views: tuple[View, ...] = ()
+    if sandbox is not None:
+        views = tuple(view for view in sandbox.temporary.values() if view is not None)
+
     if not statement.recurs:
         return SplitWrite(statement, schema, views)
     split: SplitWrite = schema.keep(SplitWrite, statement, schema, views)

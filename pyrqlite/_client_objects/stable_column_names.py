@@ -22,9 +22,12 @@ from pyrqlite.types import Value
 
 def rewrite(statement: Statement, edits: Sequence[Edit]) -> Statement:
     """Apply `edits`, adding aliases so that edited result columns keep their original names."""
+    if not edits:
+        return statement
+
     columns = [column for column in statement.tree.walk(tree.ResultColumn) if column.alias is None]
     aliases = keep_names(columns, edits)
-    return statement.variant(splice(statement.text, [*edits, *aliases])) if edits else statement
+    return statement.variant(splice(statement.text, [*edits, *aliases]))
 
 
 def with_numbers(statement: Statement) -> Statement:
@@ -44,4 +47,5 @@ def arranged(statement: Statement, values: Sequence[Value]) -> list[Value]:
     The list ends at the highest N in the statement. Values that it does not use become None.
     """
     used = {placeholder.number for placeholder in statement.placeholders.all}
-    return [values[n - 1] if n in used else None for n in range(1, max(used, default=0) + 1)]
+    highest = max(used, default=0)
+    return [values[number - 1] if number in used else None for number in range(1, highest + 1)]
