@@ -47,20 +47,27 @@ class Connection(connection.Connection):
         max_redirects: int = UNLIMITED_REDIRECTS,
         **options: Any,
     ) -> None:
-        self.timeout = self.connect_timeout = connect_timeout or timeout
+        self.timeout = connect_timeout or timeout
+        self.connect_timeout = self.timeout
+
         if scheme is not None:
-            options["target" if ":" in scheme else "scheme"] = scheme
-        in_url = parse_qs((options.get("target") or "").partition("?")[2], keep_blank_values=True)
+            option_name = "target" if ":" in scheme else "scheme"
+            options[option_name] = scheme
+
+        target = options.get("target") or ""
+        in_url = parse_qs(target.partition("?")[2], keep_blank_values=True)
         if "exactly_once" not in in_url:
             options.setdefault("exactly_once", False)
         if "autocommit" not in in_url:
             options.setdefault("autocommit", True)
         if user is not None and password is not None:
             options.update(user=user, password=password)
+
         seconds = None if self.timeout is None else float(self.timeout)
         if isinstance(port, str) and not port.strip().isdecimal():
             # The error from int() would quote the value, which may be a misparsed password.
             raise InterfaceError("port must be a number from 1 to 65535")
+
         # Omit arguments that have their default values, because they would conflict with values in
         # the URL.
         if host != "localhost":
@@ -70,24 +77,30 @@ class Connection(connection.Connection):
         for name in ("timeout", "connect_timeout"):
             if seconds is not None or name not in in_url:
                 options[name] = seconds
-        port_of_scheme = 443 if scheme == "https" or ssl_context else 80
-        super().__init__(
-            make_options(
-                port=port_of_scheme if port is None else int(port),
-                ssl_context=ssl_context,
-                **options,
-            )
-        )
-        if self.options.is_embedded:
-            self.scheme, self.host, self.port = scheme, host, port
+
+        if port is not None:
+            port_number = int(port)
+        elif scheme == "https" or ssl_context:
+            port_number = 443
         else:
+            port_number = 80
+        super().__init__(make_options(port=port_number, ssl_context=ssl_context, **options))
+
+        self.scheme = scheme
+        self.host = host
+        self.port = port
+        if not self.options.is_embedded:
             node = self.options.nodes()[0]
             self.scheme = node.scheme
-            self.host, self.port = (node.host, node.port) if "target" in options else (host, port)
+            if "target" in options:
+                self.host = node.host
+                self.port = node.port
+
         self.ssl_context = ssl_context
         # This limit is stored but not enforced. In version 2, followers forwarded requests instead
         # of redirecting them, so requests reached the leader even with `max_redirects=0`.
         self.max_redirects = max_redirects
+
         self.detect_types = self.options.detect_types
         self.parse_decltypes = self.detect_types & PARSE_DECLTYPES
         self.parse_colnames = self.detect_types & PARSE_COLNAMES
@@ -99,7 +112,8 @@ class Connection(connection.Connection):
         """
         if self.closed and not self.options.is_embedded:
             with self._lock:
-                self._session_or_none = self._session_or_none or self._new_session()
+                if self._session_or_none is None:
+                    self._session_or_none = self._new_session()
         return super()._require_session()
 
     def execute(self, *arguments: Any, **options: Any) -> Any:
@@ -119,6 +133,7 @@ class Connection(connection.Connection):
         """
         is_too_late = self._has_autocommitted and not self.in_transaction
         super().rollback()
+
         if is_too_late and not self._has_warned_of_rollback:
             self._has_warned_of_rollback = True
             warn(

@@ -78,6 +78,7 @@ def column_converter(name: str, declared: str, detect_types: int) -> Converter |
     candidates = list(types.converter_names(name, declared, detect_types))
     if declared.upper() in _NATIVE:
         candidates.append(declared.upper())
+
     type_name = next((candidate for candidate in candidates if candidate in converters), None)
     if type_name is None:
         return _to_bool if declared.upper() == "BOOLEAN" else None
@@ -97,7 +98,8 @@ def _convert_time(value: Any, converter: Converter) -> Any:
     nanoseconds = ""
     try:
         if isinstance(value, int):
-            milliseconds = value if abs(value) > 10**12 else value * 1000  # as rqlited guesses
+            # As in rqlited, the size of the number decides whether it is in seconds.
+            milliseconds = value if abs(value) > 10**12 else value * 1000
             time = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=milliseconds)
         elif match := _TIME.fullmatch(value):
             time = datetime.fromisoformat(value)
@@ -106,6 +108,10 @@ def _convert_time(value: Any, converter: Converter) -> Any:
             return value
     except (TypeError, ValueError, OverflowError):
         return value
+
     text = time.isoformat(timespec="microseconds")
-    local, zone = (text[:26] + nanoseconds).rstrip("0").rstrip("."), text[26:]
-    return converter(local + (zone if time.utcoffset() else "Z"))
+    zone_start = len("2024-01-02T03:04:05.678901")
+    local = text[:zone_start] + nanoseconds
+    local = local.rstrip("0").rstrip(".")
+    zone = text[zone_start:] if time.utcoffset() else "Z"
+    return converter(local + zone)

@@ -40,8 +40,10 @@ class PyrqliteInstrumentor(BaseInstrumentor):
     def _instrument(self, **options: Any) -> None:
         self._tracer = get_tracer("pyrqlite", tracer_provider=options.get("tracer_provider"))
         self._sql = bool(options.get("sql"))
+
         meter = get_meter("pyrqlite", meter_provider=options.get("meter_provider"))
         self._metrics = _Metrics(meter)
+
         listeners.extend([self._trace, self._metrics.record])
 
     def _uninstrument(self, **options: Any) -> None:
@@ -61,26 +63,27 @@ class PyrqliteInstrumentor(BaseInstrumentor):
             attributes["rqlite.dry_runs"] = call.dry_runs
         if self._sql and call.statement is not None:
             attributes["db.query.text"] = call.statement
+
         span = self._tracer.start_span(
             call.operation or "rqlite",
             kind=SpanKind.CLIENT,
             attributes=attributes,
             start_time=_nanoseconds(call.began),
         )
+
         for request in call.requests:
-            span.add_event(
-                "request",
-                {
-                    "url.full": request.node + request.target,
-                    "http.request.body.size": request.sent_bytes,
-                    "http.response.body.size": request.received_bytes,
-                    "rqlite.outcome": request.error or str(request.status),
-                },
-                _nanoseconds(request.began),
-            )
+            event_attributes: dict[str, str | int] = {
+                "url.full": request.node + request.target,
+                "http.request.body.size": request.sent_bytes,
+                "http.response.body.size": request.received_bytes,
+                "rqlite.outcome": request.error or str(request.status),
+            }
+            span.add_event("request", event_attributes, _nanoseconds(request.began))
+
         if call.error is not None:
             # A message may quote the statement.
-            span.set_status(Status(StatusCode.ERROR, str(call.error) if self._sql else None))
+            description = str(call.error) if self._sql else None
+            span.set_status(Status(StatusCode.ERROR, description))
         span.end(_nanoseconds(call.began + call.seconds))
 
 
@@ -100,6 +103,7 @@ class _Metrics:
             "Time that a call spent waiting for locks.",
             explicit_bucket_boundaries_advisory=_BUCKETS,
         )
+
         self._conflicts = meter.create_counter(
             "rqlite.client.conflicts",
             "{conflict}",
@@ -113,6 +117,7 @@ class _Metrics:
             "{change}",
             "Leader changes observed by the driver.",
         )
+
         meter.create_observable_gauge(
             "rqlite.client.replica.age",
             [_observe_ages],
@@ -126,6 +131,7 @@ class _Metrics:
         self._duration.record(call.seconds, attributes)
         if call.lock_seconds is not None:
             self._lock_wait.record(call.lock_seconds, attributes)
+
         # Add zeros too, because Prometheus misses the first increase of a series that starts at 1.
         self._conflicts.add(call.conflicts, _SYSTEM)
         self._retries.add(call.retries, _SYSTEM)
@@ -134,7 +140,10 @@ class _Metrics:
 
 def _observe_ages(_: CallbackOptions) -> list[Observation]:
     # A meter keeps its gauges after `uninstrument`.
-    ages = replica_ages() if PyrqliteInstrumentor().is_instrumented_by_opentelemetry else {}  # type: ignore[no-untyped-call]
+    if not PyrqliteInstrumentor().is_instrumented_by_opentelemetry:  # type: ignore[no-untyped-call]
+        return []
+
+    ages = replica_ages()
     return [Observation(age, {**_SYSTEM, "file.path": path}) for path, age in ages.items()]
 
 
@@ -143,9 +152,12 @@ def _attributes(call: Call) -> dict[str, str | int]:
     attributes: dict[str, str | int] = dict(_SYSTEM)
     if call.operation:
         attributes["db.operation.name"] = call.operation
+
     node = urlsplit(call.node or "")
     if node.hostname and node.port:
-        attributes |= {"server.address": node.hostname, "server.port": node.port}
+        attributes["server.address"] = node.hostname
+        attributes["server.port"] = node.port
+
     if call.error is not None:
         attributes["error.type"] = type(call.error).__qualname__
         if code := getattr(call.error, "sqlite_errorname", None):
