@@ -56,7 +56,8 @@ class ScratchFile:
     def append(self, data: bytes) -> range:
         """Append `data` and return its byte range in the file."""
         with self._in_use():
-            start = self.size = self._file.seek(0, os.SEEK_END)
+            start = self._file.seek(0, os.SEEK_END)
+            self.size = start
             while self.size - start < len(data):
                 self.size += self._file.write(data[self.size - start :])
             return range(start, self.size)
@@ -94,10 +95,10 @@ class LongString:
         """Yield the decoded string in chunks."""
         waiting: list[bytes] = []
         for start in range(0, len(self.span), _CHUNK_SIZE):
+            data = self.file.read(self.span[start : start + _CHUNK_SIZE])
+
             # Split at a comma, which is never part of an escape sequence or multibyte character.
-            head, comma, tail = self.file.read(self.span[start : start + _CHUNK_SIZE]).rpartition(
-                b","
-            )
+            head, comma, tail = data.rpartition(b",")
             if comma:
                 yield loads(b"".join([b'"', *waiting, head, b',"']))
                 waiting = []
@@ -131,6 +132,7 @@ class Spool:
         """Consume the next chunk of the response."""
         if self._error is not None:
             return
+
         self.size += len(chunk)
         self._unread.append(chunk)
         if self.size > _LARGE_RESPONSE:
@@ -148,9 +150,13 @@ class Spool:
         In the outline, each long string is replaced by its position in the file.
         """
         offset = self._file.append(data).start
+
         joined = self._last_bytes + data
-        self._has_replacement |= any(sequence in joined for sequence in _REPLACEMENTS)
+        if any(sequence in joined for sequence in _REPLACEMENTS):
+            self._has_replacement = True
         self._last_bytes = joined[-5:]
+
+        # Mask the escapes, so that every remaining quote starts or ends a string.
         plain = data.replace(b"\\\\", b"..").replace(b'\\"', b"..")
         place = 0
         while (quote := plain.find(b'"', place)) >= 0:
@@ -161,6 +167,7 @@ class Spool:
                 self._outline += self._outline_of(range(self._start, offset + quote))
                 self._start = None
             place = quote + 1
+
         if self._start is None:
             self._outline += data[place:]
 
@@ -169,6 +176,7 @@ class Spool:
             self._is_in_values = True
         elif self._outline.endswith((b"{", b"]],")):  # a key follows
             self._is_in_values = False
+
         if self._is_in_values and len(span) > _LONG_TEXT:
             return b'{"span":[%d,%d]}' % (span.start, span.stop)
         return b'"%b"' % self._file.read(span)
@@ -190,9 +198,9 @@ class Spool:
         Results of a `SpooledStatement` get lazy `LongString` objects instead.
         """
         for wire_statement, result in zip(wire_statements, results, strict=False):
+            is_spooled = type(wire_statement) is SpooledStatement
             for row in result.values:
                 for place, value in enumerate(row):
                     if isinstance(value, dict):
                         text = LongString(self._file, range(*value["span"]), self._has_replacement)
-                        is_spooled = type(wire_statement) is SpooledStatement
                         row[place] = text if is_spooled else "".join(text.chunks())
