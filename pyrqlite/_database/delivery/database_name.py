@@ -43,16 +43,17 @@ def _other_name(session: Session, recorded: str) -> ProgrammingError:
     session.database.checked_names.pop(name, None)
     return ProgrammingError(
         f"this cluster's database has the name {recorded!r}, not {name!r}; nothing was "
-        f"applied. A cluster "
-        f"holds one database: start another cluster for {name!r}, or connect with the name "
-        f"{recorded!r} or without a name"
+        f"applied. A cluster holds one database: start another cluster for {name!r}, or connect "
+        f"with the name {recorded!r} or without a name"
     )
 
 
 def record(session: Session) -> list[WireStatement]:
     """Return SQL that stores the connection's database name, if any, and fails on a mismatch."""
     name = session.options.name
-    return [] if name is None else [[_RECORD, _PREFIX + name]]
+    if name is None:
+        return []
+    return [[_RECORD, _PREFIX + name]]
 
 
 def raise_other_name(session: Session, results: Sequence[WireResult]) -> None:
@@ -70,14 +71,16 @@ def needs_check(session: Session) -> bool:
 
 def check(session: Session) -> Flow[None]:
     """Raise ProgrammingError if the stored database name differs from the connection's."""
-    name, timeout = session.options.name, session.options.timeout
-    if (
-        session.database.replica
-        and (yield from session.database.replica.offline_schema(session)) is not None
-    ):
-        # Reads are served offline from the replica, and writes assert the name themselves.
-        session.database.checked_names[name] = monotonic.now() + _CUT_OFF_SECONDS
-        return
+    name = session.options.name
+    timeout = session.options.timeout
+
+    if session.database.replica:
+        offline_schema = yield from session.database.replica.offline_schema(session)
+        if offline_schema is not None:
+            # Reads are served offline from the replica, and writes assert the name themselves.
+            session.database.checked_names[name] = monotonic.now() + _CUT_OFF_SECONDS
+            return
+
     try:
         # Query any node, so that reads at level `none` work without a leader.
         endpoint = QUERY._replace(level="none")
@@ -90,9 +93,11 @@ def check(session: Session) -> Flow[None]:
                 raise _other_name(session, recorded)
     except AccessDeniedError:
         pass  # a write-only user; every write asserts the name anyway
+
     session.database.checked_names[name] = monotonic.now() + TRUSTED_SECONDS
 
 
 def _other_in(result: WireResult, name: str | None) -> str | None:
-    rows = [] if result.error else result.values  # a new database has no version table
-    return next((row[0] for row in rows if row[0] != name), None)
+    if result.error:  # a new database has no version table
+        return None
+    return next((row[0] for row in result.values if row[0] != name), None)

@@ -18,17 +18,21 @@ from pyrqlite._sql.statement import Statement, parse
 
 def can_run_by_row(session: Session, plan: Plan, rows: Rows) -> bool:
     """Return whether the rows are independent of each other, and can be sent as JSON."""
-    statement, table = plan.statement, written_table(plan.statement, plan.schema)
+    statement = plan.statement
+    table = written_table(statement, plan.schema)
     if table is None or table.kind != "table" or table.triggers or table.resolves_conflicts:
         return False
     if statement.has_returning and not plan.is_constant:
         return False  # RETURNING needs a single statement, and a frozen DEFAULT may prevent packing
-    if not WritePlan.of(statement.variant(statement.without_returning), plan.schema).is_packable:
+
+    plain = statement.variant(statement.without_returning)
+    if not WritePlan.of(plain, plan.schema).is_packable:
         return False
+
     reals = [value for value in chain.from_iterable(rows) if type(value) is float]
-    return not reals or (
-        session.database.capabilities.has_exact_json_reals and all(map(math.isfinite, reals))
-    )
+    if not reals:
+        return True
+    return session.database.capabilities.has_exact_json_reals and all(map(math.isfinite, reals))
 
 
 def as_written(rows: Rows, options: CallOptions) -> tuple[Statement, Rows, CallOptions]:

@@ -37,10 +37,12 @@ def returning_text(session: Session, plan: WritePlan) -> Flow[tuple[str, PackedR
     Raises ProgrammingError for a syntax error or missing table, and NotSupportedError if the values
     cannot be returned exactly.
     """
-    statement, schema = plan.statement, plan.schema
+    statement = plan.statement
+    schema = plan.schema
     write = statement.tree
     if not isinstance(write, tree.Write):
         return (yield from _refuse(session, statement))
+
     name = write.target.name
     if _is_missing(name, schema):  # another client may have just created the table
         session.database.expire_schema()
@@ -49,16 +51,20 @@ def returning_text(session: Session, plan: WritePlan) -> Flow[tuple[str, PackedR
         if _is_missing(name, schema):
             written = ".".join(part.text for part in name.walk(tree.Name))
             raise statement_error(f"no such table: {written}")
-    if schema is not None and (view := view_returned(statement, schema)):
-        yield from learn_columns(session, schema, view)
+
+    if schema is not None:
+        view = view_returned(statement, schema)
+        if view:
+            yield from learn_columns(session, schema, view)
+
     return plan.returning.text(_packing(session)), plan.returning
 
 
 def _packing(session: Session) -> str:
     packing = HEX if session.has_text_factory else EXACT
-    return (
-        packing if session.database.capabilities.has_exact_json_reals else with_long_reals(packing)
-    )
+    if session.database.capabilities.has_exact_json_reals:
+        return packing
+    return with_long_reals(packing)
 
 
 def capture_texts(session: Session, capture: Capture) -> tuple[str, str]:
@@ -76,15 +82,16 @@ def finds_no_row(
     probe = WritePlan.of(prepared.statement, prepared.completed.schema).probe
     if probe is None or expected is None:
         return False
+
+    probe_text = f"SELECT 1 FROM ({probe.query.text}) LIMIT 1"
     queries = [
-        wire_statement(
-            f"SELECT 1 FROM ({probe.query.text}) LIMIT 1", probe.query_values(prepared.values)
-        ),
+        wire_statement(probe_text, probe.query_values(prepared.values)),
         [f"SELECT 1 WHERE {expected.differs}", *expected.values],
     ]
     batch_result = yield from send_query(session, queries, level)
     if any(result.values or result.error for result in batch_result.results):
         return False
+
     session.database.notify_replicas()  # later reads must be at least as recent as this check
     return True
 
@@ -96,21 +103,26 @@ def returned(result: WireResult, packed: PackedReturning) -> CursorResult:
             "the statement was applied, but this server did not send its RETURNING rows: "
             "read them with a SELECT"
         )
+
     rows, lastrowid = packed.rows(result.values)
     return CursorResult(list(packed.columns), rows, len(rows), lastrowid)
 
 
 def _is_missing(name: tree.ObjectName, schema: Schema | None) -> bool:
-    return not (schema is None or name.folded in schema.tables or name.folded in schema.views)
+    if schema is None:
+        return False
+    return name.folded not in schema.tables and name.folded not in schema.views
 
 
 def _refuse(session: Session, statement: Statement) -> Flow[NoReturn]:
     """Reject a statement that the driver cannot parse, with SQLite's own error if there is one."""
     explain = wire_statement(f"EXPLAIN {statement.text}", [None] * statement.placeholders.count)
     [result] = (yield from dry_run(session, [explain], reason="the driver cannot parse it")).results
+
     # The missing object may have been created by an uncommitted transaction.
     if not (result.error or "").startswith("no such "):
         result.check()
+
     raise NotSupportedError(
         "the driver cannot parse this statement, so its RETURNING values would not be exact; "
         "nothing was applied. Reduce its nesting depth, or read the rows with a SELECT"
