@@ -23,6 +23,7 @@ class RetryHints:
         """Set the hints for the next transaction after the previous one failed with `error`."""
         self.has_conflicted = True
         self.has_failed_write = error.sqlite_errorname != "SQLITE_BUSY_SNAPSHOT"
+
         # Leave out each table's "unspecified rows" range, which stands for writes to unknown keys.
         # Every reader of the table depends on that range, so locking it would block clients that
         # use unrelated rows.
@@ -35,9 +36,11 @@ class RetryHints:
 
         `contended_names` is kept, because a successful commit can also set it.
         """
-        self.has_conflicted = self.has_failed_write = False
+        self.has_conflicted = False
+        self.has_failed_write = False
 
     def take_contended_names(self) -> frozenset[str]:
         """Return the contended lock names and clear them."""
-        names, self.contended_names = self.contended_names, frozenset()
+        names = self.contended_names
+        self.contended_names = frozenset()
         return names

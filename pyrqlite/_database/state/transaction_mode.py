@@ -107,17 +107,20 @@ class Mode:
     @lru_cache(32)  # many applications connect once per request
     def of(cls, isolation_level: str | None, autocommit: int = False) -> Mode:
         """Return the mode for these options. Raises InterfaceError for an unknown level."""
-        name = isolation_level and isolation_level.upper().replace("_", " ")
+        name = isolation_level
+        if name:
+            name = name.upper().replace("_", " ")
         if autocommit == LEGACY_TRANSACTION_CONTROL and name == "SERIALIZABLE":
             name = ""  # map this driver's default to the `sqlite3` default
+
         if name is None or name in SQLITE3_LEVELS:
             return cls(sqlite3_level=name).with_autocommit(autocommit or LEGACY_TRANSACTION_CONTROL)
         if name == "AUTOCOMMIT":
             return cls(autocommit=True)
+
+        is_autocommit = bool(autocommit) and autocommit != LEGACY_TRANSACTION_CONTROL
         try:
-            return cls(
-                bool(autocommit) and autocommit != LEGACY_TRANSACTION_CONTROL, Isolation(name)
-            )
+            return cls(is_autocommit, Isolation(name))
         except ValueError:
             raise InterfaceError(
                 f"isolation_level {isolation_level!r} is not one of SERIALIZABLE, READ COMMITTED, AUTOCOMMIT, "

@@ -61,6 +61,7 @@ def logged_tables(schema: Schema) -> dict[str, LoggedTable]:
     """
     if not has_log(schema):
         return {}
+
     return {
         name: logged_table(schema.tables[name])
         for name in schema.tracked
@@ -74,6 +75,7 @@ def logged_table(table: Table) -> LoggedTable:
     columns = tuple(column.name for column in table.insertable)
     if table.rowid_column is None:
         columns += rowid
+
     for index in table.indexes:
         if index.origin == "pk":
             key = tuple(name for name in index.columns if name is not None)
@@ -121,6 +123,7 @@ def log_triggers() -> Triggers:
     conflict_ranges = ", ".join(
         f"new.name || {quote_string(conflict_range)}" for conflict_range in _write_set("")
     )
+
     trim = one_line(f"""
         AFTER INSERT ON {CHANGES} WHEN new.seq % {min(KEPT_ROWS, 1024)} = 0
         BEGIN
@@ -129,6 +132,7 @@ def log_triggers() -> Triggers:
             AND seq NOT IN (SELECT max(seq) FROM {CHANGES} WHERE seq <= new.seq - {KEPT_ROWS} GROUP BY name);
         END
     """)
+
     # The server compiles this trigger for every write to a tracked table, even the driver's own. It
     # uses UPDATE because an upsert takes twice as long.
     version_bump = one_line(f"""
@@ -140,6 +144,7 @@ def log_triggers() -> Triggers:
             WHERE name IN ('{READS_ALL}', {conflict_ranges});
         END
     """)
+
     suffix = f"{_BEFORE_FORMAT}{FORMAT}"
     return {name + suffix: sql for name, sql in _named([trim, version_bump], suffix).items()}
 
@@ -175,8 +180,10 @@ _known: WeakKeyDictionary[Table, Triggers] = WeakKeyDictionary()
 
 def triggers_of(table: Table) -> Triggers:
     """Return a table's capture triggers, or an empty mapping if it cannot be tracked."""
-    if (triggers := _known.get(table)) is None:
-        triggers = _known[table] = _TriggerWriter(table).triggers() if _can_track(table) else {}
+    triggers = _known.get(table)
+    if triggers is None:
+        triggers = _TriggerWriter(table).triggers() if _can_track(table) else {}
+        _known[table] = triggers
     return triggers
 
 
@@ -184,17 +191,20 @@ def _can_track(table: Table) -> bool:
     # In defensive mode, SQLite reports a malformed schema if a shadow table has a trigger.
     if table.kind != "table" or fold(table.name).startswith((INTERNAL_PREFIX, "sqlite_")):
         return False
+
+    if not (table.primary_key or table.rowid_name):
+        return False
+
     indexes = table.unique_indexes
     texts = [
         table.name,
         *(column.name for column in table.columns),
         *(index.sql for index in indexes),
     ]
-    return (
-        bool(table.primary_key or table.rowid_name)
-        and "\ufffd" not in "".join(texts)  # U+FFFD may have replaced invalid UTF-8
-        and not any(isinstance(index.definition, tree.Unknown) for index in indexes)
-    )
+    if "\ufffd" in "".join(texts):  # U+FFFD may have replaced invalid UTF-8
+        return False
+
+    return not any(isinstance(index.definition, tree.Unknown) for index in indexes)
 
 
 def _named(bodies: Sequence[str], *others: str) -> dict[str, str]:
@@ -205,7 +215,7 @@ def _named(bodies: Sequence[str], *others: str) -> dict[str, str]:
     """
     data = repr((bodies, others)).encode()
     digest = f"{zlib.crc32(data):08x}{zlib.adler32(data):08x}"
-    return {f"{INTERNAL_PREFIX}{digest}_{n}": body for n, body in enumerate(bodies)}
+    return {f"{INTERNAL_PREFIX}{digest}_{number}": body for number, body in enumerate(bodies)}
 
 
 def lookup_names(index: str) -> list[str]:
@@ -220,7 +230,8 @@ class _TriggerWriter:
     """Generates the capture triggers for one table."""
 
     def __init__(self, table: Table) -> None:
-        self._table, self._logged = table, logged_table(table)
+        self._table = table
+        self._logged = logged_table(table)
         self._name = quote_name(table.name)
         self._key = list(map(quote_name, self._logged.key))
         self._rowid_names = list(filter(table.is_rowid, ROWID_NAMES))
@@ -229,8 +240,11 @@ class _TriggerWriter:
         self._head = f"{STAMP}, {quote_string(fold(table.name))}"
 
     def triggers(self) -> Triggers:
-        table, key = self._table, self._logged.key
-        new, old = ([f"{row}.{column}" for column in self._key] for row in ("new", "old"))
+        table = self._table
+        key = self._logged.key
+        new = [f"new.{column}" for column in self._key]
+        old = [f"old.{column}" for column in self._key]
+
         of_key = _update_of([*key, *self._rowid_names])
         bodies = [
             self._trigger("AFTER INSERT", self._log(new)),
@@ -240,13 +254,17 @@ class _TriggerWriter:
         ]
         if list(map(self._new, key)) != new:  # a default may replace the new key
             bodies.append(self._trigger(f"AFTER {of_key}", self._log(new)))
+
         constraints = sorted(self._constraints(), key=repr)
-        bodies += self._lookups(constraints) if constraints else ()
+        if constraints:
+            bodies += self._lookups(constraints)
+
         of_indexes: dict[str, str] = {}
         for index in sorted(table.unique_indexes, key=lambda index: index.name):
             if index.sql:
                 names = lookup_names(index.name)
                 of_indexes.update(zip(names, self._lookups([index]), strict=True))
+
         return _named(bodies, table.sql, *of_indexes.values()) | of_indexes
 
     def _trigger(self, event: str, *statements: str) -> str:
@@ -267,6 +285,7 @@ class _TriggerWriter:
             is_exact = set(map(fold, index.collations)) == {"binary"}
             if index.origin == "u" or (index.origin == "pk" and not is_exact):
                 yield index
+
         if table.primary_key and table.rowid_column is None and table.rowid_name is not None:
             yield Index(
                 name="",
@@ -287,21 +306,21 @@ class _TriggerWriter:
         if fold(self._table.name) in ("new", "old"):
             source += " AS found"
         select = f"{self._append} SELECT {self._head}, {', '.join(self._key)} FROM {source}"
+
         lookups = [
             f"{select} WHERE {join_terms(' AND ', self._collisions(index))}" for index in indexes
         ]
         columns = sorted({name for index in indexes for name in self._table.depends_on(index)})
         if may_be_stale := self._stale_generated_condition(columns):
             lookups.append(f"{select} WHERE {may_be_stale}")
-        is_own = join_terms(
-            " AND ", (f"{column} COLLATE BINARY IS old.{column}" for column in self._key)
-        )
+
+        same_key = [f"{column} COLLATE BINARY IS old.{column}" for column in self._key]
+        is_own = join_terms(" AND ", same_key)
+        other_row_lookups = [f"{lookup} AND NOT ({is_own})" for lookup in lookups]
         of_indexes = _update_of([*columns, *self._rowid_names])
         return [
             self._trigger("BEFORE INSERT", *lookups),
-            self._trigger(
-                f"BEFORE {of_indexes}", *(f"{lookup} AND NOT ({is_own})" for lookup in lookups)
-            ),
+            self._trigger(f"BEFORE {of_indexes}", *other_row_lookups),
         ]
 
     def _stale_generated_condition(self, names: Sequence[str]) -> str | None:
@@ -315,8 +334,10 @@ class _TriggerWriter:
         """
         if not any(column and column.generated for column in map(self._table.column, names)):
             return None
+
         values = {name: f"new.{quote_name(name)}" for name in names}
         nulls = [f"{new} IS NULL" for name, new in values.items() if self._new(name) != new]
+
         # The first argument is never NULL. Unlike a function call, an IN list can have any length.
         named = ", ".join(values.values())
         if len(values) > MAX_ARGUMENTS:
@@ -333,18 +354,20 @@ class _TriggerWriter:
         if definition is not None and definition.where is not None:
             where = index.sql[definition.where.start : definition.where.stop]
             yield f"({where})"
+
         for place, name in enumerate(index.columns):
             collate = f"COLLATE {quote_name(index.collations[place])}"
             if name is not None:
                 yield f"{quote_name(name)} {collate} = {self._new(name)}"
                 continue
+
             assert definition is not None
             value = definition.columns[place].value
             text = index.sql[value.start : value.stop]
             used = sorted(self._table.depends_on(index))
-            row = (
-                ", ".join(f"{self._new(column)} AS {quote_name(column)}" for column in used) or "1"
-            )
+            new_values = [f"{self._new(column)} AS {quote_name(column)}" for column in used]
+            row = ", ".join(new_values) or "1"
+
             # The expression may raise an error for rows outside a partial index.
             of_new = f"SELECT {text} FROM (SELECT {row}) AS {self._name} WHERE {where or 1}"
             yield f"({text}) {collate} = ({of_new})"
@@ -354,9 +377,11 @@ class _TriggerWriter:
 
         In a NOT NULL column, REPLACE substitutes the default for NULL.
         """
-        column, value = self._table.column(name), f"new.{quote_name(name)}"
+        column = self._table.column(name)
+        value = f"new.{quote_name(name)}"
         if column is None or not column.not_null or column.default_sql is None:
             return value
+
         default = column.default_sql
         match column.default:
             case tree.Literal(value=str(text)):  # DEFAULT treats a bare identifier as a string
@@ -365,4 +390,6 @@ class _TriggerWriter:
 
 
 def _update_of(columns: Sequence[str]) -> str:
-    return f"UPDATE OF {', '.join(map(quote_name, columns))}" if columns else "UPDATE"
+    if not columns:
+        return "UPDATE"
+    return f"UPDATE OF {', '.join(map(quote_name, columns))}"

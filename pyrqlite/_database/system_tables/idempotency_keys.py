@@ -86,7 +86,8 @@ def renewal() -> list[WireStatement]:
     The last result reports the current generation as its rowid, so no read permission is needed.
     """
     now = int(time.time())
-    first = _random_bits(_EPOCH_BITS) << _COUNT_BITS | 1
+    epoch = _random_bits(_EPOCH_BITS)
+    first = (epoch << _COUNT_BITS) | 1
     return [
         [_FIRST_GENERATION, first, now],
         [_NEXT_GENERATION, now],
@@ -118,9 +119,11 @@ class IdempotencyKey:
         The first checks the generation, and can be shared by the members of the group. The second
         stores this key.
         """
-        slot, sequence = self.slot, self.sequence
+        slot = self.slot
+        sequence = self.sequence
         is_used = f"EXISTS (SELECT 1 FROM {IDEMPOTENCY_KEYS} WHERE slot = {slot} AND sequence >= {sequence})"
         row = f"{slot}, {self.generation}, iif({is_used}, NULL, {sequence}), '[-1,null]'"
+
         check: WireStatement = [_ASSERT_GENERATION, 0, 0, self.generation]
         return check, f"REPLACE INTO {IDEMPOTENCY_KEYS} VALUES ({row})"
 
@@ -179,7 +182,9 @@ class IdempotencyKeys:
 
     def set_generation(self, generation: int) -> None:
         """Record the generation returned by a `renewal`."""
-        self.generation, self._renewed_at = generation, time.time()
+        now = time.time()
+        self.generation = generation
+        self._renewed_at = now
 
     def expire(self) -> None:
         """Force a `renewal` before the next write."""
@@ -197,15 +202,17 @@ class IdempotencyKeys:
                 last, released_at = self._free.pop()
         except IndexError:
             last = None
-        if last is None or (last.generation ^ generation) >> _COUNT_BITS:
+
+        # A slot from another epoch cannot be reused.
+        if last is None or last.generation >> _COUNT_BITS != generation >> _COUNT_BITS:
             last = IdempotencyKey(_random_bits(63), 0, generation)
+
         # Use a random increment, so that clones of a VM do not generate the same key.
         sequence = last.sequence + 1 + int.from_bytes(os.urandom(3))
+
         # Never lower a slot's generation. Its row would then be deleted while the slot's earlier
         # keys are still accepted, and one of those writes could be applied again.
-        return IdempotencyKey(
-            last.slot, sequence, last.generation if last.generation > generation else generation
-        )
+        return IdempotencyKey(last.slot, sequence, max(last.generation, generation))
 
     def release(self, key: IdempotencyKey, *, is_applied: bool) -> None:
         """Record the outcome of a write, and free its slot."""
