@@ -30,5 +30,33 @@ from pyrqlite import (
     threadsafety,
 )
 
+__all__ = [
+    "BINARY",
+    "DATETIME",
+    "MINIMUM_VERSION",
+    "NUMBER",
+    "ROWID",
+    "STRING",
+    "Binary",
+    "DataError",
+    "DatabaseError",
+    "Date",
+    "Error",
+    "IntegrityError",
+    "InterfaceError",
+    "InternalError",
+    "NotSupportedError",
+    "OperationalError",
+    "ProgrammingError",
+    "Time",
+    "Timestamp",
+    "Warning",
+    "apilevel",
+    "connect",
+    "paramstyle",
+    "sqlite_version_info",
+    "threadsafety",
+]
+
 MINIMUM_VERSION = (3, 41)
 sqlite_version_info = MINIMUM_VERSION
