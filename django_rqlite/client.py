@@ -40,6 +40,7 @@ class DatabaseClient(BaseDatabaseClient):
         if find_spec("harlequin") is not None and not target.startswith(":memory:"):
             command = [sys.executable, "-m", "harlequin", "-a", "rqlite", *parameters]
             return command, _environment(target or _url(params), params.get("password"))
+
         if target:
             raise NotSupportedError(
                 "dbshell cannot connect to an in-process database. Start a standalone server with "
@@ -50,6 +51,7 @@ class DatabaseClient(BaseDatabaseClient):
                 "dbshell: the rqlite shell would expose the password to other users on its command "
                 "line. Install Harlequin instead: pip install harlequin"
             )
+
         node = _nodes(params)[0]
         host, _, port = node.netloc.rpartition(":")
         args = [cls.executable_name, "-H", host, "-p", port, "-s", node.scheme]
@@ -68,22 +70,31 @@ def _environment(target: str, password: str | Callable[[], str] | None) -> dict[
     The password goes in RQLITE_PASSWORD, not the URL, because tools redact variables by name.
     """
     if not target.startswith("file:"):
-        target, in_url = split_password(target)
-        password = in_url or password
-    if not password:
-        return {"RQLITE_URL": target}
-    return {"RQLITE_URL": target, "RQLITE_PASSWORD": password() if callable(password) else password}
+        target, url_password = split_password(target)
+        password = url_password or password
+
+    environment = {"RQLITE_URL": target}
+    if password:
+        environment["RQLITE_PASSWORD"] = password() if callable(password) else password
+    return environment
 
 
 def _nodes(params: Mapping[str, Any]) -> list[Node]:
     names = ("scheme", "host", "port", *TLS_OPTIONS)
-    return Options(**{name: params[name] for name in names if name in params}).nodes()
+    options = Options(**{name: params[name] for name in names if name in params})
+    return options.nodes()
 
 
 def _url(params: Mapping[str, Any]) -> str:
     """Return the cluster URL, including the user name and TLS options."""
     nodes = _nodes(params)
-    user = quote(str(params.get("user") or ""), safe="")
-    hosts = ",".join(node.netloc for node in nodes)
-    options = urlencode({name: params[name] for name in ("name", *_TLS) if params.get(name)})
-    return f"{nodes[0].scheme}://{user}{'@' if user else ''}{hosts}/?{options}".removesuffix("/?")
+    authority = ",".join(node.netloc for node in nodes)
+    if params.get("user"):
+        user = quote(str(params["user"]), safe="")
+        authority = f"{user}@{authority}"
+
+    url = f"{nodes[0].scheme}://{authority}"
+    options = {name: params[name] for name in ("name", *_TLS) if params.get(name)}
+    if options:
+        url += f"/?{urlencode(options)}"
+    return url

@@ -31,10 +31,14 @@ def passes_quick_check(wrapper: Any) -> bool:
     query = _orphan_query(wrapper.connection)
     if query is None:
         return False
-    with closing(pyrqlite.connect(**wrapper.get_connection_params(), autocommit=True)) as committed:
+
+    params = wrapper.get_connection_params()
+    with closing(pyrqlite.connect(**params, autocommit=True)) as committed:
         if committed.execute("PRAGMA foreign_key_check").fetchall():
             return False
-    return not wrapper.connection.execute(query).fetchone()[0]
+
+    has_orphans = wrapper.connection.execute(query).fetchone()[0]
+    return not has_orphans
 
 
 def _orphan_query(connection: pyrqlite.Connection) -> str | None:
@@ -45,7 +49,11 @@ def _orphan_query(connection: pyrqlite.Connection) -> str | None:
     foreign_keys = hooks.affected_foreign_keys(connection, min_rows=_MIN_ROWS)
     if foreign_keys is None:
         return None
-    conditions = ["0", *(_has_orphan(*map(pyrqlite.quote_name, names)) for names in foreign_keys)]
+
+    conditions = ["0"]
+    for names in foreign_keys:
+        quoted_names = map(pyrqlite.quote_name, names)
+        conditions.append(_has_orphan(*quoted_names))
     return f"SELECT 1 IN ({', '.join(conditions)})"  # Unlike OR, a list has no depth limit.
 
 

@@ -73,4 +73,5 @@ class DatabaseFeatures(SQLiteFeatures):
         """
         return bool(self.connection.server.foreign_keys)
 
-    supports_on_delete_db_null = supports_on_delete_db_default = supports_on_delete_db_cascade
+    supports_on_delete_db_null = supports_on_delete_db_cascade
+    supports_on_delete_db_default = supports_on_delete_db_cascade

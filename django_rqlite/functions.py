@@ -37,9 +37,8 @@ class FunctionTemplate(NamedTuple):
 
 def _with_names(arguments: str, body: str, *needs: str) -> FunctionTemplate:
     """Return a template whose `body` refers to its arguments by name, such as `a,b`."""
-    return FunctionTemplate(
-        bind(arguments, "%(expressions)s", body.replace("%", "%%")), frozenset(needs)
-    )
+    sql = bind(arguments, "%(expressions)s", body.replace("%", "%%"))
+    return FunctionTemplate(sql, frozenset(needs))
 
 
 def _refusal(message: str) -> str:
@@ -92,6 +91,7 @@ def _root_without_loop() -> FunctionTemplate:
     estimate = "('3.1e'||(substr(printf('%%.0e',a),3)>>1))"
     for _ in range(5):
         estimate = f"(({estimate}+a/{estimate})/2)"
+
     return _with_names(
         "a",
         f"CASE WHEN a+0 {_SPLITTABLE} THEN {_refine_root('a', estimate)} WHEN a+0=0 THEN 0.0 "
@@ -128,11 +128,12 @@ def _remainder_without_loop() -> FunctionTemplate:
     """
     quotient = "CAST((a+0.0)/b AS INTEGER)"
     upper = _upper_half("b")
-    rest = "a" + "".join(
-        f"-{factor}*{half}"
-        for factor in (f"({quotient}/{2**26}*{2**26})", f"({quotient}%%{2**26})")
-        for half in (upper, f"(b-{upper})")
-    )
+
+    rest = "a"
+    for factor in (f"({quotient}/{2**26}*{2**26})", f"({quotient}%%{2**26})"):
+        for half in (upper, f"(b-{upper})"):
+            rest += f"-{factor}*{half}"
+
     return _with_names(
         "a,b",
         f"CASE {_OF_WHOLE_NUMBERS} WHEN abs(a+0.0)<abs(b+0.0) THEN a+0.0 "
@@ -158,7 +159,9 @@ def reverse_without_loop(longest: int) -> str:
     """Return a non-recursive REVERSE template that rejects strings over `longest` characters."""
     parts = [f"substr(a,-{place},1)" for place in range(1, longest + 1)]
     while len(parts) > 1:  # SQLite limits the depth of an expression
-        parts = [f"({'||'.join(parts[at : at + 16])})" for at in range(0, len(parts), 16)]
+        groups = ["||".join(parts[start : start + 16]) for start in range(0, len(parts), 16)]
+        parts = [f"({group})" for group in groups]
+
     refusal = _refusal(f"Reverse takes at most {longest} characters here: increase max_length")
     return _with_names("a", f"CASE WHEN length(a)>{longest} THEN {refusal} ELSE {parts[0]} END").sql
 
@@ -168,6 +171,7 @@ def _variance(divisor: str, root: bool) -> tuple[FunctionTemplate, ...]:
     square = f"sum((value-_mean)*(value-_mean))/nullif({divisor},0)"
     cte = f"WITH _given(a) AS (SELECT {_LIST})"
     source = "(SELECT a,(SELECT avg(value) FROM json_each(a)) AS _mean FROM _given),json_each(a)"
+
     if not root:
         return (FunctionTemplate(f"({cte} SELECT {square} FROM {source})"),)
     return (
@@ -181,12 +185,14 @@ def _bitwise(of_bit: str) -> tuple[FunctionTemplate, ...]:
 
     `of_bit` is the SQL that aggregates one bit, such as `min({})` for BIT_AND.
     """
-    bits = "|".join(f"({of_bit.format(f'value>>{place}&1')}<<{place})" for place in range(64))
-    return (
-        FunctionTemplate(
-            f"(WITH _given(a) AS (SELECT {_LIST}) SELECT {bits} FROM _given,json_each(a))"
-        ),
-    )
+    terms = []
+    for place in range(64):
+        bit = of_bit.format(f"value>>{place}&1")
+        terms.append(f"({bit}<<{place})")
+
+    bits = "|".join(terms)
+    sql = f"(WITH _given(a) AS (SELECT {_LIST}) SELECT {bits} FROM _given,json_each(a))"
+    return (FunctionTemplate(sql),)
 
 
 def _hash(name: str) -> tuple[FunctionTemplate, ...]:
@@ -295,7 +301,8 @@ def missing_extensions(functions: Container[str]) -> dict[str, list[str]]:
     missing: dict[str, list[str]] = {}
     for name in sorted({"REGEXP", *TEMPLATES} - {"SHA224"}):  # sqlean has no SHA-224
         if not is_available(name, functions):
-            missing.setdefault(_EXTENSIONS.get(name, "math"), []).append(name)
+            extension = _EXTENSIONS.get(name, "math")
+            missing.setdefault(extension, []).append(name)
     return missing
 
 
@@ -312,9 +319,9 @@ def template_of(name: str, functions: Container[str], *, loops: bool = True) -> 
     for template in TEMPLATES[name]:
         if _has_all(functions, template) and (loops or not template.has_loop):
             return template.sql
-    raise missing_function(
-        name, " or ".join(f"{need}()" for template in TEMPLATES[name] for need in template.needs)
-    )
+
+    needed = [f"{need}()" for template in TEMPLATES[name] for need in template.needs]
+    raise missing_function(name, " or ".join(needed))
 
 
 def missing_function(name: str, functions: str) -> NotSupportedError:
@@ -323,6 +330,7 @@ def missing_function(name: str, functions: str) -> NotSupportedError:
         extension = "an extension"
     else:
         extension = f"an extension such as sqlean's {_EXTENSIONS.get(name, 'math')!r}"
+
     return NotSupportedError(
         f"{name} needs the SQL function {functions}, which is missing or incompatible on the "
         f"server: start every rqlited with -extensions-path and {extension} that provides it"

@@ -36,8 +36,13 @@ class DatabaseIntrospection(SQLiteIntrospection):
 
     def _get_column_collations(self, cursor: Any, table_name: str) -> dict[str, str]:
         query = "SELECT sql FROM sqlite_master WHERE type = 'table' AND name = %s"
-        (sql,) = cursor.execute(query, [table_name]).fetchone() or ("",)
+        row = cursor.execute(query, [table_name]).fetchone()
+        if not row:
+            return {}
+
+        (sql,) = row
         words = [word for word, depth in _tokens(sql) if depth == 1 and not word.isspace()]
+
         collations = {}
         column = ""
         for before, word in zip([",", *words], words, strict=False):
@@ -52,20 +57,24 @@ def _tokens(sql: str) -> Iterator[tuple[str, int]]:
     """Yield each token with its parenthesis depth."""
     depth = 0
     for token in TOKEN.findall(sql):
-        depth -= token == ")"
+        if token == ")":
+            depth -= 1
         yield token, depth
-        depth += token == "("
+        if token == "(":
+            depth += 1
 
 
 def _outline(sql: str) -> str:
     """Shorten DDL by replacing each deeply nested expression with the names that it contains."""
-    parts: list[str] = []
-    names: dict[str, None] = {}
     tokens = [*_tokens(sql), ("", 0)]
+
+    parts: list[str] = []
+    names: dict[str, None] = {}  # an ordered set
     for (token, depth), (following, _) in itertools.pairwise(tokens):
         if depth <= 2:
             parts += (" ".join(names), token)
             names = {}
         elif token[0] == '"' or (token.isidentifier() and following != "("):
             names[token] = None
+
     return "".join(parts)

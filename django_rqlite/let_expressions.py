@@ -21,7 +21,8 @@ from typing import Any
 
 from django.db.utils import NotSupportedError
 
-_HEAD, _TAIL = "(WITH _bound(", " FROM _bound"
+_HEAD = "(WITH _bound("
+_TAIL = " FROM _bound"
 _MAX_GROWTH = 1000  # characters; beyond this, the subquery parses faster than inlined SQL
 # The maximum length of an inlined expression, in characters. Expressions in the schema are costly,
 # because every client parses them and every write to their table compiles them.
@@ -67,20 +68,43 @@ def inline(sql: str, params: Sequence[Any], place: Place) -> tuple[str, Sequence
     `place` determines which ones are inlined. With `Place.SCHEMA`, NotSupportedError is raised if
     inlining would duplicate a random function or make the SQL too long.
     """
-    rewrite = next((cache for length, cache in _CACHES if len(sql) <= length), _inline_text)
-    text, numbers = rewrite(sql, place)
-    new_params = [params[number] for number in numbers]
-    return text, new_params if isinstance(params, list) else tuple(new_params)
+    for max_length, cached_inline_text in _CACHES:
+        if len(sql) <= max_length:
+            text, indexes = cached_inline_text(sql, place)
+            break
+    else:
+        text, indexes = _inline_text(sql, place)
+
+    new_params = [params[index] for index in indexes]
+    if isinstance(params, list):
+        return text, new_params
+    return text, tuple(new_params)
 
 
 def _inline_text(sql: str, place: Place) -> tuple[str, tuple[int, ...]]:
     """Return the inlined SQL and the original parameter index for each of its placeholders."""
     counter = itertools.count()
-    numbered = re.sub("%[%s]", lambda m: f"\0{next(counter)}\0" if m[0] == "%s" else "%%", sql)
+
+    def number_placeholder(match: re.Match[str]) -> str:
+        if match[0] == "%%":
+            return "%%"
+        return f"\0{next(counter)}\0"
+
+    # Inlining may repeat or reorder placeholders, so replace each with its index between two NULs.
+    numbered = re.sub("%[%s]", number_placeholder, sql)
+
     tokens = iter(_HEAD_OR_TOKEN.findall(numbered))
-    text = "".join(_let_expression(t, tokens, place) if t.startswith(_HEAD) else t for t in tokens)
-    parts = text.split("\0")
-    return "%s".join(parts[::2]), tuple(map(int, parts[1::2]))
+    inlined = []
+    for token in tokens:
+        if token.startswith(_HEAD):
+            inlined.append(_let_expression(token, tokens, place))
+        else:
+            inlined.append(token)
+
+    parts = "".join(inlined).split("\0")
+    text = "%s".join(parts[::2])
+    indexes = tuple(map(int, parts[1::2]))
+    return text, indexes
 
 
 # (maximum SQL length, cache) pairs. Long expressions get fewer entries to bound memory use.
@@ -96,9 +120,12 @@ def _items(tokens: Iterator[str], place: Place) -> list[str]:
         if token == ",":
             items.append("")
         elif token == "(":
-            items[-1] += f"({','.join(_items(tokens, place))})"
+            nested = ",".join(_items(tokens, place))
+            items[-1] += f"({nested})"
+        elif token.startswith(_HEAD):
+            items[-1] += _let_expression(token, tokens, place)
         else:
-            items[-1] += _let_expression(token, tokens, place) if token.startswith(_HEAD) else token
+            items[-1] += token
     return items
 
 
@@ -110,22 +137,25 @@ def _let_expression(head: str, tokens: Iterator[str], place: Place) -> str:
     names = head.removeprefix(_HEAD).partition(")")[0]
     arguments = [value.strip() for value in _items(tokens, place)]
     body = ",".join(_items(tokens, place)).removeprefix(" SELECT ").removesuffix(_TAIL)
+
     subquery = bind(names, ",".join(arguments), body)
     if len(arguments) != len(names.split(",")):
         return subquery  # let SQLite report the wrong argument count
-    values = {
-        name: value if _COLUMN.fullmatch(value) else f"({value})"
-        for name, value in zip(names.split(","), arguments, strict=True)
-    }
+
+    values = {}
+    for name, argument in zip(names.split(","), arguments, strict=True):
+        values[name] = argument if _COLUMN.fullmatch(argument) else f"({argument})"
+
     words = TOKEN.findall(body)
     parts = [values.get(word, word) for word in words]
-    repeated = {
-        word
-        for name, value in values.items()
-        if words.count(name) > 1
-        for word in TOKEN.findall(value)
-    }
     length = sum(map(len, parts))
+
+    # The tokens of the values that inlining would duplicate.
+    repeated: set[str] = set()
+    for name, value in values.items():
+        if words.count(name) > 1:
+            repeated.update(TOKEN.findall(value))
+
     if any(map(_RANDOM.fullmatch, repeated)):
         problem = "would generate a random value several times: use a Python default instead"
     elif length > _MAX_SQL_LENGTH:
@@ -134,6 +164,7 @@ def _let_expression(head: str, tokens: Iterator[str], place: Place) -> str:
         return subquery
     else:
         return f"({''.join(parts)})"
+
     if place is Place.SCHEMA:
         raise NotSupportedError(
             f"This expression cannot be stored in the schema, because its SQL {problem}"

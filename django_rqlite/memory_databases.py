@@ -17,10 +17,13 @@ _kept: dict[str, pyrqlite.Connection] = {}
 def keep_in_memory(conn_params: dict[str, Any]) -> None:
     """Hold an extra connection to an in-memory database to keep it alive."""
     target = conn_params["target"]
-    if target not in _kept:
-        connection = pyrqlite.connect(**conn_params, autocommit=True)
-        if _kept.setdefault(target, connection) is not connection:  # another thread was faster
-            connection.close()
+    if target in _kept:
+        return
+
+    connection = pyrqlite.connect(**conn_params, autocommit=True)
+    kept = _kept.setdefault(target, connection)
+    if kept is not connection:  # another thread was faster
+        connection.close()
 
 
 def drop_from_memory(target: str) -> None:

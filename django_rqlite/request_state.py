@@ -32,18 +32,30 @@ class RequestState:
     def __init__(self, arguments: Iterable[object]) -> None:
         holders = _holders(arguments)
         self._requests = [holder for holder in holders if isinstance(holder, HttpRequest)]
-        self._bodies = [(body, body.tell()) for body in map(_recorded_body, self._requests) if body]
-        self._files = [
-            (file, file.tell()) for request in self._requests for file in _files(request)
-        ]
+
+        # Each stream is paired with its position.
+        self._bodies: list[tuple[Any, int]] = []
+        for request in self._requests:
+            if body := _recorded_body(request):
+                self._bodies.append((body, body.tell()))
+
+        self._files: list[tuple[UploadedFile, int]] = []
+        for request in self._requests:
+            for file in _files(request):
+                self._files.append((file, file.tell()))
+
         self._has_saved_session = False
         for request in self._requests:
-            if hasattr(messages := getattr(request, "_messages", None), "__dict__"):
+            messages = getattr(request, "_messages", None)
+            if hasattr(messages, "__dict__"):
                 holders += [messages, *getattr(messages, "storages", ())]
-            if isinstance(session := getattr(request, "session", None), SessionBase):
+
+            session = getattr(request, "session", None)
+            if isinstance(session, SessionBase):
                 holders.append(session)
                 if not _is_rolled_back(session):
                     self._record_saves(session)
+
         self._attributes = [_Attributes(holder) for holder in holders]
 
     def _record_saves(self, session: SessionBase) -> None:
@@ -57,7 +69,7 @@ class RequestState:
 
     def obstacle(self) -> str | None:
         """Return the reason the request cannot be restored, or None if it can."""
-        if any(map(_is_used_up, (file for file, _ in self._files))):
+        if any(_is_used_up(file) for file, _ in self._files):
             return "it has closed or moved an uploaded file"
         if self._has_saved_session:
             return "it has saved a session outside of the database"
@@ -73,8 +85,10 @@ class RequestState:
             for file in _files(request):
                 if not any(file is original for original in original_files):
                     file.close()  # the next attempt parses the body again
+
         for attributes in self._attributes:
             attributes.restore()
+
         for body, position in (*self._bodies, *self._files):
             body.seek(position)
 
@@ -87,11 +101,13 @@ def _holders(arguments: Iterable[object]) -> list[Any]:
         if issubclass(type(value), View):
             holders[id(value)] = value
             value = getattr(value, "request", None)
+
         inner = getattr(value, "__dict__", {}).get("_request")
         if isinstance(inner, HttpRequest):
             holders[id(inner)] = inner
         if issubclass(type(value), HttpRequest) or isinstance(inner, HttpRequest):
             holders[id(value)] = value
+
     return list(holders.values())
 
 
@@ -108,12 +124,18 @@ def _is_rolled_back(session: SessionBase) -> bool:
 def _files(request: HttpRequest) -> list[UploadedFile]:
     """Return the open uploaded files, without triggering parsing of the body."""
     parsed = vars(request).get("_files") or MultiValueDict()
-    return [file for _, files in parsed.lists() for file in files if not file.closed]
+    open_files: list[UploadedFile] = []
+    for _, files in parsed.lists():
+        open_files += [file for file in files if not file.closed]
+    return open_files
 
 
 def _is_used_up(file: UploadedFile) -> bool:
-    is_on_disk = isinstance(file, TemporaryUploadedFile)
-    return bool(file.closed or (is_on_disk and not os.path.exists(file.temporary_file_path())))
+    if file.closed:
+        return True
+    if isinstance(file, TemporaryUploadedFile):
+        return not os.path.exists(file.temporary_file_path())
+    return False
 
 
 class _Attributes:
@@ -123,24 +145,29 @@ class _Attributes:
         self._holder = holder
         self._values = dict(vars(holder))
         self._saved = {name: _saved(value) for name, value in self._values.items()}
+
         if isinstance(holder, SessionBase):
             # If middleware has modified the session, keep a copy of its data to restore before a
             # retry. An unmodified session is simply reloaded.
             self._values.pop("_session_cache", None)
             self._saved.pop("_session_cache", None)
             self._session = copy.deepcopy(holder._session) if holder.modified else None
+
         # Model instances that lazy attributes returned during earlier attempts.
         self._used_instances: list[Model] = []
 
     def restore(self) -> None:
         attributes = vars(self._holder)
         for value in (*attributes.values(), *self._values.values()):
-            if isinstance(used := _evaluated(value), Model):
+            used = _evaluated(value)
+            if isinstance(used, Model):
                 self._used_instances.append(used)
+
         attributes.clear()
         for name, value in self._values.items():
             if name not in _USER_CACHES:
                 attributes[name] = self._restored(value, self._saved[name])
+
         if isinstance(self._holder, SessionBase) and self._session is not None:
             attributes["_session_cache"] = copy.deepcopy(self._session)
 
@@ -149,6 +176,7 @@ class _Attributes:
             return SimpleLazyObject(lambda: self._reevaluate(value))
         if isinstance(value, Model):
             return _reloaded(saved)
+
         # Restore in place, because these objects are shared. For example, META is the WSGI environ.
         if isinstance(value, dict) and saved is not None:
             dict.clear(value)
@@ -159,6 +187,7 @@ class _Attributes:
 
     def _reevaluate(self, lazy: SimpleLazyObject) -> Any:
         value = lazy._setupfunc()
+
         # Middleware may keep its own cache and return the same model instance as in an earlier
         # attempt. That attempt may have modified the instance, so reload it.
         if any(_evaluated(value) is instance for instance in self._used_instances):
@@ -171,12 +200,15 @@ def _saved(value: Any) -> Any:
         return None
     if type(value) is dict or isinstance(value, MultiValueDict):
         return _saved_items(value, value)
-    return copy.copy(value) if isinstance(value, (Model, list)) else None
+    if isinstance(value, (Model, list)):
+        return copy.copy(value)
+    return None
 
 
 def _saved_items(original: dict[Any, Any], items: dict[Any, Any]) -> dict[Any, Any]:
-    has_lists = isinstance(original, MultiValueDict)
-    return {key: list(value) if has_lists else value for key, value in dict.items(items)}
+    if isinstance(original, MultiValueDict):
+        return {key: list(values) for key, values in dict.items(items)}
+    return dict(dict.items(items))
 
 
 def _evaluated(value: Any) -> Any:
@@ -195,6 +227,7 @@ def _reloaded(instance: Model) -> Model:
     if not fresh._state.adding:
         fresh.refresh_from_db()
         fresh._state.fields_cache.clear()
+
     for name in _PERMISSION_CACHES:
         vars(fresh).pop(name, None)
     return fresh
@@ -208,8 +241,11 @@ def _recorded_body(request: HttpRequest) -> Any:
     stream = vars(request).get("_stream")
     if stream is None or getattr(stream, "closed", False):
         return None
-    can_seek = hasattr(stream, "seekable") and stream.seekable()
-    request._stream = _NonClosingStream(stream) if can_seek else _RecordedStream(stream)
+
+    if hasattr(stream, "seekable") and stream.seekable():
+        request._stream = _NonClosingStream(stream)
+    else:
+        request._stream = _RecordedStream(stream)
     return request._stream
 
 
@@ -217,8 +253,11 @@ class _NonClosingStream:
     """Wraps a seekable stream so that Django cannot close it. The web server closes it later."""
 
     def __init__(self, stream: Any) -> None:
-        self.read, self.readline = stream.read, stream.readline
-        self.seek, self.tell, self.seekable = stream.seek, stream.tell, stream.seekable
+        self.read = stream.read
+        self.readline = stream.readline
+        self.seek = stream.seek
+        self.tell = stream.tell
+        self.seekable = stream.seekable
 
     def close(self) -> None:
         """Do nothing, because the next attempt must be able to read the stream."""
@@ -230,24 +269,33 @@ class _RecordedStream:
     def __init__(self, stream: Any) -> None:
         self._stream = stream
         self._record = SpooledTemporaryFile(settings.FILE_UPLOAD_MAX_MEMORY_SIZE)  # noqa: SIM115
-        self.seek, self.tell = self._record.seek, self._record.tell
+        self.seek = self._record.seek
+        self.tell = self._record.tell
 
     def seekable(self) -> bool:
         """Return False, so that Django 6.1 does not seek to the end to measure the body."""
         return False
 
     def read(self, size: int | None = -1, /) -> bytes:
-        return self._read_rest(self._record.read(-1 if size is None else size), size, "read")
+        buffered = self._record.read(-1 if size is None else size)
+        return self._read_rest(buffered, size, "read")
 
     def readline(self, size: int | None = -1, /) -> bytes:
         line = self._record.readline(-1 if size is None else size)
-        return line if line.endswith(b"\n") else self._read_rest(line, size, "readline")
+        if line.endswith(b"\n"):
+            return line
+        return self._read_rest(line, size, "readline")
 
     def _read_rest(self, buffered: bytes, size: int | None, method: str) -> bytes:
         if len(buffered) == size:
             return buffered
-        limit = () if size is None or size < 0 else (size - len(buffered),)
-        rest: bytes = getattr(self._stream, method)(*limit)
+
+        read = getattr(self._stream, method)
+        if size is None or size < 0:
+            rest: bytes = read()
+        else:
+            rest = read(size - len(buffered))
+
         self._record.write(rest)
         return buffered + rest
 

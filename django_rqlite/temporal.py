@@ -27,7 +27,11 @@ Sql = tuple[str, tuple[object, ...]]
 _VALUE = "a"  # the operand's name in a let-expression
 _DAY = 86_400_000_000  # microseconds
 # SQLite's division truncates toward zero. These offsets keep day and second counts positive.
-_DAYS_AHEAD, _SECONDS_AHEAD = 4_000_000, 100_000_000_000
+_DAYS_AHEAD = 4_000_000
+_SECONDS_AHEAD = 100_000_000_000
+# The 1-based position of the decimal point in a stored time, and in a stored datetime.
+_TIME_POINT = 9
+_DATETIME_POINT = 20
 
 _PARTS = {
     "year": "CAST(strftime('%%Y',{x}) AS INTEGER)",
@@ -72,15 +76,17 @@ AS_STORED = Zones(None, None)
 def extract(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
     """Return SQL that extracts an integer component from a date or datetime."""
     if kind == "microsecond":
-        return _bind_value(sql, params, _fraction(20))
+        return _bind_value(sql, params, _fraction(_DATETIME_POINT))
     return _localized(sql, params, _template(_PARTS, kind), zones)
 
 
 def extract_of_time(kind: str, sql: str, params: tuple[object, ...]) -> Sql:
     """Return SQL that extracts an integer component from a time."""
     if kind == "microsecond":
-        return _bind_value(sql, params, _fraction(9))
-    return _bind_value(sql, params, _template(_PARTS, kind).format(x=f"substr({_VALUE},1,8)"))
+        return _bind_value(sql, params, _fraction(_TIME_POINT))
+
+    body = _template(_PARTS, kind).format(x=f"substr({_VALUE},1,8)")
+    return _bind_value(sql, params, body)
 
 
 def truncate_to_date(kind: str, sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
@@ -101,6 +107,7 @@ def truncate_to_time(kind: str, sql: str, params: tuple[object, ...], zones: Zon
     """Return SQL that truncates the time of day to the hour, minute or second."""
     if _zone_steps(zones):
         return _localized(sql, params, _template(_TIMES, kind), zones)
+
     # Taking 19 characters drops the fraction of a second from a datetime, but not from a plain time.
     # SQLite 3.46 could round that fraction up to the next second. Inserting a zero after the decimal
     # point prevents this.
@@ -115,7 +122,8 @@ def cast_to_date(sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
 
 def cast_to_time(sql: str, params: tuple[object, ...], zones: Zones) -> Sql:
     """Return SQL for the time part of a datetime, including any microseconds."""
-    fraction = f"coalesce('.'||nullif(substr('00000'||{_fraction(20)},-6),'000000'),'')"
+    microseconds = _fraction(_DATETIME_POINT)
+    fraction = f"coalesce('.'||nullif(substr('00000'||{microseconds},-6),'000000'),'')"
     return _localized(sql, params, f"({_TIMES['second']}||{fraction})", zones)
 
 
@@ -143,11 +151,16 @@ def _localized(sql: str, params: tuple[object, ...], body: str, zones: Zones) ->
 
     The datetime is truncated to whole seconds and converted to the time zone `zones.shown`.
     """
-    *steps, last = _zone_steps(zones) or (None,)
-    for step in steps:
+    steps = _zone_steps(zones)
+
+    # Each step but the last needs its own let-expression, because the next step reads its result.
+    for step in steps[:-1]:
         moved = f"strftime('%%Y-%%m-%%d %%H:%%M:%%S',substr({_VALUE},1,19),{step})"
         sql, params = _bind_value(sql, params, f"({moved}||substr({_VALUE},20))")
-    seconds = f"substr({_VALUE},1,19)" + ("" if last is None else f",{last}")
+
+    seconds = f"substr({_VALUE},1,19)"
+    if steps:
+        seconds += f",{steps[-1]}"
     return _bind_value(sql, params, body.replace("{x}", seconds))
 
 
@@ -156,12 +169,15 @@ def _zone_steps(zones: Zones) -> tuple[str, ...]:
     """Return the sequence of SQLite date modifiers that converts a stored value to local time."""
     if zones.shown is None or zones.stored is None or zones.shown == zones.stored:
         return ()
+
     name, sign, offset = split_tzname_delta(zones.shown)
     steps: list[str] = []
     if offset:
         hours, minutes = offset.split(":")[:2]
         seconds = (int(hours) * 60 + int(minutes)) * 60
-        steps.append(f"'{'-' if sign == '-' else ''}{seconds} seconds'")
+        minus = "-" if sign == "-" else ""
+        steps.append(f"'{minus}{seconds} seconds'")
+
     if name and name != zones.stored:
         steps += _steps_between(zones.stored, name)
     return tuple(steps)
@@ -171,9 +187,13 @@ def _steps_between(stored: str, shown: str) -> list[str]:
     """Return the date modifiers that convert from time zone `stored` to time zone `shown`."""
     steps = []
     stored_zone = zone(stored)
-    if not (stored_zone.is_fixed and stored_zone.rule.standard == 0):
-        steps.append(_modifier(f"-({wall_offset_sql(stored_zone, _VALUE)})"))
-    steps.append(_modifier(zone(shown).offset_sql(_VALUE)))
+    is_stored_as_utc = stored_zone.is_fixed and stored_zone.rule.standard == 0
+    if not is_stored_as_utc:
+        stored_offset = wall_offset_sql(stored_zone, _VALUE)
+        steps.append(_modifier(f"-({stored_offset})"))
+
+    shown_offset = zone(shown).offset_sql(_VALUE)
+    steps.append(_modifier(shown_offset))
     return steps
 
 
@@ -195,8 +215,10 @@ def _microseconds(value: str, point: int) -> str:
 
 def difference(lhs: Sql, rhs: Sql, of_times: bool) -> Sql:
     """Return SQL for `lhs - rhs` in microseconds. Set `of_times` if both are times of day."""
-    point = 9 if of_times else 20
-    (left, left_params), (right, right_params) = lhs, rhs
+    left, left_params = lhs
+    right, right_params = rhs
+
+    point = _TIME_POINT if of_times else _DATETIME_POINT
     body = f"{_microseconds('a', point)}-{_microseconds('b', point)}"
     return bind("a,b", f"{left},{right}", body), (*left_params, *right_params)
 
@@ -211,12 +233,22 @@ def combine_durations(connector: str, lhs: str, rhs: str) -> str:
         return f"({lhs})*({rhs})"
     if connector == "/":
         return f"CAST({lhs} AS REAL)/({rhs})"
-    # Strings sort after numbers in SQLite, so max() picks the date and min() the duration.
-    moment, duration = ("max(a,b)", "min(a,b)") if connector == "+" else ("a", "b")
-    by = f"CAST(round({duration}) AS INTEGER)"
-    days = f"(({by}+{_DAYS_AHEAD * _DAY})/{_DAY}-{_DAYS_AHEAD})"
-    total = f"({_microseconds(moment, 20)}{connector}{by}+{_SECONDS_AHEAD * 1_000_000})"
-    numbers = "a+b" if connector == "+" else "CASE WHEN typeof(b)<>'text' THEN a-b END"
+
+    if connector == "+":
+        # Strings sort after numbers in SQLite, so max() picks the date and min() the duration.
+        moment = "max(a,b)"
+        duration = "min(a,b)"
+        numbers = "a+b"
+    else:
+        moment = "a"
+        duration = "b"
+        numbers = "CASE WHEN typeof(b)<>'text' THEN a-b END"
+
+    start = _microseconds(moment, _DATETIME_POINT)
+    change = f"CAST(round({duration}) AS INTEGER)"
+    days = f"(({change}+{_DAYS_AHEAD * _DAY})/{_DAY}-{_DAYS_AHEAD})"
+    total = f"({start}{connector}{change}+{_SECONDS_AHEAD * 1_000_000})"
+
     body = (
         f"CASE WHEN typeof({moment})<>'text' THEN {numbers} "
         f"ELSE CASE min(length({moment}),16) "

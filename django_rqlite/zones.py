@@ -61,8 +61,11 @@ class DstRule:
         """Return SQL for the offset at the UTC datetime `value`."""
         if self.start is None or self.end is None:
             return str(self.standard)
+
         start, end = self.start.sql(value), self.end.sql(value)
-        operator = "AND" if _moment(self.start, 2001) < _moment(self.end, 2001) else "OR"
+        # In the southern hemisphere, daylight saving time spans the new year.
+        is_within_year = _moment(self.start, 2001) < _moment(self.end, 2001)
+        operator = "AND" if is_within_year else "OR"
         return (
             f"CASE WHEN {value}>={start} {operator} {value}<{end} "
             f"THEN {self.daylight} ELSE {self.standard} END"
@@ -83,7 +86,8 @@ class Zone:
 
     def offset_sql(self, value: str) -> str:
         """Return SQL for the offset at the UTC datetime `value`. The SQL repeats `value` often."""
-        return _search_sql(value, self.moments, [*map(str, self.offsets), self.rule.sql(value)])
+        results = [*map(str, self.offsets), self.rule.sql(value)]
+        return _search_sql(value, self.moments, results)
 
     @property
     def is_fixed(self) -> bool:
@@ -99,6 +103,7 @@ def _search_sql(value: str, moments: Sequence[int], results: Sequence[str]) -> s
     """
     if not moments:
         return results[0]
+
     middle = len(moments) // 2
     before = _search_sql(value, moments[:middle], results[: middle + 1])
     after = _search_sql(value, moments[middle + 1 :], results[middle + 1 :])
@@ -133,13 +138,15 @@ def wall_offset_sql(timezone: Zone, value: str) -> str:
     if timezone.moments:
         last = timezone.moments[-1]
         moments[-1] = last + max(timezone.offsets[-1], _offset_at(timezone.rule, last))
-    rule_sql = _wall_rule_sql(timezone.rule, value)
-    return _search_sql(value, moments, [*map(str, timezone.offsets), rule_sql])
+
+    results = [*map(str, timezone.offsets), _wall_rule_sql(timezone.rule, value)]
+    return _search_sql(value, moments, results)
 
 
 def _wall_rule_sql(rule: DstRule, value: str) -> str:
     if rule.start is None or rule.end is None or rule.daylight is None:
         return rule.sql(value)
+
     ahead = max(rule.standard, rule.daylight)
     start = Transition(rule.start.day, rule.start.modifiers, rule.start.seconds + ahead)
     end = Transition(rule.end.day, rule.end.modifiers, rule.end.seconds + ahead)
@@ -152,8 +159,10 @@ def _read(key: str) -> bytes:
         if os.path.isfile(path):
             with open(path, "rb") as file:
                 return file.read()
-    package = ".".join(["tzdata", "zoneinfo", *key.split("/")[:-1]])
-    return importlib.resources.files(package).joinpath(key.split("/")[-1]).read_bytes()
+
+    *folders, name = key.split("/")
+    package = ".".join(["tzdata", "zoneinfo", *folders])
+    return importlib.resources.files(package).joinpath(name).read_bytes()
 
 
 def _parse(data: bytes) -> tuple[list[int], list[int], str]:
@@ -162,50 +171,66 @@ def _parse(data: bytes) -> tuple[list[int], list[int], str]:
     magic, version, *counts = head.unpack_from(data)
     if magic != b"TZif":
         raise ValueError("invalid time zone file: reinstall tzdata")
+
     width = 4
+    time_format = "l"
     position = head.size
-    footer = ""
     if version != b"\0":  # version 2 and later repeat the data with 64-bit times
-        is_utc, is_std, leaps, times, types, chars = counts
-        position += times * 5 + types * 6 + chars + leaps * 8 + is_std + is_utc
+        utc_flags, std_flags, leaps, times, types, chars = counts
+        position += times * 5 + types * 6 + chars + leaps * 8 + std_flags + utc_flags
         _, _, *counts = head.unpack_from(data, position)
-        width = 8
         position += head.size
-    is_utc, is_std, leaps, times, types, chars = counts
-    moments = list(struct.unpack_from(f">{times}{'q' if width == 8 else 'l'}", data, position))
+        width = 8
+        time_format = "q"
+
+    utc_flags, std_flags, leaps, times, types, chars = counts
+    moments = list(struct.unpack_from(f">{times}{time_format}", data, position))
     position += times * width
+
     indexes = data[position : position + times]
     position += times
+
     kinds = [struct.unpack_from(">lBB", data, position + 6 * number) for number in range(types)]
-    position += types * 6 + chars + leaps * (width + 4) + is_std + is_utc
+    position += types * 6 + chars + leaps * (width + 4) + std_flags + utc_flags
+
+    footer = ""
     if width == 8:
         footer = data[position:].decode("ascii").strip("\n")
-    first = next((offset for offset, is_daylight, _ in kinds if not is_daylight), kinds[0][0])
-    return moments, [first, *(kinds[index][0] for index in indexes)], footer
+
+    # The first standard offset applies before the first transition.
+    standard_offsets = [offset for offset, is_daylight, _ in kinds if not is_daylight]
+    first = standard_offsets[0] if standard_offsets else kinds[0][0]
+    later = [kinds[index][0] for index in indexes]
+    return moments, [first, *later], footer
 
 
 def _parse_rule(text: str) -> DstRule:
     match = _RULE.fullmatch(text)
     if match is None:
         raise ValueError(f"invalid time zone rule {text!r}: reinstall tzdata")
-    standard = -_seconds(match[1])
-    if match[3] is None:
+
+    standard_clock, daylight_clock, start_text, end_text = match.groups()
+    standard = -_seconds(standard_clock)
+    if start_text is None:
         return DstRule(standard)
-    daylight = -_seconds(match[2]) if match[2] else standard + 3600
-    start, end = _parse_transition(match[3], standard), _parse_transition(match[4], daylight)
+
+    daylight = -_seconds(daylight_clock) if daylight_clock else standard + 3600
+    start = _parse_transition(start_text, standard)
+    end = _parse_transition(end_text, daylight)
     return DstRule(standard, daylight, start, end)
 
 
 def _seconds(clock: str) -> int:
-    sign = -1 if clock.startswith("-") else 1
     parts = [int(part) for part in clock.lstrip("+-").split(":")]
-    return sign * sum(part * unit for part, unit in zip(parts, (3600, 60, 1), strict=False))
+    seconds = sum(part * unit for part, unit in zip(parts, (3600, 60, 1), strict=False))
+    return -seconds if clock.startswith("-") else seconds
 
 
 def _parse_transition(text: str, offset: int) -> Transition:
     """Parse a POSIX TZ transition. `offset` is the UTC offset in effect before it."""
     day, _, clock = text.partition("/")
-    seconds = (_seconds(clock) if clock else 7200) - offset
+    seconds = _seconds(clock or "02:00") - offset
+
     if day.startswith("M"):
         month, week, weekday = map(int, day[1:].split("."))
         if week < 5:
@@ -213,30 +238,40 @@ def _parse_transition(text: str, offset: int) -> Transition:
         if month == 12:
             return Transition("12-25", (f"weekday {weekday}",), seconds)
         return Transition(f"{month + 1:02d}-01", ("-7 days", f"weekday {weekday}"), seconds)
+
     if day.startswith("J"):  # day of the year, not counting February 29
         number = int(day[1:])
         month = bisect.bisect_left(_DAYS_BEFORE, number)
         return Transition(f"{month:02d}-{number - _DAYS_BEFORE[month - 1]:02d}", (), seconds)
+
     return Transition("01-01", (f"{int(day)} days",), seconds)
 
 
 def _shortened(moments: list[int], offsets: list[int], rule: DstRule) -> Zone:
     """Build a Zone, dropping no-op transitions and trailing transitions that `rule` predicts."""
-    # The last transition marks the start of the rule, even if the offset does not change.
-    kept = [
-        index
-        for index, moment in enumerate(moments)
-        if (offsets[index] != offsets[index + 1] or moment == moments[-1]) and moment > _BEGINNING
-    ]
-    first = next(
-        (index for index, moment in enumerate(moments) if moment > _BEGINNING), len(moments)
-    )
-    moments, offsets = [moments[p] for p in kept], [offsets[first], *(offsets[p + 1] for p in kept)]
-    expected = sorted(_moments_of(rule, moments[-1])) if moments else []
-    while len(moments) > 1 and _rule_predicts(rule, expected, moments[-2:], offsets[-2:]):
-        moments, offsets = moments[:-1], offsets[:-1]
+    first = 0
+    while first < len(moments) and moments[first] <= _BEGINNING:
+        first += 1
+
+    kept_moments = []
+    kept_offsets = [offsets[first]]
+    for index, moment in enumerate(moments):
+        if moment <= _BEGINNING:
+            continue
+        # The last transition marks the start of the rule, even if the offset does not change.
+        if offsets[index] != offsets[index + 1] or moment == moments[-1]:
+            kept_moments.append(moment)
+            kept_offsets.append(offsets[index + 1])
+
+    expected = sorted(_moments_of(rule, kept_moments[-1])) if kept_moments else []
+    while len(kept_moments) > 1:
+        if not _rule_predicts(rule, expected, kept_moments[-2:], kept_offsets[-2:]):
+            break
+        kept_moments.pop()
+        kept_offsets.pop()
+
     # The rule gives the offset after the last transition.
-    return Zone(tuple(moments), tuple(offsets[:-1]), rule)
+    return Zone(tuple(kept_moments), tuple(kept_offsets[:-1]), rule)
 
 
 def _rule_predicts(
@@ -247,18 +282,19 @@ def _rule_predicts(
     The rule must give the same offsets before and after that transition, and must have no
     transition of its own between the two. `expected` lists the rule's transition times.
     """
-    between = expected[
-        bisect.bisect_right(expected, moments[0]) : bisect.bisect_left(expected, moments[1])
-    ]
-    return not between and list(offsets) == [
-        _offset_at(rule, moments[1] - 1),
-        _offset_at(rule, moments[1]),
-    ]
+    earlier, later = moments
+    start = bisect.bisect_right(expected, earlier)
+    stop = bisect.bisect_left(expected, later)
+    if expected[start:stop]:
+        return False
+
+    return list(offsets) == [_offset_at(rule, later - 1), _offset_at(rule, later)]
 
 
 def _moments_of(rule: DstRule, last: int) -> list[int]:
     if rule.start is None or rule.end is None:
         return []
+
     years = range(_FIRST_YEAR, _year(last) + 2)
     return [_moment(transition, year) for year in years for transition in (rule.start, rule.end)]
 
@@ -266,11 +302,14 @@ def _moments_of(rule: DstRule, last: int) -> list[int]:
 def _offset_at(rule: DstRule, moment: int) -> int:
     if rule.start is None or rule.end is None or rule.daylight is None:
         return rule.standard
+
     year = _year(moment)
     start, end = _moment(rule.start, year), _moment(rule.end, year)
     if start < end:
-        return rule.daylight if start <= moment < end else rule.standard
-    return rule.standard if end <= moment < start else rule.daylight
+        is_daylight = start <= moment < end
+    else:
+        is_daylight = moment < end or moment >= start
+    return rule.daylight if is_daylight else rule.standard
 
 
 def _year(moment: int) -> int:
@@ -286,4 +325,5 @@ def _moment(transition: Transition, year: int) -> int:
             day += datetime.timedelta((number - day.isoweekday()) % 7)
         else:
             day += datetime.timedelta(number)
+
     return (day - _EPOCH.date()).days * 86_400 + transition.seconds
