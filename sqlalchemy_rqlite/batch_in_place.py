@@ -34,7 +34,8 @@ if TYPE_CHECKING:
 def install(*_: object) -> None:
     """Wrap Alembic's batch mode, if the application has imported Alembic."""
     # The class is missing while another thread is still importing the module.
-    batch_class = getattr(sys.modules.get("alembic.operations.batch"), "BatchOperationsImpl", None)
+    module = sys.modules.get("alembic.operations.batch")
+    batch_class = getattr(module, "BatchOperationsImpl", None)
     if batch_class is not None:
         _wrap_flush(batch_class)
 

@@ -16,7 +16,9 @@ def refuse_older_dialect() -> None:
         installed = version(OLDER)
     except PackageNotFoundError:
         return
-    if int(installed.partition(".")[0]) < 3:
+
+    major_version = int(installed.partition(".")[0])
+    if major_version < 3:
         raise ImportError(
             f"{OLDER} {installed} is installed and conflicts with the dialect included in pyrqlite. "
             f"Run: pip uninstall {OLDER}; then, in your clone of pyrqlite: "

@@ -34,6 +34,7 @@ class _AnyLoopQueue(Queue[T]):
         """Remove and return an item. Raises Empty if none arrives within `timeout` seconds."""
         if not block:
             return super().get(False)
+
         try:
             return await_only(self._next_item(timeout))
         except TimeoutError:
@@ -49,6 +50,7 @@ class _AnyLoopQueue(Queue[T]):
                         return super().get(False)
                     turn: Future[None] = Future()
                     self._waiting.append(turn)
+
                 try:
                     await asyncio.wrap_future(turn)
                 finally:
@@ -86,4 +88,5 @@ class AnyLoopPool(AsyncAdaptedQueuePool):
                     return entry
             finally:
                 self._turn.put(None)
+
         return super()._create_connection()

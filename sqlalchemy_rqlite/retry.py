@@ -83,7 +83,8 @@ def run_transaction(
             committing.enter_context(recording_commit(argument, attempts))
             return result
 
-    return attempts.limit(conflict_policy(retry))(attempt)
+    policy = attempts.limit(conflict_policy(retry))
+    return policy(attempt)
 
 
 def new_attempts(bind: Any) -> Attempts:
@@ -97,6 +98,7 @@ def new_attempts(bind: Any) -> Attempts:
             "run_transaction cannot retry a transaction that is already open, even if it has only "
             "run a SELECT: call rollback() first, or commit() to keep its writes"
         )
+
     _listen_to_engines()
     return Attempts(_translate_conflict)
 
@@ -121,6 +123,7 @@ def preventing_starvation(argument: Any, attempts: Attempts) -> Iterator[None]:
 
     owner = argument() if callable(argument) else argument  # a scoped session is a registry
     session = getattr(owner, "sync_session", owner)
+
     with ExitStack() as stack:
         if isinstance(session, Session):  # it chooses a connection only when it needs one
             event.listen(session, "after_begin", after_begin)
@@ -141,8 +144,10 @@ def recording_commit(argument: Any, attempts: Attempts) -> Iterator[None]:
     re-raises it. SQLAlchemy would otherwise skip the commit silently after a failed flush.
     """
     owner = argument() if callable(argument) else argument  # a scoped session is a registry
-    if not (owner.in_transaction() and getattr(owner, "is_active", True)):
+    is_active = owner.in_transaction() and getattr(owner, "is_active", True)
+    if not is_active:
         attempts.raise_caught_conflict()
+
     info = argument.info if hasattr(argument, "flush") else {}  # only sessions have after_commit
     info[_ATTEMPTS] = attempts
     try:
@@ -167,13 +172,15 @@ def _record_session_commit(session: Session) -> None:
 
 def _record_statement(connection: Connection, cursor: object, statement: str, *_: object) -> None:
     running = Attempts.running()
-    if running and Attempts.may_write(statement):
-        # For rqlite connections, the driver tracks applied writes itself.
-        is_applied = not _is_rqlite(connection) and _is_autocommit(connection)
-        for attempts in running:
-            attempts.writers.add(connection)
-            if is_applied:
-                attempts.stop()
+    if not running or not Attempts.may_write(statement):
+        return
+
+    # For rqlite connections, the driver tracks applied writes itself.
+    is_applied = not _is_rqlite(connection) and _is_autocommit(connection)
+    for attempts in running:
+        attempts.writers.add(connection)
+        if is_applied:
+            attempts.stop()
 
 
 def _record_commit(connection: Connection, *_: object) -> None:
@@ -194,12 +201,12 @@ def _is_rqlite(connection: Connection) -> bool:
 
 def _is_autocommit(connection: Connection) -> bool:
     """Return whether autocommit is enabled, either in SQLAlchemy or in the DB-API driver."""
-    inner = connection.connection.dbapi_connection
-    return bool(
-        connection._is_autocommit_isolation()
-        or getattr(inner, "autocommit", False) is True
-        or (connection.dialect.name == "sqlite" and getattr(inner, "isolation_level", "") is None)
-    )
+    driver = connection.connection.dbapi_connection
+    if connection._is_autocommit_isolation():
+        return True
+    if getattr(driver, "autocommit", False) is True:
+        return True
+    return connection.dialect.name == "sqlite" and getattr(driver, "isolation_level", "") is None
 
 
 def conflict_policy(retry: tenacity.Retrying | None) -> tenacity.Retrying:
@@ -207,9 +214,8 @@ def conflict_policy(retry: tenacity.Retrying | None) -> tenacity.Retrying:
 
     The attempt limit and backoff come from `retry`, or from the default policy if `retry` is None.
     """
-    return (retry or conflict_retry()).copy(
-        retry=tenacity.retry_if_exception(is_conflict), reraise=True
-    )
+    policy = retry or conflict_retry()
+    return policy.copy(retry=tenacity.retry_if_exception(is_conflict), reraise=True)
 
 
 def is_conflict(error: BaseException) -> bool:

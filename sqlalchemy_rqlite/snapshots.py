@@ -36,8 +36,9 @@ def keep_snapshot_if_begun(connection: Connection) -> None:
     Call this before each statement.
     """
     root = connection.get_transaction()
-    if root is not None and (
-        connection._trans_context_manager is root or root in _begun_by_sessions
-    ):
+    if root is None:
+        return
+
+    if connection._trans_context_manager is root or root in _begun_by_sessions:
         driver: Any = connection.connection.driver_connection
         hooks.keep_snapshot(driver)
