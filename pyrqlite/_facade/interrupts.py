@@ -44,9 +44,12 @@ class ProgressMonitor:
         """Call the progress handler if it is due, and return whether the statement must stop."""
         handler = self._interrupts.handler
         delay = self._interrupts.instructions * _SECONDS_PER_INSTRUCTION
-        self.is_stopped |= self._interrupts.calls != self._earlier_calls
-        if handler is not None and not self.is_stopped and monotonic() - self._called_at > delay:
-            self._call_handler(handler)
+        if self._interrupts.calls != self._earlier_calls:
+            self.is_stopped = True
+
+        if handler is not None and not self.is_stopped:
+            if monotonic() - self._called_at > delay:
+                self._call_handler(handler)
         return self.is_stopped
 
     def _call_handler(self, handler: Callable[[], object]) -> None:
@@ -64,6 +67,7 @@ class ProgressMonitor:
                 self._call_handler(handler)
             if self.is_stopped:
                 raise interrupted()
+
             io_operation = next(flow)
             while True:
                 try:
@@ -71,9 +75,11 @@ class ProgressMonitor:
                 except GeneratorExit:
                     raise
                 except BaseException as error:
-                    if not (self.is_stopped and isinstance(error, TransportError)):
+                    is_cancellation = self.is_stopped and isinstance(error, TransportError)
+                    if not is_cancellation:
                         io_operation = flow.throw(error)
                         continue
+
                 if self.is_stopped:
                     error = interrupted()
                     interrupt(flow, io_operation, error)
@@ -87,17 +93,24 @@ class ProgressMonitor:
     def _wait(self, io_operation: Any) -> Flow[Any]:
         if pending_writes.get():
             return (yield io_operation)
+
         if self._interrupts.calls != self._earlier_calls:
             self.is_stopped = True
             return None
+
         if isinstance(io_operation, Send) and io_operation.request.kind.repeatable:
             request = io_operation.request._replace(is_cancelled=self.must_stop)
             return (yield io_operation._replace(request=request))
         if not isinstance(io_operation, Sleep):
             return (yield io_operation)
+
+        # Sleep in short steps, to notice an interrupt soon.
         end = monotonic() + io_operation.seconds
-        while (left := end - monotonic()) > 0 and not self.must_stop():
-            yield io_operation._replace(seconds=min(left, _MAX_SLEEP))
+        while True:
+            remaining = end - monotonic()
+            if remaining <= 0 or self.must_stop():
+                break
+            yield io_operation._replace(seconds=min(remaining, _MAX_SLEEP))
             if io_operation.wakeup is not None and io_operation.wakeup.done():
                 break
         return None

@@ -26,15 +26,22 @@ def watch_local_file(database: DatabaseName) -> None:
     Call this before each open. The first call records the file's state, and later calls warn if the
     file has changed.
     """
-    route = next(iter(list(routes.values())), None)
-    if route is None or (path := real_path(database)) is None:
+    active_routes = list(routes.values())
+    if not active_routes:
         return
+
+    path = real_path(database)
+    if path is None:
+        return
+
     from hashlib import sha256  # lazy, to keep child startup fast
 
-    record = os.path.join(records_folder(route), sha256(os.fsencode(path)).hexdigest())
+    record_name = sha256(os.fsencode(path)).hexdigest()
+    record = os.path.join(records_folder(active_routes[0]), record_name)
     if os.path.exists(record):
         warn_if_written(record)
         return
+
     # Another process may create the record first, or this process may have switched users.
     with suppress(OSError), open(record, "x") as file:
         json.dump([path, _state_of(path)], file)
@@ -62,6 +69,7 @@ def _state_of(path: str) -> list[int]:
     state = []
     for name in (path, f"{path}-wal"):
         with suppress(OSError):
-            if (status := os.stat(name)).st_size:  # ignore the empty WAL that readers create
+            status = os.stat(name)
+            if status.st_size:  # ignore the empty WAL that readers create
                 state += [status.st_size, status.st_mtime_ns]
     return state

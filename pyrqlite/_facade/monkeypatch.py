@@ -35,12 +35,15 @@ _FACTORY_POSITION = 4  # index among the arguments after `database`
 def inherit() -> None:
     """Load the parent process's redirections from the environment, and patch `sqlite3`."""
     passwords = json.loads(os.environ.get(PASSWORDS, "{}"))
-    for path, (url, marker, state) in json.loads(os.environ[VARIABLE]).items():
+    inherited = json.loads(os.environ[VARIABLE])
+    for path, (url, marker, state) in inherited.items():
         routes[path] = FileRedirect(url, passwords.get(path), marker, FileFingerprint(*state))
+
     patch()
 
 
 def patch() -> None:
+    """Install the proxies in `sqlite3`, or restore the originals if no file is redirected."""
     for module in (_sqlite3, sqlite3.dbapi2, sqlite3):
         vars(module).update(_REDIRECTING if routes else _STANDARD)
 
@@ -51,11 +54,13 @@ def _connect(database: DatabaseName, *arguments: Any, **options: Any) -> Any:
         factory = arguments[_FACTORY_POSITION]
     else:
         factory = options.get("factory", StandardConnection)
+
     if factory is StandardConnection or redirected_path(database) is not None:
         factory = with_stand_in(factory, Connection)
     else:
         # The proxy class calls `watch_local_file` itself, but this factory bypasses the proxy.
         watch_local_file(database)
+
     return factory(database, *arguments, **options)
 
 

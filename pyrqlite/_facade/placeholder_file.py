@@ -38,7 +38,8 @@ _CONTENT = f"""
 """
 # SQLite treats a file with a write version above 2 as read-only, which prevents accidental writes
 # to the placeholder.
-_WRITE_VERSION, _READ_ONLY = 18, 3
+_WRITE_VERSION = 18  # the offset of this field in the file header
+_READ_ONLY = 3
 _STATE_RECORD = struct.Struct("QQqQ")
 NO_FILE = FileFingerprint(0, 0, 0, 0)  # a missing or empty file
 DELETED = FileFingerprint(0, _SIZE, 0, 0)  # never matches a real file
@@ -49,10 +50,12 @@ def make_placeholder(path: str) -> None:
     """Write the placeholder if the file is missing or empty, ignoring file system errors."""
     if has_content(path):
         return
+
     with closing(apsw.Connection(":memory:")) as database:
         database.execute(_CONTENT)
         content = bytearray(database.serialize("main")).ljust(_SIZE, b"\0")
     content[_WRITE_VERSION] = _READ_ONLY
+
     with suppress(OSError), open(path, "ab", buffering=0) as file:
         with suppress(ImportError, OSError):  # flock is not available everywhere
             import fcntl
@@ -82,10 +85,10 @@ def _size_of(path: str) -> int:
 def state_of(path: str) -> FileFingerprint:
     """Return the file's fingerprint, or NO_FILE if it is missing or empty."""
     with suppress(OSError):
-        if (status := os.stat(path)).st_size:
-            return FileFingerprint(
-                status.st_ino, status.st_size, status.st_mtime_ns, _checksum(path)
-            )
+        status = os.stat(path)
+        if status.st_size:
+            checksum = _checksum(path)
+            return FileFingerprint(status.st_ino, status.st_size, status.st_mtime_ns, checksum)
     return NO_FILE
 
 
@@ -101,14 +104,18 @@ def is_unchanged(path: str, known: FileFingerprint) -> bool:
         status = os.stat(path)
     except OSError:
         return known == NO_FILE
-    if not status.st_size or (status.st_ino, status.st_size) != (known.inode, known.size):
-        return not status.st_size and known == NO_FILE
+
+    if not status.st_size:
+        return known == NO_FILE
+    if status.st_ino != known.inode or status.st_size != known.size:
+        return False
+    if status.st_mtime_ns == known.modified:
+        return True
+
     # If the application copies the placeholder as a backup and later restores it, the bytes are
     # identical, but the restore must still count as a change. The access time distinguishes this
     # from `touch`: `touch` updates it, while overwriting the file does not.
-    return status.st_mtime_ns == known.modified or (
-        status.st_atime_ns >= status.st_mtime_ns and _checksum(path) == known.checksum
-    )
+    return status.st_atime_ns >= status.st_mtime_ns and _checksum(path) == known.checksum
 
 
 def recorded_state(route: FileRedirect) -> FileFingerprint | None:
@@ -123,7 +130,9 @@ def check_placeholder(path: str) -> None:
     """Raise NotSupportedError if a redirected file was written, replaced or deleted locally."""
     route = routes[path]
     recorded = recorded_state(route)
-    if not is_unchanged(path, known := recorded or route.state):
+    known = recorded or route.state
+
+    if not is_unchanged(path, known):
         if may_have_data(path):
             raise NotSupportedError(
                 f"{path} was replaced or written while redirected, so the cluster does not have "
@@ -139,8 +148,9 @@ def check_placeholder(path: str) -> None:
                 "them, restart the application and do not let it remove the file. To restore a "
                 "backup, use `pyrqlite load`"
             )
-    elif recorded == route.state != NO_FILE:
+    elif recorded == route.state and recorded != NO_FILE:
         return
+
     make_placeholder(path)
     _record_state(path, route)
 
@@ -149,8 +159,12 @@ def check_placeholder(path: str) -> None:
 def _has_old_tables(path: str, route: FileRedirect) -> bool:
     with closing(pyrqlite.connect(route.url, password=route.password, autocommit=True)) as cluster:
         has_any = cluster_has_tables(cluster)
+    if not has_any:
+        return False
+
     # Another process may have just recreated the placeholder and set up the empty cluster.
-    return has_any and not is_unchanged(path, recorded_state(route) or routes[path].state)
+    known = recorded_state(route) or routes[path].state
+    return not is_unchanged(path, known)
 
 
 def cluster_has_tables(connection: pyrqlite.Connection) -> bool:
@@ -158,10 +172,12 @@ def cluster_has_tables(connection: pyrqlite.Connection) -> bool:
     from pyrqlite.admin._import.preflight import existing_tables
 
     replica = connection._session.database.replica
-    stored = (
-        None if replica is None else connection._run(replica.offline_schema(connection._session))
-    )
-    return bool((stored and filter_user_objects(stored.objects)) or existing_tables(connection))
+    if replica is not None:
+        stored = connection._run(replica.offline_schema(connection._session))
+        if stored and filter_user_objects(stored.objects):
+            return True
+
+    return bool(existing_tables(connection))
 
 
 def _record_state(path: str, route: FileRedirect) -> None:

@@ -21,8 +21,10 @@ from pyrqlite._facade.c_base_classes import DriverMarker, StandardConnection, St
 def forwarding(cls: type[Any]) -> type[Any]:
     """Class decorator that adds a forwarder for each C member the proxy does not override."""
     for name, member in vars(cls.__mro__[1]).items():
-        if name in vars(cls) or (name.startswith("_") and name not in _SPECIAL_METHODS):
+        is_private = name.startswith("_") and name not in _SPECIAL_METHODS
+        if is_private or name in vars(cls):
             continue
+
         if isinstance(member, MethodDescriptorType | WrapperDescriptorType):
             setattr(cls, name, _method(name, member))
         elif not name.endswith(("Error", "Warning")):
@@ -35,18 +37,23 @@ _SPECIAL_METHODS = ("__enter__", "__exit__", "__next__")
 
 def _method(name: str, standard: Callable[..., Any]) -> Callable[..., Any]:
     def call(self: Any, /, *arguments: Any, **options: Any) -> Any:
-        if (inner := self._pyrqlite) is None:
+        inner = self._pyrqlite
+        if inner is None:
             return standard(self, *arguments, **options)
+
         result = getattr(inner, name)(*arguments, **options)
         return self if result is inner else result
 
-    call.__name__, call.__doc__ = name, standard.__doc__
+    call.__name__ = name
+    call.__doc__ = standard.__doc__
     return call
 
 
 def _attribute(name: str, standard: Any) -> property:
     def get(self: Any) -> Any:
-        return standard.__get__(self) if self._pyrqlite is None else getattr(self._pyrqlite, name)
+        if self._pyrqlite is None:
+            return standard.__get__(self)
+        return getattr(self._pyrqlite, name)
 
     def set(self: Any, value: Any) -> None:
         if self._pyrqlite is None:
@@ -59,8 +66,9 @@ def _attribute(name: str, standard: Any) -> property:
 
 def driver_connection(connection: Any) -> Any:
     """Return the underlying driver connection, or None for a connection to a local file."""
-    is_own = isinstance(connection, DriverMarker) and isinstance(connection, StandardConnection)
-    return connection if is_own else getattr(connection, "_pyrqlite", None)
+    if isinstance(connection, DriverMarker) and isinstance(connection, StandardConnection):
+        return connection
+    return getattr(connection, "_pyrqlite", None)
 
 
 def with_stand_in(factory: Callable[..., Any], stand_in: Any) -> Callable[..., Any]:
@@ -76,9 +84,11 @@ def with_stand_in(factory: Callable[..., Any], stand_in: Any) -> Callable[..., A
         return factory
     if factory in stand_in.__mro__:
         return stand_in  # type: ignore[no-any-return]  # mypy cannot hash a class for the cache
+
     subclass: Any = factory
-    is_standard = issubclass(subclass, (StandardConnection, StandardCursor))
-    return _derive(subclass, stand_in) if is_standard else factory
+    if issubclass(subclass, (StandardConnection, StandardCursor)):
+        return _derive(subclass, stand_in)
+    return factory
 
 
 @cache

@@ -49,7 +49,9 @@ class Cursor(StandardCursor, metaclass=ABCMeta):
     @property
     def connection(self) -> Any:
         """The connection that made this cursor."""
-        return super().connection if self._pyrqlite is None else self._pyrqlite_owner
+        if self._pyrqlite is None:
+            return super().connection
+        return self._pyrqlite_owner
 
 
 def make_cursor(inner: driver.HookedConnection, owner: Any, factory: Callable[[Any], Any]) -> Any:
@@ -58,9 +60,12 @@ def make_cursor(inner: driver.HookedConnection, owner: Any, factory: Callable[[A
     `inner` is the driver connection that `owner` wraps.
     """
     inner._session  # noqa: B018  (raises on a closed connection)
-    cursor = with_stand_in(factory, Cursor)(owner)
+
+    factory = with_stand_in(factory, Cursor)
+    cursor = factory(owner)
     if not isinstance(cursor, StandardCursor):
         raise TypeError(f"factory must return a cursor, not {type(cursor).__name__}")
+
     if inner.row_factory is not None:
         cursor.row_factory = inner.row_factory
     return cursor

@@ -34,16 +34,27 @@ class PartialCount:
     """
 
     def __init__(self, gap: object, count: int) -> None:
-        self._gap, self._count = gap, count
+        self._gap = gap
+        self._count = count
 
     def _refuse(self, *_: object) -> NoReturn:
         raise unknown_state("total_changes")
 
     __sub__ = _binary_operator(operator.sub)
-    __eq__, __ne__ = _binary_operator(operator.eq), _binary_operator(operator.ne)
-    __lt__, __le__ = _binary_operator(operator.lt), _binary_operator(operator.le)
-    __gt__, __ge__ = _binary_operator(operator.gt), _binary_operator(operator.ge)
-    __index__ = __bool__ = __str__ = __format__ = __add__ = __radd__ = __rsub__ = _refuse
+    __eq__ = _binary_operator(operator.eq)
+    __ne__ = _binary_operator(operator.ne)
+    __lt__ = _binary_operator(operator.lt)
+    __le__ = _binary_operator(operator.le)
+    __gt__ = _binary_operator(operator.gt)
+    __ge__ = _binary_operator(operator.ge)
+
+    __index__ = _refuse
+    __bool__ = _refuse
+    __str__ = _refuse
+    __format__ = _refuse
+    __add__ = _refuse
+    __radd__ = _refuse
+    __rsub__ = _refuse
 
 
 class TotalChanges:
@@ -51,24 +62,32 @@ class TotalChanges:
 
     def __init__(self) -> None:
         self._is_read = False
-        self._gap: object | None = None
+        self._gap: object | None = None  # identifies the latest gap; see `PartialCount`
 
     def read(self, session: EngineSession) -> int | PartialCount:
         """Return the total, or a PartialCount if an earlier write's row count is unknown."""
         self._is_read = True
         if session.state.total_changes is None:
-            session.state.total_changes, self._gap = 0, object()
+            self._gap = object()
+            session.state.total_changes = 0
+
         count = session.state.total_changes
-        return count if self._gap is None else PartialCount(self._gap, count)
+        if self._gap is None:
+            return count
+        return PartialCount(self._gap, count)
 
     def hide_from(self, session: EngineSession, sql: str) -> None:
         """Mark the session's total as unknown if `sql` calls `total_changes()` after a gap.
 
         A gap is a write whose row count is unknown. See `PartialCount`.
         """
-        trees = () if self._gap is None else (parse(text).tree for text in split(sql))
-        if any("total_changes" in operations_in(root) for root in trees):
-            session.state.total_changes = None
+        if self._gap is None:
+            return
+
+        for text in split(sql):
+            if "total_changes" in operations_in(parse(text).tree):
+                session.state.total_changes = None
+                return
 
     def counted(
         self, session: EngineSession, statement: Statement, run: Callable[[], Flow[object]]
@@ -77,23 +96,28 @@ class TotalChanges:
 
         Rows changed by triggers and foreign key actions are only counted inside a transaction.
         """
-        if not (yield from self._needs_transaction(session, statement)):
+        needs_transaction = yield from self._needs_transaction(session, statement)
+        if not needs_transaction:
             yield from run()
             return
+
         try:
             yield from in_own_transaction(session, lambda _: run())
         except Error as error:
             if not isinstance(error, SerializationError):
                 # The counters already include the statement's rows, but the commit may have failed.
                 # Mark both counters as unknown.
-                session.state.changes = session.state.total_changes = None
+                session.state.changes = None
+                session.state.total_changes = None
             raise
 
     def _needs_transaction(self, session: EngineSession, statement: Statement) -> Flow[bool]:
         is_alone = session.mode.autocommit and session.transaction is None
         if not (self._is_read and is_alone and statement.kind is StatementKind.WRITE):
             return False
-        write = WritePlan.of(statement, (yield from current_schema(session)))
+
+        schema = yield from current_schema(session)
+        write = WritePlan.of(statement, schema)
         # OR FAIL keeps the rows written before an error, but the wrapping transaction would roll
         # them back.
         return write.counts.has_side_effects and write.resolution != "FAIL"

@@ -15,18 +15,22 @@ def _refuse_files(paths: "list[str]", reason: str) -> None:
     """
 
     def refuse(event: str, arguments: "tuple[str, ...]") -> None:
-        if event == "sqlite3.connect":
-            name = os.fsdecode(arguments[0])
-            if name.startswith("file:"):
-                from urllib.parse import urlsplit
-                from urllib.request import url2pathname
+        if event != "sqlite3.connect":
+            return
 
-                name = url2pathname(urlsplit(name).path)
-            if os.path.normcase(os.path.realpath(name)) in map(os.path.normcase, paths):
-                raise RuntimeError(
-                    f"{name} is redirected, but {sys.executable} cannot import pyrqlite "
-                    f"({reason}): install it in the application's Python environment"
-                )
+        name = os.fsdecode(arguments[0])
+        if name.startswith("file:"):
+            from urllib.parse import urlsplit
+            from urllib.request import url2pathname
+
+            name = url2pathname(urlsplit(name).path)
+
+        path = os.path.normcase(os.path.realpath(name))
+        if path in map(os.path.normcase, paths):
+            raise RuntimeError(
+                f"{name} is redirected, but {sys.executable} cannot import pyrqlite "
+                f"({reason}): install it in the application's Python environment"
+            )
 
     sys.addaudithook(refuse)
 
@@ -44,6 +48,7 @@ def _run_hidden_module() -> None:
     """Run the `sitecustomize` module that this module shadows, if any."""
     folder = os.path.dirname(os.path.abspath(__file__))
     sys.path[:] = [path for path in sys.path if os.path.abspath(path) != folder]
+
     this = sys.modules.pop(__name__)
     try:
         __import__(__name__)
