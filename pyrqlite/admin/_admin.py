@@ -253,17 +253,16 @@ class Admin:
         with open_target(file) as target:
             if fmt == "sql":
                 with temporary_file() as copy:
-                    self._run(
-                        backup_and_load.backup(
-                            self._session, form, copy, progress=None, at=node, timeout=timeout
-                        )
+                    download = backup_and_load.backup(
+                        self._session, form, copy, progress=None, at=node, timeout=timeout
                     )
+                    self._run(download)
                     return write_dump(copy, target, tables, compress, progress)
-            return self._run(
-                backup_and_load.backup(
-                    self._session, form, target, progress=progress, at=node, timeout=timeout
-                )
+
+            download = backup_and_load.backup(
+                self._session, form, target, progress=progress, at=node, timeout=timeout
             )
+            return self._run(download)
 
     def load(
         self,
@@ -301,9 +300,12 @@ class Admin:
                 outcomes.
         """
         _node_operations.check_no_transaction(self._session, "the database is replaced")
+
         check_size = raft_log.size_check(self._session, force=force)
         with open_source(file, check=check, check_size=check_size) as source:
-            self._run(backup_and_load.load(self._session, FileUpload(source, progress), timeout))
+            upload = FileUpload(source, progress)
+            self._run(backup_and_load.load(self._session, upload, timeout))
+
         self._run(raft_log.drop_loaded_file_or_warn(self._session, source, timeout))
 
     def boot(
@@ -336,7 +338,7 @@ class Admin:
             ~pyrqlite.OutcomeUnknownError: The node may have either the old or the new data.
         """
         _node_operations.check_no_transaction(self._session, "the database is replaced")
+
         with open_source(file, check=check) as source:
-            self._run(
-                backup_and_load.boot(self._session, FileUpload(source, progress), node, timeout)
-            )
+            upload = FileUpload(source, progress)
+            self._run(backup_and_load.boot(self._session, upload, node, timeout))

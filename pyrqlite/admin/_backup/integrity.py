@@ -52,10 +52,14 @@ def database_size(header: bytes) -> int | None:
     """
     if len(header) < _HEADER or not header.startswith(_MAGIC):
         return None
+
     size = page_size(header)
-    if size < 512 or size & (size - 1):
+    is_power_of_two = size.bit_count() == 1
+    if size < 512 or not is_power_of_two:
         return None
-    return size * int.from_bytes(header[28:32], "big")
+
+    page_count = int.from_bytes(header[28:32], "big")
+    return size * page_count
 
 
 def is_sqlite(header: bytes) -> bool:

@@ -96,6 +96,7 @@ def find_address(session: Session, member: NodeInfo) -> Flow[Node]:
             continue  # the node may be reachable at another address
         if node_id == member.id:
             return address
+
     raise OperationalError(
         f"node {member.id} does not respond at an address that this connection may use"
     )
@@ -149,14 +150,17 @@ def drop_loaded_file_or_warn(
 
 
 def _truncate_log(session: Session, node: NodeInfo, timeout: float | None) -> Flow[None]:
-    address = str((yield from find_address(session, node)))
-    if (yield from _take_snapshot(session, node, address, timeout)):
+    address = yield from find_address(session, node)
+    url = str(address)
+    is_taken = yield from _take_snapshot(session, node, url, timeout)
+    if is_taken:
         return
 
     # The node has just taken a snapshot of its own, which keeps the log. It takes another one only
     # after a write.
     yield from invalidate_transactions(session, timeout)
-    if not (yield from _take_snapshot(session, node, address, timeout)):
+    is_taken = yield from _take_snapshot(session, node, url, timeout)
+    if not is_taken:
         raise OperationalError(f"node {node.id} took no snapshot")
 
 
@@ -169,4 +173,5 @@ def _take_snapshot(
         )
         if not readiness:
             raise OperationalError(f"node {node.id} has not caught up")
+
     return (yield from _node_operations.snapshot(session, address, 1, timeout))

@@ -52,10 +52,14 @@ class Diagnosis:
         lines = [self.summary]
         for finding in self.findings:
             label = "error" if finding.is_error else "advice"
-            lines += ["", *_wrap(finding.problem, f"{label:8}"), *_wrap(finding.remedy, " " * 8)]
+            lines.append("")
+            lines += _wrap(finding.problem, f"{label:8}")
+            lines += _wrap(finding.remedy, " " * 8)
+
         errors = pluralize(len(self.errors), "error") if self.errors else "No errors"
         checks = pluralize(len(self.probes), "compatibility check")
-        return "\n".join([*lines, "", f"{errors}. Ran {checks}."])
+        lines += ["", f"{errors}. Ran {checks}."]
+        return "\n".join(lines)
 
 
 def _wrap(text: str, start: str) -> list[str]:
@@ -71,11 +75,15 @@ def _wrap(text: str, start: str) -> list[str]:
 
 def pluralize(number: int, noun: str) -> str:
     """Format a count, as in `1 node` or `3 nodes`."""
-    return f"{number} {noun}{'' if number == 1 else 's'}"
+    if number == 1:
+        return f"{number} {noun}"
+    return f"{number} {noun}s"
 
 
 def abbreviate(names: Iterable[str], separator: str = ", ") -> str:
     """Format a list of names for a message, as in "a, b, c, d and 2 more"."""
     listed = list(names)
-    rest = len(listed) - _MAX_NAMES
-    return separator.join(listed[:_MAX_NAMES]) + (f" and {rest} more" if rest > 0 else "")
+    text = separator.join(listed[:_MAX_NAMES])
+    if len(listed) > _MAX_NAMES:
+        text += f" and {len(listed) - _MAX_NAMES} more"
+    return text

@@ -23,8 +23,12 @@ _POLL_SECONDS = 0.25
 def find_long_lock(survey: Survey) -> Iterator[Finding]:
     """Yield a finding if the database lock is more than ten seconds old."""
     first = _read_holder(survey)
-    if first is None or max(time.time() - first.since, _held_seconds(first)) < _ADVICE_SECONDS:
+    if first is None:
         return
+    age = max(time.time() - first.since, _held_seconds(first))
+    if age < _ADVICE_SECONDS:
+        return
+
     for _ in range(_POLLS):
         time.sleep(_POLL_SECONDS)
         holder = _read_holder(survey)
@@ -33,6 +37,7 @@ def find_long_lock(survey: Survey) -> Iterator[Finding]:
         if holder.beats > first.beats | 1:  # a waiter sets the low bit to request a heartbeat
             yield from _report_live(holder)
             return
+
     yield Finding(
         "lock",
         f"The database lock was taken about {time.time() - first.since:.0f} s ago by "
@@ -63,6 +68,9 @@ def _held_seconds(holder: Holder) -> float:
 def _read_holder(survey: Survey) -> Holder | None:
     if survey.gateway is None:
         return None
+
     [reply] = survey.ask([(survey.gateway.address, sql_request(OWN_DATA, [HOLDER]))])
     results = results_of(reply)
-    return Holder._make(results[0].values[0]) if results and results[0].values else None
+    if not results or not results[0].values:
+        return None
+    return Holder._make(results[0].values[0])

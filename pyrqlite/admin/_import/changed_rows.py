@@ -88,11 +88,13 @@ def stored_columns(database: apsw.Connection, table: str) -> tuple[list[str], st
     columns = [quote_name(name) for name, hidden in info if hidden != 2]  # skip virtual columns
 
     query = "SELECT wr FROM pragma_table_list(?) WHERE schema = 'main'"
-    if database.execute(query, (table,)).get:
+    is_without_rowid = database.execute(query, (table,)).get
+    if is_without_rowid:
         return columns, None
 
     taken = {fold(name) for name, _ in info}
-    return columns, next((name for name in ROWID_NAMES if name not in taken), None)
+    rowid = next((name for name in ROWID_NAMES if name not in taken), None)
+    return columns, rowid
 
 
 def _definition(database: apsw.Connection, schema: str, table: str) -> tuple[Any, ...]:
@@ -138,6 +140,7 @@ def _changed_rowids(database: apsw.Connection, table: str, limit: int) -> frozen
         rowids = frozenset(row[0] for row in rows)
     except apsw.Error:  # reading all rows will report the problem, if it matters
         return None
+
     return rowids if len(rowids) <= limit else None
 
 

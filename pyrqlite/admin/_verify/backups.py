@@ -78,7 +78,8 @@ class Marker:
         with open_database(path) as database:
             if not database.table_exists("main", self._table):
                 return False
-            return bool(database.execute(f"SELECT n FROM {self._table}").get == self._number)
+            number = database.execute(f"SELECT n FROM {self._table}").get
+            return bool(number == self._number)
 
 
 def is_large(reader: Connection) -> bool:
@@ -125,7 +126,8 @@ def _compare_backups(
     with _backup(leader, marker, step) as first:
         for follower in followers:
             with _backup(follower, marker, step) as other, step("Comparing the backups"):
-                rowids = merge_changed_rows(rowids, find_changed_rows(first, other, tables))
+                changed = find_changed_rows(first, other, tables)
+                rowids = merge_changed_rows(rowids, changed)
 
         if watcher is not None:
             watcher.wait()
@@ -135,14 +137,17 @@ def _compare_backups(
         with _backup(leader, marker, step) as last, step("Comparing the backups"):
             written = find_changed_rows(first, last, tables)
             rowids = merge_changed_rows(rowids, written)
+
             with open_database(last) as database:
                 row_counts = {
                     table: count_rows(database, table)
                     for table in tables
                     if rowids[table] is not None
                 }
+
             if watcher is not None:
                 watcher.finish_with_backups(first, last, written)
+
     return Suspects(rowids, row_counts)
 
 
@@ -161,6 +166,7 @@ def _backup(source: BackupSource, marker: Marker | None, step: Step) -> Iterator
         stop=tenacity.stop_after_attempt(2),
         reraise=True,
     )
+
     with temporary_file() as file:
         for attempt in retry:
             with attempt, step(f"Downloading a backup of {source.id}") as progress:
