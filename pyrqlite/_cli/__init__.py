@@ -38,17 +38,20 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.isatty():
         # On Windows, redirected output defaults to a legacy code page.
         sys.stdout.reconfigure(encoding="utf-8", errors=sys.stdout.errors)
+
     parser = _ArgumentParser(prog="pyrqlite", description="Administer an rqlite cluster.")
     parser.add_argument("--version", action="version", version=f"pyrqlite {pyrqlite.__version__}")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
     for module in _MODULES:
         module.add_commands(commands)
+
     words = sys.argv[1:] if arguments is None else arguments
     command = commands.choices.get(words[0]) if words else None
     if command and command.get_default("takes_url"):
         options = parse_url_command(command, words[1:])
     else:
         options = parser.parse_args(words)
+
     try:
         return int(options.run(options) or 0)
     except (pyrqlite.Error, OSError) as error:

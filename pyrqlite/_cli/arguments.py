@@ -46,11 +46,11 @@ def add_url_command(
     `run` returns the exit code; None means 0. A destructive command ignores RQLITE_URL, because a
     forgotten variable could point it at the wrong cluster.
     """
-    default = (
-        "Required, because this command ignores RQLITE_URL"
-        if is_destructive
-        else "Default: RQLITE_URL"
-    )
+    if is_destructive:
+        default = "Required, because this command ignores RQLITE_URL"
+    else:
+        default = "Default: RQLITE_URL"
+
     parser: argparse.ArgumentParser = commands.add_parser(
         name, help=help, description=f"{help[0].upper()}{help[1:]}."
     )
@@ -70,24 +70,29 @@ def parse_url_command(parser: argparse.ArgumentParser, words: Sequence[str]) -> 
     """Parse the arguments of a command from `add_url_command`, and fill in its URL."""
     # Plain parse_args would mistake the URL for the file in `backup URL --yes FILE`.
     options = parser.parse_intermixed_args(words)
+
     # Every address contains a colon. If the first word has none, the URL was omitted and the word
     # is the next argument, as in `status store.raft`.
     if ":" not in (options.url or ""):
         options = parser.parse_intermixed_args([_default_url(options), *words])
+
     # With an application's URL, a command must not download a replica or install its triggers.
-    options.url = re.sub(r"(?<=[?&])replica=[^&@]*(&|$)", "", with_scheme(options.url))
+    url = with_scheme(options.url)
+    options.url = re.sub(r"(?<=[?&])replica=[^&@]*(&|$)", "", url)
     return options
 
 
 def _default_url(options: argparse.Namespace) -> str:
     parser: argparse.ArgumentParser = options.parser
-    if re.match(r"(?i)https?://|file:|:memory:", with_scheme(getattr(options, "file", ""))):
+    file = getattr(options, "file", "")
+    if re.match(r"(?i)https?://|file:|:memory:", with_scheme(file)):
         parser.error("a file name is required after the URL")
     if options.is_destructive:
         parser.error(
             "this command is destructive, so it does not use RQLITE_URL: "
             "give the URL, followed by the other arguments"
         )
+
     url = os.environ.get("RQLITE_URL") or getattr(options, "node", None)
     if not url:
         parser.error("give a URL, such as localhost:4001, or set the variable RQLITE_URL")
@@ -98,15 +103,23 @@ def with_scheme(address: str, scheme: str = "http") -> str:
     """Turn `host:4001` or an `rqlite://` URL into a target for `connect`. Keep other strings."""
     if url := _FRAMEWORK_URL.fullmatch(address):
         return _from_framework_url(url)
-    return f"{scheme}://{address}" if _BARE_ADDRESS.fullmatch(address) else address
+    if _BARE_ADDRESS.fullmatch(address):
+        return f"{scheme}://{address}"
+    return address
 
 
 def _from_framework_url(url: re.Match[str]) -> str:
     """Translate a URL for SQLAlchemy or a DATABASE_URL parser, which may not be installed."""
     query = parse_qsl(url["query"])
-    hosts = ",".join(filter(None, [url["hosts"], *(text for key, text in query if key == "host")]))
-    if url["name"] and not (hosts or url["port"] or url["credentials"]):
-        return ":memory:" if url["name"] == ":memory:" else f"file:{unquote(url['name'])}"
+    query_hosts = [text for key, text in query if key == "host"]
+    hosts = ",".join(host for host in [url["hosts"], *query_hosts] if host)
+
+    names_server = hosts or url["port"] or url["credentials"]
+    if url["name"] and not names_server:
+        if url["name"] == ":memory:":
+            return ":memory:"
+        return f"file:{unquote(url['name'])}"
+
     options = {key: text for key, text in query if not _FRAMEWORK_OPTIONS.fullmatch(key)}
     options.pop("host", None)
     has_tls = any(options.get(key, "no").lower() not in _FALSE for key in TLS_OPTIONS)
@@ -115,13 +128,17 @@ def _from_framework_url(url: re.Match[str]) -> str:
         options.setdefault("lock_timeout", options.pop("timeout"))
     if url["name"]:
         options["name"] = url["name"]
+
     # The final port applies to every node that has none.
-    nodes = ",".join(
-        node if re.search(r":\d+$", node) else node + (url["port"] or "")
-        for node in split_nodes(hosts or "localhost")
-    )
+    nodes = []
+    for node in split_nodes(hosts or "localhost"):
+        if url["port"] and not re.search(r":\d+$", node):
+            node += url["port"]
+        nodes.append(node)
+
     credentials = (url["credentials"] or "").replace("?", "%3F")
-    return f"{scheme}://{credentials}{nodes}/?{urlencode(options)}".removesuffix("/?")
+    target = f"{scheme}://{credentials}{','.join(nodes)}/?{urlencode(options)}"
+    return target.removesuffix("/?")
 
 
 def connect(url: str) -> contextlib.closing[pyrqlite.Connection]:
@@ -136,6 +153,7 @@ def password_of(url: str) -> str | Callable[[], str] | None:
         return options.password
     if "RQLITE_PASSWORD" in os.environ:
         return os.environ["RQLITE_PASSWORD"]
+
     # Without a terminal getpass would read the standard input, which may hold the file to load.
     with (
         warnings.catch_warnings(action="error"),
@@ -153,5 +171,7 @@ def confirm(options: argparse.Namespace, consequence: str) -> bool:
         return True
     if not sys.stdin.isatty():
         options.parser.exit(2, f"{consequence} To confirm, add --yes. Nothing was changed.\n")
+
     print(f"{consequence} Continue? [y/N] ", end="", file=sys.stderr, flush=True)
-    return sys.stdin.readline().strip().lower() in ("y", "yes")
+    answer = sys.stdin.readline().strip().lower()
+    return answer in ("y", "yes")

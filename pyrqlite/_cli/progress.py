@@ -21,10 +21,13 @@ def step(title: str, unit: str = "B") -> Iterator[Callable[[int, int | None], No
     )
     if bar.disable:
         print(f"{title} ...", file=sys.stderr, flush=True)
+
     ended = threading.Event()
 
     def advance(done: int, total: int | None) -> None:
-        bar.n, bar.total, bar.bar_format = done, total, None
+        bar.n = done
+        bar.total = total
+        bar.bar_format = None  # switch from the timer to the default bar
 
     def draw() -> None:  # runs in a thread to keep the timer ticking
         while not ended.wait(0.2):

@@ -31,11 +31,13 @@ def refuse_large_file(
     lines = [f"{problem} To send it anyway, add --force."]
     if not is_database:
         lines.append("If the script adds to existing data, split it into smaller scripts.")
+
     try:
         nodes = connection._run(raft_log.members(connection._session))
     except OperationalError as error:
         nodes = []
         lines.append(f"The nodes cannot be listed: {error}")
+
     lines += _procedure(connection, options, nodes, is_database=is_database)
     raise ProgrammingError("\n".join(lines))
 
@@ -66,6 +68,7 @@ def require_single_node(connection: Connection, options: argparse.Namespace) -> 
             "only a single node can be booted: specify one node in the URL. See "
             f"{raft_log.RESTORE_GUIDE}"
         )
+
     if options.dry_run:
         connection._run(backup_and_load.check_boot(connection._session))
 
@@ -85,6 +88,7 @@ def _procedure(
         steps.append(f"# The input cannot be read again. Save it as {file}.")
     elif file.startswith("-"):
         file = os.path.join(os.curdir, file)
+
     if not is_database:
         script = file
         file = f"{script}.db"
@@ -101,6 +105,7 @@ def _procedure(
     else:
         leader_hosts = address.netloc
         all_hosts = [node.netloc for node in dict.fromkeys([address, *listed])]
+
     leader_url = _url_with_hosts(options.url, leader_hosts)
     cluster_url = _url_with_hosts(options.url, ",".join(all_hosts))
 
@@ -109,6 +114,7 @@ def _procedure(
         flags += " --no-check"
     if options.allow_missing:
         flags += " --allow-missing"
+
     # The file has not been checked yet, and `boot` would refuse it only after the nodes are removed.
     check = f"pyrqlite load {leader_url} {shell_quote(file)} --dry-run --force{flags}"
     boot = f"pyrqlite boot {leader_url} {shell_quote(file)} --yes{flags}"
@@ -168,4 +174,6 @@ def _url_with_hosts(url: str, hosts: str) -> str:
     start, question_mark, query = url.partition("?")
     scheme, _, location = start.partition("://")
     user, at_sign, _ = location.rpartition("@")
-    return shell_quote(f"{scheme}://{user}{at_sign}{hosts}{question_mark}{query}")
+
+    new_url = f"{scheme}://{user}{at_sign}{hosts}{question_mark}{query}"
+    return shell_quote(new_url)

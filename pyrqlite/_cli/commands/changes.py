@@ -19,6 +19,7 @@ def add_commands(commands: Commands) -> None:
         "This command installs triggers on the given tables to log the key of each changed row. "
         "The triggers remain after it exits; `pyrqlite track --stop URL` removes them."
     )
+
     changes.add_argument(
         "table", nargs="*", help="the tables to follow (default: all tracked tables)"
     )
@@ -40,9 +41,11 @@ def _changes(options: argparse.Namespace) -> None:
     with connect(options.url) as connection:
         tables = options.table or None
         feed = connection.changes(after=options.after, tables=tables, follow=options.follow)
+
         while True:
             while change := feed.poll(options.heartbeat):
                 print(_json_line(change), flush=options.follow)
+
             if options.heartbeat is not None or options.after == "now":
                 print(json.dumps({"position": feed.position}), flush=True)
             if feed.closed:
@@ -53,6 +56,7 @@ def _json_line(change: pyrqlite.Change) -> str:
     row = "null"
     if change.row is not None:
         row = _json_object((name, _json_value(value)) for name, value in change.row.items())
+
     fields = {
         "table": _json_value(change.table),
         "key": f"[{', '.join(map(_json_value, change.key))}]",
@@ -64,7 +68,8 @@ def _json_line(change: pyrqlite.Change) -> str:
 
 
 def _json_object(fields: Iterable[tuple[str, str]]) -> str:
-    return "{" + ", ".join(f"{json.dumps(name)}: {text}" for name, text in fields) + "}"
+    members = [f"{json.dumps(name)}: {text}" for name, text in fields]
+    return "{" + ", ".join(members) + "}"
 
 
 def _json_value(value: object) -> str:

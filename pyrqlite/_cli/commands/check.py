@@ -16,6 +16,7 @@ def add_commands(commands: Commands) -> None:
         "Your tables are not modified. The exit code is 1 if an error is found; advice does not "
         "affect it."
     )
+
     parser.add_argument(
         "--no-probes",
         action="store_true",

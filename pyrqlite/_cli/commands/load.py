@@ -27,6 +27,7 @@ def add_commands(commands: Commands) -> None:
         commands, "compare", _compare, "compare a cluster with a SQLite file, table by table"
     )
     compare.set_defaults(no_check=True)
+
     for parser in (load, boot, compare):
         parser.add_argument(
             "file", help="the input file (optionally gzip-compressed), or - for standard input"
@@ -36,6 +37,7 @@ def add_commands(commands: Commands) -> None:
         action="store_true",
         help="send a file of more than 100 MB, although it can stop the cluster",
     )
+
     for parser in (load, boot):
         parser.set_defaults(is_boot=parser is boot)
         parser.add_argument(

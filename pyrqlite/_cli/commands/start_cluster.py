@@ -20,6 +20,7 @@ def add_commands(commands: Commands) -> None:
         description="Run a local cluster of rqlited processes until you quit. You can kill and restart "
         "nodes interactively.",
     )
+
     cluster.add_argument("--nodes", type=int, default=3, help="number of nodes (default: 3)")
     cluster.add_argument(
         "--port", type=int, default=4001, help="port of the first node (default: 4001)"
@@ -45,12 +46,16 @@ def _cluster(options: argparse.Namespace) -> int:
     signal.signal(signal.SIGTERM, end)
     if sys.platform != "win32":
         signal.signal(signal.SIGQUIT, end)
-    if sys.platform != "win32" and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # not nohup
-        signal.signal(signal.SIGHUP, end)
-    flags = ["-fk"] if options.fk else []
+        if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # not under nohup
+            signal.signal(signal.SIGHUP, end)
+
+    flags = []
+    if options.fk:
+        flags.append("-fk")
     if options.extensions_path:
         flags += ["-extensions-path", options.extensions_path]
     cluster = LocalCluster(options.nodes, options.dir, options.port, flags)
+
     # Also stop the cluster at exit. When the terminal closes, reading from it fails and the `with`
     # block starts to clean up, but SIGHUP may then interrupt that cleanup.
     atexit.register(cluster.stop)
@@ -58,22 +63,33 @@ def _cluster(options: argparse.Namespace) -> int:
         print(f"Connect to {cluster.url}", flush=True)
         if not options.dir:
             print("The data is temporary and will be deleted on exit. To keep it, use --dir.")
+
         while True:
             leader = cluster.leader
             for node in cluster.nodes:
-                role = "leader" if node == leader else ""
-                print(f"  {node.number}  {node.url}  {role if node.is_running else 'killed'}")
+                if not node.is_running:
+                    state = "killed"
+                elif node == leader:
+                    state = "leader"
+                else:
+                    state = ""
+                print(f"  {node.number}  {node.url}  {state}")
             print(
                 "Type a number and Enter to kill or start that node. Enter alone shows the "
                 "leader; q quits.",
                 flush=True,
             )
+
             typed = sys.stdin.readline()
             if not typed:  # EOF on stdin: run until a signal arrives
                 threading.Event().wait()
             if typed.strip().lower() == "q":
                 return 0
+
             for node in cluster.nodes:
                 if typed.strip() == str(node.number):
-                    node.kill() if node.is_running else node.start()
+                    if node.is_running:
+                        node.kill()
+                    else:
+                        node.start()
     return 0

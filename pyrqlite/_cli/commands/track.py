@@ -28,6 +28,8 @@ def add_commands(commands: Commands) -> None:
 
 def _track(options: argparse.Namespace) -> None:
     with connect(options.url) as connection:
-        change = connection.admin.untrack if options.is_destructive else connection.admin.track
-        for table in options.table or [None]:
-            change(table)
+        for table in options.table or [None]:  # None stands for all tables
+            if options.is_destructive:  # set by --stop
+                connection.admin.untrack(table)
+            else:
+                connection.admin.track(table)

@@ -17,6 +17,7 @@ def add_commands(commands: Commands) -> None:
         "Compare every node with the leader, table by table. The exit code is 0 if all nodes "
         "match, and 1 if they differ or the comparison is incomplete."
     )
+
     compare.add_argument(
         "--table", action="append", default=[], help="compare only this table (repeatable)"
     )
@@ -47,8 +48,10 @@ def _verify(options: argparse.Namespace) -> int:
     from pyrqlite.admin._verify.steps import silent_step
     from pyrqlite.options import Options, resolve
 
+    password = password_of(options.url)
+    connection_options = resolve(Options(options.url, password=password, autocommit=True))
     report = verify_in_steps(
-        resolve(Options(options.url, password=password_of(options.url), autocommit=True)),
+        connection_options,
         tables=options.table,
         max_rows=options.rows,
         wait=options.wait,
@@ -56,5 +59,6 @@ def _verify(options: argparse.Namespace) -> int:
         # A scheduled job gets only the report, even if it merges the two output streams.
         step=step if sys.stderr.isatty() else silent_step,
     )
+
     print(report.as_json() if options.json else report)
     return 0 if report.equal else 1
