@@ -40,4 +40,6 @@ def __getattr__(name: str) -> Any:
     # Import lazily, because pytest imports this package for its plugin on every run.
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(f".{_MODULES[name]}", __name__), name)
+
+    module = import_module(f".{_MODULES[name]}", __name__)
+    return getattr(module, name)

@@ -24,8 +24,12 @@ def readyz(service: ServiceState, request: ServerRequest) -> ServerResponse:
     """Handle GET /readyz."""
     if "noleader" in request.params:
         return ServerResponse(200, TEXT, b"[+]node ok")
-    sync = b"[+]sync ok\n" if "sync" in request.params else b""
-    return ServerResponse(200, TEXT, b"[+]node ok\n[+]leader ok\n[+]store ok\n%b[+]db ok" % sync)
+
+    checks = [b"[+]node ok", b"[+]leader ok", b"[+]store ok"]
+    if "sync" in request.params:
+        checks.append(b"[+]sync ok")
+    checks.append(b"[+]db ok")
+    return ServerResponse(200, TEXT, b"\n".join(checks))
 
 
 def status(service: ServiceState, request: ServerRequest) -> ServerResponse:
@@ -33,9 +37,9 @@ def status(service: ServiceState, request: ServerRequest) -> ServerResponse:
     key = request.params.get("key")
     document = state.report(service)
     if key:
-        return ServerResponse(
-            200, JSON, finish(_encode(state.select(document, key), sort_keys=True))
-        )
+        section = state.select(document, key)
+        text = _encode(section, sort_keys=True)
+        return ServerResponse(200, JSON, finish(text))
     return _json(request, document)
 
 
@@ -51,6 +55,7 @@ def leader(service: ServiceState, request: ServerRequest) -> ServerResponse:
     """Handle GET and POST /leader. The only node is always the leader and cannot step down."""
     if request.method == "GET":
         return _json(request, _describe(service))
+
     if request.headers.get("content-type") == "application/json" and request.body:
         try:
             node_id = _wanted_leader(request.body)
@@ -60,18 +65,22 @@ def leader(service: ServiceState, request: ServerRequest) -> ServerResponse:
             return error(500, "stepdown: cannot step down to the current Leader")
         if node_id:
             return error(500, "stepdown: node not found in cluster")
+
     if "wait" in request.params:
         return error(500, "stepdown: cannot find peer")
     return ServerResponse(200, JSON, b"", service.node.served_by)
 
 
 def _wanted_leader(body: bytes) -> str:
-    requested, _ = json.JSONDecoder().raw_decode(body.decode("utf-8", "replace").lstrip())
+    text = body.decode("utf-8", "replace").lstrip()
+    requested, _ = json.JSONDecoder().raw_decode(text)
     if requested is None:
         return ""
     if not isinstance(requested, dict):
         raise ValueError("not an object")
-    node_id = {name.lower(): value for name, value in requested.items()}.get("id") or ""
+
+    fields = {name.lower(): value for name, value in requested.items()}
+    node_id = fields.get("id") or ""
     if not isinstance(node_id, str):
         raise ValueError("id is not a string")
     return node_id
@@ -83,46 +92,53 @@ def remove(service: ServiceState, request: ServerRequest) -> ServerResponse:
         requested = json.loads(request.body)
     except ValueError:
         return ServerResponse(400)
-    if (
-        isinstance(requested, dict)
-        and list(requested) == ["id"]
-        and isinstance(requested["id"], str | None)
-    ):
-        return ServerResponse(200, "", b"", service.node.served_by)
-    return ServerResponse(400)
+
+    if not isinstance(requested, dict) or list(requested) != ["id"]:
+        return ServerResponse(400)
+    if not isinstance(requested["id"], str | None):
+        return ServerResponse(400)
+    return ServerResponse(200, "", b"", service.node.served_by)
 
 
 def snapshot(service: ServiceState, request: ServerRequest) -> ServerResponse:
     """Handle POST /snapshot by checkpointing the write-ahead log."""
-    return ServerResponse(200 if service.database.checkpoint() else 204)
+    has_new_entries = service.database.checkpoint()
+    return ServerResponse(200 if has_new_entries else 204)
 
 
 def variables(service: ServiceState, request: ServerRequest) -> ServerResponse:
     """Handle GET /debug/vars."""
     requested = request.params.get("key")
     maps = {"http": service.counters.snapshot(), "store": {"index": service.database.index}}
-    return _json(request, {name: value for name, value in maps.items() if requested in ("", name)})
+    if requested:
+        maps = {name: value for name, value in maps.items() if name == requested}
+    return _json(request, maps)
 
 
 def backup(service: ServiceState, request: ServerRequest) -> ServerResponse:
     """Handle GET /db/backup."""
     params = request.params
     form = params.get("fmt").lower()
-    form = form if form in ("sql", "delete") else "binary"
+    if form not in ("sql", "delete"):
+        form = "binary"
     if "vacuum" in params and form != "binary":
         return error(500, "invalid backup format")
-    data = backups.make(service.database, form, vacuum="vacuum" in params, tables=params.tables())
-    kind = "application/sql" if form == "sql" else "application/octet-stream"
-    return ServerResponse(
-        200, kind, chunks=backups.compress(data) if "compress" in params else data
-    )
+
+    chunks = backups.make(service.database, form, vacuum="vacuum" in params, tables=params.tables())
+    if "compress" in params:
+        chunks = backups.compress(chunks)
+
+    content_type = "application/sql" if form == "sql" else "application/octet-stream"
+    return ServerResponse(200, content_type, chunks=chunks)
 
 
 def load(service: ServiceState, request: ServerRequest) -> ServerResponse:
     """Handle POST /db/load, whose body is a database file or an SQL script."""
     if backups.looks_like_sqlite(request.peek(backups.HEADER_SIZE)):
         body = finish(encode_response(), pretty=request.params.pretty)
-        return _replace(service, request, ServerResponse(200, TEXT, body, service.node.served_by))
+        success = ServerResponse(200, TEXT, body, service.node.served_by)
+        return _replace(service, request, success)
+
     # The response to a script ignores the `associative` and `raft_index` parameters.
     builder = ResponseBuilder(service, request, script=True)
     text = request.peek(_MAX_TEXT + 1)
@@ -132,6 +148,7 @@ def load(service: ServiceState, request: ServerRequest) -> ServerResponse:
         sql = text.decode()
     except UnicodeDecodeError:
         return builder.failed(NOT_UTF8)
+
     batch = StatementBatch(
         [RequestStatement(sql)],
         timed=request.params.timings,
@@ -150,6 +167,7 @@ def boot(service: ServiceState, request: ServerRequest) -> ServerResponse:
         return error(503, "EOF")
     if not backups.looks_like_sqlite(head):
         return error(400, "invalid SQLite data")
+
     return _replace(service, request, ServerResponse())
 
 
@@ -174,4 +192,5 @@ def _describe(service: ServiceState) -> dict[str, Any]:
 
 
 def _json(request: ServerRequest, document: Any) -> ServerResponse:
-    return ServerResponse(200, JSON, finish(_encode(document), pretty=request.params.pretty))
+    body = finish(_encode(document), pretty=request.params.pretty)
+    return ServerResponse(200, JSON, body)

@@ -27,32 +27,31 @@ class CredentialStore:
         """Load a JSON list of `{"username": ..., "password": ..., "perms": [...]}` objects."""
         with open(path, encoding="utf-8") as file:
             try:
-                entries = json.load(file)
-                users = [
-                    (
-                        _text(entry, "username"),
-                        _text(entry, "password"),
-                        frozenset(map(str, entry.get("perms") or ())),
-                    )
-                    for entry in entries
-                ]
+                users = []
+                for entry in json.load(file):
+                    name = _text(entry, "username")
+                    password = _text(entry, "password")
+                    permissions = frozenset(map(str, entry.get("perms") or ()))
+                    users.append((name, password, permissions))
             except (ValueError, AttributeError, TypeError) as exc:
                 raise CredentialsError(f"{path}: expected a JSON list of users: {exc}") from None
         return cls(users)
 
     def allow(self, authorization: str, *permissions: str) -> bool:
         """Return whether the Authorization header grants all of `permissions`."""
-        missing = [
-            permission for permission in permissions if not {permission, _ALL} & self._public
-        ]
+        if _ALL in self._public:
+            return True
+        missing = [permission for permission in permissions if permission not in self._public]
         if not missing:
             return True
+
         name, password = _decode(authorization)
         expected = self._passwords.get(name)
         if not name or expected is None:
             return False
         if not hmac.compare_digest(expected.encode(), password.encode()):
             return False
+
         granted = self._permissions[name]
         return _ALL in granted or granted.issuperset(missing)
 
@@ -69,9 +68,13 @@ def _decode(authorization: str) -> tuple[str, str]:
     scheme, _, encoded = authorization.partition(" ")
     if scheme.lower() != "basic":
         return "", ""
+
     try:
         text = base64.b64decode(encoded, validate=True).decode("utf-8", "replace")
     except ValueError:
         return "", ""
+
     name, colon, password = text.partition(":")
-    return (name, password) if colon else ("", "")
+    if not colon:
+        return "", ""
+    return name, password

@@ -37,12 +37,14 @@ class Service(ServiceState):
         lowered = {name.lower(): value for name, value in headers.items()}
         request = self.admit(method, target, lowered)
         if isinstance(request, ServerRequest):
-            request.body, request.upload = body, upload
+            request.body = body
+            request.upload = upload
             request.is_gone = is_gone
             request.is_direct = True
             response = self.respond(request)
         else:
             response = request
+
         chunks = response.chunks or (chunk for chunk in [response.body])
         return response.status, self.headers_of(response), chunks
 
@@ -55,6 +57,7 @@ class Service(ServiceState):
         """
         host = headers.get("host", "").lower()
         origin = headers.get("origin", "").lower()
+
         if origin:
             is_same_origin = origin.partition("://")[2] == host
             is_allowed = is_same_origin or self.allow_origin.lower() in ("*", origin)
@@ -62,11 +65,16 @@ class Service(ServiceState):
             is_allowed = headers.get("sec-fetch-site") not in ("cross-site", "same-site")
         if not is_allowed:
             return error(403, "cross-origin request denied: allow it with -http-allow-origin")
+
         if not origin and not headers.get("user-agent", "").startswith("Mozilla/"):
             return None  # not a browser
+        if self.credentials:
+            return None
+
         name = _host_name(host)
-        names = ("", _host_name(self.node.api_addr), _host_name(self.node.bind_addr))
-        if self.credentials or name in names or "." not in name or name.replace(".", "").isdigit():
+        own_names = ("", _host_name(self.node.api_addr), _host_name(self.node.bind_addr))
+        is_ip_address = name.replace(".", "").isdigit()
+        if name in own_names or "." not in name or is_ip_address:
             return None
         return error(403, f"unrecognized host name {name}: set it with -http-adv-addr")
 
@@ -79,15 +87,18 @@ class Service(ServiceState):
         """
         if method == "OPTIONS":
             return ServerResponse()
+
         path, _, query = target.partition("?")
         try:
             params = parse_params(query)
         except ParameterError as exc:
             return error(400, str(exc))
+
         path = unquote(path)
         route = _find_route(path)
         if route is None:
             return ServerResponse(404)
+
         authorization = headers.get("authorization", "")
         if self.credentials and not self.credentials.allow(authorization, *route.permissions):
             return ServerResponse(401, route.content_type)
@@ -101,6 +112,7 @@ class Service(ServiceState):
         assert route is not None
         if not request.takes_files:
             request.body = b"".join(request.chunks())
+
         try:
             return route.handler(self, request)
         except BodyError as exc:
@@ -113,6 +125,7 @@ class Service(ServiceState):
             "Access-Control-Allow-Methods": "OPTIONS, GET, POST",
             "Access-Control-Allow-Headers": "Content-Type",
         }
+
         if self.allow_origin:
             headers["Access-Control-Allow-Origin"] = self.allow_origin
         if self.credentials is not None:
@@ -129,7 +142,9 @@ def _host_name(address: str) -> str:
 
     Return an empty string if the host is an IPv6 address.
     """
-    return "" if address.startswith("[") else address.partition(":")[0].lower()
+    if address.startswith("["):
+        return ""
+    return address.partition(":")[0].lower()
 
 
 @dataclass(frozen=True)
@@ -169,5 +184,10 @@ _EXACT = {
 
 
 def _find_route(path: str) -> Route | None:
-    routes = (route for prefix, route in _PREFIXES.items() if path.startswith(prefix))
-    return _EXACT.get(path) or next(routes, None)
+    if path in _EXACT:
+        return _EXACT[path]
+
+    for prefix, route in _PREFIXES.items():
+        if path.startswith(prefix):
+            return route
+    return None

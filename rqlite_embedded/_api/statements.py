@@ -27,6 +27,7 @@ def execute(service: ServiceState, request: ServerRequest) -> ServerResponse:
     if "queue" in request.params:
         service.counters.add("queued_executions")
         return _write_queued(service, request)
+
     service.counters.add("executions")
     try:
         statements = _statements(service, request)
@@ -48,10 +49,12 @@ def request(service: ServiceState, request: ServerRequest) -> ServerResponse:
     """Handle POST /db/request, which runs a mix of reads and writes."""
     service.counters.add("requests")
     statements = parse_body(request.body)
+
     explains = "noparse" not in request.params
-    is_read = service.database.is_read
     reads_only = all(
-        not statement.sql or is_read(statement.sql, explains=explains) for statement in statements
+        service.database.is_read(statement.sql, explains=explains)
+        for statement in statements
+        if statement.sql
     )
     if reads_only and not _is_strong(service, request):
         return _read(service, request, statements, logged=False)
@@ -102,13 +105,16 @@ def _read(
     batch = _build_batch(service, request, statements)
     builder = ResponseBuilder(service, request)
     database = service.database
+
     try:
         batch.check()
         with database.reader() as session:
             results = run_queries(session, batch)
     except BatchError as exc:
         return builder.failed(str(exc))
-    return builder.succeeded(results, database.next_index() if logged else 0)
+
+    raft_index = database.next_index() if logged else 0
+    return builder.succeeded(results, raft_index)
 
 
 def _write(
@@ -124,7 +130,8 @@ def submit(
 ) -> ServerResponse:
     """Run a batch on the write connection and return its response."""
     try:
-        return builder.succeeded(*service.database.writer.write(batch, mode))
+        results, raft_index = service.database.writer.write(batch, mode)
+        return builder.succeeded(results, raft_index)
     except BatchError as exc:
         return builder.failed(str(exc))
 
@@ -137,6 +144,7 @@ def _write_queued(service: ServiceState, request: ServerRequest) -> ServerRespon
         if isinstance(exc, NoStatements) and "wait" not in request.params:
             raise
         statements = []  # malformed bodies are accepted and discarded
+
     with suppress(BatchError):  # rqlited reports no errors for queued writes either
         batch = StatementBatch(statements, time_limit=service.time_limit)
         service.database.writer.write(batch, "execute")
@@ -149,10 +157,16 @@ class ResponseBuilder:
     def __init__(
         self, service: ServiceState, request: ServerRequest, *, script: bool = False
     ) -> None:
-        self._params = params = request.params
-        self._shape = ResultFormat() if script else params.shape
-        self._content_type = TEXT if script else JSON
-        self._indexed = params.raft_index and not script
+        self._params = request.params
+        if script:
+            self._shape = ResultFormat()
+            self._content_type = TEXT
+            self._indexed = False
+        else:
+            self._shape = request.params.shape
+            self._content_type = JSON
+            self._indexed = request.params.raft_index
+
         self._served_by = service.node.served_by
         self._start = perf_counter()
 
@@ -164,13 +178,15 @@ class ResponseBuilder:
             response = error(500, f"{_NOT_JSON}: json: unsupported value: {exc}")
             response.headers.update(self._served_by)
             return response
+
         index = raft_index if self._indexed else 0
         text = encode_response(encoded, time=self._time(), raft_index=index)
         return self._respond(text, self._served_by)
 
     def failed(self, message: str) -> ServerResponse:
         """Return a response with a top-level error and no results."""
-        return self._respond(encode_response(error=message, time=self._time()), {})
+        text = encode_response(error=message, time=self._time())
+        return self._respond(text, {})
 
     def queued(self, sequence_number: int) -> ServerResponse:
         """Return a response that acknowledges queued writes."""
@@ -182,4 +198,6 @@ class ResponseBuilder:
         return ServerResponse(200, self._content_type, body, headers)
 
     def _time(self) -> float:
-        return perf_counter() - self._start if self._params.timings else 0.0
+        if not self._params.timings:
+            return 0.0
+        return perf_counter() - self._start

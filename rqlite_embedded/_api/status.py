@@ -19,6 +19,7 @@ from rqlite_embedded._store.session import SqliteSession
 from rqlite_embedded._wire.durations import format_duration
 
 API_VERSION = "v10.2.7"
+_TERM = 2  # the emulated Raft term, which never changes
 _PRAGMAS = ("busy_timeout", "foreign_keys", "journal_mode", "synchronous", "wal_autocheckpoint")
 
 
@@ -46,7 +47,8 @@ class NodeIdentity:
     @property
     def url(self) -> str:
         """The advertised base URL."""
-        return f"{'https' if self.tls else 'http'}://{self.api_addr}"
+        scheme = "https" if self.tls else "http"
+        return f"{scheme}://{self.api_addr}"
 
     def describe(self, seconds: float) -> dict[str, Any]:
         """Return the node's entry for /nodes and /leader. `seconds` is its response time."""
@@ -143,6 +145,7 @@ def _store(service: ServiceState) -> dict[str, Any]:
     node = service.node
     database = service.database
     index = database.index
+
     return {
         "addr": node.raft_addr,
         "apply_timeout": "10s",
@@ -158,25 +161,27 @@ def _store(service: ServiceState) -> dict[str, Any]:
             "applied_index": index,
             "commit_index": index,
             "last_log_index": index,
-            "last_log_term": 2,
+            "last_log_term": _TERM,
             "num_peers": 0,
             "state": "Leader",
-            "term": 2,
+            "term": _TERM,
             "voter": True,
         },
         "ready": True,
         "sqlite3": _sqlite(service),
-        "strong_read_term": 2 if service.linearizable else 0,
+        "strong_read_term": _TERM if service.linearizable else 0,
     }
 
 
 def _sqlite(service: ServiceState) -> dict[str, Any]:
     database = service.database
     size = _size(database.path)
+
     with database.reader() as session:
         reading = _pragmas(session)
     # A busy writer cannot be queried, so fall back to the reader's values.
     writing = database.writer.inspect(_pragmas, reading)
+
     return {
         "db_size": size,
         "path": database.path,

@@ -12,19 +12,38 @@ import apsw
 # apply to the whole server.
 _WITH_ARGUMENT = frozenset(
     (
-        *("foreign_key_check", "foreign_key_list", "index_info", "index_list", "index_xinfo"),
-        *("integrity_check", "quick_check", "table_info", "table_list", "table_xinfo"),
-        *("application_id", "auto_vacuum", "incremental_vacuum", "optimize", "user_version"),
-        *("analysis_limit", "defer_foreign_keys", "foreign_keys", "legacy_alter_table"),
-        *("read_uncommitted", "recursive_triggers"),
+        "foreign_key_check",
+        "foreign_key_list",
+        "index_info",
+        "index_list",
+        "index_xinfo",
+        "integrity_check",
+        "quick_check",
+        "table_info",
+        "table_list",
+        "table_xinfo",
+        "application_id",
+        "auto_vacuum",
+        "incremental_vacuum",
+        "optimize",
+        "user_version",
+        "analysis_limit",
+        "defer_foreign_keys",
+        "foreign_keys",
+        "legacy_alter_table",
+        "read_uncommitted",
+        "recursive_triggers",
     )
 )
 ALWAYS_ALLOWED = frozenset((apsw.SQLITE_READ, apsw.SQLITE_SELECT, apsw.SQLITE_UPDATE))
 UNSAFE_FUNCTION = "fts3_tokenizer"  # accepts a raw pointer that SQLite then calls
 _REFUSED_ALONE = frozenset(("wal_checkpoint",))
 _CREATE_RELATION = (
-    *(apsw.SQLITE_CREATE_TABLE, apsw.SQLITE_CREATE_VIEW, apsw.SQLITE_CREATE_VTABLE),
-    *(apsw.SQLITE_CREATE_TEMP_TABLE, apsw.SQLITE_CREATE_TEMP_VIEW),
+    apsw.SQLITE_CREATE_TABLE,
+    apsw.SQLITE_CREATE_VIEW,
+    apsw.SQLITE_CREATE_VTABLE,
+    apsw.SQLITE_CREATE_TEMP_TABLE,
+    apsw.SQLITE_CREATE_TEMP_VIEW,
 )
 
 
@@ -45,13 +64,17 @@ def is_allowed(
     """
     if operation == apsw.SQLITE_PRAGMA:
         name = (first or "").lower()
-        return name not in _REFUSED_ALONE if second is None else name in _WITH_ARGUMENT
+        if second is None:
+            return name not in _REFUSED_ALONE
+        return name in _WITH_ARGUMENT
     if operation == apsw.SQLITE_ATTACH:
         return running and first == ""  # VACUUM attaches a temporary database
     if operation == apsw.SQLITE_FUNCTION:
         return second != UNSAFE_FUNCTION
+
     if database != "temp":
         return True
+
     # A TEMP table would shadow the real table for all clients. The driver's TEMP triggers are
     # allowed because they last for only one request. `CREATE TRIGGER temp.name` can be recognized
     # as temporary only by its INSERT into the temp schema.

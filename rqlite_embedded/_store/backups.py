@@ -18,7 +18,8 @@ from rqlite_embedded._wire.results import Chunks
 
 HEADER_SIZE = 32
 _MAGIC = b"SQLite format"
-_WAL, _DELETE = b"\x02\x02", b"\x01\x01"
+_WAL = b"\x02\x02"
+_DELETE = b"\x01\x01"
 _MODE_OFFSET = 18
 _CHUNK_SIZE = 1 << 16
 _HEX_TEXT = "iif({0} GLOB '*[^ -~]*', 'CAST(X''' || hex({0}) || ''' AS TEXT)', quote({0}))"
@@ -37,7 +38,9 @@ def compress(chunks: Chunks) -> Chunks:
     """Compress a stream of chunks with gzip."""
     packer = zlib.compressobj(1, wbits=31)
     with closing(chunks):
-        yield from filter(None, map(packer.compress, chunks))
+        for chunk in chunks:
+            if packed := packer.compress(chunk):
+                yield packed
     yield packer.flush()
 
 
@@ -50,15 +53,19 @@ def make(database: EmbeddedDatabase, form: str, *, vacuum: bool, tables: list[st
         if form == "sql":
             yield from _encode_in_chunks(dump(session, tables))
             return
+
         with tempfile.TemporaryDirectory(prefix="rqlite-") as folder:
             path = os.path.join(folder, "copy.sqlite")
             if vacuum:
                 _vacuum(database, path)
             else:
                 _copy_out(session, path)
+
+            mode = _DELETE if vacuum or form == "delete" else _WAL
             with open(path, "r+b") as file:
-                _set_mode(file, _DELETE if vacuum or form == "delete" else _WAL)
-                yield from iter(lambda: file.read(_CHUNK_SIZE), b"")
+                _set_mode(file, mode)
+                while chunk := file.read(_CHUNK_SIZE):
+                    yield chunk
 
 
 def _encode_in_chunks(lines: Iterable[str]) -> Iterator[bytes]:
@@ -79,15 +86,18 @@ def replace(database: EmbeddedDatabase, data: Iterable[bytes], time_limit: float
         with open(path, "wb") as file:
             file.writelines(data)
             _set_mode(file, _DELETE)
+
         try:
             with closing(apsw.Connection(path)) as source:
                 database.libraries.load(source)  # indexes and CHECKs may use extension functions
                 end = monotonic() + time_limit
                 source.set_progress_handler(lambda: monotonic() > end, 1000)
+
                 for (problem,) in source.execute("PRAGMA quick_check").fetchall():
                     # An FTS4 index may legitimately lag behind its external content table.
                     if not str(problem).startswith(("ok", "malformed inverted index for FTS4")):
                         raise InvalidDatabase(f"invalid SQLite data: {problem}")
+
                 database.writer.exclusively(lambda session: _copy_in(source, session))
         except apsw.InterruptError:
             raise InvalidDatabase(
@@ -95,6 +105,7 @@ def replace(database: EmbeddedDatabase, data: Iterable[bytes], time_limit: float
             ) from None
         except apsw.Error as exc:
             raise InvalidDatabase(f"invalid SQLite data: {exc}") from None
+
     database.reopen()
     database.next_index()
 
@@ -107,13 +118,16 @@ def dump(session: SqliteSession, tables: list[str]) -> Iterator[str]:
     """
     connection = session.connection
     yield "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n"
+
     connection.execute("BEGIN")
     query = "SELECT name, type, sql FROM sqlite_schema WHERE sql NOT NULL"
     schema: list[Any] = connection.execute(query).fetchall()
+
     # Dump SQLite's own tables, such as `sqlite_sequence`, after the user tables that they describe.
     for name, kind, sql in sorted(schema, key=lambda row: (row[0].startswith("sqlite_"), row)):
         if kind != "table" or (tables and name not in tables):
             continue
+
         if name == "sqlite_sequence":
             yield 'DELETE FROM "sqlite_sequence";;\n'
         elif name == "sqlite_stat1":
@@ -123,7 +137,10 @@ def dump(session: SqliteSession, tables: list[str]) -> Iterator[str]:
         else:
             yield f"{sql};\n"
         yield from _inserts(connection, name)
-    yield from (f"{sql};\n" for _, kind, sql in schema if kind != "table")
+
+    for _, kind, sql in schema:
+        if kind != "table":
+            yield f"{sql};\n"
     yield "COMMIT;\n"
 
 
@@ -135,13 +152,20 @@ def _inserts(connection: apsw.Connection, table: str) -> Iterator[str]:
             if type(value) is str and len(value) < _CHUNK_SIZE:
                 line += value + ","
                 continue
+
             # Copying a large value in one operation would hold the GIL for too long.
-            is_blob = type(value) is bytes
-            yield line + "X'" if is_blob else line
-            for start in range(0, len(value), _CHUNK_SIZE):
-                part = value[start : start + _CHUNK_SIZE]
-                yield part.hex().upper() if is_blob else part
-            line = "'," if is_blob else ","
+            starts = range(0, len(value), _CHUNK_SIZE)
+            if type(value) is bytes:
+                yield line + "X'"
+                for start in starts:
+                    yield value[start : start + _CHUNK_SIZE].hex().upper()
+                line = "',"
+            else:
+                yield line
+                for start in starts:
+                    yield value[start : start + _CHUNK_SIZE]
+                line = ","
+
         yield line[:-1] + ");\n"
 
 
@@ -153,15 +177,15 @@ def _literals(connection: apsw.Connection, table: str) -> Iterator[Any]:
     not printable ASCII.
     """
     columns = [_quote(str(row[1])) for row in connection.execute(f"PRAGMA table_info({table})")]
+
     rows_read = 0
     for form in ("quote({0})", _HEX_TEXT):
         values = ",".join(
             f"iif(typeof({column})='blob', {column}, {form.format(column)})" for column in columns
         )
+        query = f"SELECT {values} FROM {table} LIMIT -1 OFFSET {rows_read}"
         with suppress(UnicodeDecodeError):
-            for row in connection.execute(
-                f"SELECT {values} FROM {table} LIMIT -1 OFFSET {rows_read}"
-            ):
+            for row in connection.execute(query):
                 rows_read += 1
                 yield row
             return
@@ -200,6 +224,7 @@ def _copy_in(source: apsw.Connection, session: SqliteSession) -> None:
         # A WAL mode database cannot change its page size, so convert the source to match.
         source.execute(f"PRAGMA page_size={size}")
         source.execute("VACUUM")
+
     target.authorizer = None  # safe, because the connection is replaced after the restore
     with target.backup("main", source, "main") as copy:
         copy.step(-1)

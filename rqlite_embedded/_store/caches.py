@@ -20,7 +20,9 @@ _MAX_VALUE_LENGTH = 1024  # the combined length of all parameters
 _MAX_PLAN_BYTES = 1_500_000
 _MAX_COMPILED_BYTES = 3_000_000
 _MAX_CONNECTION_BYTES = 750_000
-_PLAN_BYTES, _PARAMETER_BYTES = 400, 64  # estimates, without the SQL
+# Estimates, without the SQL.
+_PLAN_BYTES = 400
+_PARAMETER_BYTES = 64
 
 _compiled_bytes: dict[int, int] = {}  # keyed by id(StatementBudget)
 
@@ -40,6 +42,7 @@ class PlanCache:
         """Cache `plan` under `key`. Do nothing if `sql` is too long to cache."""
         if len(sql) > _MAX_SQL_LENGTH or key in self._plans:
             return
+
         size = _PLAN_BYTES + 2 * sys.getsizeof(sql) + _PARAMETER_BYTES * plan.parameters
         self._bytes += size
         if self._bytes > _MAX_PLAN_BYTES:
@@ -70,17 +73,21 @@ class StatementBudget:
         The size of `values` is checked too, because a cached statement keeps its most recent
         parameter values in memory.
         """
+        if not self._has_room or len(sql) > _MAX_SQL_LENGTH:
+            return False
+
         length = 0
         for value in values:
             if isinstance(value, (str, bytes, memoryview)):
                 length += len(value)
-        return self._has_room and length <= _MAX_VALUE_LENGTH and len(sql) <= _MAX_SQL_LENGTH
+        return length <= _MAX_VALUE_LENGTH
 
     def enforce(self) -> None:
         """Evict all of the connection's compiled statements if they use too much memory."""
         others = sum(_compiled_bytes.copy().values()) - _compiled_bytes.get(id(self), 0)
         room = max(0, min(_MAX_CONNECTION_BYTES, _MAX_COMPILED_BYTES - others))
         used = max(0, self._measure() - self._fixed_bytes)
+
         if used > room:
             # APSW cannot clear its cache. The cache is a ring buffer, so overwrite every entry.
             for _ in range(MAX_STATEMENTS):
@@ -88,6 +95,7 @@ class StatementBudget:
             used = 0
             self._fixed_bytes = self._measure()
         _compiled_bytes[id(self)] = used
+
         # Stop caching statements if very little of the budget is left, because every request would
         # then trigger an eviction.
         self._has_room = room > _MAX_CONNECTION_BYTES // 10

@@ -43,14 +43,18 @@ class DatabaseInUse(RuntimeError):
     """
 
     def __init__(self, path: str, url: str = "", password: str = "") -> None:
-        advice = (
-            f"use pyrqlite.connect('file:{path}') to share it" if password else f"connect to {url}"
-        )
-        super().__init__(
-            f"another process has {path} open"
-            + (f": {advice}" if url else " and is not responding")
-        )
-        self.url, self.password = url, password
+        if not url:
+            message = f"another process has {path} open and is not responding"
+        elif password:
+            message = (
+                f"another process has {path} open: use pyrqlite.connect('file:{path}') to share it"
+            )
+        else:
+            message = f"another process has {path} open: connect to {url}"
+
+        super().__init__(message)
+        self.url = url
+        self.password = password
 
 
 class EmbeddedDatabase:
@@ -71,6 +75,7 @@ class EmbeddedDatabase:
         self.libraries = Libraries(extensions_path)
         self._size_limit = size_limit
         self.fsync = fsync if path is not None else "off"
+
         self._remove_files: Callable[[], object] = lambda: None
         is_durable = path is not None
         if path is None:
@@ -79,8 +84,10 @@ class EmbeddedDatabase:
             self._remove_files = weakref.finalize(self, remove_folder, folder, os.getpid())
             path = os.path.join(folder, "db.sqlite")
         self.path = os.path.realpath(path)  # resolve symlinks, so the file has only one lock
+
         self._state = StateFile(self.path + "-lock", is_durable=is_durable)
         self.next_index = self._state.next_index
+
         self._lock = threading.Lock()
         self._idle: list[SqliteSession] = []
         self._sessions: set[SqliteSession] = set()
@@ -88,6 +95,7 @@ class EmbeddedDatabase:
         self._checkpointed = 0
         self._schema_token = object()  # replaced after DDL
         self._closed = False
+
         try:
             self.writer = Writer(self._open_writer, self.next_index, self.schema_changed)
             self._keep_in_wal_mode()
@@ -118,14 +126,16 @@ class EmbeddedDatabase:
             epoch = self._epoch
             session = self._open_reader()
             session.epoch = epoch
+
         # schema_version detects DDL from other applications that have the file open.
-        schema = self._schema_token, session.connection.execute("PRAGMA schema_version").get
+        schema = (self._schema_token, session.connection.execute("PRAGMA schema_version").get)
         if session.schema_seen != schema:
             # Reload now. SQLite would otherwise notice the change only at the first step, after
             # column names and types have been read.
             _load_schema(session.connection)
             session.schema_seen = schema
             session.generation += 1
+
         try:
             yield session
         finally:
@@ -135,11 +145,13 @@ class EmbeddedDatabase:
         # A transaction left open by one client would show stale data to later clients.
         session.roll_back()
         session.trim_cache()
+
         with self._lock:
             is_current = session.epoch == self._epoch and not self._closed
             if is_current and len(self._idle) < _IDLE_READERS:
                 self._idle.append(session)
                 return
+
         self._sessions.discard(session)
         session.close()
 
@@ -160,7 +172,8 @@ class EmbeddedDatabase:
     def _close_readers(self) -> None:
         with self._lock:
             self._epoch += 1
-            idle, self._idle = self._idle, []
+            idle = self._idle
+            self._idle = []
         for session in idle:
             session.close()
 
@@ -174,6 +187,7 @@ class EmbeddedDatabase:
         plan = PLANS.get(sql)
         if plan and plan.data_only and not plan.readonly:
             return False
+
         # A statement counts as a read only if it compiles, which depends on the schema. The cache
         # key therefore includes the schema.
         key = self._schema_token, sql
@@ -198,7 +212,8 @@ class EmbeddedDatabase:
         Return True if the Raft log index has advanced since the previous checkpoint.
         """
         self.writer.exclusively(lambda session: session.connection.wal_checkpoint())
-        before, self._checkpointed = self._checkpointed, self.index
+        before = self._checkpointed
+        self._checkpointed = self.index
         return before != self._checkpointed
 
     def close(self, timeout: float = -1) -> None:
@@ -209,6 +224,7 @@ class EmbeddedDatabase:
         """
         if self._closed:
             return
+
         self._closed = True
         self._close_readers()
         if self.writer.close(timeout):
@@ -242,6 +258,7 @@ class EmbeddedDatabase:
         if self._size_limit != inf:
             # Leave room for the copies made while a value is encoded.
             connection.limit(apsw.SQLITE_LIMIT_LENGTH, int(self._size_limit / 4))
+
         session = SqliteSession(connection, self._size_limit)
         self._sessions.add(session)
         return session
@@ -257,8 +274,11 @@ class StateFile:
     def __init__(self, path: str, *, is_durable: bool = True) -> None:
         self._is_durable = is_durable
         self._lock = threading.Lock()
+
         # Only the owner may read the file, because it will contain a password.
-        self._file = os.open(path, os.O_RDWR | os.O_CREAT | getattr(os, "O_BINARY", 0), 0o600)
+        flags = os.O_RDWR | os.O_CREAT | getattr(os, "O_BINARY", 0)
+        self._file = os.open(path, flags, 0o600)
+
         end = monotonic() + _OPEN_TIMEOUT
         while not lock_descriptor(self._file, blocking=False):
             os.lseek(self._file, _INDEX_SIZE, os.SEEK_SET)
@@ -267,10 +287,12 @@ class StateFile:
                 os.close(self._file)
                 raise DatabaseInUse(path.removesuffix("-lock"), url, password)
             time.sleep(0.005)  # the lock holder is still opening or closing the database
+
         self.write_address("")
         os.lseek(self._file, 0, os.SEEK_SET)
         text = os.read(self._file, _INDEX_SIZE).strip()
-        self.index = self._reserved = int(text) if text.isdigit() else _FIRST_INDEX
+        self.index = int(text) if text.isdigit() else _FIRST_INDEX
+        self._reserved = self.index
 
     def write_address(self, address: str) -> None:
         """Store the serving process's address, or "" if the database is not being served."""
@@ -299,7 +321,8 @@ class StateFile:
             self.write_address("")
             self._reserve(self.index)
             # Invalidate the descriptor, so a late write cannot reach a file that reuses it.
-            file, self._file = self._file, -1
+            file = self._file
+            self._file = -1
         os.close(file)
 
     def _reserve(self, index: int) -> None:
@@ -313,14 +336,15 @@ class StateFile:
 def _configure(connection: apsw.Connection, fk: bool, extensions: bool) -> None:
     connection.execute(f"PRAGMA foreign_keys={'ON' if fk else 'OFF'}")
     _load_schema(connection)
+
     if extensions:
-        from rqlite_embedded._store.extensions import (
-            add_functions,  # slow to import and rarely needed
-        )
+        # This module is slow to import and rarely needed.
+        from rqlite_embedded._store.extensions import add_functions
 
         add_functions(connection)
     else:
         hide_functions(connection)
+
     # Accept double-quoted string literals, as rqlited's SQLite build does.
     for option in (apsw.SQLITE_DBCONFIG_DQS_DML, apsw.SQLITE_DBCONFIG_DQS_DDL):
         connection.config(option, 1)

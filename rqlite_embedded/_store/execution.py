@@ -17,7 +17,7 @@ from rqlite_embedded._store.session import (
     TimedOut,
 )
 from rqlite_embedded._wire.body import RequestStatement
-from rqlite_embedded._wire.results import ErrorResult, QueryResult, Result
+from rqlite_embedded._wire.results import ErrorResult, ExecuteResult, QueryResult, Result
 
 _NOT_A_QUERY = "attempt to change database via query operation"
 
@@ -53,8 +53,10 @@ class StatementBatch:
         Raise BatchError if the limit has already expired or the client has disconnected.
         """
         seconds = self.db_timeout or inf
-        exact = seconds != inf or (self.is_direct and self.is_gone is not None)
+        polls_client = self.is_direct and self.is_gone is not None
+        exact = seconds != inf or polls_client
         session.limit(min(seconds, self.time_limit), self.is_gone, exact=exact)
+
         try:
             session.check_limit()
         except TimedOut:
@@ -69,9 +71,11 @@ def run_queries(session: SqliteSession, batch: StatementBatch) -> list[Result]:
     batch.start_clock(session)
     if batch.transaction:
         _control(session, "BEGIN")
+
     results = [
         _run(session, statement, batch, "query") for statement in batch.statements if statement.sql
     ]
+
     if batch.transaction:
         try:
             session.check_limit()
@@ -90,6 +94,7 @@ def run_writes(session: SqliteSession, batch: StatementBatch, mode: Mode) -> lis
     batch.start_clock(session)
     if batch.transaction:
         _control(session, "BEGIN")
+
     results: list[Result] = []
     for statement in batch.statements:
         if not statement.sql:
@@ -99,9 +104,11 @@ def run_writes(session: SqliteSession, batch: StatementBatch, mode: Mode) -> lis
         except PrepareError as exc:
             results.append(ErrorResult(str(exc)))
             continue
+
         if _has_failed(results[-1]) and (batch.transaction or batch.roll_back_on_error):
             session.roll_back()
             return results
+
     if batch.transaction:
         _control(session, "COMMIT")
     return results
@@ -112,27 +119,37 @@ def _run(
 ) -> Result:
     start = perf_counter()
     reads = mode == "query"
+    result: QueryResult | ExecuteResult
+
     try:
-        reads = session.reads(statement.sql) if mode == "either" else reads
-        result = (
-            session.query(statement, qualify=batch.qualify)
-            if reads
-            else session.execute(statement, returning=batch.returning)
-        )
+        if mode == "either":
+            reads = session.reads(statement.sql)
+        if reads:
+            result = session.query(statement, qualify=batch.qualify)
+        else:
+            result = session.execute(statement, returning=batch.returning)
     except TimedOut:
-        return QueryResult(error="query timeout") if reads else ErrorResult("execute timeout")
+        if reads:
+            return QueryResult(error="query timeout")
+        return ErrorResult("execute timeout")
     except StatementError as exc:
         if mode == "either" and isinstance(exc, PrepareError):
             raise
-        text = _NOT_A_QUERY if mode == "query" and isinstance(exc, ReadOnlyError) else str(exc)
-        return QueryResult(error=text) if reads else ErrorResult(text)
+        if mode == "query" and isinstance(exc, ReadOnlyError):
+            return QueryResult(error=_NOT_A_QUERY)
+        if reads:
+            return QueryResult(error=str(exc))
+        return ErrorResult(str(exc))
+
     if batch.timed:
         result.time = perf_counter() - start
     return result
 
 
 def _has_failed(result: Result) -> bool:
-    return type(result) is ErrorResult or (type(result) is QueryResult and bool(result.error))
+    if type(result) is QueryResult:
+        return bool(result.error)
+    return type(result) is ErrorResult
 
 
 def _control(session: SqliteSession, sql: str) -> None:

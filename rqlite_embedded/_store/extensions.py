@@ -41,6 +41,7 @@ def _regexp(connection: apsw.Connection, *arguments: Any) -> bool | None:
     pattern, value = arguments
     if pattern is None or value is None:
         return None
+
     compiled = _compile(str(pattern))
     # A search cannot be interrupted, so restart it with increasing timeouts.
     for share in (64, 16, 4, 1):
@@ -68,18 +69,24 @@ def _size(pattern: str) -> int:
     block other threads.
     """
     if _OTHER_SYNTAX.search(pattern):  # assume that all repeats are nested
-        digits = sum(map(str.isdigit, pattern.partition("{")[2]))
-        return int(len(pattern) * 10**digits) << min(pattern.count("+"), pattern.count(")"))
+        after_first_brace = pattern.partition("{")[2]
+        digits = sum(map(str.isdigit, after_first_brace))
+        doublings = min(pattern.count("+"), pattern.count(")"))
+        return int(len(pattern) * 10**digits) << doublings
+
     groups = [[0]]  # the sizes of the items in each open group
     for token in _TOKEN.finditer(pattern):
-        if token[0] == "(":
+        text = token[0]
+        minimum_repeats = token[1]
+        if text == "(":
             groups.append([1])
-        elif token[0] == ")" and len(groups) > 1:
-            groups[-2].append(sum(groups.pop()))
-        elif token[0] == "+" or token[1]:
-            groups[-1][-1] *= int(token[1] or 1) + 1
+        elif text == ")" and len(groups) > 1:
+            closed = groups.pop()
+            groups[-1].append(sum(closed))
+        elif text == "+" or minimum_repeats:
+            groups[-1][-1] *= int(minimum_repeats or 1) + 1
         else:
-            groups[-1].append(len(token[0]))
+            groups[-1].append(len(text))
     return sum(map(sum, groups))
 
 

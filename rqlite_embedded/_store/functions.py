@@ -14,7 +14,12 @@ _UNARY = (
     "median radians sin sinh sqrt tan tanh trunc"
 )
 _BINARY = "atan2 log mod percentile percentile_cont percentile_disc pow power"
-_ABSENT = [(name, n) for n, names in enumerate(("pi", _UNARY, _BINARY)) for name in names.split()]
+# Pairs of a function's name and its number of arguments.
+_ABSENT = [
+    ("pi", 0),
+    *((name, 1) for name in _UNARY.split()),
+    *((name, 2) for name in _BINARY.split()),
+]
 _NAMES = frozenset(name for name, _ in _ABSENT)
 _HIDDEN = re.compile(r"wrong number of arguments to function (\w+)\(\)")
 

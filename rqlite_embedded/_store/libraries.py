@@ -26,6 +26,7 @@ class Libraries:
         # Use absolute paths, because the working directory may change before a connection opens.
         locations = [Path(path).absolute() for path in paths.split(",") if path]
         files = [file for location in locations for file in self._files(location)]
+
         # Later libraries override functions from earlier libraries.
         self._libraries = sorted(files, key=lambda file: file.name)
 
@@ -38,9 +39,10 @@ class Libraries:
             except Exception as error:  # each archive format raises different exceptions
                 raise ExtensionError(f"cannot unpack the extensions in {path}: {error}") from error
             path = Path(folder)
+
         if not path.is_dir():
             return [path]
-        return [file for file in path.iterdir() if file.is_file() and file.name[0] != "."]
+        return [file for file in path.iterdir() if file.is_file() and not file.name.startswith(".")]
 
     def load(self, connection: apsw.Connection) -> None:
         """Load every library into `connection`, or raise ExtensionError."""
@@ -67,6 +69,7 @@ def _unpack(archive: Path, folder: Path) -> None:
         with tarfile.open(archive) as tar:
             opened = {member.name: tar.extractfile(member) for member in tar}
             files = {name: file.read() for name, file in opened.items() if file}
+
     for name, data in files.items():
         if (folder / name).parent != folder:
             raise ValueError("the archive must not contain directories")

@@ -44,10 +44,12 @@ def describe(text: str, cursor: apsw.Cursor) -> StatementInfo:
     sql = cursor.sql
     if not cursor.has_vdbe or sql is None:
         return StatementInfo(text, readonly=True, empty=True)
+
     tail = text[len(sql) :].strip(_BLANKS)
     readonly = cursor.is_readonly
-    keyword = _keyword(sql)
-    handles_data = keyword in _DATA_KEYWORDS
+    handles_data = _keyword(sql) in _DATA_KEYWORDS
+    returning = handles_data and not readonly and bool(cursor.get_description())
+
     return StatementInfo(
         sql,
         tail,
@@ -56,7 +58,7 @@ def describe(text: str, cursor: apsw.Cursor) -> StatementInfo:
         readonly,
         empty=False,
         data_only=handles_data,
-        returning=handles_data and not readonly and bool(cursor.get_description()),
+        returning=returning,
     )
 
 
@@ -76,24 +78,25 @@ def bind(plan: StatementInfo, statement: RequestStatement, offset: int) -> Seque
     args = statement.args
     if not statement.names:
         positional = args[offset : offset + count]
-        return (
-            positional
-            if len(positional) == count
-            else positional + (None,) * (count - len(positional))
-        )
+        if len(positional) == count:
+            return positional
+        return positional + (None,) * (count - len(positional))
+
     values: list[Value] = [None] * count
     places: dict[str | None, list[int]] = {}
     for place, parameter in enumerate(plan.names):
         places.setdefault(parameter, []).append(place)
+
     ordinal = 0
-    for i, (name, value) in enumerate(zip(statement.names, args, strict=True)):
-        inside = offset <= i < offset + count
+    for position, (name, value) in enumerate(zip(statement.names, args, strict=True)):
+        is_own_argument = offset <= position < offset + count
         if name:
             for place in places.get(name, ()):
                 values[place] = value
-        elif inside:
+        elif is_own_argument:
             values[ordinal] = value
-        ordinal += inside
+        if is_own_argument:
+            ordinal += 1
     return values
 
 
@@ -114,6 +117,7 @@ def wrap_as_blobs(sql: str, width: int) -> str:
         f"CASE typeof({name}) WHEN 'text' THEN CAST({name} AS BLOB) ELSE {name} END"
         for name in names
     ]
+
     body = sql.strip(_BLANKS + ";")
     return f"WITH q({','.join(names)}) AS (\n{body}\n) SELECT {','.join(kinds + values)} FROM q"
 

@@ -26,12 +26,18 @@ from rqlite_embedded._wire.values import Row, Value, ValueConversionError, conve
 _STEPS_PER_CHECK = 2_000  # VM steps between timeout checks; a step takes about 20 ns
 _KEEPS_SCHEMA = frozenset(
     (
-        *(apsw.SQLITE_INSERT, apsw.SQLITE_DELETE, apsw.SQLITE_RECURSIVE),
-        *(apsw.SQLITE_TRANSACTION, apsw.SQLITE_SAVEPOINT, apsw.SQLITE_PRAGMA),
+        apsw.SQLITE_INSERT,
+        apsw.SQLITE_DELETE,
+        apsw.SQLITE_RECURSIVE,
+        apsw.SQLITE_TRANSACTION,
+        apsw.SQLITE_SAVEPOINT,
+        apsw.SQLITE_PRAGMA,
     )
 )
 _LONG_TAIL = 1 << 16
-_ROW_SIZE, _VALUE_SIZE = 64, 32  # approximate memory overhead, in bytes
+# Approximate memory overhead, in bytes.
+_ROW_SIZE = 64
+_VALUE_SIZE = 32
 _SIZED = (str, bytes, memoryview)
 
 
@@ -62,11 +68,13 @@ class SqliteSession:
         self.generation = 0  # incremented whenever the schema may have changed
         self.schema_seen: object = None  # identifies the schema that a reader has loaded
         self.epoch = 0  # the reader pool's epoch when this connection was opened
+
         self._budget = StatementBudget(connection)
         self._has_compiled = False  # since the cache was last measured
         self._has_recompiled = False  # since the statement was described
         self._size_limit = size_limit
         self._result_size = 0  # bytes fetched for the current request
+
         self._probing = False
         self._trigger = ""
         self._started = False
@@ -75,11 +83,13 @@ class SqliteSession:
         self._first = True
         self._qualify = False
         self._description: Sequence[Sequence[Any]] = ()
+
         self._limiting = threading.Lock()
         self._is_stopped = False
         self._deadline = inf
         self._is_gone: Callable[[], bool] | None = None
         self.is_limited = False  # whether a progress handler enforces the time limit
+
         connection.exec_trace = self._trace
         connection.authorizer = self._authorize
 
@@ -154,8 +164,11 @@ class SqliteSession:
             self._deadline = perf_counter() + seconds
             self._is_gone = is_gone
             self._is_stopped = False
-        if exact or self.is_limited:
-            self.connection.set_progress_handler(self._is_late if exact else None, _STEPS_PER_CHECK)
+
+        if exact:
+            self.connection.set_progress_handler(self._is_late, _STEPS_PER_CHECK)
+        elif self.is_limited:
+            self.connection.set_progress_handler(None, _STEPS_PER_CHECK)
         self.is_limited = exact
         self._result_size = 0
 
@@ -171,7 +184,9 @@ class SqliteSession:
 
     def check_limit(self) -> None:
         """Raise TimedOut if the time limit has expired or the request was interrupted."""
-        if self._is_stopped or (self._deadline != inf and perf_counter() > self._deadline):
+        if self._is_stopped:
+            raise TimedOut
+        if self._deadline != inf and perf_counter() > self._deadline:
             raise TimedOut
 
     def _interruption(self) -> Exception:
@@ -180,7 +195,9 @@ class SqliteSession:
         return TimedOut()
 
     def _is_late(self) -> bool:
-        return perf_counter() > self._deadline or (self._is_gone is not None and self._is_gone())
+        if perf_counter() > self._deadline:
+            return True
+        return self._is_gone is not None and self._is_gone()
 
     # Statements
 
@@ -216,7 +233,9 @@ class SqliteSession:
     def reads(self, sql: str) -> bool:
         """Return whether the first statement in `sql` is read-only, preparing it if necessary."""
         cached = PLANS.get(sql)
-        return (cached if cached and cached.data_only else self.plan(sql)).readonly
+        if cached and cached.data_only:
+            return cached.readonly
+        return self.plan(sql).readonly
 
     def _plan_to_run(self, sql: str, arguments: int, runs_all: bool) -> StatementInfo:
         """Return metadata for the first statement in `sql`, from the cache if possible.
@@ -225,8 +244,11 @@ class SqliteSession:
         prepare error. Other statements are prepared here so that their errors are raised.
         """
         cached = PLANS.get(sql)
-        runs = cached and cached.parameters <= arguments and (runs_all or not cached.tail)
-        return cached if cached and runs else self.plan(sql)
+        if not cached or cached.parameters > arguments:
+            return self.plan(sql)
+        if cached.tail and not runs_all:
+            return self.plan(sql)
+        return cached
 
     def query(self, statement: RequestStatement, *, qualify: bool = False) -> QueryResult:
         """Run the last statement in the SQL string and return its rows.
@@ -250,17 +272,19 @@ class SqliteSession:
         for plan, offset in self._split(statement, runs_all=True):
             if plan.empty:
                 change = ExecuteResult()
-            elif returning and plan.returning and not plan.tail:
+                continue
+
+            if returning and plan.returning and not plan.tail:
                 _check_argument_count(plan, statement, offset, len(statement.args) - offset)
-                return self._run_query(plan, bind(plan, statement, offset), False)
-            else:
-                # When there are no arguments at all, rqlited binds NULL to the placeholders.
-                if statement.args or self.is_limited:
-                    _check_argument_count(plan, statement, offset, len(statement.args))
-                change = self._step_once(plan, bind(plan, statement, offset))
-                if len(plan.tail) > _LONG_TAIL and not (statement.args or plan.returning):
-                    change = self._run_script(plan.tail)
-                    break
+                return self._run_query(plan, bind(plan, statement, offset), qualify=False)
+
+            # When there are no arguments at all, rqlited binds NULL to the placeholders.
+            if statement.args or self.is_limited:
+                _check_argument_count(plan, statement, offset, len(statement.args))
+            change = self._step_once(plan, bind(plan, statement, offset))
+
+            if len(plan.tail) > _LONG_TAIL and not statement.args and not plan.returning:
+                return self._run_script(plan.tail)
         return change
 
     def _split(
@@ -274,10 +298,12 @@ class SqliteSession:
         if statement.binding_error:
             raise StatementError(statement.binding_error)
         self.check_limit()
+
         self._first = True
         plan = self._plan_to_run(statement.sql, len(statement.args), runs_all)
         offset = 0
         yield plan, offset
+
         self._first = False
         while plan.tail:
             self.check_limit()  # SQLite ignores an interrupt that arrives between statements
@@ -303,6 +329,7 @@ class SqliteSession:
         cursor = self.connection.cursor()
         self._first = False
         self._scripting = True
+
         try:
             for _ in cursor.execute(sql, can_cache=False):
                 pass
@@ -315,6 +342,7 @@ class SqliteSession:
         finally:
             self._scripting = False
             cursor.close(True)
+
         if self._empty:
             return ExecuteResult()
         return ExecuteResult(self.connection.last_insert_rowid(), self.connection.changes())
@@ -327,15 +355,20 @@ class SqliteSession:
         if self._has_recompiled and plan.data_only:
             # SQLite detects schema changes at the first step, so the column metadata may be stale.
             self._describe_again(plan, cursor)
+
         description = self._description
         if not description:
             cursor.close(True)
             return QueryResult()
-        names = [
-            f"{column[3]}.{column[0]}" if qualify and column[3] else column[0]
-            for column in description
-        ]
+
+        if qualify:  # the fourth field of a full description is the column's table
+            names = [
+                f"{column[3]}.{column[0]}" if column[3] else column[0] for column in description
+            ]
+        else:
+            names = [column[0] for column in description]
         result = QueryResult(names, [(column[1] or "").lower() for column in description])
+
         size_before = self._result_size
         try:
             self._fetch(cursor, result)
@@ -355,6 +388,7 @@ class SqliteSession:
         except BaseException:
             running.close(True)
             raise
+
         self._description = cursor.description_full if self._qualify else cursor.get_description()
         cursor.close(True)
 
@@ -377,13 +411,18 @@ class SqliteSession:
     def _start(self, plan: StatementInfo, values: Sequence[Value]) -> apsw.Cursor:
         cursor = self.connection.cursor()
         self._started = False
+
         caches = plan.data_only and self._budget.admits(plan.sql, values)
-        # The comment changes the cache key, so statements compiled before DDL are not reused.
-        text = f"/*{self.generation}*/{plan.sql}" if caches else plan.sql
+        text = plan.sql
+        if caches:
+            # The comment changes the cache key, so statements compiled before DDL are not reused.
+            text = f"/*{self.generation}*/{text}"
+
         try:
             cursor.execute(text, values, can_cache=caches)
         except apsw.Error as exc:
-            if caches and self._first and self._started and isinstance(exc, apsw.SQLError):
+            may_be_stale = caches and self._first and self._started
+            if may_be_stale and isinstance(exc, apsw.SQLError):
                 self._started = not self._is_compile_error(plan, exc)
             raise self._translate_error(exc) from None
         return cursor
@@ -404,6 +443,7 @@ class SqliteSession:
         """Record column metadata. APSW calls this just before a statement's first step."""
         if self._probing:
             return False
+
         self._started = True
         self._has_recompiled = False
         if self._scripting:
@@ -420,15 +460,19 @@ class SqliteSession:
         It also increments `generation` if the operation may change the schema.
         """
         if operation != apsw.SQLITE_PRAGMA:  # table-valued PRAGMAs recompile on every run
-            self._has_compiled = self._has_recompiled = True
-        if operation in ALWAYS_ALLOWED or (
-            operation == apsw.SQLITE_FUNCTION and second != UNSAFE_FUNCTION
-        ):
+            self._has_compiled = True
+            self._has_recompiled = True
+
+        if operation in ALWAYS_ALLOWED:
             return apsw.SQLITE_OK
+        if operation == apsw.SQLITE_FUNCTION and second != UNSAFE_FUNCTION:
+            return apsw.SQLITE_OK
+
         if operation not in _KEEPS_SCHEMA:
             self.generation += 1
         if operation in (apsw.SQLITE_CREATE_TRIGGER, apsw.SQLITE_CREATE_TEMP_TRIGGER):
             self._trigger = first or ""
+
         running = self._started and not self._scripting
         allowed = is_allowed(
             operation, first, second, database, running=running, trigger=self._trigger

@@ -13,7 +13,8 @@ from rqlite_embedded._wire.values import Value, replace_invalid_utf8
 
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _BYTES = frozenset(range(256))
-_MIN_INTEGER, _MAX_INTEGER = -(2**63), 2**63 - 1
+_MIN_INTEGER = -(2**63)
+_MAX_INTEGER = 2**63 - 1
 
 
 class BodyError(Exception):
@@ -52,15 +53,17 @@ def parse_body(body: bytes) -> list[RequestStatement]:
     """
     text = replace_invalid_utf8(body).lstrip(" \t\n\r")
     has_surrogates = "\\ud" in text or "\\uD" in text
+
     try:
         items, _ = _DECODER.raw_decode(text)
         if type(items) is not list:
             raise BodyError("invalid request")
-        statements = [
-            _statement(_fix_surrogates(item) if has_surrogates else item) for item in items
-        ]
+        if has_surrogates:
+            items = map(_fix_surrogates, items)
+        statements = [_statement(item) for item in items]
     except (ValueError, RecursionError):
         raise BodyError("invalid JSON body") from None
+
     if not statements:
         raise NoStatements("no statements")
     return statements
@@ -71,11 +74,16 @@ def _statement(item: Any) -> RequestStatement:
         return RequestStatement(item)
     if type(item) is not list or not item or type(item[0]) is not str:
         raise BodyError("invalid request")
-    if dict not in map(type, item):
-        return RequestStatement(item[0], tuple([_argument(value) for value in item[1:]]))
+
+    has_named_arguments = dict in map(type, item)
+    if not has_named_arguments:
+        positional = [_argument(value) for value in item[1:]]
+        return RequestStatement(item[0], tuple(positional))
+
     args: list[Value] = []
     names: list[str] = []
     binding_error = ""
+
     for value in item[1:]:
         pairs = value if type(value) is dict else {"": value}
         for name, argument in pairs.items():
@@ -89,17 +97,19 @@ def _statement(item: Any) -> RequestStatement:
 def _argument(value: Any) -> Value:
     kind = type(value)
     if kind is str:
-        return value if "'" not in value else _text_or_blob(value)
+        return _text_or_blob(value) if "'" in value else value
     if kind is int:
         return value if _MIN_INTEGER <= value <= _MAX_INTEGER else _float(value)
     if kind is float:
         return _float(value)
+
     if value is None:
         return None
     if kind is bool:
         return int(value)
     if kind is list and set(map(type, value)) <= {int} and set(value) <= _BYTES:
         return bytes(value)
+
     raise BodyError("unsupported type: a BLOB is a list of numbers from 0 to 255")
 
 
@@ -113,11 +123,15 @@ def _float(value: float) -> float:
 def _text_or_blob(text: str) -> str | bytes:
     """Decode a hexadecimal literal such as x'00ff' to bytes. Return other strings unchanged."""
     literal = text.strip()
-    if len(literal) > 2 and literal[:2] in ("x'", "X'") and literal.endswith("'"):
-        digits = literal[2:-1]
-        with suppress(ValueError):
-            if len(data := bytes.fromhex(digits)) * 2 == len(digits):
-                return data
+    is_quoted = len(literal) > 2 and literal.startswith(("x'", "X'")) and literal.endswith("'")
+    if not is_quoted:
+        return text
+
+    digits = literal[2:-1]
+    with suppress(ValueError):
+        data = bytes.fromhex(digits)
+        if len(data) * 2 == len(digits):  # fromhex() skips whitespace, which is invalid here
+            return data
     return text
 
 
@@ -127,4 +141,6 @@ def _fix_surrogates(value: Any) -> Any:
         return [_fix_surrogates(element) for element in value]
     if type(value) is dict:
         return {_fix_surrogates(name): _fix_surrogates(element) for name, element in value.items()}
-    return _SURROGATE.sub("\ufffd", value) if type(value) is str else value
+    if type(value) is str:
+        return _SURROGATE.sub("\ufffd", value)
+    return value

@@ -12,7 +12,9 @@ def parse_duration(text: str) -> float:
     """Convert a Go-style duration to seconds, or raise ValueError if it is invalid."""
     if not re.fullmatch(f"[-+]?(0|({_TERM})+)", text):
         raise ValueError(text)
-    seconds = sum(float(number) * _UNITS[unit] for number, unit in re.findall(_TERM, text))
+
+    terms = re.findall(_TERM, text)
+    seconds = sum(float(number) * _UNITS[unit] for number, unit in terms)
     return -seconds if text.startswith("-") else seconds
 
 

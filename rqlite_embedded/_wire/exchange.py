@@ -35,15 +35,17 @@ class ServerRequest:
     def peek(self, count: int) -> bytes:
         """Return up to `count` bytes from the start of the body without consuming them."""
         if self.upload is not None:
-            self.body += self.upload.read(max(0, count - len(self.body)))
+            missing = max(0, count - len(self.body))
+            self.body += self.upload.read(missing)
         return self.body[:count]
 
     def chunks(self) -> Iterator[bytes]:
         """Yield the body in chunks. The body can be read only once."""
         if self.body:
             yield self.body
-        while self.upload is not None and (chunk := self.upload.read(_CHUNK_SIZE)):
-            yield chunk
+        if self.upload is not None:
+            while chunk := self.upload.read(_CHUNK_SIZE):
+                yield chunk
 
     @property
     def takes_files(self) -> bool:
@@ -72,6 +74,5 @@ class ServerResponse:
 
 def error(status: int, message: str) -> ServerResponse:
     """Return a plain-text error response."""
-    return ServerResponse(
-        status, TEXT, f"{message}\n".encode(), {"X-Content-Type-Options": "nosniff"}
-    )
+    body = f"{message}\n".encode()
+    return ServerResponse(status, TEXT, body, {"X-Content-Type-Options": "nosniff"})

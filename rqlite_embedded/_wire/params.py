@@ -26,12 +26,14 @@ class Params:
 
     def __init__(self, values: dict[str, str]) -> None:
         _validate(values)
+
         self.values = values
         self.pretty = "pretty" in values
         self.timings = "timings" in values
         self.transaction = "transaction" in values
         self.shape = ResultFormat("associative" in values, "blob_array" in values)
         self.raft_index = "raft_index" in values
+
         level = values.get("level", "").lower()
         self.level = level if level in _LEVELS else "weak"
         self.db_timeout = self.duration("db_timeout", 0.0)
@@ -46,21 +48,27 @@ class Params:
     def duration(self, name: str, default: float) -> float:
         """Return the duration parameter `name` in seconds, or `default` if it is absent."""
         text = self.values.get(name)
-        return default if text is None else parse_duration(text)
+        if text is None:
+            return default
+        return parse_duration(text)
 
     def tables(self) -> list[str]:
         """Return the `tables` parameter as a list of names."""
-        return [name for part in self.get("tables").split(",") if (name := part.strip())]
+        names = [part.strip() for part in self.get("tables").split(",")]
+        return [name for name in names if name]
 
 
 def parse_params(query: str) -> Params:
     """Parse a raw query string, or raise ParameterError."""
     # Clients reuse a few short query strings. Long strings containing SQL would only evict them.
-    return _parse_cached(query) if len(query) <= _CACHEABLE else _parse(query)
+    if len(query) <= _CACHEABLE:
+        return _parse_cached(query)
+    return _parse(query)
 
 
 def _parse(query: str) -> Params:
-    return Params(dict(reversed(parse_qsl(query, keep_blank_values=True))))
+    pairs = parse_qsl(query, keep_blank_values=True)
+    return Params(dict(reversed(pairs)))  # the first value wins
 
 
 _parse_cached = lru_cache(maxsize=128)(_parse)
@@ -68,16 +76,21 @@ _parse_cached = lru_cache(maxsize=128)(_parse)
 
 def quote(text: str) -> str:
     """Double-quote and escape `text` as rqlited does in error messages."""
-    return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
+    escaped = text.replace("\\", "\\\\").replace('"', '\\"')
+    return f'"{escaped}"'
 
 
 def _validate(values: dict[str, str]) -> None:
     if "freshness_strict" in values and "freshness" not in values:
         raise ParameterError("freshness_strict requires freshness")
-    for name in filter(values.__contains__, _DURATIONS):
+
+    for name in _DURATIONS:
+        if name not in values:
+            continue
         try:
             parse_duration(values[name])
         except ValueError:
             raise ParameterError(f"{name} is not a valid duration") from None
+
     if values.get("q") == "":
         raise ParameterError("query parameter not set")

@@ -74,9 +74,8 @@ def encode_results(results: Sequence[Result], shape: ResultFormat) -> str:
 
     Raises OverflowError if a value is infinite.
     """
-    return (
-        "[" + ",".join(["{" + ",".join(_members(result, shape)) + "}" for result in results]) + "]"
-    )
+    objects = ("{" + ",".join(_members(result, shape)) + "}" for result in results)
+    return "[" + ",".join(objects) + "]"
 
 
 def encode_response(
@@ -116,6 +115,7 @@ def _members(result: Result, shape: ResultFormat) -> Iterator[str]:
     if isinstance(result, ErrorResult):
         yield '"error":' + encode_string(result.error)
         return
+
     if isinstance(result, QueryResult):
         yield from _rows_members(result, shape)
     else:
@@ -123,6 +123,7 @@ def _members(result: Result, shape: ResultFormat) -> Iterator[str]:
             yield f'"last_insert_id":{result.last_insert_id}'
         if result.rows_affected:
             yield f'"rows_affected":{result.rows_affected}'
+
     if result.time:
         yield '"time":' + format_float(result.time)
     if shape.associative and isinstance(result, ExecuteResult):
@@ -136,28 +137,43 @@ def _rows_members(result: QueryResult, shape: ResultFormat) -> Iterator[str]:
     elif result.columns:
         yield f'"columns":[{",".join(map(encode_string, result.columns))}]'
         yield f'"types":[{",".join(map(encode_string, result.types))}]'
+
     rows = _encode_rows(result.values, result.columns, shape)
-    if rows or shape.associative:
-        yield f'"{"rows" if shape.associative else "values"}":[{rows}]'
+    if shape.associative:
+        yield f'"rows":[{rows}]'
+    elif rows:
+        yield f'"values":[{rows}]'
+
     if result.error:
         yield '"error":' + encode_string(result.error)
 
 
 def _encode_rows(rows: list[Row], columns: list[str], shape: ResultFormat) -> str:
+    if not rows:
+        return ""
     encoders = _ENCODERS[shape.blob_array]
+
     if shape.associative:
         # Keys are sorted, and the last column wins if names are duplicated.
         places = {name: i for i, name in enumerate(columns)}
         keys = [(encode_string(name) + ":", places[name]) for name in sorted(places)]
-        lines = [
-            ",".join([key + encoders[type(row[i])](row[i]) for key, i in keys]) for row in rows
-        ]
-        return "{" + "},{".join(lines) + "}" if lines else ""
+        lines = []
+        for row in rows:
+            line = ",".join([key + encoders[type(row[i])](row[i]) for key, i in keys])
+            lines.append(line)
+        return "{" + "},{".join(lines) + "}"
+
     # The C encoder has a setup cost and cannot format floats or BLOBs as rqlited does.
-    if len(rows) > _FEW_ROWS and {kind for row in rows for kind in map(type, row)} <= _NATIVE:
-        return _encode(rows)[1:-1]
-    lines = [",".join([encoders[type(value)](value) for value in row]) for row in rows]
-    return "[" + "],[".join(lines) + "]" if lines else ""
+    if len(rows) > _FEW_ROWS:
+        kinds = {kind for row in rows for kind in map(type, row)}
+        if kinds <= _NATIVE:
+            return _encode(rows)[1:-1]
+
+    lines = []
+    for row in rows:
+        line = ",".join([encoders[type(value)](value) for value in row])
+        lines.append(line)
+    return "[" + "],[".join(lines) + "]"
 
 
 _BASE: dict[type, Callable[[Any], str]] = {

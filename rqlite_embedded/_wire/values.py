@@ -53,22 +53,27 @@ def convert_rows(rows: list[Row], types: list[str]) -> list[Row]:
     """
     if not rows:
         return rows
+
     dates = [i for i, declared in enumerate(types) if declared in _CONVERTED]
     head = _convert_row(rows[0], types, dates)
     if "" in types:
         types[:] = [
             name or _INFERRED.get(type(value), "") for name, value in zip(types, head, strict=True)
         ]
+
     if len(rows) == 1:
         return [head]
-    if not dates and bytes not in {kind for row in rows for kind in map(type, row)}:
-        return rows
+    if not dates:
+        kinds = {kind for row in rows for kind in map(type, row)}
+        if bytes not in kinds:
+            return rows
     return [head, *(_convert_row(row, types, dates) for row in rows[1:])]
 
 
 def _convert_row(row: Row, types: list[str], dates: list[int]) -> Row:
     if not dates and bytes not in map(type, row):
         return row
+
     converted = list(row)
     for i in dates:
         converted[i] = _convert_declared(row[i], types[i])
@@ -80,41 +85,59 @@ def _convert_row(row: Row, types: list[str], dates: list[int]) -> Row:
 
 def _convert_declared(value: Value | memoryview, declared: str) -> Value | memoryview:
     if type(value) is int:
-        return value > 0 if declared == "boolean" else _unix_time(value)
-    if isinstance(value, (str, memoryview)) and declared in _DATES:
-        return _text_time(value if isinstance(value, str) else str(value, "latin-1"))
+        if declared == "boolean":
+            return value > 0
+        return _unix_time(value)
+
+    if declared in _DATES:
+        if isinstance(value, str):
+            return _text_time(value)
+        if isinstance(value, memoryview):
+            return _text_time(str(value, "latin-1"))
     return value
 
 
 def _unix_time(value: int) -> str:
-    seconds, nanoseconds = value, 0
+    seconds = value
+    nanoseconds = 0
     if abs(value) > _MILLISECONDS:
         # Reproduce rqlited's 64-bit integer overflow.
         wrapped = (value * 1_000_000 + 2**63) % 2**64 - 2**63
         seconds, nanoseconds = divmod(wrapped, 1_000_000_000)
+
     cycles, seconds = divmod(seconds, 146_097 * 86_400)  # the calendar repeats after 400 years
     moment = time.gmtime(seconds)
     year = moment.tm_year + cycles * 400
     if not 0 <= year <= 9999:
         raise ValueConversionError("Time.MarshalText: year outside of range [0,9999]")
+
     fraction = f".{nanoseconds:09d}".rstrip("0").rstrip(".")
     return f"{year:04d}-{time.strftime('%m-%dT%H:%M:%S', moment)}{fraction}Z"
 
 
 def _text_time(text: str) -> str:
-    match = _MOMENT.fullmatch(text[:-1] if text.endswith("Z") else text)
+    match = _MOMENT.fullmatch(text.removesuffix("Z"))
     if match is None:
         return _ZERO_TIME
-    year, month, day = int(match[1]), int(match[2]), int(match[3])
-    hour, minute, second = int(match[4] or 0), int(match[5] or 0), int(match[6] or 0)
+
+    year = int(match[1])
+    month = int(match[2])
+    day = int(match[3])
     if not (1 <= month <= 12 and 1 <= day <= monthrange(year, month)[1]):
         return _ZERO_TIME
+
+    hour = int(match[4] or 0)
+    minute = int(match[5] or 0)
+    second = int(match[6] or 0)
     if hour > 23 or minute > 59 or second > 59:
         return _ZERO_TIME
+
     zone = _zone(match[8])
     if not zone:
         return _ZERO_TIME
-    fraction = f".{(match[7] or '')[:9]}".rstrip("0").rstrip(".")
+
+    nanosecond_digits = (match[7] or "")[:9]
+    fraction = f".{nanosecond_digits}".rstrip("0").rstrip(".")
     return f"{match[1]}-{match[2]}-{match[3]}T{hour:02d}:{minute:02d}:{second:02d}{fraction}{zone}"
 
 
@@ -122,21 +145,25 @@ def _zone(text: str | None) -> str:
     """Return a UTC offset in RFC 3339 format, or "" if it is invalid."""
     if text is None:
         return "Z"
-    hours, minutes = int(text[1:3]), int(text[4:])
+
+    hours = int(text[1:3])
+    minutes = int(text[4:])
     if hours > 24 or minutes > 60:  # Go accepts hour 24 and minute 60
         return ""
+
     hours, minutes = divmod(hours * 60 + minutes, 60)
     if hours > 23:
         raise ValueConversionError("Time.MarshalText: timezone hour outside of range [0,23]")
-    return f"{text[0]}{hours:02d}:{minutes:02d}" if hours or minutes else "Z"
+    if hours == 0 and minutes == 0:
+        return "Z"
+    return f"{text[0]}{hours:02d}:{minutes:02d}"
 
 
 def format_float(value: float) -> str:
     """Format a float as Go's JSON encoder does. Raises OverflowError for infinity."""
     size = abs(value)
     if 1e-4 <= size < 1e16 or size == 0:
-        text = repr(value)
-        return text[:-2] if text.endswith(".0") else text
+        return repr(value).removesuffix(".0")
     if size == float("inf"):
         raise OverflowError("+Inf" if value > 0 else "-Inf")
     if 1e-6 <= size < 1e21:
