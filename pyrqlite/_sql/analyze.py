@@ -25,15 +25,21 @@ _RELOAD = "SAVEPOINT _pyrqlite_reload; ROLLBACK TO _pyrqlite_reload; RELEASE _py
 
 def analyzes(statement: Statement) -> bool:
     """Return whether a statement is a well-formed ANALYZE or PRAGMA optimize."""
-    is_analyze = statement.verb == "ANALYZE" and isinstance(statement.tree, tree.Maintenance)
-    return is_analyze or optimize_mask(statement) is not None
+    if statement.verb == "ANALYZE" and isinstance(statement.tree, tree.Maintenance):
+        return True
+    return optimize_mask(statement) is not None
 
 
 def analysis_sql(statement: Statement) -> str:
     """Return the SQL to send, inside a transaction, for ANALYZE or PRAGMA optimize."""
     mask = optimize_mask(statement)
-    text = statement.text if mask is None else f"PRAGMA main.optimize = {mask}"
-    unwanted = _IS_OWN if mask is None else _IS_INTERNAL
+    if mask is None:
+        text = statement.text
+        unwanted = _IS_OWN
+    else:
+        text = f"PRAGMA main.optimize = {mask}"
+        unwanted = _IS_INTERNAL
+
     # An error would skip the reset of the limit, so EXPLAIN raises it before the limit is set.
     return (
         f"{_CHANGE_SCHEMA}; {MAKE_STATISTICS}; EXPLAIN {text}; "

@@ -48,9 +48,15 @@ _KINDS = (tree.FunctionCall, tree.TableRef, tree.Raise)
 
 def newest_feature(root: tree.AstNode, text: str) -> Feature | None:
     """Return the newest feature a statement uses, or None if all supported servers accept it."""
-    inner = (node for node in root.walk(tree.AstNode) if isinstance(node, _KINDS))
-    features = (_feature_of(node, text) for node in (root, *inner))
-    return max(filter(None, features), default=None)
+    nodes = [root]
+    nodes += (node for node in root.walk(tree.AstNode) if isinstance(node, _KINDS))
+
+    features = []
+    for node in nodes:
+        feature = _feature_of(node, text)
+        if feature is not None:
+            features.append(feature)
+    return max(features, default=None)
 
 
 def _feature_of(node: tree.AstNode, text: str) -> Feature | None:
@@ -75,4 +81,5 @@ def _feature_of(node: tree.AstNode, text: str) -> Feature | None:
             for option, since in _FTS5_OPTIONS.items():
                 if re.search(rf"\b{option}\s*=", text, re.IGNORECASE):
                     return Feature(since, f"the FTS5 option {option}")
+
     return None

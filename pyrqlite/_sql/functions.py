@@ -55,8 +55,11 @@ _TRAITS = {
 
 
 def _having(trait: str) -> frozenset[str]:
-    rows = (names for names, traits in _TRAITS.items() if trait in traits.split())
-    return frozenset(name for names in rows for name in names.split())
+    functions: list[str] = []
+    for names, traits in _TRAITS.items():
+        if trait in traits.split():
+            functions += names.split()
+    return frozenset(functions)
 
 
 SANDBOX_FUNCTIONS = _having("sandbox")

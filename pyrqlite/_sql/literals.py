@@ -18,15 +18,19 @@ def real_literal(value: float) -> str:
     """Return an SQL expression for `value`, which must not be NaN."""
     if math.isinf(value):
         return "9e999" if value > 0 else "-9e999"
+
     # SQLite may misread the last digit if the exponent is large. Scaling by a power of two is exact.
     if abs(value) > 1e60:
         return f"{real_literal(value / _SCALE)}*{_SCALE}"
     if 0 < abs(value) < 1e-60:
         return f"{real_literal(value * _SCALE)}/{_SCALE}"
+
     # It may also round the wrong way if the digits are almost halfway between two floats.
     gap = math.ulp(math.nextafter(value, 0))
-    is_safe = abs(Fraction(repr(value)) - Fraction(value)) <= 0.48 * gap
-    return repr(value) if is_safe else f"{value:.16e}"
+    error = abs(Fraction(repr(value)) - Fraction(value))
+    if error <= 0.48 * gap:
+        return repr(value)
+    return f"{value:.16e}"
 
 
 def string_literal(text: str) -> str:
@@ -36,7 +40,8 @@ def string_literal(text: str) -> str:
     """
     for special in "\0\r":
         if special in text:
-            unused = next(c for c in map(chr, itertools.count(0xE000)) if c not in text)
+            private_use = map(chr, itertools.count(0xE000))
+            unused = next(character for character in private_use if character not in text)
             inner = string_literal(text.replace(special, unused))
             return f"replace({inner},char({ord(unused)}),char({ord(special)}))"
     return quote_string(text)

@@ -19,7 +19,8 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite._sql.tokenizer import Token, TokenKind
 
-SKIP_LOCKED, NOWAIT = "SKIP LOCKED", "NOWAIT"
+SKIP_LOCKED = "SKIP LOCKED"
+NOWAIT = "NOWAIT"
 
 
 class LockingClause(NamedTuple):
@@ -41,12 +42,23 @@ def cut_locking_clauses(
     outer = NO_CLAUSE
     depth = 0
     for start, token in enumerate(tokens):
-        depth += (token.text == "(") - (token.text == ")")
-        is_allowed = depth or (is_query and outer is NO_CLAUSE)
-        if is_allowed and token.keyword == "FOR" and (parsed := _clause_at(text, tokens, start)):
-            clause, stop = parsed
-            edits.append(Edit(tokens[start - 1].end, stop, ""))
-            outer = outer if depth else clause
+        if token.text == "(":
+            depth += 1
+        elif token.text == ")":
+            depth -= 1
+
+        is_allowed = depth != 0 or (is_query and outer is NO_CLAUSE)
+        if not is_allowed or token.keyword != "FOR":
+            continue
+        parsed = _clause_at(text, tokens, start)
+        if parsed is None:
+            continue
+
+        clause, stop = parsed
+        edits.append(Edit(tokens[start - 1].end, stop, ""))
+        if depth == 0:
+            outer = clause
+
     return splice(text, edits), outer
 
 
@@ -57,21 +69,31 @@ def _clause_at(text: str, tokens: Sequence[Token], start: int) -> tuple[LockingC
     def accept(phrase: str) -> bool:
         nonlocal place
         words = phrase.split()
-        if [token.keyword or token.text for token in tokens[place : place + len(words)]] != words:
+        upcoming = tokens[place : place + len(words)]
+        if [token.keyword or token.text for token in upcoming] != words:
             return False
         place += len(words)
         return True
 
     if not (accept("FOR UPDATE") or accept("FOR NO KEY UPDATE")):
         return None
+
     tables: list[str] = []
     while accept("," if tables else "OF"):
         if place == len(tokens) or tokens[place].kind not in (TokenKind.WORD, TokenKind.QUOTED):
             return None
         tables.append(fold(tokens[place].name))
         place += 1
-    wait_policy = next(filter(accept, (SKIP_LOCKED, NOWAIT)), "")
+
+    wait_policy = ""
+    if accept(SKIP_LOCKED):
+        wait_policy = SKIP_LOCKED
+    elif accept(NOWAIT):
+        wait_policy = NOWAIT
+
     stop = tokens[place - 1].end
     if place < len(tokens) and not (accept(")") or accept("LIMIT")):
         return None
-    return LockingClause(f" {text[tokens[start].start : stop]}", tuple(tables), wait_policy), stop
+
+    written = text[tokens[start].start : stop]
+    return LockingClause(f" {written}", tuple(tables), wait_policy), stop

@@ -17,7 +17,8 @@ def one_line(sql: str) -> str:
     fragments: list[str] = []
     end = 0
     for token in significant(sql):
-        if fragments and token.start > end and fragments[-1] != "(" and token.text != ")":
+        follows_gap = bool(fragments) and token.start > end
+        if follows_gap and fragments[-1] != "(" and token.text != ")":
             fragments.append(" ")
         fragments.append(token.text)
         end = token.end

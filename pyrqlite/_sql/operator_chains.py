@@ -17,5 +17,6 @@ def join_terms(operator: str, terms: Iterable[str]) -> str:
     parts = list(terms)
     while len(parts) > _MAX_TERMS:
         starts = range(0, len(parts), _MAX_TERMS)
-        parts = [f"({operator.join(parts[start : start + _MAX_TERMS])})" for start in starts]
+        groups = [parts[start : start + _MAX_TERMS] for start in starts]
+        parts = [f"({operator.join(group)})" for group in groups]
     return operator.join(parts)

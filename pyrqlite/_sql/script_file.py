@@ -72,11 +72,12 @@ class ScriptFile:
 
     def cleanup(self) -> list[str]:
         """Return the PRAGMAs that undo the file's settings, except for foreign_keys."""
-        # RESET also reloads the schema, in case the file added virtual tables.
-        names = sorted(self.settings - {"foreign_keys"})
-        return [
-            f"PRAGMA {name}={'RESET' if name == 'writable_schema' else 'OFF'}" for name in names
-        ]
+        pragmas = []
+        for name in sorted(self.settings - {"foreign_keys"}):
+            # RESET also reloads the schema, in case the file added virtual tables.
+            value = "RESET" if name == "writable_schema" else "OFF"
+            pragmas.append(f"PRAGMA {name}={value}")
+        return pragmas
 
 
 def with_semicolon(sql: str) -> str:
@@ -121,19 +122,25 @@ def outline(file: BinaryIO, name: str) -> tuple[list[Statement], list[range]]:
     PRAGMAs are omitted, and each plain INSERT is reduced to `INSERT ... DEFAULT VALUES`. Both lists
     are empty if the file has a kind of statement that does not occur in dumps.
     """
-    statements, places, end = [], [], 0
+    statements = []
+    places = []
+    end = 0
     with _mapped(file) as text:
         while end < len(text):
             start = end
             verb, end = _statement(text, start, name)
             if verb in ("BEGIN", "COMMIT", "END"):
                 places.append(range(start, end))
-            elif (head := _INSERT.match(text, start, end)) and not _UPSERT.search(text, start, end):
+                continue
+
+            head = _INSERT.match(text, start, end)
+            if head and not _UPSERT.search(text, start, end):
                 statements.append(parse(f"{head[0].decode()} DEFAULT VALUES"))
             elif verb in _DUMP_VERBS:
                 statements.append(parse_once(text[start:end].decode()))
             elif verb not in ("", "PRAGMA"):
                 return [], []
+
     return statements, places
 
 
@@ -161,34 +168,43 @@ def _check_encoding(text: mmap.mmap, name: str) -> None:
 
 
 def _check_statements(text: mmap.mmap, name: str) -> ScriptFile:
-    position = 0
-    transactions = 0
-    is_outside = False
     script = ScriptFile()
     opened: list[str | None] = []
+    transactions = 0
+    has_statement_outside = False
+
+    position = 0
     while position < len(text):
         start = position
         verb, position = _statement(text, start, name)
+
         if verb == "EXPLAIN":  # some PRAGMAs take effect even under EXPLAIN
             script.skipped.append(range(start, position))
         elif verb in ("ATTACH", "CREATE", "PRAGMA"):
             _record(script, text[start:position].decode(), range(start, position))
+
         system_table = _ABOUT_OWN_TABLE.match(text, start, position)
         if system_table is not None and system_table[1].decode() in script.tables:
-            follows = script.skipped and script.skipped[-1].stop == start
-            script.skipped.append(range(script.skipped.pop().start if follows else start, position))
+            skip_from = start
+            if script.skipped and script.skipped[-1].stop == start:
+                skip_from = script.skipped.pop().start  # merge adjacent ranges
+            script.skipped.append(range(skip_from, position))
+
         if verb in ("BEGIN", "COMMIT", "END", "RELEASE", "ROLLBACK", "SAVEPOINT"):
-            transactions += not opened
+            if not opened:
+                transactions += 1
             opened = _open_after(opened, text[start:position].decode())
         elif not opened and verb not in ("", "PRAGMA"):
-            is_outside = True
+            has_statement_outside = True
+
     if opened:
         raise ProgrammingError(
             f"{name} begins a transaction but does not end it; the file may be truncated. Nothing "
             "was sent, because the transaction would stay open on every node."
         )
+
     script.has_transactions = transactions > 0
-    script.is_one_transaction = transactions == 1 and not is_outside
+    script.is_one_transaction = transactions == 1 and not has_statement_outside
     return script
 
 
@@ -220,7 +236,9 @@ def _record(script: ScriptFile, sql: str, place: range) -> None:
             case tree.CreateTable() | tree.CreateTableAs() as table if not table.if_not_exists:
                 script.tables.add(table.name.folded)
         return
-    name, kind = pragma_name(statement), pragma_kind(statement)
+
+    name = pragma_name(statement)
+    kind = pragma_kind(statement)
     if kind is PragmaKind.TUNING or name == "encoding":
         script.skipped.append(place)
     elif name in _RESTORABLE and kind is not PragmaKind.READ:
@@ -235,10 +253,14 @@ def _statement(text: mmap.mmap, start: int, name: str) -> tuple[str, int]:
     lead = _LEAD.match(text, start, end)
     if lead is None or lead[1] is None:
         return "", end
+
+    # A trigger's body contains semicolons.
     if _TRIGGER.match(lead[1]):
         while end < len(text) and not _is_complete(text[start:end].decode()):
             end = _part_end(text, end, name)
-    return lead[1].decode().upper().split()[0], end
+
+    first_words = lead[1].decode().upper().split()
+    return first_words[0], end
 
 
 def _part_end(text: mmap.mmap, start: int, name: str) -> int:
@@ -253,6 +275,7 @@ def _part_end(text: mmap.mmap, start: int, name: str) -> int:
                 f"{name} is incomplete: unterminated string or quoted name at byte {end} "
                 f"({opening!r}). Nothing was sent."
             )
+
         end = parts.end()
         if parts.group(1) is not None:
             break

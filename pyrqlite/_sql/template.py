@@ -49,34 +49,39 @@ def bind_template(template: Template, parameters: object = None) -> tuple[str, l
         raise ProgrammingError(
             "a template string takes no parameters: put the values in braces instead"
         )
+
     fragments: list[str] = []
     inserted: list[tuple[int, str]] = []
     expressions: list[str] = []
     values: list[object] = []
     length = 0
-    for text, expression, more in _fragments(template):
+    for text, expression, bound_values in _fragments(template):
         if expression is not None:
             inserted.append((length, text))
             expressions.append(expression)
         fragments.append(text)
-        values += more
+        values += bound_values
         length += len(text)
     sql = "".join(fragments)
+
     misplaced = _first_misplaced(sql, tuple(inserted))
-    if misplaced is not None:
+    if misplaced is None:
+        return sql, values
+    if misplaced < len(expressions):
         raise ProgrammingError(
             f"{{{expressions[misplaced]}}} cannot appear in quotes, in a comment, or as part of a "
             "longer word: write it on its own, without quotes"
-            if misplaced < len(expressions)
-            else "a template string cannot contain SQL placeholders: put the values in braces"
         )
-    return sql, values
+    raise ProgrammingError(
+        "a template string cannot contain SQL placeholders: put the values in braces"
+    )
 
 
 def _fragments(template: Template) -> Iterator[tuple[str, str | None, list[object]]]:
     """Yield (SQL fragment, Python expression or None, bound values) for each part of a template."""
     strings = template.strings
     yield strings[0], None, []
+
     for field, text in zip(template.interpolations, strings[1:], strict=True):
         value = field.value
         written = f"{{{field.expression}:{field.format_spec}}}"
@@ -85,6 +90,7 @@ def _fragments(template: Template) -> Iterator[tuple[str, str | None, list[objec
                 f"{{{field.expression}!{field.conversion}}}: conversions are not supported in SQL "
                 "templates; convert the value first"
             )
+
         if field.format_spec == "q" and is_template(value):
             yield from _fragments(value)
         elif field.format_spec == "q" or is_template(value):
@@ -106,6 +112,7 @@ def _fragments(template: Template) -> Iterator[tuple[str, str | None, list[objec
                 f"{written}: unknown format; use i for an identifier, q for a nested template, or "
                 "no format for a value"
             )
+
         yield text, None, []
 
 
@@ -122,5 +129,7 @@ def _first_misplaced(sql: str, inserted: tuple[tuple[int, str], ...]) -> int | N
         token = tokens.pop(start, None)
         if token is None or token.text != text:
             return index
-    others = any(token.kind is TokenKind.PARAMETER for token in tokens.values())
-    return len(inserted) if others else None
+
+    if any(token.kind is TokenKind.PARAMETER for token in tokens.values()):
+        return len(inserted)
+    return None

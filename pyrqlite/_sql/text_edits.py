@@ -25,10 +25,15 @@ def splice(text: str, edits: Iterable[Edit]) -> str:
     fragments: list[str] = []
     end = 0
     for edit in sorted(edits, key=lambda edit: (edit.start, edit.stop)):
-        fragments += (text[end : edit.start], edit.text)
+        fragments.append(text[end : edit.start])
+        fragments.append(edit.text)
         end = edit.stop
+    fragments.append(text[end:])
+
     spaced: list[str] = []
-    for fragment in filter(None, (*fragments, text[end:])):
+    for fragment in fragments:
+        if not fragment:
+            continue
         if spaced and _can_join(spaced[-1][-1]) and _can_join(fragment[0]):
             spaced.append(" ")
         spaced.append(fragment)

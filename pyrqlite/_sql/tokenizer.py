@@ -42,12 +42,16 @@ class Token(NamedTuple):
     @property
     def keyword(self) -> str:
         """The token in uppercase if it is an unquoted ASCII word, otherwise an empty string."""
-        return self.text.upper() if self.kind is TokenKind.WORD and self.text.isascii() else ""
+        if self.kind is TokenKind.WORD and self.text.isascii():
+            return self.text.upper()
+        return ""
 
     @property
     def name(self) -> str:
         """The identifier or string without its quotes."""
-        return unquote(self.text) if self.kind is not TokenKind.WORD else self.text
+        if self.kind is TokenKind.WORD:
+            return self.text
+        return unquote(self.text)
 
 
 # Identifiers consist of letters, digits, "_", "$" (not first) and any non-ASCII character.
@@ -76,12 +80,12 @@ _KINDS: dict[str | None, TokenKind] = {kind.name: kind for kind in TokenKind}
 
 def significant(sql: str) -> list[Token]:
     """Return the tokens of `sql` without spaces and comments."""
-    new = tuple.__new__  # twice as fast as Token(), which matters for a long VALUES list
-    return [
-        new(Token, (_KINDS[kind], match[0], match.start()))
-        for match in _TOKEN.finditer(sql)
-        if (kind := match.lastgroup) != "SPACE"
-    ]
+    tokens = []
+    for match in _TOKEN.finditer(sql):
+        kind = match.lastgroup
+        if kind != "SPACE":
+            tokens.append(Token(_KINDS[kind], match[0], match.start()))
+    return tokens
 
 
 def unquote(text: str) -> str:
@@ -89,6 +93,6 @@ def unquote(text: str) -> str:
     quote = text[:1]
     if quote == "[":
         return text[1:-1]
-    if quote in "\"'`" and quote:
+    if quote in ('"', "'", "`"):
         return text[1:-1].replace(quote * 2, quote)
     return text

@@ -41,11 +41,14 @@ class AstNode:
     def walk(self, kind: type[N]) -> Iterator[N]:
         """Yield every node of type `kind` in this subtree, including the root, in source order."""
         if self._inner is None:
-            inner, waiting = [], self.children()[::-1]
+            inner = []
+            waiting = self.children()[::-1]
             while waiting:
-                inner.append(node := waiting.pop())
+                node = waiting.pop()
+                inner.append(node)
                 waiting += reversed(node.children())
             self._inner = inner
+
         return (node for node in (self, *self._inner) if isinstance(node, kind))
 
     def has(self, kind: type[AstNode]) -> bool:
@@ -406,12 +409,14 @@ class Limit(AstNode):
     @property
     def count(self) -> Expression:
         """The maximum number of rows."""
-        return self.operands[1 if self.has_comma else 0]
+        return self.operands[1] if self.has_comma else self.operands[0]
 
     @property
     def offset(self) -> Expression | None:
         """The number of rows to skip."""
-        return self.operands[0 if self.has_comma else 1] if len(self.operands) > 1 else None
+        if len(self.operands) < 2:
+            return None
+        return self.operands[0] if self.has_comma else self.operands[1]
 
 
 @_node
@@ -428,7 +433,9 @@ class Query(AstNode):
     def select(self) -> Select | None:
         """The query's single SELECT, or None for a compound query or VALUES."""
         first = self.cores[0]
-        return first if isinstance(first, Select) and not self.operators else None
+        if isinstance(first, Select) and not self.operators:
+            return first
+        return None
 
 
 # Writes
@@ -496,7 +503,9 @@ class Insert(AstNode):
     @property
     def query(self) -> Query | None:
         """The query in INSERT ... SELECT, or None for VALUES and DEFAULT VALUES."""
-        return self.source if isinstance(self.source, Query) and not self.rows else None
+        if isinstance(self.source, Query) and not self.rows:
+            return self.source
+        return None
 
     @property
     def has_update(self) -> bool:

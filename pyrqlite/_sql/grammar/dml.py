@@ -19,6 +19,7 @@ class WriteRules(QueryRules):
         """Parse a query or a DML statement, with an optional WITH clause."""
         first = self.position
         with_ = self.with_clause()
+
         match self.accept("INSERT", "REPLACE", "UPDATE", "DELETE"):
             case "INSERT":
                 return self.span(first, self._insert(with_, self._resolution()))
@@ -67,29 +68,38 @@ class WriteRules(QueryRules):
         )
 
     def _resolution(self) -> str:
-        return self.expect(*RESOLUTIONS) if self.accept("OR") else ""
+        if self.accept("OR"):
+            return self.expect(*RESOLUTIONS)
+        return ""
 
     def _target(self) -> tree.Target:
         first = self.position
         name = self.object_name()
         alias = self.name() if self.accept("AS") else None
-        return self.span(first, tree.Target(name, alias, self.index_hint()))
+        hint = self.index_hint()
+        return self.span(first, tree.Target(name, alias, hint))
 
     def _default_values(self) -> tree.DefaultValues | None:
         first = self.position
-        return self.span(first, tree.DefaultValues()) if self.phrase("DEFAULT", "VALUES") else None
+        if not self.phrase("DEFAULT", "VALUES"):
+            return None
+        return self.span(first, tree.DefaultValues())
 
     def _upsert(self) -> tree.Upsert | None:
         first = self.position
         if not self.phrase("ON", "CONFLICT"):
             return None
+
         index = self.enclosed(self.ordering_terms) if self.peek() == "(" else []
         index_where = self.clause("WHERE")
+
         self.expect("DO")
         if self.expect("NOTHING", "UPDATE") == "NOTHING":
             return self.span(first, tree.Upsert(index, index_where, [], None))
-        upsert = tree.Upsert(index, index_where, self._set_clause(), self.clause("WHERE"))
-        return self.span(first, upsert)
+
+        assignments = self._set_clause()
+        where = self.clause("WHERE")
+        return self.span(first, tree.Upsert(index, index_where, assignments, where))
 
     def _set_clause(self) -> list[tree.Assignment]:
         self.expect("SET")
@@ -97,12 +107,18 @@ class WriteRules(QueryRules):
 
     def _assignment(self) -> tree.Assignment:
         first = self.position
-        columns = self.name_list().names if self.peek() == "(" else [self.name()]
+        if self.peek() == "(":
+            columns = self.name_list().names
+        else:
+            columns = [self.name()]
+
         self.expect("=", "==")
-        return self.span(first, tree.Assignment(columns, self.expression()))
+        value = self.expression()
+        return self.span(first, tree.Assignment(columns, value))
 
     def _returning(self) -> tree.Returning | None:
         first = self.position
         if not self.accept("RETURNING"):
             return None
-        return self.span(first, tree.Returning(self.list_of(self.result_column)))
+        columns = self.list_of(self.result_column)
+        return self.span(first, tree.Returning(columns))

@@ -43,9 +43,12 @@ class ExpressionRules(TokenReader, ABC):
         """Parse an expression, stopping at the first operator with precedence `above` or lower."""
         first = self.position
         left = self.span(first, self.operand())
-        while (level := _PRECEDENCE.get(self.words[self.position], 0)) > above:
+
+        while True:
+            level = _PRECEDENCE.get(self.peek(), 0)
+            if level <= above:
+                return left
             left = self.span(first, self._operation(left, level))
-        return left
 
     def clause(self, keyword: str) -> tree.Expression | None:
         """Parse `keyword` followed by an expression. Return None if the keyword is not next."""
@@ -57,6 +60,7 @@ class ExpressionRules(TokenReader, ABC):
             operator = self.expect("NULL", "IN", "BETWEEN", *_PATTERN_OPERATORS)
         else:
             operator = self.advance().text.upper()
+
         match operator:
             case "ISNULL":
                 return tree.Unary("ISNULL", left)
@@ -65,17 +69,20 @@ class ExpressionRules(TokenReader, ABC):
             case "COLLATE":
                 return tree.Collate(left, self.name())
             case "IN":
-                among = self._list_or_subquery() if self.peek() == "(" else self.table()
-                return tree.In(left, is_negated, among)
+                if self.peek() == "(":
+                    return tree.In(left, is_negated, self._list_or_subquery())
+                return tree.In(left, is_negated, self.table())
             case "BETWEEN":
                 low = self.expression(_PRECEDENCE["AND"])
                 self.expect("AND")
-                return tree.Between(left, is_negated, low, self.expression(level))
+                high = self.expression(level)
+                return tree.Between(left, is_negated, low, high)
             case "IS":
                 if self.accept("NOT"):
                     operator += " NOT"
                 if self.phrase("DISTINCT", "FROM"):
                     operator += " DISTINCT FROM"
+
         right = self.expression(level)
         if operator in _PATTERN_OPERATORS:
             escape = self.expression(level) if self.accept("ESCAPE") else None
@@ -84,17 +91,23 @@ class ExpressionRules(TokenReader, ABC):
 
     def operand(self) -> tree.Expression:
         """Parse the first operand of an expression. The caller sets the span."""
-        if value := self._value():
+        value = self._value()
+        if value is not None:
             self.position += 1
             return value
+
         if self.peek() == "(":
             return self._list_or_subquery()
+
         word = self.accept(
             "NOT", "-", "+", "~", "EXISTS", "CASE", "CAST", "RAISE", *tree.CLOCK_KEYWORDS
         )
         if word:
             return self._operand_after(word)
-        return self._call() if self.peek(1) == "(" else self._reference()
+
+        if self.peek(1) == "(":
+            return self._call()
+        return self._reference()
 
     def _value(self) -> tree.Literal | tree.Parameter | None:
         """Build a literal or parameter node from the next token, without consuming the token.
@@ -105,8 +118,8 @@ class ExpressionRules(TokenReader, ABC):
         match kind:
             case TokenKind.PARAMETER:
                 return tree.Parameter(self.numbers[start])
-            case TokenKind.WORD:
-                return tree.Literal(None) if self.peek() == "NULL" else None
+            case TokenKind.WORD if self.peek() == "NULL":
+                return tree.Literal(None)
             case TokenKind.NUMBER:
                 return tree.Literal(_number(text))
             case TokenKind.STRING if self.peek(1) != ".":
@@ -132,13 +145,19 @@ class ExpressionRules(TokenReader, ABC):
         return tree.FunctionCall(word.lower())
 
     def _reference(self) -> tree.Reference:
-        schema, table, name = None, None, self.name()
-        while schema is None and self.accept("."):
-            schema, table, name = table, name, self.name()
+        names = [self.name()]
+        while len(names) < 3 and self.accept("."):
+            names.append(self.name())
+
+        name = names.pop()
+        table = names.pop() if names else None
+        schema = names.pop() if names else None
         return tree.Reference(schema, table, name)
 
     def _list_or_subquery(self) -> tree.Parentheses | tree.Subquery:
-        return self.subquery() if self.peek(1) in QUERY_START else self.parentheses()
+        if self.peek(1) in QUERY_START:
+            return self.subquery()
+        return self.parentheses()
 
     def parentheses(self) -> tree.Parentheses:
         first = self.position
@@ -155,9 +174,11 @@ class ExpressionRules(TokenReader, ABC):
 
     def _case(self) -> tree.Case:
         operand = None if self.peek() == "WHEN" else self.expression()
+
         branches = [self._when()]
         while self.peek() == "WHEN":
             branches.append(self._when())
+
         otherwise = self.clause("ELSE")
         self.expect("END")
         return tree.Case(operand, branches, otherwise)
@@ -167,7 +188,8 @@ class ExpressionRules(TokenReader, ABC):
         self.expect("WHEN")
         condition = self.expression()
         self.expect("THEN")
-        return self.span(first, tree.When(condition, self.expression()))
+        result = self.expression()
+        return self.span(first, tree.When(condition, result))
 
     def _cast(self) -> tree.Cast:
         operand = self.expression()
@@ -183,26 +205,31 @@ class ExpressionRules(TokenReader, ABC):
             words.append(self.advance().name)
         if not words:
             return None
+
         if self.peek() == "(":
             self.parentheses()  # SQLite ignores the size
         return self.span(first, tree.TypeName(" ".join(words)))
 
     def _raise(self) -> tree.Raise:
-        return tree.Raise(self.expect("IGNORE", "ROLLBACK", "ABORT", "FAIL"), self.clause(","))
+        resolution = self.expect("IGNORE", "ROLLBACK", "ABORT", "FAIL")
+        message = self.clause(",")
+        return tree.Raise(resolution, message)
 
     # Calls and windows
 
     def _call(self) -> tree.FunctionCall:
         function = self.name().folded
+
         self.expect("(")
         is_distinct = self.accept("DISTINCT", "ALL") == "DISTINCT"
         is_empty = self.accept("*") or self.peek() in (")", "ORDER")
         arguments = [] if is_empty else self.list_of(self.expression)
         order = self.order_by()
         self.expect(")")
-        return tree.FunctionCall(
-            function, is_distinct, arguments, order, filter=self._filter(), over=self._over()
-        )
+
+        condition = self._filter()
+        over = self._over()
+        return tree.FunctionCall(function, is_distinct, arguments, order, condition, over)
 
     def _filter(self) -> tree.Expression | None:
         if not self.phrase("FILTER", "(", "WHERE"):
@@ -213,15 +240,26 @@ class ExpressionRules(TokenReader, ABC):
 
     def _over(self) -> tree.Window | tree.Name | None:
         # OVER is a column alias unless a window name or definition follows.
-        if not ((self.peek(1) == "(" or self.is_name(1)) and self.accept("OVER")):
+        window_follows = self.peek(1) == "(" or self.is_name(1)
+        if not window_follows or not self.accept("OVER"):
             return None
-        return self.window() if self.peek() == "(" else self.name()
+
+        if self.peek() == "(":
+            return self.window()
+        return self.name()
 
     def window(self) -> tree.Window:
         first = self.position
         self.expect("(")
-        base = None if self.peek() in ("PARTITION", "ORDER", ")", *_FRAMES) else self.name()
-        partition = self.list_of(self.expression) if self.phrase("PARTITION", "BY") else []
+
+        base = None
+        if self.peek() not in ("PARTITION", "ORDER", ")", *_FRAMES):
+            base = self.name()
+
+        partition = []
+        if self.phrase("PARTITION", "BY"):
+            partition = self.list_of(self.expression)
+
         order = self.order_by()
         bounds = self._frame() if self.accept(*_FRAMES) else []
         self.expect(")")
@@ -233,16 +271,19 @@ class ExpressionRules(TokenReader, ABC):
         if has_two_bounds:
             self.expect("AND")
             bounds += self._bound()
-        if self.accept("EXCLUDE") and not (
-            self.phrase("NO", "OTHERS") or self.phrase("CURRENT", "ROW")
-        ):
-            self.expect("GROUP", "TIES")
+
+        if self.accept("EXCLUDE"):
+            if not self.phrase("NO", "OTHERS") and not self.phrase("CURRENT", "ROW"):
+                self.expect("GROUP", "TIES")
         return bounds
 
     def _bound(self) -> list[tree.Expression]:
         if self.phrase("CURRENT", "ROW"):
             return []
-        distance = [] if self.accept("UNBOUNDED") else [self.expression()]
+
+        distance = []
+        if not self.accept("UNBOUNDED"):
+            distance.append(self.expression())
         self.expect("PRECEDING", "FOLLOWING")
         return distance
 
@@ -264,11 +305,14 @@ def _number(text: str) -> int | float:
     """Parse a numeric literal. Hex is signed 64-bit, and a decimal that overflows becomes REAL."""
     if text.isdecimal() and len(text) < 19:
         return int(text)
+
     text = text.replace("_", "")
     if text[:2] in ("0x", "0X"):
         value = int(text, 16)
         return value - 2**64 if value >= 2**63 else value
-    digits = text.lstrip("0") or "0"
+
     # Check the length first: int() rejects strings with thousands of digits.
-    is_integer = digits.isdecimal() and len(digits) < 20 and int(digits) < 2**63
-    return int(digits) if is_integer else float(text)
+    digits = text.lstrip("0") or "0"
+    if digits.isdecimal() and len(digits) < 20 and int(digits) < 2**63:
+        return int(digits)
+    return float(text)

@@ -21,51 +21,67 @@ class QueryRules(ExpressionRules):
 
     def query_after(self, with_: tree.With | None) -> tree.Query:
         """Parse the part of a query that follows the WITH clause. The caller sets the span."""
-        cores, operators = [self._core()], []
+        cores = [self._core()]
+        operators = []
         while operator := self.accept("UNION", "EXCEPT", "INTERSECT"):
-            keeps_duplicates = operator == "UNION" and self.accept("ALL")
-            operators.append("UNION ALL" if keeps_duplicates else operator)
+            if operator == "UNION" and self.accept("ALL"):
+                operator = "UNION ALL"
+            operators.append(operator)
             cores.append(self._core())
+
         if isinstance(cores[-1], tree.Values):  # VALUES cannot have ORDER BY or LIMIT
             return tree.Query(with_, cores, tuple(operators), [], None)
-        return tree.Query(with_, cores, tuple(operators), self.order_by(), self.limit())
+
+        order = self.order_by()
+        limit = self.limit()
+        return tree.Query(with_, cores, tuple(operators), order, limit)
 
     def subquery(self) -> tree.Subquery:
         first = self.position
-        return self.span(first, tree.Subquery(self.enclosed(self.query)))
+        query = self.enclosed(self.query)
+        return self.span(first, tree.Subquery(query))
 
     def with_clause(self) -> tree.With | None:
         first = self.position
         if not self.accept("WITH"):
             return None
+
         self.accept("RECURSIVE")  # optional in SQLite
-        return self.span(first, tree.With(self.list_of(self._cte)))
+        tables = self.list_of(self._cte)
+        return self.span(first, tree.With(tables))
 
     def _cte(self) -> tree.CTE:
         first = self.position
         name = self.name()
         columns = self.optional_name_list()
         self.expect("AS")
+
         is_materialized = None
         if self.phrase("NOT", "MATERIALIZED"):
             is_materialized = False
         elif self.accept("MATERIALIZED"):
             is_materialized = True
-        return self.span(first, tree.CTE(name, columns, is_materialized, self.subquery()))
+
+        subquery = self.subquery()
+        return self.span(first, tree.CTE(name, columns, is_materialized, subquery))
 
     def limit(self) -> tree.Limit | None:
         first = self.position
         if not self.accept("LIMIT"):
             return None
+
         operands = [self.expression()]
-        if separator := self.accept(",", "OFFSET"):
+        separator = self.accept(",", "OFFSET")
+        if separator:
             operands.append(self.expression())
-        return self.span(first, tree.Limit(operands, separator == ","))
+        return self.span(first, tree.Limit(operands, has_comma=separator == ","))
 
     def _core(self) -> tree.Select | tree.Values:
         first = self.position
         if self.expect("SELECT", "VALUES") == "VALUES":
-            return self.span(first, tree.Values(self.list_of(self._row)))
+            rows = self.list_of(self._row)
+            return self.span(first, tree.Values(rows))
+
         select = tree.Select(
             is_distinct=self.accept("DISTINCT", "ALL") == "DISTINCT",
             columns=self.list_of(self.result_column),
@@ -86,29 +102,38 @@ class QueryRules(ExpressionRules):
         first = self.position
         name = self.name()
         self.expect("AS")
-        return self.span(first, tree.NamedWindow(name, self.window()))
+        window = self.window()
+        return self.span(first, tree.NamedWindow(name, window))
 
     def result_column(self) -> tree.ResultColumn | tree.Star:
         first = self.position
         if self.accept("*"):
             return self.span(first, tree.Star(None))
+
         if (self.peek(1), self.peek(2)) == (".", "*"):
             table = self.name()
             self.phrase(".", "*")
             return self.span(first, tree.Star(table))
+
         value = self.expression()
         stop = self.tokens[self.position].start if self.peek() else len(self.text)
         label = self.text[value.start : stop].rstrip(" \t\n\v\f\r")
-        return self.span(first, tree.ResultColumn(value, self._alias(), label))
+        alias = self._alias()
+        return self.span(first, tree.ResultColumn(value, alias, label))
 
     def _alias(self) -> tree.Name | None:
-        return self.name() if self.accept("AS") or self.is_plain_name() else None
+        if self.accept("AS") or self.is_plain_name():
+            return self.name()
+        return None
 
     # FROM
 
     def from_clause(self) -> tree.From | None:
         first = self.position
-        return self.span(first, tree.From(self._sources())) if self.accept("FROM") else None
+        if not self.accept("FROM"):
+            return None
+        sources = self._sources()
+        return self.span(first, tree.From(sources))
 
     def _sources(self) -> list[tree.Source]:
         sources = [self._source(())]
@@ -119,10 +144,15 @@ class QueryRules(ExpressionRules):
     def _join_operator(self) -> tuple[str, ...]:
         if word := self.accept(",", "JOIN"):
             return (word,)
+
         words = []
         while word := self.accept(*JOIN_WORDS):
             words.append(word)
-        return (*words, self.expect("JOIN")) if words else ()
+        if not words:
+            return ()
+
+        words.append(self.expect("JOIN"))
+        return tuple(words)
 
     def _source(self, join: tuple[str, ...]) -> tree.Source:
         first = self.position
@@ -142,10 +172,14 @@ class QueryRules(ExpressionRules):
             return self.table()
         if self.peek(1) in QUERY_START:
             return self.subquery()
-        return self.span(first, tree.From(self.enclosed(self._sources)))
+
+        sources = self.enclosed(self._sources)
+        return self.span(first, tree.From(sources))
 
     def index_hint(self) -> tree.IndexHint | None:
         first = self.position
         if self.phrase("INDEXED", "BY"):
             return self.span(first, tree.IndexHint(self.name()))
-        return self.span(first, tree.IndexHint(None)) if self.phrase("NOT", "INDEXED") else None
+        if self.phrase("NOT", "INDEXED"):
+            return self.span(first, tree.IndexHint(None))
+        return None

@@ -83,19 +83,20 @@ class TokenReader:
     def error(self) -> UnknownSyntaxError:
         """Return a syntax error for the next token, worded like SQLite's."""
         text = self.tokens[self.position].text
-        return UnknownSyntaxError(f'near "{text}": syntax error' if text else "incomplete input")
+        if not text:
+            return UnknownSyntaxError("incomplete input")
+        return UnknownSyntaxError(f'near "{text}": syntax error')
 
     def span(self, first: int, node: N) -> N:
         """Set the node's span to run from token index `first` through the last consumed token."""
-        last = self.tokens[self.position - 1]
-        node.start, node.stop = self.tokens[first].start, last.start + len(last.text)
+        node.start = self.tokens[first].start
+        node.stop = self.tokens[self.position - 1].end
         return node
 
     def list_of(self, rule: Callable[[], T]) -> list[T]:
         """Parse one or more comma-separated items with `rule`."""
         items = [rule()]
-        while self.words[self.position] == ",":
-            self.position += 1
+        while self.accept(","):
             items.append(rule())
         return items
 
@@ -127,7 +128,8 @@ class TokenReader:
 
     def name_list(self) -> tree.NameList:
         first = self.position
-        return self.span(first, tree.NameList(self.enclosed(lambda: self.list_of(self.name))))
+        names = self.enclosed(lambda: self.list_of(self.name))
+        return self.span(first, tree.NameList(names))
 
     def optional_name_list(self) -> tree.NameList | None:
         return self.name_list() if self.peek() == "(" else None
@@ -137,7 +139,8 @@ class TokenReader:
         schema = None
         name = self.name()
         if self.accept("."):
-            schema, name = name, self.name()
+            schema = name
+            name = self.name()
         return self.span(first, tree.ObjectName(schema, name))
 
     def remaining_names(self) -> list[tree.Name]:
@@ -149,6 +152,9 @@ class TokenReader:
 
 def _name_of(token: Token) -> tree.Name:
     text = token.name
-    name = tree.Name(text, fold(text), "" if token.kind is TokenKind.WORD else token.text[0])
-    name.start, name.stop = token.start, token.end
+    quote = "" if token.kind is TokenKind.WORD else token.text[0]
+
+    name = tree.Name(text, fold(text), quote)
+    name.start = token.start
+    name.stop = token.end
     return name
