@@ -65,10 +65,13 @@ def guard_computed_times(statement: Statement, schema: Schema | None) -> Stateme
     root = statement.tree
     if not isinstance(root, tree.Write | tree.CreateTableAs):
         return statement
+
     guards = dict(_guards(root, schema))
     if not guards:
         return statement
+
     edits = keep_names(unnamed_results(root), list(guards))
+
     # Process inner arguments first, so that copies of outer arguments include their guards.
     for argument in sorted(guards, key=lambda argument: argument.stop):
         if sources_of(argument) & Volatility.RANDOM:
@@ -77,10 +80,12 @@ def guard_computed_times(statement: Statement, schema: Schema | None) -> Stateme
                 "read the clock, which differs between nodes: compute the time in the application "
                 "and bind it"
             )
+
         before, after = guards[argument]
         copy = statement.numbered(argument.start, argument.stop, edits)
         edits.append(Edit(argument.start, argument.start, before))
         edits.append(Edit(argument.stop, argument.stop, f"{after} ELSE {copy} END"))
+
     return parse_once(splice(statement.text, edits))
 
 
@@ -88,13 +93,19 @@ def _guards(
     root: tree.Write | tree.CreateTableAs, schema: Schema | None
 ) -> Iterator[tuple[tree.Expression, _Guard]]:
     """Yield (argument, guard) for each date function argument that needs a guard."""
-    exempt = set(_exempt_calls(root, schema)) if isinstance(root, tree.Write) else set()
+    exempt: set[tree.FunctionCall] = set()
+    if isinstance(root, tree.Write):
+        exempt.update(_exempt_calls(root, schema))
+
     for call in root.walk(tree.FunctionCall):
-        if call not in exempt:
-            for time in filter(is_computed, times_of(call)):
-                yield time, _STORED_TIME if time.has(tree.Reference) else _OTHER_TIME
-            for modifier in filter(is_computed, modifiers_of(call)):
-                yield modifier, _MODIFIER
+        if call in exempt:
+            continue
+
+        for time in filter(is_computed, times_of(call)):
+            guard = _STORED_TIME if time.has(tree.Reference) else _OTHER_TIME
+            yield time, guard
+        for modifier in filter(is_computed, modifiers_of(call)):
+            yield modifier, _MODIFIER
 
 
 def _exempt_calls(write: tree.Write, schema: Schema | None) -> Iterator[tree.FunctionCall]:
@@ -104,17 +115,25 @@ def _exempt_calls(write: tree.Write, schema: Schema | None) -> Iterator[tree.Fun
     expression.
     """
     parts: list[tree.AstNode | None] = [write.returning]
-    for upsert in write.upserts if isinstance(write, tree.Insert) else ():
-        parts += (*upsert.index, upsert.index_where)
+    if isinstance(write, tree.Insert):
+        for upsert in write.upserts:
+            parts += upsert.index
+            parts.append(upsert.index_where)
     for part in filter(None, parts):
         yield from part.walk(tree.FunctionCall)
+
     table = schema.table(write.target.name.folded) if schema else None
-    if table and not isinstance(write, tree.Insert) and write.where:
-        indexes = filter(None, (index.definition for index in table.indexes))
-        indexed = [_outline(call) for index in indexes for call in index.walk(tree.FunctionCall)]
-        yield from (
-            call for call in write.where.walk(tree.FunctionCall) if _outline(call) in indexed
-        )
+    if table is None or isinstance(write, tree.Insert) or write.where is None:
+        return
+
+    indexed: list[list[object]] = []
+    for index in table.indexes:
+        if index.definition is not None:
+            indexed += map(_outline, index.definition.walk(tree.FunctionCall))
+
+    for call in write.where.walk(tree.FunctionCall):
+        if _outline(call) in indexed:
+            yield call
 
 
 def _outline(call: tree.FunctionCall) -> list[object]:

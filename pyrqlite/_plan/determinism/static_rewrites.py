@@ -37,11 +37,18 @@ def plan_constants(statement: Statement, schema: Schema | None) -> StaticRewrite
     """Prepare a statement for `freeze`. Raises NotSupportedError if it cannot be frozen."""
     if statement.kind is StatementKind.READ:
         return StaticRewrite(statement, calls_in(statement))
-    expanded = expand_defaults(break_ties(statement, schema), schema) if schema else statement
+
+    expanded = statement
+    if schema is not None:
+        without_ties = break_ties(statement, schema)
+        expanded = expand_defaults(without_ties, schema)
     guarded = guard_computed_times(expanded, schema)
     counted = guard_random_values(guarded)
     calls = calls_in(counted)
-    causes = write_causes(statement, schema) if schema else ()
-    return StaticRewrite(
-        counted, calls, (*causes, *extension_clocks(calls.all)), counted is not guarded
-    )
+
+    causes: list[Cause] = []
+    if schema is not None:
+        causes += write_causes(statement, schema)
+    causes += extension_clocks(calls.all)
+
+    return StaticRewrite(counted, calls, tuple(causes), counts_rows=counted is not guarded)

@@ -57,22 +57,28 @@ def calls_in(statement: Statement) -> VolatileCalls:
     """
     if not may_have_calls(statement.text):
         return _NONE
+
     root = statement.tree
     if isinstance(root, tree.Unknown):
         return _calls_in_unknown(root, statement.kind)
     if not isinstance(root, tree.Query | tree.Write | tree.CreateTableAs):
         return _NONE
-    sources = {
-        call: source for call in root.walk(tree.FunctionCall) if (source := source_of_call(call))
-    }
+
+    sources: dict[tree.FunctionCall, Volatility] = {}
+    for call in root.walk(tree.FunctionCall):
+        source = source_of_call(call)
+        if source:
+            sources[call] = source
     if not sources:
         return _NONE
+
+    has_group = any(select.group for select in root.walk(tree.Select))
     return VolatileCalls(
         all=list(sources),
         randoms=[call for call, source in sources.items() if source is Volatility.RANDOM],
         unnamed=unnamed_results(root),
         only_times=_only_times(statement, sources),
-        has_order=root.has(tree.OrderingTerm) or any(s.group for s in root.walk(tree.Select)),
+        has_order=has_group or root.has(tree.OrderingTerm),
         uses_state=Volatility.STATE in sources.values(),
         is_random=Volatility.RANDOM in sources.values(),
     )
@@ -81,7 +87,9 @@ def calls_in(statement: Statement) -> VolatileCalls:
 def _calls_in_unknown(root: tree.Unknown, kind: StatementKind) -> VolatileCalls:
     sources = sources_of(root)
     words = {name.folded for name in root.names if not name.quote}
-    copies_rows = kind is StatementKind.DDL and "table" in words and words & {"select", "values"}
+    has_query = "select" in words or "values" in words
+    copies_rows = kind is StatementKind.DDL and "table" in words and has_query
+
     if sources and (kind is StatementKind.WRITE or copies_rows):
         raise refusal(root)
     if kind is StatementKind.READ and sources & Volatility.STATE:
@@ -105,8 +113,12 @@ def refusal(unknown: tree.Unknown) -> DatabaseError:
 
 
 def _only_times(statement: Statement, calls: Iterable[tree.FunctionCall]) -> frozenset[int]:
-    times = (bare(time) for call in calls for time in times_of(call))
-    numbers = {time.start: time.number for time in times if isinstance(time, tree.Parameter)}
+    numbers: dict[int, int] = {}  # the numbers of the placeholders that are time values, by offset
+    for call in calls:
+        for time in map(bare, times_of(call)):
+            if isinstance(time, tree.Parameter):
+                numbers[time.start] = time.number
+
     others = {mark.number for mark in statement.placeholders.all if mark.start not in numbers}
     return frozenset(numbers.values()) - others
 
@@ -116,8 +128,11 @@ def unnamed_results(root: tree.AstNode) -> list[tree.ResultColumn]:
 
     This excludes the columns of the SELECT in an INSERT ... SELECT.
     """
-    cores = root.query.cores if isinstance(root, tree.Insert) and root.query else []
-    stored = {child for core in cores for child in core.children()}
+    stored: set[tree.AstNode] = set()
+    if isinstance(root, tree.Insert) and root.query:
+        for core in root.query.cores:
+            stored.update(core.children())
+
     columns = root.walk(tree.ResultColumn)
     return [column for column in columns if not column.alias and column not in stored]
 
