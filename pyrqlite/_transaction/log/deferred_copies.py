@@ -46,16 +46,18 @@ class DeferredCopies:
         """Stop deferring the writes added so far, so that later dry runs execute them."""
         for write in self._writes:
             write.set_deferred(False)
-        self._writes, self._tables = [], set()
+        self._writes = []
+        self._tables = set()
 
     def _may_see_rows(self, plan: Plan) -> bool:
-        node, rw_sets = plan.statement.tree, plan.rw_sets.wide
+        node = plan.statement.tree
+        rw_sets = plan.rw_sets.wide
+
         if isinstance(node, tree.Pragma):
             return sees_writes(plan.statement) and not shows_schema(plan.statement)
         if isinstance(node, tree.DDLStatement):
             return isinstance(node, tree.CreateTableAs)
-        return (
-            not rw_sets.has_known_tables
-            or not self._tables.isdisjoint(rw_sets.tables)
-            or SEQUENCES in names_in(node)
-        )
+
+        if not rw_sets.has_known_tables:
+            return True
+        return not self._tables.isdisjoint(rw_sets.tables) or SEQUENCES in names_in(node)

@@ -19,7 +19,8 @@ from pyrqlite._plan.sandboxing.sandbox_plan import CachedRead
 from pyrqlite._transaction.log.log_entries import LoggedStatement
 from pyrqlite._transaction.log.read_set import ReadSet
 
-_MAX_ROWS, _MAX_BYTES = 2000, 4 << 20
+_MAX_ROWS = 2000
+_MAX_BYTES = 4 << 20
 
 
 @dataclass(slots=True)
@@ -49,7 +50,10 @@ class RowCache:
 
     def __init__(self) -> None:
         self._reads: deque[_UnindexedRead] = deque()
-        self._rows = self._bytes = 0  # totals for `_reads`
+        # The totals for `_reads`.
+        self._rows = 0
+        self._bytes = 0
+
         self._known: dict[Predicate, CachedRows] = {}
         self._known_bytes = 0
         # A query that selected only some columns cannot supply whole rows. For such a query, this
@@ -67,12 +71,16 @@ class RowCache:
         """Cache a query's rows, evicting old results if needed. `size` is in bytes."""
         if size > _MAX_BYTES:
             return
+
         cached = CachedRows(rows[:_MAX_ROWS], read, read.time)
         self._reads.append((cached_read, values, cached, size))
         self._rows += len(cached.rows) or 1
         self._bytes += size
+
         if self._bytes + self._known_bytes > _MAX_BYTES:
-            self._known, self._siblings, self._known_bytes = {}, {}, 0
+            self._known = {}
+            self._siblings = {}
+            self._known_bytes = 0
         while self._rows > _MAX_ROWS or self._bytes > _MAX_BYTES:
             _, _, oldest, size = self._reads.popleft()
             self._rows -= len(oldest.rows) or 1
@@ -83,7 +91,9 @@ class RowCache:
         while self._reads:
             self._index(*self._reads.popleft())
         self._known_bytes += self._bytes
-        self._rows = self._bytes = 0
+        self._rows = 0
+        self._bytes = 0
+
         return self._known.get(predicate)
 
     def with_siblings(self, predicates: Sequence[Predicate]) -> Sequence[Predicate]:
@@ -94,6 +104,7 @@ class RowCache:
         """
         if not self._siblings:
             return predicates
+
         extended = list(predicates)
         for predicate in predicates:
             for sibling in self._siblings.get(predicate, ()):
@@ -104,12 +115,13 @@ class RowCache:
     def _index(self, cached_read: CachedRead, values: Row, cached: CachedRows, _size: int) -> None:
         if cached.read.is_void:
             return  # its plan may expect the columns of an outdated schema
+
         layout = cached_read.scan.layout
         if not cached.rows:
-            if cached_read.is_only_by_key and (
-                predicate := cached_read.scan.only_predicate(values)
-            ):
-                self._known[predicate] = cached
+            if cached_read.is_only_by_key:
+                predicate = cached_read.scan.only_predicate(values)
+                if predicate:
+                    self._known[predicate] = cached
         elif cached_read.row is not None:
             for shown in cached.rows:
                 row = tuple(cached_read.row(shown))

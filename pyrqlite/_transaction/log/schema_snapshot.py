@@ -26,11 +26,13 @@ class UsedSchema:
         # since.
         self.latest: Schema | None = None
         self.time = 0
+
         # The tables and views in use, and whether any of them has changed in `latest`.
         self.names: set[str] = set()
         self.has_changed = False
         # A result depends on the whole schema, including the absence of other tables.
         self._uses_all = False
+
         # The cached schema has been checked against a server response.
         self.is_confirmed = False
         # The `schema_version` values seen in responses.
@@ -56,8 +58,10 @@ class UsedSchema:
         It succeeds only if the schema was confirmed during this transaction and `base` is still the
         current schema.
         """
-        if not (self.is_confirmed and base is self.latest is cache.schema and cache.expires_at):
+        is_current = base is self.latest and base is cache.schema
+        if not (self.is_confirmed and is_current and cache.expires_at):
             return False
+
         self.names |= plan.asserted_names
         return True
 
@@ -69,7 +73,9 @@ class UsedSchema:
         schema = cache.schema
         if schema is None or not cache.is_fresh():
             return False
-        if not (schema is self.base is self.latest and cache.time == self.time):
+
+        is_adopted = schema is self.base and schema is self.latest and cache.time == self.time
+        if not is_adopted:
             self.follow(schema, cache.time_of(schema), has_own_ddl=False)
         return True
 
@@ -83,12 +89,14 @@ class UsedSchema:
             self.base = schema
 
     def _compare(self, names: Set[str], old: Schema | None) -> None:
-        if old is not None and (new := self.latest) is not None:
-            self.has_changed |= any(
-                definition_of(old, name) != definition_of(new, name) for name in names
-            )
-            if self._uses_all and not old.has_same_objects(new):
-                self.has_changed = True
+        new = self.latest
+        if old is None or new is None:
+            return
+
+        if any(definition_of(old, name) != definition_of(new, name) for name in names):
+            self.has_changed = True
+        if self._uses_all and not old.has_same_objects(new):
+            self.has_changed = True
 
     def add_version(self, version: int) -> bool:
         """Record a response's `schema_version`.
