@@ -37,9 +37,10 @@ def foreign_key_check(log: StatementLog) -> str | None:
     related.follow_renames()
     if not (related.children or related.parents):
         return None
-    return check_related_keys(
-        map(quote_string, related.children), map(quote_string, related.parents)
-    )
+
+    children = map(quote_string, related.children)
+    parents = map(quote_string, related.parents)
+    return check_related_keys(children, parents)
 
 
 class _RelatedTables:
@@ -97,7 +98,9 @@ def _updates_no_key(plan: Plan) -> bool:
     table = written_table(plan.statement, plan.schema)
     if table is None or not isinstance(update, tree.Update):
         return False
-    if table.kind != "table" or table.triggers or any(c.generated for c in table.columns):
+    if table.kind != "table" or table.triggers:
+        return False
+    if any(column.generated for column in table.columns):
         return False
 
     assigned = assigned_cells(update, table)
