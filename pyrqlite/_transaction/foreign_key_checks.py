@@ -66,24 +66,30 @@ class ForeignKeyChecks:
         """
         place = len(log.entries)
         if place != self._next_entry:
-            self._asked, self._results = [], {}
+            self._asked = []
+            self._results = {}
         self._next_entry = -1  # an error ends the series
         self._asked.append(table)
+
         if table not in self._results:
-            tables = [table, *self._other_tables(log)] if len(self._asked) == 2 else [table]
-            dry_run = yield from run_after_writes(
-                [f"PRAGMA foreign_key_check({quote_name(name)})" for name in tables]
-            )
+            tables = [table]
+            if len(self._asked) == 2:
+                tables += self._other_tables(log)
+            pragmas = [f"PRAGMA foreign_key_check({quote_name(name)})" for name in tables]
+            dry_run = yield from run_after_writes(pragmas)
             dry_run.results[0].check()
+
             # Results stop at the first error.
             for name, result in zip(tables, dry_run.results, strict=False):
                 if result.error is None:
                     self._results[name] = ForeignKeyCheck(result, dry_run.time, monotonic.now())
+
         self._next_entry = place + 1
         return self._results.pop(table)
 
     def _other_tables(self, log: StatementLog) -> list[str]:
-        written = {
-            name for write in log.writes if write.has_known_tables for name in write.rw_sets.written
-        }
+        written: set[str] = set()
+        for write in log.writes:
+            if write.has_known_tables:
+                written.update(write.rw_sets.written)
         return sorted(written.difference(self._asked))

@@ -24,6 +24,7 @@ class Migration:
     def __init__(self, log: StatementLog) -> None:
         self._defined: set[str] = set()
         self._used: set[str] = set()
+
         for entry in log.statements:
             if isinstance(entry, Write) and entry.definition is not None:
                 self._defined |= names_in(entry.definition.tree)
@@ -40,7 +41,9 @@ class Migration:
         Reading or writing rows by key, as migration tools do to record their version, needs the
         lock only if the migration also changes that table with DDL.
         """
-        statement, rw_sets = plan.statement, plan.rw_sets
+        statement = plan.statement
+        rw_sets = plan.rw_sets
+
         if statement.kind is StatementKind.DDL:
             tables = names_in(statement.tree)
             self._defined |= tables
@@ -53,7 +56,9 @@ class Migration:
                 return not tables.isdisjoint(before.tables)
         else:
             return pragma_name(statement) == "foreign_key_check"
-        return not (tables & self._defined & self._used).isdisjoint(before.tables)
+
+        defined_and_used = tables & self._defined & self._used
+        return not defined_and_used.isdisjoint(before.tables)
 
 
 def _is_by_key(plan: Plan) -> bool:
@@ -61,6 +66,10 @@ def _is_by_key(plan: Plan) -> bool:
     update = plan.statement.tree
     if not isinstance(update, tree.Update) or plan.schema is None:
         return False
+
     [target] = own_entries(update, plan.schema)
-    key = set(target.table.primary_key) if target.table else set()
-    return bool(key) and key <= {term.column for term in target.terms if term.operands is not None}
+    if not target.table or not target.table.primary_key:
+        return False
+
+    compared = {term.column for term in target.terms if term.operands is not None}
+    return compared.issuperset(target.table.primary_key)

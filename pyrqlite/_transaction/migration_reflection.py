@@ -36,21 +36,26 @@ def reflect_own_schema(transaction: Transaction, prepared: Prepared) -> Flow[Cur
 
     schema = yield from transaction.own_schema()
     tables = _all_tables(schema) if subject is None else _tables_of(subject, schema)
-    rows = [(e.kind, e.name, e.table, e.sql) for e in _objects_of(tables, schema)]
+    rows = [
+        (entry.kind, entry.name, entry.table, entry.sql) for entry in _objects_of(tables, schema)
+    ]
+
     sandbox = copy_of(rows, transaction.session.database.capabilities.encoding)
     _, created = sandbox.run(OBJECTS)
     if not set(created).issuperset(rows):
         return None
 
     cursor_result = run_on_copy(sandbox, prepared)
-    if cursor_result is not None:
-        used = transaction.log.schema
-        if subject is None:
-            used.use_all()
-        else:
-            names = {name for name in tables if not name.startswith(("sqlite_", INTERNAL_PREFIX))}
-            used.use(names, used.base)
-        used.check()
+    if cursor_result is None:
+        return None
+
+    used = transaction.log.schema
+    if subject is None:
+        used.use_all()
+    else:
+        names = {name for name in tables if not name.startswith(("sqlite_", INTERNAL_PREFIX))}
+        used.use(names, used.base)
+    used.check()
     return cursor_result
 
 
@@ -61,7 +66,9 @@ def _subject(prepared: Prepared) -> str | None:
         return fold(node.argument or "")
     if not isinstance(node, tree.Query) or node.select is None:
         return None
-    if sum("temp" not in table.name.folded for table in node.walk(tree.TableRef)) != 1:
+
+    sources = [table for table in node.walk(tree.TableRef) if "temp" not in table.name.folded]
+    if len(sources) != 1:
         return None
 
     for term in tree.conjuncts(node.select.where):

@@ -33,16 +33,22 @@ class PendingSchema(NamedTuple):
         base = self if self.current is None else PendingSchema(earlier=self.current)
         if base.earlier is None or not only_adds(ddl):
             return PendingSchema(result)
-        return PendingSchema(result, base.earlier, base.added_names.union(names_in(ddl.tree)))
+
+        added_names = base.added_names.union(names_in(ddl.tree))
+        return PendingSchema(result, base.earlier, added_names)
 
     def for_planning(self, statement: Statement) -> Schema | None:
         """Return a schema to plan `statement` with, or None if the schema must be loaded first."""
         earlier = self.earlier
-        if self.current is None and earlier is not None and statement.kind is StatementKind.WRITE:
-            write = WritePlan.of(statement, earlier)
-            rw_sets = write.rw_sets.wide
-            if rw_sets.has_known_tables and self.added_names.isdisjoint(
-                write.used_names | rw_sets.tables
-            ):
-                return earlier
-        return self.current
+        if self.current is not None:
+            return self.current
+        if earlier is None or statement.kind is not StatementKind.WRITE:
+            return None
+
+        write = WritePlan.of(statement, earlier)
+        rw_sets = write.rw_sets.wide
+        if not rw_sets.has_known_tables:
+            return None
+
+        used_names = write.used_names | rw_sets.tables
+        return earlier if self.added_names.isdisjoint(used_names) else None
