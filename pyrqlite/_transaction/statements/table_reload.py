@@ -19,7 +19,7 @@ from __future__ import annotations
 from pyrqlite._database.prepare import prepare
 from pyrqlite._database.state.session import CallOptions, Session
 from pyrqlite._plan.conflicts.predicate import TableLayout, layouts_of
-from pyrqlite._plan.fallback import UNKNOWN_KEY, NeedsServer
+from pyrqlite._plan.fallback import NeedsServer, StalePart, StaleTable
 from pyrqlite._plan.plan import plan
 from pyrqlite._sql.identifiers import quote_name, quote_string
 from pyrqlite._sql.statement import parse
@@ -51,7 +51,7 @@ def _reload(session: Session, transaction: Transaction, name: str) -> Flow[None]
     layout = layouts_of(schema)[name]
     if layout.table.rowid_column is None:
         raise NeedsServer("it has no integer primary key")
-    needs_keys = UNKNOWN_KEY.format(name) in transaction.dry_runs.since_ddl
+    needs_keys = StaleTable(name, StalePart.NEXT_KEY) in transaction.dry_runs.since_ddl
     query = plan(parse(_query(layout, needs_keys=needs_keys)), schema)
     is_provisional = any(table == name for table, _ in log.provisional)
     if is_provisional or not log.is_serializable or log.shows_volatile(query.rw_sets.wide):
