@@ -25,6 +25,8 @@ from pyrqlite._transaction.transaction import Status, Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DatabaseError, NotSupportedError, SerializationError
 
+_SQLITE_CONSTRAINT_PRIMARYKEY = 1555  # the extended result code
+
 
 def resolve_violation(
     session: Session, transaction: Transaction | None, statement: Statement, error: DatabaseError
@@ -36,6 +38,7 @@ def resolve_violation(
     has_failed = transaction is not None and transaction.status is Status.FAILED
     if has_failed or not statement.is_dml or not _is_from_sqlite(error):
         return error
+
     text = str(error)
     try:
         schema = yield from _schema_for(session, transaction, text)
@@ -47,11 +50,14 @@ def resolve_violation(
         schema = with_recursion(schema)
     if schema is None:
         return error
+
     violation = violation_of(text, statement, schema)
     if violation.is_raised:
         error = trigger_error(text)
     elif names_primary_key(text, schema):
-        error.sqlite_errorname, error.sqlite_errorcode = "SQLITE_CONSTRAINT_PRIMARYKEY", 1555
+        error.sqlite_errorname = "SQLITE_CONSTRAINT_PRIMARYKEY"
+        error.sqlite_errorcode = _SQLITE_CONSTRAINT_PRIMARYKEY
+
     if "FAIL" in violation.resolutions:
         cause = error
         error = NotSupportedError(
@@ -59,6 +65,7 @@ def resolve_violation(
             "the whole statement: use ABORT in the statement, constraint or trigger"
         )
         error.__cause__ = cause
+
     if transaction is not None:
         if violation.is_raised:
             yield from transaction.check_consistent()
@@ -76,15 +83,17 @@ def classify_script_error(
     try:
         return (yield from script)
     except DatabaseError as error:
-        if _is_from_sqlite(error) and any(
-            statement.kind is StatementKind.WRITE for statement in statements
-        ):
-            schema = yield from _schema_for(session, None, str(error))
-            script_ddl = [
-                statement.tree for statement in statements if statement.kind is StatementKind.DDL
-            ]
-            if raised_resolutions(str(error), [*trigger_definitions(schema), *script_ddl]):
-                raise trigger_error(str(error)) from None
+        has_writes = any(statement.kind is StatementKind.WRITE for statement in statements)
+        if not (has_writes and _is_from_sqlite(error)):
+            raise
+
+        text = str(error)
+        schema = yield from _schema_for(session, None, text)
+        script_ddl = [
+            statement.tree for statement in statements if statement.kind is StatementKind.DDL
+        ]
+        if raised_resolutions(text, [*trigger_definitions(schema), *script_ddl]):
+            raise trigger_error(text) from None
         raise
 
 
@@ -106,8 +115,10 @@ def _schema_for(
     """
     if transaction is not None and transaction.log.changes_schema:
         return (yield from transaction.own_schema())
+
     cached = session.database.schema_cache.schema
     if is_built_in_message(text) or raised_resolutions(text, trigger_definitions(cached)):
         return cached
+
     session.database.expire_schema()
     return (yield from current_schema(session))

@@ -32,7 +32,8 @@ from pyrqlite.errors import DatabaseError, OperationalError
 # Runs a statement in the transaction, once per parameter set.
 Run = Callable[[Statement, Rows], Flow[CursorResult]]
 # Above these limits, a dry run is faster than fetching the rows and sending them back.
-_MAX_ROWS, _MAX_BYTES = 1000, 1 << 20
+_MAX_ROWS = 1000
+_MAX_BYTES = 1 << 20
 
 
 def run_split(
@@ -44,24 +45,27 @@ def run_split(
     raised, nothing has been written.
     """
     original = WritePlan.of(split.statement, split.schema)
-    if split.statement.calls_state and (
-        name := changing_call(split.statement, original.calls, original.counts, len(rows))
-    ):
-        raise NeedsServer(f"the value of {name}() changes from row to row")
+    if split.statement.calls_state:
+        name = changing_call(split.statement, original.calls, original.counts, len(rows))
+        if name:
+            raise NeedsServer(f"the value of {name}() changes from row to row")
     if transaction is not None and transaction.log.provisional:
         check_use(original, transaction.log.provisional)
+
     if len(rows) == 1 or split.is_of_values:
         constants = []
         for values in rows:
             write, bound = yield from _constants(session, transaction, split, values, run)
             constants.append(bound)
         return (yield from run(write, constants))
+
     assert transaction is not None
     total = CursorResult(rowcount=0, total_changes=0)
     with transaction.all_or_nothing():
         for values in rows:
             write, bound = yield from _constants(session, transaction, split, values, run)
-            add_cursor_result(total, (yield from run(write, [bound])))
+            cursor_result = yield from run(write, [bound])
+            add_cursor_result(total, cursor_result)
     return total
 
 
@@ -71,9 +75,11 @@ def _constants(
     """Run the query half of a split write, and return the write half with its parameters."""
     with transaction.validating_reads() if transaction else nullcontext():
         selected = yield from run(split.query, [split.query_values(values)])
+
     rows: Sequence[Row] = list(selected.rows)  # a large result is still packed
     if size_of(rows) > session.options.max_request_bytes:
         raise too_large(session.options.max_request_bytes)
+
     packs_reals = session.database.capabilities.has_exact_json_reals
     try:
         return split.write(values, rows, len(selected.columns or ()), packs_reals=packs_reals)
@@ -97,6 +103,7 @@ def try_split(
             return (yield from run(statement, values))
         if statement is not split.query and not split.is_random:
             raise NeedsServer("its rowids may differ between nodes")
+
         try:
             selected = yield from run(statement, values)
             check_strings(selected.rows)
@@ -104,6 +111,7 @@ def try_split(
             if "UTF-8" in str(error):  # the server can copy invalid UTF-8 but cannot send it
                 raise NeedsServer(str(error)) from None
             raise
+
         if split.uses_rowid and len(selected.rows) <= 1:
             raise NeedsServer("it affects at most one row, so a single constant is enough")
         return selected
@@ -127,22 +135,30 @@ def _saves_dry_runs(
 ) -> Flow[bool]:
     """Return whether the sandbox is likely to handle the split write. May raise NeedsServer."""
     session = transaction.session
-    write, schema, log = split.statement.tree, split.schema, transaction.log
+    log = transaction.log
+    schema = split.schema
+    write = split.statement.tree
     assert isinstance(write, tree.Write)
+
     if len(rows) != 1 or session.is_pipelined or transaction.migration or log.changes_schema:
         return False
     if not transaction.workspace_for(schema).is_intact(write.target.name.folded):
         return False
+
     width = split.width
-    sandbox = WritePlan.of(split.write(rows[0], [], width)[0], schema).sandbox
+    write_half, _ = split.write(rows[0], [], width)
+    sandbox = WritePlan.of(write_half, schema).sandbox
     if isinstance(sandbox, str):
         return False
-    if is_found_by_key(write, schema) and not (isinstance(write, tree.Update) and write.from_):
+    has_from = isinstance(write, tree.Update) and write.from_
+    if is_found_by_key(write, schema) and not has_from:
         return True
+
     # This is only an estimate, so it ignores buffered writes and is not validated.
     maximum = 1 if split.allows_one_row or sandbox.allows_one_row else _MAX_ROWS
-    size = plan(split.statement.variant(split.size_query(width, maximum)), schema)
-    prepared = prepare(session, size, [split.query_values(rows[0])], options)
+    size_query = split.statement.variant(split.size_query(width, maximum))
+    prepared = prepare(session, plan(size_query, schema), [split.query_values(rows[0])], options)
+
     try:
         batch_result = yield from send_query(
             session, [wire_statement(prepared.statement.text, prepared.values)]
@@ -157,11 +173,17 @@ def _saves_dry_runs(
 
 def add_cursor_result(total: CursorResult, cursor_result: CursorResult) -> None:
     """Accumulate one execution's row counts and last rowid into `total`."""
-    total.rowcount = -1 if cursor_result.rowcount < 0 else total.rowcount + cursor_result.rowcount
+    if cursor_result.rowcount < 0:
+        total.rowcount = -1
+    else:
+        total.rowcount += cursor_result.rowcount
+
     total.changes = cursor_result.changes
     if total.total_changes is None or cursor_result.total_changes is None:
         total.total_changes = None
     else:
         total.total_changes += cursor_result.total_changes
+
     if cursor_result.lastrowid is not None or cursor_result.pending_rowid is not None:
-        total.lastrowid, total.pending_rowid = cursor_result.lastrowid, cursor_result.pending_rowid
+        total.lastrowid = cursor_result.lastrowid
+        total.pending_rowid = cursor_result.pending_rowid

@@ -51,18 +51,22 @@ def _reload(session: Session, transaction: Transaction, name: str) -> Flow[None]
     layout = layouts_of(schema)[name]
     if layout.table.rowid_column is None:
         raise NeedsServer("it has no integer primary key")
+
     needs_keys = StaleTable(name, StalePart.NEXT_KEY) in transaction.dry_runs.since_ddl
     query = plan(parse(_query(layout, needs_keys=needs_keys)), schema)
     is_provisional = any(table == name for table, _ in log.provisional)
     if is_provisional or not log.is_serializable or log.shows_volatile(query.rw_sets.wide):
         raise NeedsServer("its rows may be different at the commit")
+
     yield from transaction.database_lock.before_reload(transaction.lock_database)
     prepared = prepare(session, query, [()], CallOptions())
     result = yield from read_in(transaction, prepared, CallOptions())
     if not result.rows:
         log.forget_reads(len(log.entries) - 1)
         raise NeedsServer(f"it is larger than {MAX_BYTES // 1_000_000} MB")
-    if not (entry := log.statements[-1]).is_local:  # otherwise, the table was no longer stale
+
+    entry = log.statements[-1]
+    if not entry.is_local:  # otherwise, the table was no longer stale
         transaction.workspace_for(schema).add_reload(entry, layout, result.rows)
 
 
@@ -75,10 +79,12 @@ def _query(layout: TableLayout, *, needs_keys: bool) -> str:
     columns = [quote_name(column) for column in layout.columns]
     size = " + ".join(f"total(octet_length({column})) + 8 * count(*)" for column in columns)
     fits = f"(SELECT {size} FROM {table}) <= {MAX_BYTES}"
+
     first_row = ["NULL"] * len(columns)
     if needs_keys and layout.table.autoincrement:
         name = quote_string(layout.table.name)
         first_row[0] = f"ifnull((SELECT seq FROM main.sqlite_sequence WHERE name = {name}), 0)"
+
     return (
         f"SELECT {', '.join(first_row)} WHERE {fits} "
         f"UNION ALL SELECT {', '.join(columns)} FROM {table} WHERE {fits}"
