@@ -59,7 +59,7 @@ def make_cursor(inner: driver.HookedConnection, owner: Any, factory: Callable[[A
 
     `inner` is the driver connection that `owner` wraps.
     """
-    inner._session  # noqa: B018  (raises on a closed connection)
+    inner._require_session()
 
     factory = with_stand_in(factory, Cursor)
     cursor = factory(owner)

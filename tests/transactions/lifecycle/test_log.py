@@ -115,7 +115,7 @@ def test_a_failed_transaction_stays_failed_and_has_no_lock(
     statuses.append(transaction.status)
     one.rollback()
     assert [*statuses, transaction.status] == [
-        Status.IDLE,
+        Status.EMPTY,
         Status.ACTIVE,
         Status.FAILED,
         Status.ENDED,

@@ -74,7 +74,7 @@ def test_waiter_that_gave_up_leaves_no_ticket(holder: Connection, connect: Conne
 def test_commit_after_a_lapse_grants_the_lock(
     one: Connection, other: Connection, clock: Clock
 ) -> None:
-    hooks.yield_idle_lock(one, True)
+    hooks.allow_lock_lapse(one, True)
     one.execute("BEGIN")
     hooks.lock_database(one)
     one.execute("INSERT INTO t (a) VALUES (1)")

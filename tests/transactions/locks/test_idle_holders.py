@@ -23,7 +23,7 @@ READ = "SELECT a FROM t WHERE id = 1"
 def holder(one: Connection, other: Connection, clock: Clock) -> Connection:
     """A connection that has locked the database as a framework does."""
     other.execute("INSERT INTO t (id, a) VALUES (1, 0), (2, 0), (3, 0)")
-    hooks.yield_idle_lock(one, True)
+    hooks.allow_lock_lapse(one, True)
     one.execute("BEGIN")
     hooks.lock_database(one)
     clock.each_round = lambda: keep(one)
