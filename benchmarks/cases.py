@@ -87,7 +87,7 @@ def _spread_rows(keys: Sequence[int]) -> list[data.Row]:
     return [row for number in range(THREADS) for row in data.rows_of(keys[number::THREADS])]
 
 
-def _stored(count: int) -> Sequence[data.Row]:
+def _stored_rows(count: int) -> Sequence[data.Row]:
     return data.stored_rows()
 
 
@@ -97,7 +97,7 @@ CASES = {
         Case("point_read", "read", 100, 5, data.keys, _point_read, data.rows_of),
         Case("single_write", "write", 20, 3, data.new_rows, _write_each, list, writes=True),
         Case("bulk_insert", "row", 10_000, 1, data.new_rows, _write_all, list, writes=True),
-        Case("scan", "row", data.STORED, 1, _stored, _scan, list),
+        Case("scan", "row", data.STORED, 1, _stored_rows, _scan, list),
         Case("threads", "read", THREADS * 25, 2, data.keys, _threads, _spread_rows),
     )
 }

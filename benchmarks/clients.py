@@ -100,7 +100,7 @@ def rqdb(target: str) -> Client:
     return RqdbCursors(module.connect([urlsplit(target).netloc], log=False))
 
 
-def tangled(target: str) -> Client:
+def connect_tangled(target: str) -> Client:
     """Connect with tangled-pyrqlite at level `weak`. The library warns unless given a lock."""
     import rqlite  # type: ignore[import-not-found]
 

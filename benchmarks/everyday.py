@@ -13,7 +13,7 @@ from statistics import median
 from benchmarks.everyday_workloads import EMBEDDED, WORKLOADS, Sample, measure
 from benchmarks.ratios import times_faster
 from benchmarks.servers import best_server
-from tests.support.servers import fresh
+from tests.support.servers import reset_server
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -30,7 +30,7 @@ def run(options: argparse.Namespace) -> None:
         for name in options.cases:
             ours, theirs = [], []
             for _ in range(options.rounds):
-                fresh(server.url)
+                reset_server(server.url)
                 ours.append(in_new_process(name, ":memory:" if name in EMBEDDED else server.url))
                 theirs.append(in_new_process(name, None))
                 if ours[-1].result != theirs[-1].result:

@@ -29,6 +29,6 @@ def times_faster(samples: Sequence[float], reference: Sequence[float]) -> Ratio:
     return Ratio(statistics.median(quotients), quotients[low], quotients[-1 - low])
 
 
-def fastest(samples: Mapping[str, Sequence[float]], among: Iterable[str]) -> str:
+def fastest_name(samples: Mapping[str, Sequence[float]], among: Iterable[str]) -> str:
     """Return the name in `among` with the lowest median time."""
     return min(among, key=lambda name: statistics.median(samples[name]))

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from benchmarks.cases import CASES
-from benchmarks.ratios import Ratio, fastest, times_faster
+from benchmarks.ratios import Ratio, fastest_name, times_faster
 from benchmarks.rounds import Samples
 from benchmarks.subjects import SUBJECTS, Kind
 
@@ -32,7 +32,7 @@ class Results:
 
     def against_peers(self) -> dict[str, dict[str, Ratio]]:
         """Return speed ratios against each case's fastest peer, keyed by case and subject."""
-        references = {case: fastest(timed, PEERS) for case, timed in self.samples.items()}
+        references = {case: fastest_name(timed, PEERS) for case, timed in self.samples.items()}
         return ratios(self.samples, references)
 
     def against_bare(self) -> dict[str, dict[str, Ratio]]:
@@ -48,14 +48,16 @@ class Results:
             "python": platform.python_version(),
             "versions": self.versions,
             "notes": self.notes,
-            "times_faster_than_fastest_peer": plain(self.against_peers()),
-            "times_faster_than_http.client": plain(self.against_bare()),
+            "times_faster_than_fastest_peer": serialize_ratios(self.against_peers()),
+            "times_faster_than_http.client": serialize_ratios(self.against_bare()),
             "median_microseconds": {
-                case: {name: statistics.median(micro(times)) for name, times in timed.items()}
+                case: {
+                    name: statistics.median(to_microseconds(times)) for name, times in timed.items()
+                }
                 for case, timed in self.samples.items()
             },
             "microseconds": {
-                case: {name: micro(times) for name, times in timed.items()}
+                case: {name: to_microseconds(times) for name, times in timed.items()}
                 for case, timed in self.samples.items()
             },
         }
@@ -103,11 +105,13 @@ def remarks(samples: Samples) -> Iterator[str]:
                 yield f"{subject.name}, {case}: {count} operations, not {usual}, counted per operation"
 
 
-def plain(table: Mapping[str, Mapping[str, Ratio]]) -> dict[str, dict[str, dict[str, float]]]:
+def serialize_ratios(
+    table: Mapping[str, Mapping[str, Ratio]],
+) -> dict[str, dict[str, dict[str, float]]]:
     """Convert the ratios to JSON-serializable dictionaries."""
     return {case: {name: vars(ratio) for name, ratio in row.items()} for case, row in table.items()}
 
 
-def micro(seconds: Iterable[float]) -> list[float]:
+def to_microseconds(seconds: Iterable[float]) -> list[float]:
     """Convert seconds to microseconds."""
     return [round(value * 1e6, 3) for value in seconds]

@@ -34,7 +34,7 @@ def rqlited(
 
 
 @contextmanager
-def embedded(path: Path | str) -> Iterator[Server]:
+def run_embedded_server(path: Path | str) -> Iterator[Server]:
     """Run the embedded server in a background thread."""
     from rqlite_embedded import EmbeddedServer
 
@@ -46,5 +46,5 @@ def embedded(path: Path | str) -> Iterator[Server]:
 def best_server(directory: Path, want_embedded: bool = False) -> Iterator[Server]:
     """Start rqlited, or the embedded server if rqlited is missing or `want_embedded` is set."""
     binary = None if want_embedded else find_rqlited()
-    with rqlited(binary, directory) if binary else embedded(directory) as server:
+    with rqlited(binary, directory) if binary else run_embedded_server(directory) as server:
         yield server

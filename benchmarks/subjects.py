@@ -60,7 +60,9 @@ SUBJECTS = {
         Subject("http.client", Kind.BARE, clients.BareHTTP),
         _peer("pyrqlite-2", "pyrqlite==2.2.3", clients.pyrqlite_2),
         _peer("rqdb", "rqdb==1.6.5", clients.rqdb),
-        _peer("tangled-pyrqlite", "tangled-pyrqlite==0.1.9", clients.tangled, bulk_insert=200),
+        _peer(
+            "tangled-pyrqlite", "tangled-pyrqlite==0.1.9", clients.connect_tangled, bulk_insert=200
+        ),
         _driver("plain", ""),
         _driver("fast", "[fast]"),
         _driver("in-process", "[embedded,fast]", in_process=True),

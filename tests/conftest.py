@@ -17,7 +17,7 @@ from pyrqlite.local_cluster import find_rqlited
 from tests.support import own_process
 from tests.support.fake_clock import FakeClock, installed_clock
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
-from tests.support.isolation import PROXY_VARIABLES, isolated
+from tests.support.isolation import PROXY_VARIABLES, isolate_global_state
 from tests.support.properties import SCALE
 from tests.support.rqlited import (
     NodeOptions,
@@ -27,7 +27,7 @@ from tests.support.rqlited import (
     running_node,
 )
 from tests.support.selection import NOT_FOUND, Selection
-from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, Server, fresh
+from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, Server, reset_server
 
 settings.register_profile(
     "tests",
@@ -90,7 +90,7 @@ def clean_process(request: pytest.FixtureRequest) -> Iterator[FakeClock | None]:
     is_real = "fake_clock" not in request.fixturenames and request.node.get_closest_marker(
         "cluster"
     )
-    with isolated(), nullcontext() if is_real else installed_clock() as clock:
+    with isolate_global_state(), nullcontext() if is_real else installed_clock() as clock:
         yield clock
 
 
@@ -114,7 +114,7 @@ def rqlited_binary() -> Path:
 def rqlited_node(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RqlitedNode]:
-    """A node shared by all tests in this process. Reset it with `fresh`, and never stop it."""
+    """A node shared by all tests in this process. Reset it with `reset_server`, and never stop it."""
     with running_node(rqlited_binary, tmp_path_factory.mktemp("rqlited")) as node:
         yield node
 
@@ -166,7 +166,7 @@ def cluster_factory(rqlited_binary: Path, tmp_path: Path) -> Iterator[ClusterFac
 
 @pytest.fixture(scope="session")
 def embedded_server() -> Iterator[Server]:
-    """An embedded server shared by all tests in this process. Reset it with `fresh`."""
+    """An embedded server shared by all tests in this process. Reset it with `reset_server`."""
     from rqlite_embedded import EmbeddedServer
 
     with EmbeddedServer(None) as server:
@@ -185,7 +185,7 @@ def server(request: pytest.FixtureRequest) -> RunningServer:
     """A shared server with an empty database, parametrized over embedded and rqlited."""
     fixture = {"embedded": "embedded_server", "rqlited": "rqlited_node"}[request.param]
     running: Server = request.getfixturevalue(fixture)
-    fresh(running.url)
+    reset_server(running.url)
     return RunningServer(request.param, running.url)
 
 

@@ -108,12 +108,12 @@ def _compare(systems: Mapping[str, System], name: str, options: argparse.Namespa
     # Latency is the time per operation multiplied by the batch size or the number of clients.
     count = row.case.operations if row.case else row.clients
     rates = [
-        f"{_rounded(1000 * count * median.seconds)} ms ({_rounded(1 / median.seconds)} {row.unit}/s)"
+        f"{_format_rounded(1000 * count * median.seconds)} ms ({_format_rounded(1 / median.seconds)} {row.unit}/s)"
         for median in (ours, theirs)
     ]
-    entries = _rounded(ours.entries) if ours.entries else ""
+    entries = _format_rounded(ours.entries) if ours.entries else ""
     if options.before and entries:
-        entries += f", before {_rounded(theirs.entries)}"
+        entries += f", before {_format_rounded(theirs.entries)}"
     print(
         _line(
             [
@@ -135,7 +135,7 @@ def _median(samples: Sequence[Sample]) -> Sample:
     return Sample(*map(median, zip(*samples, strict=True)))
 
 
-def _rounded(number: float) -> str:
+def _format_rounded(number: float) -> str:
     """Format a number with two significant digits. Further digits would be noise."""
     return f"{float(f'{number:.2g}'):,.10g}"
 

@@ -31,7 +31,7 @@ from tests.support.connections import Connect
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.restarts import NO_RETRY
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
-from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, fresh
+from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, reset_server
 
 MEGABYTE = 1_000_000
 
@@ -45,7 +45,7 @@ def fill(connection: Connection, rows: int = 300) -> str:
     return summary(connection)
 
 
-def large(file: Path, megabytes: int = 10) -> Path:
+def create_large_file(file: Path, megabytes: int = 10) -> Path:
     """Create a database file of the given size, with the same table as `fill`."""
     database = sqlite3.connect(file)
     database.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a BLOB)")
@@ -77,7 +77,7 @@ def any_transport(request: pytest.FixtureRequest, connect: Connect) -> Iterator[
         yield connect(":memory:", io_mode=io_mode)
         return
     node: RqlitedNode = request.getfixturevalue("rqlited_node")
-    fresh(node.url)
+    reset_server(node.url)
     with requests.Session() as session:
         options = {"session": session} if request.param == "requests" else {}
         yield connect(node.url, io_mode=io_mode, **options)
@@ -184,7 +184,7 @@ class TestBackups:
     ) -> None:
         reports: list[tuple[int, int | None]] = []
         any_transport.admin.load(
-            large(tmp_path / "given"), progress=lambda *seen: reports.append(seen)
+            create_large_file(tmp_path / "given"), progress=lambda *seen: reports.append(seen)
         )
         size = (tmp_path / "given").stat().st_size
         assert reports[0] == (0, size)
@@ -253,7 +253,7 @@ class TestBackups:
     ) -> None:
         node = rqlited_factory()
         connection = connect(node.url, io_mode=io_mode, retry=NO_RETRY)
-        connection.admin.load(large(tmp_path / "given", 20))
+        connection.admin.load(create_large_file(tmp_path / "given", 20))
 
         def kill(done: int, total: int | None) -> None:
             if node.running:
@@ -357,7 +357,7 @@ class TestLoads:
         """The node freezes before it responds, so the load's outcome is unknown."""
         node = rqlited_factory()
         connection = connect(node.url, **transport)
-        connection.admin.load(large(tmp_path / "copy", 2))
+        connection.admin.load(create_large_file(tmp_path / "copy", 2))
         before = summary(connection)
         connection.execute("DELETE FROM t WHERE id > 1")
 
@@ -387,7 +387,9 @@ class TestLoads:
         new = rqlited_factory()
         connection = connect(new.url, **transport)
         reports: list[tuple[int, int | None]] = []
-        connection.admin.boot(large(tmp_path / "copy"), progress=lambda *seen: reports.append(seen))
+        connection.admin.boot(
+            create_large_file(tmp_path / "copy"), progress=lambda *seen: reports.append(seen)
+        )
         assert reports[-1][0] == reports[-1][1] == (tmp_path / "copy").stat().st_size
         before = summary(connection)
         assert before.startswith("10 ")
@@ -400,7 +402,7 @@ class TestLoads:
 @pytest.fixture
 def empty_follower(rqlited_cluster: RqlitedCluster) -> RqlitedNode:
     """A follower in a cluster with an empty database."""
-    fresh(rqlited_cluster.leader().url)
+    reset_server(rqlited_cluster.leader().url)
     return rqlited_cluster.followers()[0]
 
 
@@ -445,11 +447,11 @@ class TestClusters:
         tmp_path: Path,
     ) -> None:
         leader = rqlited_cluster.leader()
-        fresh(leader.url)
+        reset_server(leader.url)
         connection = connect(leader.url, **transport)
         before = fill(connection)
         with pytest.raises(OperationalError) as caught:
-            connection.admin.boot(large(tmp_path / "given"))
+            connection.admin.boot(create_large_file(tmp_path / "given"))
         assert type(caught.value) is OperationalError, "nothing was applied, and that is certain"
         assert summary(connection) == before
 
@@ -495,7 +497,7 @@ class TestClusters:
     ) -> None:
         cluster = cluster_factory(3)
         connection = connect(host=",".join(node.http_address for node in cluster.nodes))
-        connection.admin.load(large(tmp_path / "given", 20))
+        connection.admin.load(create_large_file(tmp_path / "given", 20))
         before = summary(connection)
         leader = cluster.leader()
 
@@ -512,12 +514,12 @@ class TestClusters:
         assert summary(connection) == before
         # A forwarding follower ends the response normally, so only the content reveals truncation.
         check = SqliteCheck()
-        check.feed(forwarded(cluster.followers()[0], cluster.leader()))
+        check.feed(download_through_follower(cluster.followers()[0], cluster.leader()))
         with pytest.raises(OperationalError, match="not complete"):
             check_complete(check)
 
 
-def forwarded(follower: RqlitedNode, leader: RqlitedNode) -> bytes:
+def download_through_follower(follower: RqlitedNode, leader: RqlitedNode) -> bytes:
     """Download a backup through a follower, and kill the leader during the download."""
     client = http.client.HTTPConnection(follower.http_address, timeout=30)
     client.request("GET", "/db/backup")  # the driver would request a redirect
@@ -607,7 +609,7 @@ def test_cancelled_backups_leave_no_partial_file(tmp_path: Path) -> None:
 @pytest.mark.own_process
 def test_in_process_backup_and_load_use_bounded_memory(connect: Connect, tmp_path: Path) -> None:
     connection = connect(f"file:{tmp_path / 'app.db'}")
-    given = large(tmp_path / "given", 30)
+    given = create_large_file(tmp_path / "given", 30)
     tracemalloc.start()
     try:
         connection.admin.load(given)

@@ -19,7 +19,7 @@ from pyrqlite import Connection, IntegrityError, NotSupportedError, ProgrammingE
 from tests.support.connections import Connect
 from tests.support.io_modes import IOMode
 from tests.support.rqlited import NodeOptions, version_of, wait_until
-from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, fresh
+from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, reset_server
 
 SCHEMA = f"""
 PRAGMA user_version = 7;
@@ -63,7 +63,7 @@ QUERIES = (
 )
 
 
-def given(connection: Connection, script: str) -> apsw.Connection:
+def load_script(connection: Connection, script: str) -> apsw.Connection:
     """Build a database from `script`, load it into the server, and return it as the oracle."""
     oracle = apsw.Connection(":memory:")
     oracle.execute(script)
@@ -71,7 +71,7 @@ def given(connection: Connection, script: str) -> apsw.Connection:
     return oracle
 
 
-def dumped(connection: Connection, *tables: str) -> str:
+def dump_sql(connection: Connection, *tables: str) -> str:
     connection.admin.backup(file := io.BytesIO(), fmt="sql", tables=tables)
     return file.getvalue().decode()
 
@@ -85,9 +85,9 @@ def test_restores_equal_data(
     server: RunningServer, connect: Connect, io_mode: IOMode, page_size: int
 ) -> None:
     connection = connect(server.url, io_mode=io_mode)
-    oracle = given(connection, f"PRAGMA page_size = {page_size}; {SCHEMA}")
-    script = dumped(connection)
-    fresh(server.url)
+    oracle = load_script(connection, f"PRAGMA page_size = {page_size}; {SCHEMA}")
+    script = dump_sql(connection)
+    reset_server(server.url)
     load(connection, script)
     oracle.execute(WRITES)
     connection.executescript(WRITES)
@@ -100,7 +100,7 @@ def test_iterdump() -> None:
         closing(pyrqlite.sqlite3.connect(":memory:")) as connection,
         closing(sqlite3.connect(":memory:")) as copy,
     ):
-        oracle = given(connection, SCHEMA)
+        oracle = load_script(connection, SCHEMA)
         copy.executescript("\n".join(connection.iterdump()))
         for query in QUERIES:
             assert copy.execute(query).fetchall() == oracle.execute(query).fetchall()
@@ -118,8 +118,8 @@ def test_reals_are_exact(server: RunningServer, connect: Connect, tmp_path: Path
     connection, source = connect(server.url), apsw.Connection(":memory:")
     source.execute("CREATE TABLE t (a)").executemany("INSERT INTO t VALUES (?)", zip(values))
     connection.admin.load(io.BytesIO(source.serialize("main")))
-    script = dumped(connection)
-    fresh(server.url)
+    script = dump_sql(connection)
+    reset_server(server.url)
     load(connection, script)
     connection.admin.backup(tmp_path / "copy")
     with closing(apsw.Connection(str(tmp_path / "copy"))) as copy:
@@ -128,21 +128,21 @@ def test_reals_are_exact(server: RunningServer, connect: Connect, tmp_path: Path
 
 def test_dump_of_selected_tables(connect: Connect) -> None:
     connection, copy = connect(":memory:"), apsw.Connection(":memory:")
-    given(connection, SCHEMA)
+    load_script(connection, SCHEMA)
     connection.admin.track("posts")
-    copy.execute(dumped(connection, "POSTS", "bare", 'a,"b'))
+    copy.execute(dump_sql(connection, "POSTS", "bare", 'a,"b'))
     copy.execute("DELETE FROM posts INDEXED BY by_author WHERE author = 1")
     assert copy.execute("SELECT rowid FROM bare('fox')").get == 4
     assert not copy.table_exists("main", "users")
     with pytest.raises(ProgrammingError, match="no such table: nope"):
-        dumped(connection, "posts", "nope")
+        dump_sql(connection, "posts", "nope")
 
 
 def test_dump_that_cannot_be_restored_is_refused(
     rqlited_factory: NodeFactory, connect: Connect, tmp_path: Path
 ) -> None:
     connection = connect(rqlited_factory().url)
-    given(
+    load_script(
         connection,
         "PRAGMA ignore_check_constraints=1; CREATE TABLE t (a CHECK (a)); INSERT INTO t VALUES (0)",
     )
@@ -153,10 +153,10 @@ def test_dump_that_cannot_be_restored_is_refused(
 
 def test_syntax_that_is_newer_than_pythons_sqlite(connect: Connect) -> None:
     connection = connect(":memory:")
-    given(
+    load_script(
         connection, "CREATE TABLE t (a); CREATE VIEW v AS SELECT group_concat(a ORDER BY a) FROM t"
     )
-    assert "ORDER BY a" in dumped(connection)
+    assert "ORDER BY a" in dump_sql(connection)
 
 
 def test_a_cancelled_dump_leaves_no_file(tmp_path: Path) -> None:
@@ -205,7 +205,7 @@ def test_nodes_agree_after_a_load_and_a_restart(
     cluster_factory: ClusterFactory, connect: Connect, fk: bool
 ) -> None:
     cluster = cluster_factory(3, NodeOptions(foreign_keys=fk))
-    fresh(cluster.leader().url)
+    reset_server(cluster.leader().url)
     restarted = cluster.followers()[0]
     connection = connect(restarted.url)
     load_twice(connection)
@@ -261,26 +261,26 @@ def test_a_failed_load_leaves_no_transaction_open(
 
 def test_external_content_table_backed_by_a_virtual_table(connect: Connect) -> None:
     connection, copy = connect(":memory:"), apsw.Connection(":memory:")
-    given(
+    load_script(
         connection,
         """CREATE VIRTUAL TABLE texts USING fts4(body); INSERT INTO texts VALUES ('foxes');
         CREATE VIRTUAL TABLE stems USING fts4(content=texts, tokenize=porter);
         INSERT INTO stems (stems) VALUES ('rebuild')""",
     )
-    copy.execute(dumped(connection))
+    copy.execute(dump_sql(connection))
     assert copy.execute("SELECT body FROM stems").get == "foxes"
     with pytest.raises(NotSupportedError, match="texts"):
-        dumped(connection, "stems")
+        dump_sql(connection, "stems")
 
 
 def test_content_with_the_name_of_a_shadow_table(connect: Connect) -> None:
     connection = connect(":memory:")
-    given(
+    load_script(
         connection,
         "CREATE TABLE docs_content (body); CREATE VIRTUAL TABLE docs USING fts4(content=docs_content)",
     )
     with pytest.raises(NotSupportedError, match="binary backup"):
-        dumped(connection)
+        dump_sql(connection)
 
 
 def test_a_backup_loads_if_its_full_text_index_lags(

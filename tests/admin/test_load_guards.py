@@ -29,7 +29,7 @@ from pyrqlite.node import Node
 from tests.support.connections import Connect
 from tests.support.rqlited import NodeOptions, User, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer
-from tests.transactions.clients import counting
+from tests.transactions.clients import count_requests
 
 Output = pytest.CaptureFixture[str]
 SCRIPT = f"CREATE TABLE photo (data); INSERT INTO photo VALUES ('{'x' * 30_000}');"
@@ -284,7 +284,7 @@ def test_failed_snapshot_is_a_warning(
 
 def test_small_script_leaves_the_log_alone(server: RunningServer, connect: Connect) -> None:
     connection = connect(server.url)
-    sent = counting(connection)
+    sent = count_requests(connection)
     connection.admin.load("app.sql")
 
     assert "/snapshot" not in [request.path for request in sent.requests]

@@ -10,7 +10,7 @@ import pytest
 
 from pyrqlite import OperationalError, ProgrammingError, aio
 from pyrqlite.aio import AsyncConnection
-from tests.aio.test_cancellation import stored
+from tests.aio.test_cancellation import stored_rows
 
 INSERT = "INSERT INTO t VALUES (?, 0)"
 REFUSED = "another task is using"
@@ -56,7 +56,7 @@ def test_other_task_is_refused(url: str) -> None:
             resume.set()
             await task
             await connection.execute(INSERT, [4])
-        assert await stored(url) == [(1, 0), (2, 0), (3, 0), (4, 0)]
+        assert await stored_rows(url) == [(1, 0), (2, 0), (3, 0), (4, 0)]
 
     asyncio.run(main())
 
@@ -69,7 +69,7 @@ def test_block_cannot_begin_during_a_statement(url: str) -> None:
             with pytest.raises(ProgrammingError, match=REFUSED):
                 await connection.transaction().__aenter__()
             await write
-            assert await stored(url) == [(1, 0), (2, 0)]
+            assert await stored_rows(url) == [(1, 0), (2, 0)]
 
     asyncio.run(main())
 
@@ -79,8 +79,8 @@ def test_child_task_joins(url: str) -> None:
         async with aio.connect(url, autocommit=True) as connection:
             async with connection.transaction():
                 await asyncio.create_task(connection.execute(INSERT, [2]))
-                assert await stored(url) == [(1, 0)]
-            assert await stored(url) == [(1, 0), (2, 0)]
+                assert await stored_rows(url) == [(1, 0)]
+            assert await stored_rows(url) == [(1, 0), (2, 0)]
 
     asyncio.run(main())
 
@@ -101,7 +101,7 @@ def test_savepoint_of_a_child_task(url: str) -> None:
                 resume.set()
                 with pytest.raises(OperationalError, match="wait for child tasks"):
                     await child
-        assert await stored(url) == [(1, 0), (4, 0)]
+        assert await stored_rows(url) == [(1, 0), (4, 0)]
 
     asyncio.run(main())
 
@@ -113,7 +113,7 @@ def test_block_left_open_by_a_fixture_is_shared(url: str) -> None:
             await asyncio.create_task(block.__aenter__())
             await connection.execute(INSERT, [2])
             await asyncio.create_task(block.__aexit__(LookupError, LookupError(), None))
-        assert await stored(url) == [(1, 0)]
+        assert await stored_rows(url) == [(1, 0)]
 
     asyncio.run(main())
 
@@ -144,7 +144,7 @@ def test_plain_begin_is_shared(url: str) -> None:
             begun.set()
             await write
             await connection.rollback()
-        assert await stored(url) == [(1, 0)]
+        assert await stored_rows(url) == [(1, 0)]
 
     async def insert_later(connection: AsyncConnection, begun: asyncio.Event) -> None:
         await begun.wait()

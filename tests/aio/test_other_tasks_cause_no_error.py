@@ -8,7 +8,7 @@ import time
 import pytest
 
 from pyrqlite import aio
-from tests.aio.test_cancellation import COUNT, Cancelling, both, previous_outcome, stored
+from tests.aio.test_cancellation import COUNT, Cancelling, both, previous_outcome, stored_rows
 
 
 @both
@@ -26,7 +26,7 @@ def test_cancelled_write(url: str, exactly_once: bool, has_ended: bool) -> None:
                 )
             await asyncio.ensure_future(connection.execute("INSERT INTO t VALUES (2, 2)"))
             assert (await previous_outcome(connection) is None) == has_ended
-        assert await stored(url) == [(1, 3), (2, 2)]
+        assert await stored_rows(url) == [(1, 3), (2, 2)]
 
     asyncio.run(main())
 

@@ -19,7 +19,7 @@ import pyrqlite
 from pyrqlite import OutcomeUnknownError, SerializationError, aio
 from pyrqlite._transport.event_loop import MAX_CONNECTIONS
 from pyrqlite.aio import AsyncConnection
-from tests.aio.test_cancellation import stored
+from tests.aio.test_cancellation import stored_rows
 from tests.support.rqlited import wait_until
 
 pytestmark = pytest.mark.slow
@@ -96,7 +96,7 @@ def test_many_cancellations(url: str) -> None:
     async def main() -> None:
         await fill(url, accounts)
         await asyncio.gather(*[client(seed) for seed in range(clients)])
-        rows = dict(await stored(url))
+        rows = dict(await stored_rows(url))
         assert sum(n for key, n in rows.items() if key <= accounts) == 0
 
     asyncio.run(main())
@@ -160,7 +160,7 @@ def test_both_io_modes_at_once(url: str) -> None:
         with ThreadPoolExecutor(3) as pool:
             threads = [loop.run_in_executor(pool, thread, number) for number in range(3)]
             await asyncio.gather(*threads, *[task(number) for number in range(4)])
-        assert sum(n for _, n in await stored(url)) == 0
+        assert sum(n for _, n in await stored_rows(url)) == 0
 
     asyncio.run(main())
 
@@ -186,7 +186,7 @@ def test_any_exception_rolls_back_nested_blocks(url: str) -> None:
         await connection.execute("INSERT INTO t VALUES (2, 2)")
         await connection.commit()
         await connection.close()
-        assert await stored(url) == [(1, 0), (2, 2)]
+        assert await stored_rows(url) == [(1, 0), (2, 2)]
 
     asyncio.run(main())
 
@@ -213,7 +213,7 @@ def test_loop_shutdown_leaves_no_partial_transaction(url: str) -> None:
     background: list[Any] = []
     asyncio.run(main())
     assert all(task.cancelled() for task in background)
-    rows = dict(asyncio.run(stored(url)))
+    rows = dict(asyncio.run(stored_rows(url)))
     assert rows[1] == len(rows) - 1
 
 
@@ -265,7 +265,7 @@ def test_block_exit_fails_while_another_task_uses_it(url: str) -> None:
             with pytest.raises(pyrqlite.OperationalError, match="has no effect"):
                 await others[0]
             await connection.execute("INSERT INTO t VALUES (4, 4)")
-        assert await stored(url) == [(1, 0), (4, 4)]
+        assert await stored_rows(url) == [(1, 0), (4, 4)]
 
     others: list[asyncio.Future[Any]] = []
     asyncio.run(main())

@@ -16,7 +16,7 @@ from pyrqlite._plan.conflicts.predicate import FetchLimits
 from tests.facade.conftest import Compare
 from tests.support.servers import RunningServer
 from tests.support.write_queue import write_by_queue
-from tests.transactions.clients import counting
+from tests.transactions.clients import count_requests
 
 # A split write finds the rows of a table without a key by their rowids.
 pytestmark = pytest.mark.filterwarnings("ignore:a write uses the rowid")
@@ -215,7 +215,7 @@ def test_only_the_needed_rows_are_fetched(
 
 def test_queries_without_python_functions_take_one_request(connection: sqlite3.Connection) -> None:
     connection.execute("SELECT * FROM log")
-    sent = counting(connection)
+    sent = count_requests(connection)
     connection.execute("SELECT lower(name) FROM customer")
     assert len(sent.paths) == 1
 

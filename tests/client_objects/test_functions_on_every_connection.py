@@ -61,20 +61,20 @@ def results(execute: Callable[[str], Any]) -> list[Any]:
 
 
 @pytest.fixture
-def expected() -> list[Any]:
+def expected_results() -> list[Any]:
     with closing(sqlite3.connect(":memory:")) as oracle:
         define(oracle)
         return results(oracle.execute)
 
 
 @pytest.mark.parametrize("autocommit", [False, True])
-def test_blocking(server: RunningServer, expected: list[Any], autocommit: bool) -> None:
+def test_blocking(server: RunningServer, expected_results: list[Any], autocommit: bool) -> None:
     with closing(pyrqlite.connect(server.url, autocommit=autocommit)) as connection, connection:
         define(connection)
-        assert results(connection.execute) == expected
+        assert results(connection.execute) == expected_results
 
 
-def test_asyncio(server: RunningServer, expected: list[Any]) -> None:
+def test_asyncio(server: RunningServer, expected_results: list[Any]) -> None:
     async def main() -> list[Any]:
         async with aio.connect(server.url) as connection:
             await asyncio.gather(*define(connection))
@@ -82,26 +82,29 @@ def test_asyncio(server: RunningServer, expected: list[Any]) -> None:
                 await connection.execute(sql)
             return [[row async for row in await connection.execute(sql)] for sql in QUERIES]
 
-    assert asyncio.run(main()) == expected
+    assert asyncio.run(main()) == expected_results
 
 
-def test_sqlalchemy_connect_event(server: RunningServer, expected: list[Any]) -> None:
+def test_sqlalchemy_connect_event(server: RunningServer, expected_results: list[Any]) -> None:
     engine = create_engine(server.url.replace("http", "rqlite"))
     event.listen(engine, "connect", define)
     with engine.begin() as connection:
-        assert results(connection.exec_driver_sql) == expected
+        assert results(connection.exec_driver_sql) == expected_results
     engine.dispose()
 
 
 @pytest.mark.parametrize("scheme", ["rqlite+aiopyrqlite", "sqlite+rqlite"])
 def test_async_sqlalchemy_connect_event(
-    server: RunningServer, expected: list[Any], scheme: str
+    server: RunningServer, expected_results: list[Any], scheme: str
 ) -> None:
     async def main() -> None:
         engine = create_async_engine(server.url.replace("http", scheme))
         event.listen(engine.sync_engine, "connect", define)
         async with engine.begin() as connection:
-            assert await connection.run_sync(lambda sync: results(sync.exec_driver_sql)) == expected
+            assert (
+                await connection.run_sync(lambda sync: results(sync.exec_driver_sql))
+                == expected_results
+            )
         await engine.dispose()
 
     asyncio.run(main())

@@ -9,7 +9,7 @@ import pytest
 from pyrqlite import sqlite3
 from pyrqlite._plan.conflicts.predicate import FetchLimits
 from tests.facade.conftest import Compare
-from tests.transactions.clients import counting
+from tests.transactions.clients import count_requests
 
 # A split write finds the rows of a table without a key by their rowids.
 pytestmark = pytest.mark.filterwarnings("ignore:a write uses the rowid")
@@ -166,7 +166,7 @@ def test_executemany_is_all_or_nothing(connection: sqlite3.Connection) -> None:
 
 
 def test_temp_only_statements_send_no_requests(connection: sqlite3.Connection) -> None:
-    sent = counting(connection)
+    sent = count_requests(connection)
     connection.executescript(PICKED)
     with connection:
         connection.execute("UPDATE picked SET n = n + value FROM json_each('[1]')")

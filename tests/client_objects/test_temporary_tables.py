@@ -17,50 +17,50 @@ SEEN = "CREATE TEMP TABLE seen (id INTEGER PRIMARY KEY, a)"
 
 
 @pytest.fixture(autouse=True)
-def _tables(one: Connection, other: Connection) -> None:
+def _tables(client: Connection, other: Connection) -> None:
     other.execute("INSERT INTO t (id, a) VALUES (1, 10), (2, 20)")
-    one.execute(SEEN)
-    one.commit()
+    client.execute(SEEN)
+    client.commit()
 
 
-def test_temp_table_is_private_to_its_connection(one: Connection, other: Connection) -> None:
+def test_temp_table_is_private_to_its_connection(client: Connection, other: Connection) -> None:
     with pytest.raises(pyrqlite.ProgrammingError, match="no such table: seen"):
         other.execute("SELECT * FROM seen")
     other.execute(SEEN)
     assert other.execute("INSERT INTO seen (a) VALUES (1)").lastrowid == 1
-    assert query(one, "SELECT * FROM seen") == []
+    assert query(client, "SELECT * FROM seen") == []
 
 
-def test_temp_writes_are_transactional(one: Connection) -> None:
-    for end, rows in ((one.rollback, []), (one.commit, [(1, 10)])):
-        one.execute("INSERT INTO seen SELECT id, a FROM t WHERE id = 1")
-        assert one.in_transaction
+def test_temp_writes_are_transactional(client: Connection) -> None:
+    for end, rows in ((client.rollback, []), (client.commit, [(1, 10)])):
+        client.execute("INSERT INTO seen SELECT id, a FROM t WHERE id = 1")
+        assert client.in_transaction
         end()
-        assert query(one, "SELECT * FROM seen") == rows
+        assert query(client, "SELECT * FROM seen") == rows
 
 
-def test_a_block_undoes_only_its_own_writes(one: Connection) -> None:
+def test_a_block_undoes_only_its_own_writes(client: Connection) -> None:
     def fail(key: int) -> None:
-        with one.transaction():
-            one.execute("INSERT INTO seen VALUES (?, 1)", (key,))
-            one.execute("INSERT INTO t (id) SELECT min(id) FROM seen")
+        with client.transaction():
+            client.execute("INSERT INTO seen VALUES (?, 1)", (key,))
+            client.execute("INSERT INTO t (id) SELECT min(id) FROM seen")
 
-    with one.transaction():
-        one.execute("INSERT INTO seen VALUES (1, 1)")
+    with client.transaction():
+        client.execute("INSERT INTO seen VALUES (1, 1)")
         for key in (2, 3):
             with pytest.raises(pyrqlite.IntegrityError):
                 fail(key)
-    assert query(one, "SELECT id FROM seen") == [(1,)]
+    assert query(client, "SELECT id FROM seen") == [(1,)]
 
 
-def test_a_conflict_undoes_both_sides(one: Connection, other: Connection) -> None:
-    one.execute("INSERT INTO seen SELECT id, a FROM t")
-    one.execute("INSERT INTO plain SELECT * FROM seen")
+def test_a_conflict_undoes_both_sides(client: Connection, other: Connection) -> None:
+    client.execute("INSERT INTO seen SELECT id, a FROM t")
+    client.execute("INSERT INTO plain SELECT * FROM seen")
     other.execute("UPDATE t SET a = 0")
     with pytest.raises(pyrqlite.SerializationError):
-        one.commit()
-    one.rollback()
-    assert query(one, "SELECT * FROM seen UNION ALL SELECT * FROM plain") == []
+        client.commit()
+    client.rollback()
+    assert query(client, "SELECT * FROM seen UNION ALL SELECT * FROM plain") == []
 
 
 def test_a_deferred_foreign_key_fails_both_commits(connect: Connect, other: Connection) -> None:
@@ -76,9 +76,9 @@ def test_a_deferred_foreign_key_fails_both_commits(connect: Connect, other: Conn
     assert query(other, "SELECT count(*) FROM t") == [(2,)]
 
 
-def test_a_stream_reads_the_temp_table_that_shadows_a_server_table(one: Connection) -> None:
-    one.execute("CREATE TEMP TABLE t AS SELECT id + 5 AS id FROM t")
-    assert list(one.cursor().stream("SELECT id FROM t ORDER BY id", size=1)) == [(6,), (7,)]
+def test_a_stream_reads_the_temp_table_that_shadows_a_server_table(client: Connection) -> None:
+    client.execute("CREATE TEMP TABLE t AS SELECT id + 5 AS id FROM t")
+    assert list(client.cursor().stream("SELECT id FROM t ORDER BY id", size=1)) == [(6,), (7,)]
 
 
 def test_temp_writes_cannot_be_queued(other: Connection) -> None:
@@ -88,19 +88,19 @@ def test_temp_writes_cannot_be_queued(other: Connection) -> None:
 
 
 @pytest.mark.parametrize("autocommit", [False, True])
-def test_each_row_of_executemany_sees_earlier_rows(one: Connection, autocommit: bool) -> None:
-    one.autocommit = autocommit
-    one.execute("INSERT INTO t (id, a) VALUES (10, 2), (20, 7)")
-    one.execute("INSERT INTO seen VALUES (1, 0)")
+def test_each_row_of_executemany_sees_earlier_rows(client: Connection, autocommit: bool) -> None:
+    client.autocommit = autocommit
+    client.execute("INSERT INTO t (id, a) VALUES (10, 2), (20, 7)")
+    client.execute("INSERT INTO seen VALUES (1, 0)")
     step = "INSERT INTO seen SELECT t.a, ?1 + 1 FROM t, seen WHERE t.id = seen.id AND seen.a = ?1"
     with pytest.raises(pyrqlite.IntegrityError):
-        one.executemany(step, [(0,), (1,), (0,)])
-    assert one.executemany(step, [(0,), (1,), (2,)]).rowcount == 3
-    assert query(one, "SELECT id FROM seen ORDER BY a") == [(1,), (10,), (2,), (20,)]
+        client.executemany(step, [(0,), (1,), (0,)])
+    assert client.executemany(step, [(0,), (1,), (2,)]).rowcount == 3
+    assert query(client, "SELECT id FROM seen ORDER BY a") == [(1,), (10,), (2,), (20,)]
 
 
 def test_a_failed_rebuild_through_a_temp_table_loses_no_rows(
-    one: Connection, other: Connection
+    client: Connection, other: Connection
 ) -> None:
     rebuild = """
         CREATE TEMP TABLE kept AS SELECT id, a FROM t;
@@ -110,10 +110,10 @@ def test_a_failed_rebuild_through_a_temp_table_loses_no_rows(
         DROP TABLE kept;
     """
     with pytest.raises(pyrqlite.IntegrityError):
-        one.executescript(rebuild.format(15))
+        client.executescript(rebuild.format(15))
     assert query(other, "SELECT id, a FROM t") == [(1, 10), (2, 20)]
-    one.executescript(rebuild.format(25))
-    assert not one.in_transaction
+    client.executescript(rebuild.format(25))
+    assert not client.in_transaction
     assert query(other, "SELECT * FROM t") == [(1, 10), (2, 20)]
 
 

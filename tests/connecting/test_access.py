@@ -39,7 +39,7 @@ USERS = (
 
 
 @pytest.fixture(scope="module")
-def guarded(
+def node_with_users(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RqlitedNode]:
     options = NodeOptions(users=USERS)
@@ -74,14 +74,14 @@ def refusal(call: Callable[[], object]) -> AccessDeniedError | None:
 class TestAuthentication:
     @pytest.mark.parametrize("user", ["all", "both", "wörld"])
     def test_by_keywords(
-        self, guarded: RqlitedNode, connect: Connect, transport: dict[str, Any], user: str
+        self, node_with_users: RqlitedNode, connect: Connect, transport: dict[str, Any], user: str
     ) -> None:
-        use(connect(guarded.url, user=user, password=PASSWORD, **transport))
+        use(connect(node_with_users.url, user=user, password=PASSWORD, **transport))
 
     def test_by_url(
-        self, guarded: RqlitedNode, connect: Connect, transport: dict[str, Any]
+        self, node_with_users: RqlitedNode, connect: Connect, transport: dict[str, Any]
     ) -> None:
-        place = guarded.url.removeprefix("http://")
+        place = node_with_users.url.removeprefix("http://")
         url = f"http://{quote('wörld')}:{quote(PASSWORD, safe='')}@{place}/"
         use(connect(url))
 
@@ -91,23 +91,23 @@ class TestAuthentication:
     )
     def test_refused(
         self,
-        guarded: RqlitedNode,
+        node_with_users: RqlitedNode,
         connect: Connect,
         transport: dict[str, Any],
         user: str | None,
         password: str | None,
     ) -> None:
-        connection = connect(guarded.url, user=user, password=password, **transport)
+        connection = connect(node_with_users.url, user=user, password=password, **transport)
         for sql in ("SELECT 1", "INSERT INTO t(a) VALUES (1)", "SELECT * FROM t"):
             with pytest.raises(OperationalError, match="credentials") as caught:
                 connection.execute(sql)
             assert type(caught.value) is AccessDeniedError
             assert caught.value.http_status == 401
-            assert caught.value.node == guarded.url
+            assert caught.value.node == node_with_users.url
             assert PASSWORD not in str(caught.value)
 
-    def test_reader(self, guarded: RqlitedNode, connect: Connect) -> None:
-        connection = connect(guarded.url, user="reader", password=PASSWORD)
+    def test_reader(self, node_with_users: RqlitedNode, connect: Connect) -> None:
+        connection = connect(node_with_users.url, user="reader", password=PASSWORD)
         for _ in range(2):
             assert connection.execute("SELECT 1, 'x'").fetchall() == [(1, "x")]
             connection.execute("SELECT * FROM t").fetchall()
@@ -119,8 +119,8 @@ class TestAuthentication:
         with pytest.raises(OperationalError, match="permission"):
             connection.executemany("INSERT INTO t(a) VALUES (?)", [(1,)])
 
-    def test_writer(self, guarded: RqlitedNode, connect: Connect) -> None:
-        connection = connect(guarded.url, user="writer", password=PASSWORD)
+    def test_writer(self, node_with_users: RqlitedNode, connect: Connect) -> None:
+        connection = connect(node_with_users.url, user="writer", password=PASSWORD)
         cursor = connection.execute("INSERT INTO t(a) VALUES (?)", ("by writer",))
         assert cursor.rowcount == 1
         connection.executemany("INSERT INTO t(a) VALUES (?)", [(1,), (b"2",)])
@@ -132,18 +132,20 @@ class TestAuthentication:
         with pytest.raises(OperationalError, match="permission"):
             connection.execute("SELECT 1")
 
-    def test_transactions(self, guarded: RqlitedNode, connect: Connect) -> None:
+    def test_transactions(self, node_with_users: RqlitedNode, connect: Connect) -> None:
         def count() -> object:
-            connection = connect(guarded.url, user="all", password=PASSWORD)
+            connection = connect(node_with_users.url, user="all", password=PASSWORD)
             return connection.execute("SELECT count(*) FROM t", level="strong").fetchone()
 
-        both = connect(guarded.url, user="both", password=PASSWORD)
+        both = connect(node_with_users.url, user="both", password=PASSWORD)
         with both.transaction():
             both.execute("SELECT max(id) FROM t").fetchone()
             both.execute("INSERT INTO t(a) VALUES (1)")
         before = count()
         for user in ("reader", "writer", "nobody"):
-            connection = connect(guarded.url, user=user, password=PASSWORD, autocommit=False)
+            connection = connect(
+                node_with_users.url, user=user, password=PASSWORD, autocommit=False
+            )
 
             def work(connection: Connection = connection) -> None:
                 connection.execute("SELECT max(id) FROM t").fetchone()
@@ -157,15 +159,17 @@ class TestAuthentication:
 
     @pytest.mark.parametrize("user", [*PERMISSIONS, "nobody"])
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
-    def test_each_permission(self, guarded: RqlitedNode, connect: Connect, user: str) -> None:
+    def test_each_permission(
+        self, node_with_users: RqlitedNode, connect: Connect, user: str
+    ) -> None:
         """Each call succeeds with its permission. Otherwise, the error names the permission."""
-        connection = connect(guarded.url, user=user, password=PASSWORD)
+        connection = connect(node_with_users.url, user=user, password=PASSWORD)
         admin = connection.admin
         calls: dict[str, tuple[Callable[[], object], ...]] = {
             "query": (lambda: connection.execute("SELECT a FROM t").fetchall(), connection.ping),
             "execute": (lambda: connection.execute("INSERT INTO t(a) VALUES (1)"),),
-            "status": (admin.nodes, admin.status, lambda: admin.status(node=guarded.url)),
-            "ready": (admin.ready, lambda: admin.ready(node=guarded.url)),
+            "status": (admin.nodes, admin.status, lambda: admin.status(node=node_with_users.url)),
+            "ready": (admin.ready, lambda: admin.ready(node=node_with_users.url)),
             "leader-ops": (admin.leader, lambda: admin.step_down("nobody")),
             # A user who may list nodes gets an unknown-node error instead.
             "remove": () if user == "status" else (lambda: admin.remove_node("nobody"),),
@@ -174,7 +178,7 @@ class TestAuthentication:
             "load": (lambda: admin.load(io.BytesIO(b"CREATE TABLE IF NOT EXISTS u (a)")),),
         }
         # A node refuses to snapshot if its last change was a membership change.
-        use(connect(guarded.url, user="all", password=PASSWORD))
+        use(connect(node_with_users.url, user="all", password=PASSWORD))
         for permission, uses in calls.items():
             for call in uses:
                 refused = refusal(call)
@@ -183,12 +187,12 @@ class TestAuthentication:
                     assert refused.permission == permission
                     assert f"lacks the {permission} permission" in str(refused)
 
-    def test_boot(self, guarded: RqlitedNode, connect: Connect, tmp_path: Path) -> None:
+    def test_boot(self, node_with_users: RqlitedNode, connect: Connect, tmp_path: Path) -> None:
         file = tmp_path / "copy"
-        connect(guarded.url, user="backup", password=PASSWORD).admin.backup(file)
+        connect(node_with_users.url, user="backup", password=PASSWORD).admin.backup(file)
         with pytest.raises(AccessDeniedError, match="load permission"):
-            connect(guarded.url, user="backup", password=PASSWORD).admin.boot(file)
-        connect(guarded.url, user="load", password=PASSWORD).admin.boot(file)
+            connect(node_with_users.url, user="backup", password=PASSWORD).admin.boot(file)
+        connect(node_with_users.url, user="load", password=PASSWORD).admin.boot(file)
 
     def test_wildcard_user_permissions(
         self, rqlited_factory: NodeFactory, connect: Connect
@@ -205,7 +209,7 @@ class TestAuthentication:
 
 
 @pytest.fixture(scope="module")
-def secure(
+def tls_node(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory, files: Files
 ) -> Iterator[RqlitedNode]:
     folder = tmp_path_factory.mktemp("secure")
@@ -215,7 +219,7 @@ def secure(
 
 
 @pytest.fixture(scope="module")
-def mutual(
+def mutual_tls_node(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory, files: Files
 ) -> Iterator[RqlitedNode]:
     folder = tmp_path_factory.mktemp("mutual")
@@ -227,34 +231,34 @@ def mutual(
 @pytest.mark.rqlited
 class TestTLS:
     def test_trusted(
-        self, secure: RqlitedNode, files: Files, connect: Connect, transport: dict[str, Any]
+        self, tls_node: RqlitedNode, files: Files, connect: Connect, transport: dict[str, Any]
     ) -> None:
-        connection = connect(secure.url, ca_cert=files.ca, **transport)
+        connection = connect(tls_node.url, ca_cert=files.ca, **transport)
         for number in range(3):
             assert connection.execute("SELECT ?", (number,)).fetchone() == (number,)
 
-    def test_by_keywords(self, secure: RqlitedNode, files: Files, connect: Connect) -> None:
+    def test_by_keywords(self, tls_node: RqlitedNode, files: Files, connect: Connect) -> None:
         connection = connect(
-            scheme="https", host="127.0.0.1", port=secure.http_port, ca_cert=files.ca
+            scheme="https", host="127.0.0.1", port=tls_node.http_port, ca_cert=files.ca
         )
         assert connection.execute("SELECT 1").fetchone() == (1,)
 
     @pytest.mark.filterwarnings("ignore:Unverified HTTPS request")
     def test_insecure(
-        self, secure: RqlitedNode, connect: Connect, transport: dict[str, Any]
+        self, tls_node: RqlitedNode, connect: Connect, transport: dict[str, Any]
     ) -> None:
-        connection = connect(secure.url, insecure=True, **transport)
+        connection = connect(tls_node.url, insecure=True, **transport)
         assert connection.execute("SELECT 1").fetchone() == (1,)
 
-    def test_own_context(self, secure: RqlitedNode, files: Files, connect: Connect) -> None:
+    def test_own_context(self, tls_node: RqlitedNode, files: Files, connect: Connect) -> None:
         context = ssl.create_default_context(cafile=files.ca)
-        connection = connect(secure.url, ssl_context=context)
+        connection = connect(tls_node.url, ssl_context=context)
         assert connection.execute("SELECT 1").fetchone() == (1,)
 
     @pytest.mark.parametrize("trusted", ["another authority", "the system's", "another name"])
     def test_refused(
         self,
-        secure: RqlitedNode,
+        tls_node: RqlitedNode,
         files: Files,
         connect: Connect,
         transport: dict[str, Any],
@@ -262,7 +266,7 @@ class TestTLS:
     ) -> None:
         host = "localhost" if trusted == "another name" else "127.0.0.1"
         ca = {"another authority": files.other_ca, "another name": files.ca}.get(trusted)
-        url = f"https://{host}:{secure.http_port}"
+        url = f"https://{host}:{tls_node.http_port}"
         connection = connect(url, ca_cert=ca, **transport)
         for sql in ("SELECT 1", "CREATE TABLE never (a)"):
             with pytest.raises(OperationalError, match=r"(?i)certificate|verif") as caught:
@@ -270,9 +274,9 @@ class TestTLS:
             assert type(caught.value) is UnreachableError, "nothing was sent, and that is certain"
 
     def test_plain_http_to_a_tls_node(
-        self, secure: RqlitedNode, connect: Connect, transport: dict[str, Any]
+        self, tls_node: RqlitedNode, connect: Connect, transport: dict[str, Any]
     ) -> None:
-        connection = connect(f"http://127.0.0.1:{secure.http_port}", **transport)
+        connection = connect(f"http://127.0.0.1:{tls_node.http_port}", **transport)
         # The node sends a hint and closes the socket. If the reset arrives first, the driver adds a
         # hint.
         with pytest.raises(Error, match=r"HTTPS|reset by peer.*http or https"):
@@ -295,12 +299,18 @@ class TestTLS:
             assert type(caught.value) is UnreachableError
 
     def test_client_certificate(
-        self, mutual: RqlitedNode, files: Files, connect: Connect, transport: dict[str, Any]
+        self,
+        mutual_tls_node: RqlitedNode,
+        files: Files,
+        connect: Connect,
+        transport: dict[str, Any],
     ) -> None:
-        connection = connect(mutual.url, ca_cert=files.ca, client_cert=files.client, **transport)
+        connection = connect(
+            mutual_tls_node.url, ca_cert=files.ca, client_cert=files.client, **transport
+        )
         connection.execute("CREATE TABLE IF NOT EXISTS t (a)")
         apart = connect(
-            mutual.url,
+            mutual_tls_node.url,
             ca_cert=files.ca,
             client_cert=files.cert,
             client_key=files.key,
@@ -309,22 +319,24 @@ class TestTLS:
         assert apart.execute("SELECT count(*) FROM t").fetchone() == (0,)
 
     def test_client_certificate_in_a_context(
-        self, mutual: RqlitedNode, files: Files, connect: Connect
+        self, mutual_tls_node: RqlitedNode, files: Files, connect: Connect
     ) -> None:
         context = ssl.create_default_context(cafile=files.ca)
         context.load_cert_chain(files.client)
-        assert connect(mutual.url, ssl_context=context).execute("SELECT 1").fetchone() == (1,)
+        assert connect(mutual_tls_node.url, ssl_context=context).execute("SELECT 1").fetchone() == (
+            1,
+        )
 
     @pytest.mark.parametrize("certificate", ["none", "untrusted"])
     def test_missing_or_untrusted_client_certificate(
         self,
-        mutual: RqlitedNode,
+        mutual_tls_node: RqlitedNode,
         files: Files,
         connect: Connect,
         transport: dict[str, Any],
         certificate: str,
     ) -> None:
         client = files.untrusted if certificate == "untrusted" else None
-        connection = connect(mutual.url, ca_cert=files.ca, client_cert=client, **transport)
+        connection = connect(mutual_tls_node.url, ca_cert=files.ca, client_cert=client, **transport)
         with pytest.raises(OperationalError):
             connection.execute("SELECT 1")

@@ -79,69 +79,75 @@ def sales(url: str, **options: Any) -> list[int]:
 
 
 @pytest.fixture
-def blue(dns: Dns) -> Iterator[str]:
+def blue_url(dns: Dns) -> Iterator[str]:
     with EmbeddedServer() as server:
         dns.point_to(server.url)
         yield create(server.url)
 
 
 @pytest.fixture
-def green() -> Iterator[str]:
+def green_url() -> Iterator[str]:
     with EmbeddedServer() as server:
         yield create(server.url)
 
 
 def test_an_open_connection_follows_the_name_and_sees_the_new_schema(
-    dns: Dns, blue: str, green: str
+    dns: Dns, blue_url: str, green_url: str
 ) -> None:
-    run(green, "ALTER TABLE sale ADD note DEFAULT 'green'")
+    run(green_url, "ALTER TABLE sale ADD note DEFAULT 'green'")
     with closing(pyrqlite.connect(URL, exactly_once=True)) as connection:
         for n in range(3):
             connection.execute(INSERT, [n])
             connection.commit()
-        dns.point_to(green)
+        dns.point_to(green_url)
         row = connection.execute(f"{INSERT} RETURNING *", [9]).fetchone()
         connection.commit()
-    assert (row and tuple(row), sales(blue), sales(green)) == ((1, 9, "green"), [0, 1, 2], [9])
+    assert (row and tuple(row), sales(blue_url), sales(green_url)) == (
+        (1, 9, "green"),
+        [0, 1, 2],
+        [9],
+    )
 
 
-def test_an_asyncio_connection_follows_the_name(dns: Dns, blue: str, green: str) -> None:
+def test_an_asyncio_connection_follows_the_name(dns: Dns, blue_url: str, green_url: str) -> None:
     async def main() -> None:
         connection = await aio.connect(URL, autocommit=True)
         await connection.execute(INSERT, [1])
-        dns.point_to(green)
+        dns.point_to(green_url)
         await asyncio.gather(*(connection.execute(INSERT, [2]) for _ in range(3)))
         await connection.close()
 
     asyncio.run(main())
-    assert (sales(blue), sales(green)) == ([1], [2, 2, 2])
+    assert (sales(blue_url), sales(green_url)) == ([1], [2, 2, 2])
 
 
 @pytest.mark.parametrize("then", ["COMMIT", "SELECT * FROM sale"])
-def test_an_open_transaction_gets_a_conflict(dns: Dns, blue: str, green: str, then: str) -> None:
+def test_an_open_transaction_gets_a_conflict(
+    dns: Dns, blue_url: str, green_url: str, then: str
+) -> None:
     with closing(pyrqlite.connect(URL)) as connection:
         connection.execute(INSERT, [1])
-        dns.point_to(green)
+        dns.point_to(green_url)
         with pytest.raises(pyrqlite.SerializationError, match="moved"):
             connection.execute(then)
         connection.rollback()
         connection.execute(INSERT, [2])
         connection.commit()
-    assert (sales(blue), sales(green)) == ([], [2])
+    assert (sales(blue_url), sales(green_url)) == ([], [2])
 
 
-def test_a_reader_continues_without_a_rollback(dns: Dns, blue: str, green: str) -> None:
-    run(green, "INSERT INTO sale(n) VALUES (7)")
+def test_a_reader_continues_without_a_rollback(dns: Dns, blue_url: str, green_url: str) -> None:
+    run(green_url, "INSERT INTO sale(n) VALUES (7)")
     with closing(pyrqlite.connect(URL)) as connection:
         assert not connection.execute("SELECT n FROM sale").fetchall()
-        dns.point_to(green)
+        dns.point_to(green_url)
         with pytest.raises(pyrqlite.SerializationError, match="moved"):
             connection.execute("SELECT n FROM sale")
         assert connection.execute("SELECT n FROM sale").fetchall() == [(7,)]
 
 
 def test_a_lost_write_is_not_resent_to_the_new_cluster(
-    dns: Dns, blue: str, green: str, monkeypatch: pytest.MonkeyPatch
+    dns: Dns, blue_url: str, green_url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real, writes = BlockingTransport.send, []
 
@@ -149,7 +155,7 @@ def test_a_lost_write_is_not_resent_to_the_new_cluster(
         response = real(transport, node, request)
         if b"4242424242]" in (request.body or b""):
             writes.append(request)
-            dns.point_to(green)
+            dns.point_to(green_url)
             run(URL, "SELECT 1", exactly_once=True)  # as another thread would
             raise ResponseLost("cut")
         return response
@@ -160,11 +166,11 @@ def test_a_lost_write_is_not_resent_to_the_new_cluster(
         with pytest.raises(pyrqlite.OutcomeUnknownError):
             connection.execute(INSERT, [4242424242])
         monkeypatch.setattr(BlockingTransport, "send", real)
-    assert (len(writes), sales(blue), sales(green)) == (1, [1, 4242424242], [])
+    assert (len(writes), sales(blue_url), sales(green_url)) == (1, [1, 4242424242], [])
 
 
 @pytest.mark.parametrize("hangs", [False, True])
-def test_a_connected_process_survives_a_dns_outage(dns: Dns, blue: str, hangs: bool) -> None:
+def test_a_connected_process_survives_a_dns_outage(dns: Dns, blue_url: str, hangs: bool) -> None:
     run(URL, "INSERT INTO sale(n) VALUES (1)")
     if hangs:
         dns.is_responding.clear()
@@ -229,7 +235,7 @@ def test_two_real_clusters(dns: Dns, cluster_factory: ClusterFactory, may_see_st
 @pytest.mark.cluster
 @pytest.mark.slow
 def test_a_name_moves_after_its_only_known_node_is_gone(
-    dns: Dns, cluster_factory: ClusterFactory, green: str
+    dns: Dns, cluster_factory: ClusterFactory, green_url: str
 ) -> None:
     cluster = cluster_factory(3, NodeOptions(raft_timeout="1s"))
     create(cluster.leader().url)
@@ -243,12 +249,12 @@ def test_a_name_moves_after_its_only_known_node_is_gone(
         connection.execute(INSERT, [2])
         assert sales(second.url) == [1]
         cluster.stop()
-        dns.point_to(green, after=0)
+        dns.point_to(green_url, after=0)
         with pytest.raises(pyrqlite.SerializationError, match="moved"):
             connection.commit()
         connection.execute(INSERT, [3])
         connection.commit()
-    assert sales(green) == [3]
+    assert sales(green_url) == [3]
 
 
 @pytest.mark.cluster

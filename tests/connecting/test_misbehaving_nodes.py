@@ -91,7 +91,7 @@ def fake_node() -> Iterator[Callable[[Callable[[str], CannedResponse]], FakeNode
 Lying = Callable[[Callable[[str], CannedResponse]], FakeNode]
 
 
-def redirecting(url: str) -> Callable[[str], CannedResponse]:
+def redirect_to(url: str) -> Callable[[str], CannedResponse]:
     return lambda path: (301, {"Location": url}, b"")
 
 
@@ -102,7 +102,7 @@ class TestRedirects:
     ) -> None:
         urls: list[str] = []
         fake_nodes = [
-            fake_node(lambda path, n=n: redirecting(urls[(n + 1) % length])(path))  # type: ignore[misc]
+            fake_node(lambda path, n=n: redirect_to(urls[(n + 1) % length])(path))  # type: ignore[misc]
             for n in range(length)
         ]
         urls += [f"http://{node.address}/" for node in fake_nodes]
@@ -144,7 +144,7 @@ class TestRedirects:
     def test_invalid_location(
         self, fake_node: Lying, connect: Connect, transport: dict[str, Any], location: str
     ) -> None:
-        node = fake_node(redirecting(location))
+        node = fake_node(redirect_to(location))
         connection = connect(f"http://{node.address}", **transport)
         with pytest.raises(OperationalError, match="cannot be followed") as caught:
             write(connection)
@@ -155,7 +155,7 @@ class TestRedirects:
         self, fake_node: Lying, connect: Connect, transport: dict[str, Any]
     ) -> None:
         other = fake_node(lambda path: (200, {}, OK))
-        node = fake_node(redirecting(f"http://evil:evil@{other.address}/elsewhere?x=y#z"))
+        node = fake_node(redirect_to(f"http://evil:evil@{other.address}/elsewhere?x=y#z"))
         connection = connect(f"http://me:secret@{node.address},{other.address}", **transport)
         write(connection)
         path, headers = other.received[-1]

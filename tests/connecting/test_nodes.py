@@ -19,7 +19,7 @@ from tests.support.connections import Connect, Files, tls_options
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.restarts import NO_RETRY
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
-from tests.support.servers import ClusterFactory, NodeFactory, fresh
+from tests.support.servers import ClusterFactory, NodeFactory, reset_server
 from tests.support.write_queue import write_by_queue
 
 
@@ -137,7 +137,7 @@ class TestCluster:
     def test_any_node_works_as_a_seed(
         self, rqlited_cluster: RqlitedCluster, connect: Connect, transport: dict[str, Any]
     ) -> None:
-        fresh(rqlited_cluster.leader().url)
+        reset_server(rqlited_cluster.leader().url)
         for number, node in enumerate(rqlited_cluster.nodes):
             connection = connect(node.url, **transport)
             connection.execute("CREATE TABLE IF NOT EXISTS t (a)")
@@ -156,7 +156,7 @@ class TestCluster:
         assert connection.execute("SELECT 1").fetchone() == (1,)
 
     def test_levels_on_a_follower(self, rqlited_cluster: RqlitedCluster, connect: Connect) -> None:
-        fresh(rqlited_cluster.leader().url)
+        reset_server(rqlited_cluster.leader().url)
         follower = rqlited_cluster.followers()[0]
         connection = connect(follower.url)
         connection.execute("CREATE TABLE t (a)")
@@ -181,7 +181,7 @@ class TestCluster:
     def test_at_least_reads_the_last_write_on_any_node(
         self, rqlited_cluster: RqlitedCluster, connect: Connect
     ) -> None:
-        fresh(rqlited_cluster.leader().url)
+        reset_server(rqlited_cluster.leader().url)
         writer = connect(rqlited_cluster.leader().url)
         writer.execute("CREATE TABLE t (a)")
         readers = [
@@ -227,7 +227,7 @@ class TestCluster:
 class TestLevels:
     @pytest.mark.parametrize("level", ["none", "weak", "linearizable", "strong", "auto", "STRONG"])
     def test_each_read_level(self, rqlited_node: RqlitedNode, connect: Connect, level: str) -> None:
-        fresh(rqlited_node.url)
+        reset_server(rqlited_node.url)
         connection = connect(rqlited_node.url, level=level)
         connection.execute("CREATE TABLE t (a)")
         connection.execute("INSERT INTO t VALUES (x'00ff')")
@@ -249,7 +249,7 @@ class TestLevels:
 
 class TestQueue:
     def test_wait(self, rqlited_node: RqlitedNode, connect: Connect) -> None:
-        fresh(rqlited_node.url)
+        reset_server(rqlited_node.url)
         connection = connect(rqlited_node.url)
         connection.execute("CREATE TABLE t (a)")
         cursor = write_by_queue(connection, "INSERT INTO t VALUES (?)", ("x'00'",))
@@ -261,7 +261,7 @@ class TestQueue:
         assert connection.execute("SELECT a FROM t").fetchall() == [("x'00'",), *rows]
 
     def test_without_waiting(self, rqlited_node: RqlitedNode, connect: Connect) -> None:
-        fresh(rqlited_node.url)
+        reset_server(rqlited_node.url)
         connection = connect(rqlited_node.url)
         connection.execute("CREATE TABLE t (a)")
         for number in range(20):
@@ -275,7 +275,7 @@ class TestQueue:
     def test_statement_errors_are_not_reported(
         self, rqlited_node: RqlitedNode, connect: Connect
     ) -> None:
-        fresh(rqlited_node.url)
+        reset_server(rqlited_node.url)
         connection = connect(rqlited_node.url)
         connection.execute("CREATE TABLE t (a UNIQUE)")
         for _ in range(2):
@@ -323,7 +323,7 @@ class TestForeignKeys:
     def test_pragma_error_mentions_the_fk_flag(
         self, rqlited_node: RqlitedNode, connect: Connect
     ) -> None:
-        fresh(rqlited_node.url)
+        reset_server(rqlited_node.url)
         connection = connect(rqlited_node.url)
         with pytest.raises(NotSupportedError, match="-fk"):
             connection.execute("PRAGMA foreign_keys = ON")
@@ -336,7 +336,7 @@ class TestForeignKeys:
 def test_transaction_control_leaves_no_transaction_open_on_the_server(
     rqlited_node: RqlitedNode, connect: Connect
 ) -> None:
-    fresh(rqlited_node.url)
+    reset_server(rqlited_node.url)
     connection = connect(rqlited_node.url)
     connection.execute("CREATE TABLE t (a)")
     for sql in (

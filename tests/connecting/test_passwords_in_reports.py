@@ -46,7 +46,7 @@ ERRORS: tuple[type[Exception], ...] = (
 BAD = "SELECT * FROM missing"
 
 
-def shown(error: BaseException | None) -> Iterator[str]:
+def find_password_leaks(error: BaseException | None) -> Iterator[str]:
     """Yield each place where an error exposes the password, ignoring the caller's own frames."""
     if error is None:
         return
@@ -59,11 +59,13 @@ def shown(error: BaseException | None) -> Iterator[str]:
         for name, value in frame.f_locals.items() if is_below and package != "tests" else ():
             if any(form in repr(value) for form in FORMS):
                 yield f"{name} in {frame}"
-    yield from shown(error.__cause__)
-    yield from shown(error.__context__)
+    yield from find_password_leaks(error.__cause__)
+    yield from find_password_leaks(error.__context__)
 
 
-def using(connect: Callable[[str], Any], work: Callable[[Any], object]) -> Callable[[str], None]:
+def connect_and_run(
+    connect: Callable[[str], Any], work: Callable[[Any], object]
+) -> Callable[[str], None]:
     def use(url: str) -> None:
         with closing(connect(url)) as connection:
             work(connection)
@@ -104,18 +106,20 @@ def django(url: str) -> DatabaseWrapper:
 
 
 USES: dict[str, Callable[[str], object]] = {
-    "connect": using(pyrqlite.connect, query),
-    "session": using(lambda url: pyrqlite.connect(url, session=requests.Session()), query),
-    "load": using(
+    "connect": connect_and_run(pyrqlite.connect, query),
+    "session": connect_and_run(
+        lambda url: pyrqlite.connect(url, session=requests.Session()), query
+    ),
+    "load": connect_and_run(
         pyrqlite.connect, lambda connection: connection.admin.load(io.BytesIO(b"nonsense;"))
     ),
     "aio": lambda url: asyncio.run(in_loop(url)),
-    "dbapi2": using(dbapi2.connect, query),
-    "sqlite3": using(sqlite3.connect, query),
+    "dbapi2": connect_and_run(dbapi2.connect, query),
+    "sqlite3": connect_and_run(sqlite3.connect, query),
     "verify": lambda url: verify(url.replace("app:", "x:"), wait=0),
     "engine": by_engine,
     "async engine": lambda url: asyncio.run(by_async_engine(url)),
-    "django": using(django, query),
+    "django": connect_and_run(django, query),
 }
 if find_spec("harlequin"):
     from harlequin.exception import HarlequinError
@@ -123,7 +127,7 @@ if find_spec("harlequin"):
     from pyrqlite.contrib.harlequin import RqliteAdapter
 
     ERRORS += (HarlequinError,)
-    USES["harlequin"] = using(
+    USES["harlequin"] = connect_and_run(
         lambda url: RqliteAdapter([url]).connect(), lambda connection: connection.execute(BAD)
     )
 
@@ -153,7 +157,7 @@ def test_password_is_not_in_traceback_locals(use: str, address: str) -> None:
                 continue  # SQLAlchemy itself refuses it
             with pytest.raises(ERRORS) as caught:
                 USES[use](url)
-            assert list(shown(caught.value)) == [], url
+            assert list(find_password_leaks(caught.value)) == [], url
 
 
 @pytest.mark.parametrize("is_in_url", [False, True])

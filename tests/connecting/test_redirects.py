@@ -57,7 +57,7 @@ def foreign_server(
 
 
 @pytest.fixture(scope="module")
-def tunnelled(
+def tunnelled_cluster(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory, foreign_server: ForeignServer
 ) -> Iterator[RqlitedCluster]:
     options = NodeOptions(
@@ -80,7 +80,7 @@ def tunnelled(
 @pytest.mark.parametrize(("discovery", "is_locked"), [(True, False), (True, True), (False, False)])
 @pytest.mark.since(8, 43, reason="a follower of 8.31 does not forward this load")
 def test_foreign_server_gets_no_write_and_no_password(
-    tunnelled: RqlitedCluster,
+    tunnelled_cluster: RqlitedCluster,
     foreign_server: ForeignServer,
     connect: Connect,
     tmp_path: Path,
@@ -94,7 +94,7 @@ def test_foreign_server_gets_no_write_and_no_password(
         login: dict[str, Any] = {"session": session} if client == "session" else LOGIN
         io_mode = ASYNCIO if client == "async" else SYNC
         connection = connect(
-            tunnelled.followers()[0].url, io_mode=io_mode, discovery=discovery, **login
+            tunnelled_cluster.followers()[0].url, io_mode=io_mode, discovery=discovery, **login
         )
         connection.execute("DELETE FROM t")
         connection.execute("INSERT INTO t VALUES (1)")
@@ -115,11 +115,11 @@ def test_own_leader_is_followed(
 
 
 def test_translated_address_receives_the_password(
-    tunnelled: RqlitedCluster, connect: Connect
+    tunnelled_cluster: RqlitedCluster, connect: Connect
 ) -> None:
-    leader = tunnelled.leader().url
+    leader = tunnelled_cluster.leader().url
     connection = connect(
-        tunnelled.followers()[0].url, translate_address=lambda url: leader, **LOGIN
+        tunnelled_cluster.followers()[0].url, translate_address=lambda url: leader, **LOGIN
     )
     connection.execute("SELECT 1")
     assert str(connection._session.cluster.nodes.leader) == leader

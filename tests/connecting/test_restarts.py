@@ -87,7 +87,9 @@ def test_waits_for_a_leader_are_counted(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr("pyrqlite._cluster.failover.record_retry", lambda: retries.append(None))
     leaderless = scripted.FakeCluster({host: scripted.NodeState(contact="never") for host in "abc"})
     with pytest.raises(pyrqlite.NoLeaderError):
-        scripted.play(leaderless, send_request(scripted.made(retry=nodes.attempts(4)), READ))
+        scripted.play(
+            leaderless, send_request(scripted.make_cluster(retry=nodes.attempts(4)), READ)
+        )
     assert len(retries) == 3
 
 

@@ -40,7 +40,7 @@ USERS = (
 
 
 @pytest.fixture(scope="module")
-def secured(
+def secured_cluster(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory, files: Files
 ) -> Iterator[RqlitedCluster]:
     """A cluster with mutual TLS for both client and inter-node connections."""
@@ -68,9 +68,13 @@ def options_of(files: Files, user: str = "app") -> dict[str, Any]:
 @pytest.mark.cluster
 class TestSecured:
     def test_reads_writes_and_transactions(
-        self, secured: RqlitedCluster, files: Files, connect: Connect, transport: dict[str, Any]
+        self,
+        secured_cluster: RqlitedCluster,
+        files: Files,
+        connect: Connect,
+        transport: dict[str, Any],
     ) -> None:
-        for node in secured.nodes:
+        for node in secured_cluster.nodes:
             connection = connect(node.url, **transport, **options_of(files))
             connection.execute("DROP TABLE IF EXISTS t")
             connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a)")
@@ -88,15 +92,15 @@ class TestSecured:
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_administration(
         self,
-        secured: RqlitedCluster,
+        secured_cluster: RqlitedCluster,
         files: Files,
         connect: Connect,
         transport: dict[str, Any],
         tmp_path: Path,
     ) -> None:
-        follower = secured.followers()[0]
+        follower = secured_cluster.followers()[0]
         admin = connect(follower.url, **transport, **options_of(files, "all")).admin
-        assert {node.api_address for node in admin.nodes()} == set(secured.urls)
+        assert {node.api_address for node in admin.nodes()} == set(secured_cluster.urls)
         assert all(admin.ready(node=node) for node in admin.nodes())
         file = tmp_path / "copy"
         keeper = connect(follower.url, **transport, **options_of(files, "keeper")).admin
@@ -114,28 +118,34 @@ class TestSecured:
             keeper.status(node=follower.url.replace("https", "http"))
 
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
-    def test_step_down(self, secured: RqlitedCluster, files: Files, connect: Connect) -> None:
-        connection = connect(secured.nodes[0].url, **options_of(files, "all"))
-        other = secured.followers()[0]
+    def test_step_down(
+        self, secured_cluster: RqlitedCluster, files: Files, connect: Connect
+    ) -> None:
+        connection = connect(secured_cluster.nodes[0].url, **options_of(files, "all"))
+        other = secured_cluster.followers()[0]
         connection.admin.step_down(other.raft_address)
-        wait_until(lambda: secured.leader() is other, what="the one that was named leads")
+        wait_until(lambda: secured_cluster.leader() is other, what="the one that was named leads")
         connection.execute("CREATE TABLE IF NOT EXISTS u (a)")
 
     def test_without_a_certificate(
-        self, secured: RqlitedCluster, files: Files, connect: Connect, transport: dict[str, Any]
+        self,
+        secured_cluster: RqlitedCluster,
+        files: Files,
+        connect: Connect,
+        transport: dict[str, Any],
     ) -> None:
         options = {**options_of(files), "client_cert": None, **transport}
-        connection = connect(secured.nodes[0].url, **options)
+        connection = connect(secured_cluster.nodes[0].url, **options)
         with pytest.raises(OperationalError):
             connection.execute("SELECT 1")
 
-    def test_verify(self, secured: RqlitedCluster, files: Files) -> None:
-        report = verify(secured.nodes[0].url, **options_of(files, "all"))
+    def test_verify(self, secured_cluster: RqlitedCluster, files: Files) -> None:
+        report = verify(secured_cluster.nodes[0].url, **options_of(files, "all"))
         assert report.equal
 
     def test_passwords_are_never_shown(
         self,
-        secured: RqlitedCluster,
+        secured_cluster: RqlitedCluster,
         files: Files,
         connect: Connect,
         transport: dict[str, Any],
@@ -143,7 +153,7 @@ class TestSecured:
     ) -> None:
         caplog.set_level(logging.DEBUG)
         caplog.set_level(logging.DEBUG, "pyrqlite")
-        place = secured.followers()[0].http_address
+        place = secured_cluster.followers()[0].http_address
         url = f"https://keeper:{quote(PASSWORD, safe='')}@{place}/?ca_cert={files.ca}"
         connection = connect(url, client_cert=files.client, log_values=True, **transport)
         outputs = [repr(connection.options), repr(connection._session.cluster.transport)]

@@ -10,7 +10,7 @@ from pyrqlite.local_cluster import find_rqlited
 from rqlite_embedded import EmbeddedServer, Options
 from tests.support.fake_clock import FakeClock
 from tests.support.rqlited import NodeOptions, running_node
-from tests.support.servers import fresh
+from tests.support.servers import reset_server
 
 
 @pytest.fixture(scope="package", params=[False, True], ids=["keys_off", "keys_on"])
@@ -30,7 +30,7 @@ def shared_url(
 @pytest.fixture
 def url(shared_url: str) -> str:
     """The URL of an empty database."""
-    fresh(shared_url)
+    reset_server(shared_url)
     return shared_url
 
 

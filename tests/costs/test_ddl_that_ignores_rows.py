@@ -70,7 +70,7 @@ PROGRAMS = {
 
 
 @pytest.fixture
-def one(url: str) -> Iterator[Connection]:
+def client(url: str) -> Iterator[Connection]:
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         connection.executescript(SCHEMA)
         yield connection
@@ -87,21 +87,21 @@ def results(connection: Any, statements: Sequence[str]) -> list[Any]:
     return found
 
 
-def test_a_rebuild_needs_a_dry_run_only_for_its_copy(one: Connection) -> None:
-    one.execute("PRAGMA foreign_keys = OFF")
-    one.execute("BEGIN")
-    assert measure(lambda: list(map(one.execute, [*REBUILD, RECORD]))).entries == 1
-    one.execute("COMMIT")
-    assert results(one, STATE[:2]) == [[(5, "first"), (6, "next")], [(30, "a", 1)]]
+def test_a_rebuild_needs_a_dry_run_only_for_its_copy(client: Connection) -> None:
+    client.execute("PRAGMA foreign_keys = OFF")
+    client.execute("BEGIN")
+    assert measure(lambda: list(map(client.execute, [*REBUILD, RECORD]))).entries == 1
+    client.execute("COMMIT")
+    assert results(client, STATE[:2]) == [[(5, "first"), (6, "next")], [(30, "a", 1)]]
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
-def test_results_and_errors_match_sqlite(one: Connection, name: str) -> None:
+def test_results_and_errors_match_sqlite(client: Connection, name: str) -> None:
     program = ["BEGIN", *PROGRAMS[name], RECORD, *STATE, "COMMIT", *STATE]
-    [(has_keys,)] = one.execute("PRAGMA foreign_keys")
+    [(has_keys,)] = client.execute("PRAGMA foreign_keys")
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as oracle:
         oracle.executescript(f"PRAGMA foreign_keys = {has_keys}; {SCHEMA}")
-        assert results(one, program) == results(oracle, program)
+        assert results(client, program) == results(oracle, program)
 
 
 @pytest.mark.usefixtures("short_transactions")
@@ -118,11 +118,11 @@ def test_results_and_errors_match_sqlite(one: Connection, name: str) -> None:
     ],
 )
 def test_concurrent_write_conflicts_with_ddl(
-    url: str, one: Connection, program: list[str], write: str
+    url: str, client: Connection, program: list[str], write: str
 ) -> None:
     for statement in ["PRAGMA foreign_keys = OFF", "BEGIN", *program]:
-        one.execute(statement)
+        client.execute(statement)
     with closing(pyrqlite.connect(url, autocommit=True)) as other:
         other.execute(write)
     with pytest.raises(pyrqlite.SerializationError):
-        one.execute("COMMIT")
+        client.execute("COMMIT")

@@ -97,7 +97,7 @@ def leader(url: str) -> Iterator[Connection]:
 
 
 @pytest.fixture
-def lagging(url: str, leader: Connection, fake_clock: FakeClock) -> Iterator[Connection]:
+def lagging_connection(url: str, leader: Connection, fake_clock: FakeClock) -> Iterator[Connection]:
     """A connection whose follower has stopped replicating."""
     fake_clock.be_fast()
     with ExitStack() as stack:
@@ -119,26 +119,32 @@ def write_outside(url: str, sql: str) -> None:
     send_once(url, "POST", "/db/execute", body, headers)
 
 
-def test_the_commit_validates_the_rows_of_a_follower(url: str, lagging: Connection) -> None:
+def test_the_commit_validates_the_rows_of_a_follower(
+    url: str, lagging_connection: Connection
+) -> None:
     write_outside(url, "UPDATE t SET n = 10")
     increment = "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n"
-    assert query(lagging, increment) == [(1,)]
+    assert query(lagging_connection, increment) == [(1,)]
     with pytest.raises(pyrqlite.SerializationError):
-        lagging.commit()
-    lagging.rollback()
-    assert query(lagging, increment) == [(11,)]
+        lagging_connection.commit()
+    lagging_connection.rollback()
+    assert query(lagging_connection, increment) == [(11,)]
 
 
 @pytest.mark.parametrize(
     "write", ["INSERT INTO t VALUES (1, 1)", "UPDATE t SET n = 1 WHERE id = 2"]
 )
-def test_lagging_follower_does_not_fail_writes(url: str, lagging: Connection, write: str) -> None:
+def test_lagging_follower_does_not_fail_writes(
+    url: str, lagging_connection: Connection, write: str
+) -> None:
     write_outside(url, "UPDATE t SET id = 2")
-    assert lagging.execute(write).rowcount == 1
-    lagging.commit()
+    assert lagging_connection.execute(write).rowcount == 1
+    lagging_connection.commit()
 
 
-def test_a_client_does_not_conflict_with_itself(lagging: Connection) -> None:
+def test_a_client_does_not_conflict_with_itself(lagging_connection: Connection) -> None:
     for n in (1, 2, 3):
-        assert query(lagging, "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n") == [(n,)]
-        lagging.commit()
+        assert query(lagging_connection, "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n") == [
+            (n,)
+        ]
+        lagging_connection.commit()

@@ -28,7 +28,7 @@ def other(url: str, request: pytest.FixtureRequest) -> Iterator[Connection]:
 
 
 @pytest.fixture
-def one(url: str, other: Connection) -> Iterator[Connection]:
+def client(url: str, other: Connection) -> Iterator[Connection]:
     with closing(pyrqlite.connect(url)) as connection:
         yield connection
         connection.rollback()
@@ -57,30 +57,30 @@ def test_failed_insert_does_not_assume_its_key_is_unused(
 
 
 @pytest.mark.usefixtures("short_transactions")
-def test_key_of_row_skipped_by_trigger_is_validated(one: Connection, other: Connection) -> None:
+def test_key_of_row_skipped_by_trigger_is_validated(client: Connection, other: Connection) -> None:
     other.execute(
         "CREATE TRIGGER named BEFORE INSERT ON job WHEN new.name = '' BEGIN SELECT RAISE(IGNORE); END"
     )
-    one.execute("INSERT INTO job (name) VALUES ('')")
-    assert query(one, "SELECT * FROM job WHERE id = 2") == []
-    one.execute("INSERT INTO note VALUES ('there is no second job')")
+    client.execute("INSERT INTO job (name) VALUES ('')")
+    assert query(client, "SELECT * FROM job WHERE id = 2") == []
+    client.execute("INSERT INTO note VALUES ('there is no second job')")
     other.execute("INSERT INTO job VALUES (2, 'b', 0)")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.usefixtures("short_transactions")
-def test_reservation_moves_the_key_of_a_pipeline(one: Connection, other: Connection) -> None:
+def test_reservation_moves_the_key_of_a_pipeline(client: Connection, other: Connection) -> None:
     with other.transaction():
         other.execute("INSERT INTO job (name) VALUES ('b')")
-    with one.pipeline():
-        one.execute("INSERT INTO job (name) VALUES ('mine')")
-    [(key,)] = query(one, "SELECT id FROM job WHERE name = 'mine'")
-    one.execute("INSERT INTO note VALUES (?)", (key,))
+    with client.pipeline():
+        client.execute("INSERT INTO job (name) VALUES ('mine')")
+    [(key,)] = query(client, "SELECT id FROM job WHERE name = 'mine'")
+    client.execute("INSERT INTO note VALUES (?)", (key,))
     with other.transaction():
         other.execute("INSERT INTO job (name) VALUES ('theirs')")
         with pytest.raises(SerializationError):
-            one.commit()
+            client.commit()
 
 
 @any_level
@@ -104,19 +104,19 @@ def test_reserved_key_taken_by_another_client_conflicts(
 
 @pytest.mark.parametrize("is_pipelined", [False, True])
 def test_own_reservation_does_not_conflict_with_undone_insert(
-    one: Connection, other: Connection, is_pipelined: bool
+    client: Connection, other: Connection, is_pipelined: bool
 ) -> None:
     with other.transaction():
         other.execute("INSERT INTO job (name) VALUES ('b')")
-    one.execute("BEGIN")
-    one.execute("SAVEPOINT s")
+    client.execute("BEGIN")
+    client.execute("SAVEPOINT s")
     if is_pipelined:
-        with one.pipeline():
-            one.execute("INSERT INTO job (name) VALUES ('c')")
-        query(one, "SELECT id FROM job WHERE name = 'c'")
+        with client.pipeline():
+            client.execute("INSERT INTO job (name) VALUES ('c')")
+        query(client, "SELECT id FROM job WHERE name = 'c'")
     else:
-        one.execute("INSERT INTO job (name) SELECT 'c' WHERE 'c' NOT IN (SELECT name FROM job)")
-    one.execute("ROLLBACK TO s")
-    key = one.execute("INSERT INTO job (name) VALUES ('d')").lastrowid
-    one.commit()
+        client.execute("INSERT INTO job (name) SELECT 'c' WHERE 'c' NOT IN (SELECT name FROM job)")
+    client.execute("ROLLBACK TO s")
+    key = client.execute("INSERT INTO job (name) VALUES ('d')").lastrowid
+    client.commit()
     assert query(other, "SELECT id FROM job WHERE name = 'd'") == [(key,)]

@@ -10,7 +10,7 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection, SerializationError
 from tests.support.write_queue import write_by_queue
-from tests.transactions.clients import counting, query
+from tests.transactions.clients import count_requests, query
 
 SCHEMA = """
 CREATE TABLE team (id INTEGER PRIMARY KEY AUTOINCREMENT, n INT);
@@ -29,7 +29,7 @@ def other(url: str) -> Iterator[Connection]:
 
 
 @pytest.fixture
-def one(url: str, other: Connection) -> Iterator[Connection]:
+def client(url: str, other: Connection) -> Iterator[Connection]:
     with closing(pyrqlite.connect(url)) as connection:
         connection.execute("BEGIN")
         yield connection
@@ -44,21 +44,21 @@ def each_way(request: pytest.FixtureRequest) -> None:
 
 @pytest.mark.usefixtures("each_way")
 def test_new_row_does_not_see_children_of_concurrent_duplicate(
-    one: Connection, other: Connection
+    client: Connection, other: Connection
 ) -> None:
-    one.execute("INSERT INTO person VALUES ('ada', NULL)")
+    client.execute("INSERT INTO person VALUES ('ada', NULL)")
     other.execute("INSERT INTO person VALUES ('ada', 1)")
     other.execute("INSERT INTO note VALUES ('ada')")
     with pytest.raises(SerializationError, match="INSERT INTO person"):
-        query(one, "SELECT * FROM note WHERE about = 'ada'")
+        query(client, "SELECT * FROM note WHERE about = 'ada'")
 
 
-def test_concurrent_use_of_reserved_key_conflicts(one: Connection, other: Connection) -> None:
-    key = one.execute("INSERT INTO team (n) VALUES (1)").lastrowid
+def test_concurrent_use_of_reserved_key_conflicts(client: Connection, other: Connection) -> None:
+    key = client.execute("INSERT INTO team (n) VALUES (1)").lastrowid
     other.execute("INSERT INTO team VALUES (?, 2)", (key,))
     other.execute("INSERT INTO note VALUES (?)", (key,))
     with pytest.raises(SerializationError, match="INSERT INTO team"):
-        query(one, "SELECT * FROM note WHERE about = ?", key)
+        query(client, "SELECT * FROM note WHERE about = ?", key)
 
 
 @pytest.mark.parametrize("table", ["team", "task"])
@@ -91,40 +91,44 @@ def test_insert_may_reuse_key_deleted_in_same_transaction(url: str, other: Conne
 
 
 @pytest.mark.usefixtures("each_way")
-def test_concurrent_delete_of_new_rows_parent_conflicts(one: Connection, other: Connection) -> None:
-    one.execute("INSERT INTO person VALUES ('ada', 1)")
+def test_concurrent_delete_of_new_rows_parent_conflicts(
+    client: Connection, other: Connection
+) -> None:
+    client.execute("INSERT INTO person VALUES ('ada', 1)")
     other.execute("DELETE FROM team WHERE id = 1")
     if query(other, "PRAGMA foreign_keys") == [(0,)]:
-        assert query(one, "SELECT * FROM team") == []
+        assert query(client, "SELECT * FROM team") == []
     else:
         with pytest.raises(SerializationError, match="INSERT INTO person"):
-            query(one, "SELECT * FROM team")
+            query(client, "SELECT * FROM team")
 
 
-def test_unrelated_writes_cost_at_most_one_revalidation(one: Connection, other: Connection) -> None:
-    key = one.execute("INSERT INTO team (n) VALUES (1)").lastrowid or 0
-    one.execute("INSERT INTO person VALUES ('ada', 1)")
-    query(one, "SELECT * FROM note")
+def test_unrelated_writes_cost_at_most_one_revalidation(
+    client: Connection, other: Connection
+) -> None:
+    key = client.execute("INSERT INTO team (n) VALUES (1)").lastrowid or 0
+    client.execute("INSERT INTO person VALUES ('ada', 1)")
+    query(client, "SELECT * FROM note")
     other.execute("UPDATE team SET n = n + 1 WHERE id = 1")
-    sent = counting(one)
-    query(one, "SELECT * FROM note")
+    sent = count_requests(client)
+    query(client, "SELECT * FROM note")
     assert len(sent.requests) == 1
     other.execute("INSERT INTO team VALUES (?, 2)", (key + 1024,))  # same conflict range
     sent.requests.clear()
     for _ in range(3):
-        query(one, "SELECT * FROM note")
+        query(client, "SELECT * FROM note")
     assert len(sent.requests) == 3 + 1
-    one.commit()
+    client.commit()
 
 
 @pytest.mark.usefixtures("without_sandbox")
 def test_dry_run_is_not_repeated_for_own_constraint_check(
-    one: Connection, other: Connection
+    client: Connection, other: Connection
 ) -> None:
-    one.execute("INSERT INTO person VALUES ('ada', NULL)")
-    sent = counting(one)
+    client.execute("INSERT INTO person VALUES ('ada', NULL)")
+    sent = count_requests(client)
     for name in "bcd":
         other.execute("INSERT INTO person VALUES (?, NULL)", (name.upper(),))
-        one.execute("INSERT INTO person VALUES (?, NULL)", (name,))
+        client.execute("INSERT INTO person VALUES (?, NULL)", (name,))
     assert len(sent.requests) == 3 + 3  # including the other client's requests
-    one.commit()
+    client.commit()

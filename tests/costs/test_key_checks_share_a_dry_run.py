@@ -15,7 +15,7 @@ import pyrqlite
 from pyrqlite import Connection
 from tests.costs import catalog
 from tests.costs.meter import measure
-from tests.transactions.clients import counting
+from tests.transactions.clients import count_requests
 
 TABLES = [f"Kind {n}" for n in range(20)]
 SCHEMA = "".join(
@@ -39,7 +39,7 @@ def other(url: str) -> Iterator[Connection]:
 
 
 @pytest.fixture
-def one(url: str, other: Connection) -> Iterator[Connection]:
+def client(url: str, other: Connection) -> Iterator[Connection]:
     with closing(pyrqlite.connect(url)) as connection:
         yield connection
         connection.rollback()
@@ -73,7 +73,7 @@ def test_django_loaddata(url: str) -> None:
         assert measure(load).entries <= 5  # including the database lock
 
 
-def test_results_follow_writes_and_savepoints(one: Connection) -> None:
+def test_results_follow_writes_and_savepoints(client: Connection) -> None:
     def program(connection: Any) -> Iterator[list[Any]]:
         fill(connection)
         for place, statement in enumerate(["SAVEPOINT s", ORPHAN, "ROLLBACK TO s", ORPHAN]):
@@ -84,40 +84,40 @@ def test_results_follow_writes_and_savepoints(one: Connection) -> None:
 
     with closing(sqlite3.connect(":memory:")) as oracle:
         oracle.executescript(SCHEMA)
-        assert list(program(one)) == list(program(oracle))
+        assert list(program(client)) == list(program(oracle))
 
 
-def test_a_single_check_scans_no_other_table(one: Connection) -> None:
-    fill(one)
-    sent = counting(one)
-    check(one, TABLES[:1])
+def test_a_single_check_scans_no_other_table(client: Connection) -> None:
+    fill(client)
+    sent = count_requests(client)
+    check(client, TABLES[:1])
     assert sum(str(request.body).count("foreign_key_check") for request in sent.requests) == 1
 
 
-def test_an_error_belongs_to_its_own_table(one: Connection, other: Connection) -> None:
+def test_an_error_belongs_to_its_own_table(client: Connection, other: Connection) -> None:
     other.execute('CREATE TABLE broken (owner REFERENCES "Kind 0" (owner), note)')
-    fill(one)
-    one.execute("UPDATE broken SET note = 1")
-    one.execute(ORPHAN)
-    assert check(one, TABLES) == [("Kind 7", 2, "Owner of Kind 7", 0)]
+    fill(client)
+    client.execute("UPDATE broken SET note = 1")
+    client.execute(ORPHAN)
+    assert check(client, TABLES) == [("Kind 7", 2, "Owner of Kind 7", 0)]
     with pytest.raises(pyrqlite.DatabaseError, match="foreign key mismatch"):
-        check(one, ["broken"])
+        check(client, ["broken"])
 
 
 @pytest.mark.usefixtures("short_transactions")
-def test_change_after_dry_run_conflicts(one: Connection, other: Connection) -> None:
-    fill(one)
-    one.execute(ORPHAN)
-    check(one, TABLES[:2])
+def test_change_after_dry_run_conflicts(client: Connection, other: Connection) -> None:
+    fill(client)
+    client.execute(ORPHAN)
+    check(client, TABLES[:2])
     other.execute("""INSERT INTO "Owner of Kind 7" VALUES ('b')""")
-    assert len(check(one, ["Kind 7"])) == 1
+    assert len(check(client, ["Kind 7"])) == 1
     with pytest.raises(pyrqlite.SerializationError, match="foreign_key_check"):
-        one.commit()
+        client.commit()
 
 
-def test_unused_result_does_not_conflict(one: Connection, other: Connection) -> None:
-    fill(one)
-    one.execute(ORPHAN)
-    check(one, TABLES[:2])
+def test_unused_result_does_not_conflict(client: Connection, other: Connection) -> None:
+    fill(client)
+    client.execute(ORPHAN)
+    check(client, TABLES[:2])
     other.execute("""INSERT INTO "Owner of Kind 7" VALUES ('b')""")
-    one.commit()
+    client.commit()

@@ -34,7 +34,7 @@ def other(url: str) -> Iterator[Connection]:
 
 
 @pytest.fixture
-def one(url: str) -> Iterator[Connection]:
+def client(url: str) -> Iterator[Connection]:
     with closing(pyrqlite.connect(url)) as connection:
         yield connection
 
@@ -46,13 +46,13 @@ def add_customers(other: Connection, kind: str) -> list[Any]:
     return keys
 
 
-def committed(one: Connection, write: Callable[[], pyrqlite.Cursor]) -> Cost:
+def measure_committed_write(client: Connection, write: Callable[[], pyrqlite.Cursor]) -> Cost:
     def work() -> None:
         assert write().rowcount == KEYS
-        one.commit()
+        client.commit()
 
-    one.execute("SELECT * FROM customer LIMIT 0")  # loads the schema
-    one.rollback()
+    client.execute("SELECT * FROM customer LIMIT 0")  # loads the schema
+    client.rollback()
     return measure(work)
 
 
@@ -65,25 +65,30 @@ def assert_small(cost: Cost, requests: int) -> None:
 @pytest.mark.parametrize(
     "kind", [pytest.param(kind, marks=[pytest.mark.slow] * (kind == "BLOB")) for kind in KINDS]
 )
-def test_delete_by_key_list(one: Connection, other: Connection, kind: str) -> None:
+def test_delete_by_key_list(client: Connection, other: Connection, kind: str) -> None:
     keys = add_customers(other, kind)
-    assert_small(committed(one, lambda: one.execute(f"DELETE FROM customer {BY_KEYS}", keys)), 3)
+    assert_small(
+        measure_committed_write(
+            client, lambda: client.execute(f"DELETE FROM customer {BY_KEYS}", keys)
+        ),
+        3,
+    )
     assert other.execute("SELECT count(*) FROM customer").fetchall() == [(0,)]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("write", ["DELETE FROM customer", "UPDATE customer SET field_1 = 'x'"])
-def test_executemany_by_a_composite_key(one: Connection, other: Connection, write: str) -> None:
+def test_executemany_by_a_composite_key(client: Connection, other: Connection, write: str) -> None:
     keys = [(n % 7, f"c{n}") for n in range(KEYS)]
     other.execute(f"CREATE TABLE customer (shop INT, id TEXT, {FIELDS}, PRIMARY KEY (shop, id))")
     other.executemany("INSERT INTO customer (shop, id) VALUES (?, ?)", keys)
     text = f"{write} WHERE shop = ? AND id = ?"
-    assert_small(committed(one, lambda: one.executemany(text, keys)), 3)
+    assert_small(measure_committed_write(client, lambda: client.executemany(text, keys)), 3)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
-def test_cascading_delete_by_key_list(one: Connection, other: Connection, kind: str) -> None:
+def test_cascading_delete_by_key_list(client: Connection, other: Connection, kind: str) -> None:
     keys = add_customers(other, kind)
     children = "customer_delivery_address", "customer_payment_method"
     for name in children:
@@ -94,7 +99,12 @@ def test_cascading_delete_by_key_list(one: Connection, other: Connection, kind: 
             CREATE INDEX {name}_customer ON {name} (customer_id);
             INSERT INTO {name} (customer_id) SELECT id FROM customer ORDER BY rowid;
         """)
-    assert_small(committed(one, lambda: one.execute(f"DELETE FROM customer {BY_KEYS}", keys)), 5)
+    assert_small(
+        measure_committed_write(
+            client, lambda: client.execute(f"DELETE FROM customer {BY_KEYS}", keys)
+        ),
+        5,
+    )
     [(is_on,)] = other.execute("PRAGMA foreign_keys")
     for name in children:
         assert other.execute(f"SELECT count(*) FROM {name}").fetchall() == [(0 if is_on else KEYS,)]
@@ -113,16 +123,16 @@ def test_django_queryset(url: str) -> None:
 @pytest.mark.usefixtures("short_transactions")
 @pytest.mark.parametrize(("gone", "conflicts"), [(599, True), (600, False)])
 def test_commit_detects_change_to_one_of_many_rows(
-    one: Connection, other: Connection, gone: int, conflicts: bool
+    client: Connection, other: Connection, gone: int, conflicts: bool
 ) -> None:
     keys = add_customers(other, "INTEGER")[:600]
-    one.execute(f"DELETE FROM customer WHERE id IN ({', '.join('?' * len(keys))})", keys)
+    client.execute(f"DELETE FROM customer WHERE id IN ({', '.join('?' * len(keys))})", keys)
     other.execute("DELETE FROM customer WHERE id = ?", [gone])
     if conflicts:
         with pytest.raises(SerializationError):
-            one.commit()
+            client.commit()
     else:
-        one.commit()
+        client.commit()
     [(left,)] = other.execute("SELECT count(*) FROM customer")
     assert left == (999 if conflicts else 399)
 
@@ -136,17 +146,17 @@ def test_commit_detects_change_to_one_of_many_rows(
     ],
 )
 def test_compacted_write_set_conflicts_with_point_read(
-    one: Connection, other: Connection, write: str
+    client: Connection, other: Connection, write: str
 ) -> None:
     add_customers(other, "INTEGER")
-    one.execute("SELECT field_1 FROM customer WHERE id = 7").fetchall()
-    one.execute("UPDATE customer SET field_2 = 'y' WHERE id = 999")
+    client.execute("SELECT field_1 FROM customer WHERE id = 7").fetchall()
+    client.execute("UPDATE customer SET field_2 = 'y' WHERE id = 999")
     cost = measure(
         lambda: other.execute(f"{write} WHERE id IN ({','.join('?' * 600)})", list(range(600)))
     )
     assert cost.requests[-1].sent_bytes < 8000  # the statement has half of that
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.usefixtures("short_transactions")
@@ -161,30 +171,30 @@ def test_compacted_write_set_conflicts_with_point_read(
     ],
 )
 def test_compacted_read_set_checks_row_existence(
-    one: Connection, other: Connection, write: str, conflicts: bool
+    client: Connection, other: Connection, write: str, conflicts: bool
 ) -> None:
     keys = [[key] for key in add_customers(other, "INTEGER")[:600]]
-    one.executemany("UPDATE customer SET field_1 = 'x' WHERE id = ?", keys)
+    client.executemany("UPDATE customer SET field_1 = 'x' WHERE id = ?", keys)
     other.execute(write)
     if conflicts:
         with pytest.raises(SerializationError):
-            one.commit()
+            client.commit()
     else:
-        assert measure(one.commit).requests[-1].sent_bytes < 60 * len(keys) + 3000
+        assert measure(client.commit).requests[-1].sent_bytes < 60 * len(keys) + 3000
 
 
 @pytest.mark.slow
-def test_a_read_by_an_index_sends_many_values_once(one: Connection, other: Connection) -> None:
+def test_a_read_by_an_index_sends_many_values_once(client: Connection, other: Connection) -> None:
     add_customers(other, "INTEGER")
     other.execute("CREATE INDEX by_field ON customer (field_1)")
-    one.execute("SELECT id FROM customer WHERE id = 1")  # loads the schema
+    client.execute("SELECT id FROM customer WHERE id = 1")  # loads the schema
     values = list(map(KINDS["TEXT COLLATE NOCASE"], range(KEYS)))
     text = f"SELECT id FROM customer {BY_KEYS.replace('id', 'field_1')}"
-    assert measure(lambda: one.execute(text, values)).requests[-1].sent_bytes < 45_000
+    assert measure(lambda: client.execute(text, values)).requests[-1].sent_bytes < 45_000
     other.execute("UPDATE customer SET field_1 = ? WHERE id = 5", values[:1])
-    one.execute("DELETE FROM customer WHERE id = 9")
+    client.execute("DELETE FROM customer WHERE id = 9")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 STORED: Sequence[Any] = [
@@ -200,7 +210,7 @@ REALS = [1.0, 0.3, 0.1 + 0.2, float(2**53), float("inf")]
 @pytest.mark.parametrize(
     "kind", ["", "INTEGER", "REAL", "TEXT", "TEXT COLLATE NOCASE", "COLLATE RTRIM"]
 )
-def test_each_key_compares_as_in_sqlite(one: Connection, other: Connection, kind: str) -> None:
+def test_each_key_compares_as_in_sqlite(client: Connection, other: Connection, kind: str) -> None:
     oracle = apsw.Connection(":memory:")
     for database in oracle, other:
         database.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, k {kind})")
@@ -216,9 +226,9 @@ def test_each_key_compares_as_in_sqlite(one: Connection, other: Connection, kind
         oracle.execute("ROLLBACK")
 
         def delete(write: str = write, expected: int = expected) -> None:
-            assert one.executemany(write, values).rowcount == expected > 0
+            assert client.executemany(write, values).rowcount == expected > 0
 
         cost = measure(delete)
-        one.rollback()
+        client.rollback()
         assert cost.entries == 0
         assert cost.requests[-1].sent_bytes < 3000

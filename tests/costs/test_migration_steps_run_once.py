@@ -49,7 +49,7 @@ RECORD = "INSERT INTO history (name) VALUES ('next') RETURNING id"
 
 
 @pytest.fixture
-def one(url: str) -> Iterator[Connection]:
+def client(url: str) -> Iterator[Connection]:
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         connection.executescript(SCHEMA)
         yield connection
@@ -67,24 +67,24 @@ def migrate(connection: Connection, statements: Sequence[str]) -> None:
             connection.execute(statement)
 
 
-def test_steps_and_schema_queries_need_no_dry_run(one: Connection) -> None:
+def test_steps_and_schema_queries_need_no_dry_run(client: Connection) -> None:
     program = [statement for step in STEPS for statement in (step, *QUERIES)] + [RECORD]
     found: list[Any] = []
-    migrate(one, [])
-    assert measure(lambda: found.extend(results(one, program))).entries == 0
-    one.execute("COMMIT")
+    migrate(client, [])
+    assert measure(lambda: found.extend(results(client, program))).entries == 0
+    client.execute("COMMIT")
 
     with closing(sqlite3.connect(":memory:")) as oracle:
         oracle.executescript(SCHEMA)
         assert found == results(oracle, program)
 
 
-def test_recording_a_rebuild_needs_no_dry_run(one: Connection) -> None:
+def test_recording_a_rebuild_needs_no_dry_run(client: Connection) -> None:
     copy = "CREATE TABLE copy (id INTEGER PRIMARY KEY AUTOINCREMENT)"
-    migrate(one, [copy, "INSERT INTO copy SELECT id FROM item", "DROP TABLE item"])
-    assert measure(lambda: one.execute(RECORD)).entries == 0
-    one.execute("COMMIT")
-    assert one.execute("SELECT max(id) FROM history").fetchall() == [(6,)]
+    migrate(client, [copy, "INSERT INTO copy SELECT id FROM item", "DROP TABLE item"])
+    assert measure(lambda: client.execute(RECORD)).entries == 0
+    client.execute("COMMIT")
+    assert client.execute("SELECT max(id) FROM history").fetchall() == [(6,)]
 
 
 @pytest.mark.parametrize(
@@ -96,10 +96,12 @@ def test_recording_a_rebuild_needs_no_dry_run(one: Connection) -> None:
         "c DEFAULT (1 + 1)",
     ],
 )
-def test_column_that_only_suits_an_empty_table_fails_at_once(one: Connection, column: str) -> None:
-    migrate(one, [])
+def test_column_that_only_suits_an_empty_table_fails_at_once(
+    client: Connection, column: str
+) -> None:
+    migrate(client, [])
     with pytest.raises(pyrqlite.DatabaseError):
-        one.execute(f"ALTER TABLE item ADD COLUMN {column}")
+        client.execute(f"ALTER TABLE item ADD COLUMN {column}")
 
 
 @pytest.mark.parametrize(
@@ -112,18 +114,18 @@ def test_column_that_only_suits_an_empty_table_fails_at_once(one: Connection, co
     ],
 )
 def test_commit_validates_schema_queries(
-    url: str, one: Connection, query: str, ddl: str, conflicts: bool
+    url: str, client: Connection, query: str, ddl: str, conflicts: bool
 ) -> None:
-    migrate(one, STEPS[:1])
-    one.execute(query)
+    migrate(client, STEPS[:1])
+    client.execute(query)
     with closing(pyrqlite.connect(url, autocommit=True)) as other:
         other.execute(ddl)
 
     if conflicts:
         with pytest.raises(pyrqlite.SerializationError):
-            one.execute("COMMIT")
+            client.execute("COMMIT")
     else:
-        one.execute("COMMIT")
+        client.execute("COMMIT")
 
 
 @pytest.mark.parametrize(
@@ -143,16 +145,16 @@ def test_commit_validates_schema_queries(
     ],
     ids="; ".join,
 )
-def test_commit_notices_violations(one: Connection, statements: list[str]) -> None:
-    one.execute("PRAGMA foreign_keys = OFF")
-    migrate(one, statements)
+def test_commit_notices_violations(client: Connection, statements: list[str]) -> None:
+    client.execute("PRAGMA foreign_keys = OFF")
+    migrate(client, statements)
     with pytest.raises(pyrqlite.DatabaseError, match=r"(?i)foreign key"):
-        one.execute("COMMIT")
+        client.execute("COMMIT")
 
 
-def test_commit_skips_unrelated_keys(one: Connection) -> None:
-    one.execute("PRAGMA foreign_keys = OFF")
-    one.execute("UPDATE item SET maker = 9")  # a check of this table would fail
+def test_commit_skips_unrelated_keys(client: Connection) -> None:
+    client.execute("PRAGMA foreign_keys = OFF")
+    client.execute("UPDATE item SET maker = 9")  # a check of this table would fail
     statements = [
         "UPDATE maker SET city = 'Oslo' WHERE city IS NULL",
         "CREATE TABLE scratch (maker REFERENCES maker)",
@@ -161,6 +163,6 @@ def test_commit_skips_unrelated_keys(one: Connection) -> None:
         *STEPS[:4],
         "ALTER TABLE maker RENAME TO firm",
     ]
-    migrate(one, statements)
-    one.execute(RECORD)
-    one.execute("COMMIT")
+    migrate(client, statements)
+    client.execute(RECORD)
+    client.execute("COMMIT")

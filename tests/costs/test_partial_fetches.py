@@ -79,7 +79,7 @@ def script(request: pytest.FixtureRequest) -> str:
 
 
 @pytest.fixture
-def own(url: str, script: str) -> Iterator[pyrqlite.Connection]:
+def script_connection(url: str, script: str) -> Iterator[pyrqlite.Connection]:
     with closing(pyrqlite.connect(url)) as connection:
         connection.executescript(script)
         connection.commit()
@@ -93,9 +93,9 @@ def other(url: str) -> Iterator[pyrqlite.Connection]:
         yield connection
 
 
-def test_random_transactions(own: pyrqlite.Connection, script: str) -> None:
+def test_random_transactions(script_connection: pyrqlite.Connection, script: str) -> None:
     random, plain = Random(0), apsw.Connection(":memory:")
-    plain.pragma("foreign_keys", own.execute("PRAGMA foreign_keys").fetchall()[0][0])
+    plain.pragma("foreign_keys", script_connection.execute("PRAGMA foreign_keys").fetchall()[0][0])
     plain.execute(script)
     for read in READS:
         first, second, third = random.choices(WRITES, k=3)
@@ -112,13 +112,16 @@ def test_random_transactions(own: pyrqlite.Connection, script: str) -> None:
         plain.execute("BEGIN")
         for number, sql in enumerate(statements):
             values = {"k": random.randrange(4), "new": 1000 + number}
-            cursor, expected = own.execute(sql, values), plain.execute(sql, values).fetchall()
+            cursor, expected = (
+                script_connection.execute(sql, values),
+                plain.execute(sql, values).fetchall(),
+            )
             if sql in READS:
                 assert cursor.fetchall() == expected, (statements[: number + 1], values)
             elif sql in WRITES:
                 assert cursor.rowcount == plain.changes(), (statements[: number + 1], values)
         plain.execute("ROLLBACK")
-        own.rollback()
+        script_connection.rollback()
 
 
 @pytest.mark.every_case
@@ -133,41 +136,50 @@ def test_random_transactions(own: pyrqlite.Connection, script: str) -> None:
     ],
 )
 def test_change_to_selected_rows_conflicts(
-    own: pyrqlite.Connection, other: pyrqlite.Connection, sql: str, change: str
+    script_connection: pyrqlite.Connection, other: pyrqlite.Connection, sql: str, change: str
 ) -> None:
-    own.execute("UPDATE t SET at = 1 WHERE u = 1")
-    own.execute(sql)
+    script_connection.execute("UPDATE t SET at = 1 WHERE u = 1")
+    script_connection.execute(sql)
     other.execute(change)
     with pytest.raises(pyrqlite.SerializationError):
-        own.commit()
+        script_connection.commit()
 
 
 @pytest.mark.parametrize("script", ["text"], indirect=True)
 @pytest.mark.usefixtures("short_transactions")
 def test_small_row_set_is_fetched_whole_with_narrow_conflict_ranges(
-    own: pyrqlite.Connection, other: pyrqlite.Connection
+    script_connection: pyrqlite.Connection, other: pyrqlite.Connection
 ) -> None:
     other.execute("UPDATE t SET name = 'x' WHERE id = 200 AND u = 200")
-    own.execute("INSERT INTO t (id, owner, at) VALUES ('a', 1, 7)")
-    own.execute("SELECT max(at) FROM t WHERE owner = 1")
-    assert not measure(lambda: own.execute("SELECT * FROM t WHERE owner = 1")).requests
+    script_connection.execute("INSERT INTO t (id, owner, at) VALUES ('a', 1, 7)")
+    script_connection.execute("SELECT max(at) FROM t WHERE owner = 1")
+    assert not measure(
+        lambda: script_connection.execute("SELECT * FROM t WHERE owner = 1")
+    ).requests
     other.execute("INSERT INTO t (id, owner) VALUES ('b', 2)")
-    assert len(measure(own.commit).requests) == 1
+    assert len(measure(script_connection.commit).requests) == 1
 
 
-def test_a_loop_seldom_fetches_its_first_rows(own: pyrqlite.Connection) -> None:
+def test_a_loop_seldom_fetches_its_first_rows(script_connection: pyrqlite.Connection) -> None:
     def take_all() -> None:
         for number in range(100):
-            own.execute("DELETE FROM t WHERE u = ?", (number,))
-            assert own.execute("SELECT min(u) FROM t").fetchall() == [(number + 1,)]
+            script_connection.execute("DELETE FROM t WHERE u = ?", (number,))
+            assert script_connection.execute("SELECT min(u) FROM t").fetchall() == [(number + 1,)]
 
     assert len(measure(take_all).requests) < 20
 
 
-def test_pages_share_fetches(own: pyrqlite.Connection) -> None:
-    own.execute("DELETE FROM t WHERE u = 0")
+def test_pages_share_fetches(script_connection: pyrqlite.Connection) -> None:
+    script_connection.execute("DELETE FROM t WHERE u = 0")
     page = "SELECT u FROM t ORDER BY u LIMIT 5 OFFSET ?"
-    assert len(measure(lambda: [own.execute(page, (n,)) for n in range(0, 300, 5)]).requests) < 10
+    assert (
+        len(
+            measure(
+                lambda: [script_connection.execute(page, (n,)) for n in range(0, 300, 5)]
+            ).requests
+        )
+        < 10
+    )
 
 
 FIFTY = tuple(range(50))
@@ -198,10 +210,10 @@ FIFTY = tuple(range(50))
     ids=["long_lists", "outer_order", "common_table", "dropped_index"],
 )
 def test_partial_fetch_does_not_hide_other_rows(
-    own: pyrqlite.Connection, script: str, statements: list[str]
+    script_connection: pyrqlite.Connection, script: str, statements: list[str]
 ) -> None:
     with closing(apsw.Connection(":memory:")) as plain:
         plain.execute(script)
         for sql in ["DELETE FROM t WHERE id = 1", *statements]:
-            cursor, expected = own.execute(sql), plain.execute(sql).fetchall()
+            cursor, expected = script_connection.execute(sql), plain.execute(sql).fetchall()
     assert cursor.fetchall() == expected

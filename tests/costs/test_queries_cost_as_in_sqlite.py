@@ -87,7 +87,7 @@ WIDE_SUITES = {
 
 
 @pytest.fixture(scope="module")
-def counted() -> Iterator[CountedServer]:
+def counting_server() -> Iterator[CountedServer]:
     with counted_server() as server:
         yield server
 
@@ -102,23 +102,25 @@ def check(server: CountedServer, queries: Sequence[RecordedQuery], share: float 
     assert len({comparison.query for comparison in found}) >= share * len(set(queries)) > 0
 
 
-def test_aggregates_keep_their_shortcuts(counted: CountedServer) -> None:
-    check(counted, [RecordedQuery(SCHEMA, sql) for sql in AGGREGATES])
+def test_aggregates_keep_their_shortcuts(counting_server: CountedServer) -> None:
+    check(counting_server, [RecordedQuery(SCHEMA, sql) for sql in AGGREGATES])
 
 
 def test_added_scan_is_detected_in_each_execution_mode(
-    counted: CountedServer, monkeypatch: pytest.MonkeyPatch
+    counting_server: CountedServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pyrqlite._plan.packing.packed_query._OUTER_TRUE", "1")
     found = compare(
-        counted, [RecordedQuery(SCHEMA, "SELECT max(id) AS slow FROM t")], SPREADS["distinct"]
+        counting_server,
+        [RecordedQuery(SCHEMA, "SELECT max(id) AS slow FROM t")],
+        SPREADS["distinct"],
     )
     faults = [comparison.mode for comparison in found if not comparison.is_within_bound]
     assert faults == ["autocommit", "stream", "transaction", "validation"]
 
 
-def test_other_shortcuts_are_kept(counted: CountedServer) -> None:
-    check(counted, [RecordedQuery(SCHEMA, sql) for sql in OTHER_SHORTCUTS])
+def test_other_shortcuts_are_kept(counting_server: CountedServer) -> None:
+    check(counting_server, [RecordedQuery(SCHEMA, sql) for sql in OTHER_SHORTCUTS])
 
 
 def generated_queries(seed: int) -> Iterator[RecordedQuery]:
@@ -136,19 +138,19 @@ def generated_queries(seed: int) -> Iterator[RecordedQuery]:
 @pytest.mark.parametrize(
     "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 20))]
 )
-def test_model_checker_queries(counted: CountedServer, seed: int) -> None:
-    check(counted, list(generated_queries(seed)), share=0.8)
+def test_model_checker_queries(counting_server: CountedServer, seed: int) -> None:
+    check(counting_server, list(generated_queries(seed)), share=0.8)
 
 
 @pytest.mark.parametrize(
     "suite", [*QUICK_SUITES, *(pytest.param(name, marks=pytest.mark.slow) for name in WIDE_SUITES)]
 )
 def test_orm_queries(
-    counted: CountedServer, suite: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    counting_server: CountedServer, suite: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, value in {**PROXY_VARIABLES, VARIABLE: str(tmp_path)}.items():
         monkeypatch.setenv(name, value)
     arguments = (QUICK_SUITES | WIDE_SUITES)[suite].split()
     subprocess.run([sys.executable, "-m", *arguments], cwd=Path(__file__).parents[2], check=True)
     queries = recorded_queries(tmp_path)
-    check(counted, queries[:: 3 if suite in QUICK_SUITES else 1], share=0.8)
+    check(counting_server, queries[:: 3 if suite in QUICK_SUITES else 1], share=0.8)

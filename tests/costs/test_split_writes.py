@@ -16,7 +16,7 @@ from pyrqlite import Connection
 from tests.costs.meter import measure
 from tests.support.plain_http import send_once
 from tests.support.rqlited import RqlitedCluster, wait_until
-from tests.support.servers import fresh
+from tests.support.servers import reset_server
 
 CLAIM = """
     UPDATE job SET owner = ?, tries = tries + 1
@@ -143,7 +143,7 @@ while found := pyrqlite.run_transaction(connection, claim):
 @pytest.mark.parametrize("shared_url", [False], indirect=True)
 def test_eight_workers_claim_each_job_once(rqlited_cluster: RqlitedCluster, url: str) -> None:
     urls = rqlited_cluster.urls
-    fresh(urls[0])
+    reset_server(urls[0])
     with closing(pyrqlite.connect(urls[0])) as connection:
         connection.executescript(SCHEMA + jobs(1000))
     workers = [

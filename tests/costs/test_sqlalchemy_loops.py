@@ -33,7 +33,7 @@ class Document(Item):
     id = mapped_column(sa.Uuid, primary_key=True, default=uuid.uuid4)
 
 
-def old(session: Session, model: Any, n: int) -> Any:
+def get_old_object(session: Session, model: Any, n: int) -> Any:
     return session.scalars(sa.select(model).filter_by(name=f"old {n}")).one()
 
 
@@ -42,11 +42,11 @@ def add(session: Session, model: Any, n: int) -> None:
 
 
 def change(session: Session, model: Any, n: int) -> None:
-    old(session, model, n).stock += 1
+    get_old_object(session, model, n).stock += 1
 
 
 def delete(session: Session, model: Any, n: int) -> None:
-    session.delete(old(session, model, n))
+    session.delete(get_old_object(session, model, n))
 
 
 def upsert(session: Session, model: Any, n: int) -> None:

@@ -338,7 +338,7 @@ def run_after_fork(config: Configuration, url: str, folder: Path) -> None:
 
 def _run_in_child(config: Configuration, url: str, folder: Path) -> None:
     signal.alarm(300)  # a deadlock must fail the test
-    io_modes._started.cache_clear()  # the event loop's thread does not survive the fork
+    io_modes._start_loop.cache_clear()  # the event loop's thread does not survive the fork
     try:
         run(config, url, folder)
     except pytest.fail.Exception as error:  # the exception cannot be pickled

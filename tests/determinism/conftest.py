@@ -9,7 +9,7 @@ import pytest
 
 from tests.determinism.nodes import PER_NODE, wait_for_replication
 from tests.support.rqlited import RqlitedCluster, running_cluster
-from tests.support.servers import fresh
+from tests.support.servers import reset_server
 
 
 @pytest.fixture(scope="session")
@@ -23,12 +23,12 @@ def uneven_nodes(
 
 
 @pytest.fixture
-def uneven(uneven_nodes: RqlitedCluster) -> RqlitedCluster:
+def uneven_cluster(uneven_nodes: RqlitedCluster) -> RqlitedCluster:
     """The uneven nodes, all running, with empty databases."""
     for node in uneven_nodes.nodes:
         if not node.running:
             node.restart()
     uneven_nodes.wait_ready()
-    fresh(uneven_nodes.leader().url)
+    reset_server(uneven_nodes.leader().url)
     wait_for_replication(uneven_nodes)
     return uneven_nodes

@@ -184,7 +184,7 @@ def _upsert(connection: Connection, chance: random.Random) -> None:
     assert connection.execute(upsert, (_account(chance),)).rowcount == 1
 
 
-def _many(connection: Connection, chance: random.Random) -> None:
+def _insert_many(connection: Connection, chance: random.Random) -> None:
     rows = [(_account(chance), _kind(chance)) for _ in range(20)]
     connection.executemany("INSERT INTO item(account, kind) VALUES (?, ?)", rows)
     connection.execute("DELETE FROM item WHERE price IS NULL AND account = ?", (rows[0][0],))
@@ -240,7 +240,7 @@ def _leave(connection: Connection, chance: random.Random) -> None:
 
 
 WRITES: Sequence[Action] = (
-    _transfer, _own_writes, _returning, _journal, _trim, _upsert, _many, _hit, _hit, _buy, _leave
+    _transfer, _own_writes, _returning, _journal, _trim, _upsert, _insert_many, _hit, _hit, _buy, _leave
 )  # fmt: skip
 
 

@@ -8,7 +8,7 @@ from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite._plan.packing.captured_returning import MAX_BYTES
 from pyrqlite.admin import verify
 from tests.determinism.nodes import differing_tables, execute, replay, rows, wait_for_replication
-from tests.determinism.workload import connected
+from tests.determinism.workload import connect_to_cluster
 from tests.exactly_once.test_captured_rows_match_sqlite import CAPTURED, SCHEMA, result_of
 from tests.support.rqlited import RqlitedCluster
 
@@ -18,28 +18,31 @@ pytestmark = [
 ]
 
 
-def test_all_nodes_agree(uneven: RqlitedCluster) -> None:
+def test_all_nodes_agree(uneven_cluster: RqlitedCluster) -> None:
     too_large = f"UPDATE item SET b = zeroblob({MAX_BYTES}) WHERE id = 2 RETURNING b"
-    with connected(uneven, autocommit=True) as connection:
+    with connect_to_cluster(uneven_cluster, autocommit=True) as connection:
         connection.executescript(SCHEMA)
         for text in [*CAPTURED, too_large, "UPDATE page SET edits = 777 RETURNING edits"]:
             result_of(connection, text)
-    wait_for_replication(uneven)
-    replay(uneven, uneven.followers()[:1])
-    assert differing_tables(uneven) == set()
-    assert verify(uneven.leader().url).equal
-    for node in uneven.nodes:
+    wait_for_replication(uneven_cluster)
+    replay(uneven_cluster, uneven_cluster.followers()[:1])
+    assert differing_tables(uneven_cluster) == set()
+    assert verify(uneven_cluster.leader().url).equal
+    for node in uneven_cluster.nodes:
         assert rows(node, f"SELECT 1 FROM {IDEMPOTENCY_KEYS} WHERE counts LIKE '%[777]'") == [(1,)]
 
 
-def test_verify_ignores_the_stored_rows(uneven: RqlitedCluster) -> None:
+def test_verify_ignores_the_stored_rows(uneven_cluster: RqlitedCluster) -> None:
     """The order of captured rows depends on the node's query plan. The file path simulates that."""
-    with connected(uneven, autocommit=True) as connection:
+    with connect_to_cluster(uneven_cluster, autocommit=True) as connection:
         connection.execute("CREATE TABLE t (a)")
     execute(
-        uneven, f"UPDATE {IDEMPOTENCY_KEYS} SET counts = (SELECT file FROM pragma_database_list)"
+        uneven_cluster,
+        f"UPDATE {IDEMPOTENCY_KEYS} SET counts = (SELECT file FROM pragma_database_list)",
     )
-    wait_for_replication(uneven)
-    stored = {rows(node, f"SELECT counts FROM {IDEMPOTENCY_KEYS}")[0] for node in uneven.nodes}
-    assert len(stored) == len(uneven.nodes)
-    assert verify(uneven.leader().url).equal
+    wait_for_replication(uneven_cluster)
+    stored = {
+        rows(node, f"SELECT counts FROM {IDEMPOTENCY_KEYS}")[0] for node in uneven_cluster.nodes
+    }
+    assert len(stored) == len(uneven_cluster.nodes)
+    assert verify(uneven_cluster.leader().url).equal

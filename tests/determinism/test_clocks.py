@@ -10,7 +10,7 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection
 from tests.determinism.nodes import differing_tables, execute, wait_for_replication
-from tests.determinism.workload import DONE, Body, connected, run
+from tests.determinism.workload import DONE, Body, connect_to_cluster, run
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.cluster
@@ -24,16 +24,16 @@ CLOCKED = """CREATE TABLE clocked(
 
 
 @pytest.fixture
-def clocked(uneven: RqlitedCluster) -> RqlitedCluster:
+def clock_cluster(uneven_cluster: RqlitedCluster) -> RqlitedCluster:
     """A table whose defaults read clocks and random sources."""
-    execute(uneven, DONE, CLOCKED)
-    return uneven
+    execute(uneven_cluster, DONE, CLOCKED)
+    return uneven_cluster
 
 
 class TestOwnWrites:
     """Time functions in the driver's own writes."""
 
-    def test_frozen_clocks_match_on_all_nodes(self, clocked: RqlitedCluster) -> None:
+    def test_frozen_clocks_match_on_all_nodes(self, clock_cluster: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             connection.execute("INSERT INTO clocked(v) VALUES (1), (2)")
             connection.execute("INSERT INTO clocked DEFAULT VALUES")
@@ -41,16 +41,16 @@ class TestOwnWrites:
             connection.execute("UPDATE clocked SET exact = julianday('now') WHERE v = 2")
             connection.execute("DELETE FROM clocked WHERE at < datetime('now', '-1 day')")
 
-        outcomes = run(clocked, body)
+        outcomes = run(clock_cluster, body)
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
-        assert differing_tables(clocked) == set()
+        assert differing_tables(clock_cluster) == set()
 
-    def test_no_two_rows_share_a_random_value(self, clocked: RqlitedCluster) -> None:
+    def test_no_two_rows_share_a_random_value(self, clock_cluster: RqlitedCluster) -> None:
         update = "UPDATE clocked SET random = hex(randomblob(8)), exact = julianday('n' || ?) WHERE v = ?"
 
         def client(number: int) -> None:
-            with connected(clocked, autocommit=number % 2 == 0) as connection:
+            with connect_to_cluster(clock_cluster, autocommit=number % 2 == 0) as connection:
                 for step in range(5):
                     # Two clients insert each `v`, except the last value, which is unique to this client.
                     v = step * 10 + (number if step == 4 else number // 2)
@@ -62,18 +62,18 @@ class TestOwnWrites:
 
         with ThreadPoolExecutor(8) as pool:
             list(pool.map(client, range(8)))
-        with connected(clocked, autocommit=True) as connection:
+        with connect_to_cluster(clock_cluster, autocommit=True) as connection:
             drawn = connection.execute(
                 "SELECT random FROM clocked WHERE length(random) = 16"
             ).fetchall()
         assert len(set(drawn)) == len(drawn) >= 4
-        wait_for_replication(clocked)
-        assert differing_tables(clocked) == set()
+        wait_for_replication(clock_cluster)
+        assert differing_tables(clock_cluster) == set()
 
-    def test_nodes_diverge_without_freezing(self, clocked: RqlitedCluster) -> None:
-        execute(clocked, "INSERT INTO clocked(v) VALUES (1), (2)")
-        wait_for_replication(clocked)
-        assert differing_tables(clocked) == {"clocked"}
+    def test_nodes_diverge_without_freezing(self, clock_cluster: RqlitedCluster) -> None:
+        execute(clock_cluster, "INSERT INTO clocked(v) VALUES (1), (2)")
+        wait_for_replication(clock_cluster)
+        assert differing_tables(clock_cluster) == {"clocked"}
 
 
 def read_then_write(query: str) -> Body:
@@ -96,24 +96,29 @@ class TestExternalTimestamps:
     )
 
     @pytest.fixture
-    def filled(self, clocked: RqlitedCluster) -> RqlitedCluster:
-        execute(clocked, *(f"INSERT INTO clocked(v) VALUES ({v})" for v in range(10)))
-        wait_for_replication(clocked)
-        assert differing_tables(clocked) == {"clocked"}
-        return clocked
+    def filled_cluster(self, clock_cluster: RqlitedCluster) -> RqlitedCluster:
+        execute(clock_cluster, *(f"INSERT INTO clocked(v) VALUES ({v})" for v in range(10)))
+        wait_for_replication(clock_cluster)
+        assert differing_tables(clock_cluster) == {"clocked"}
+        return clock_cluster
 
-    def test_transactions_reading_timestamps_survive_replay(self, filled: RqlitedCluster) -> None:
+    def test_transactions_reading_timestamps_survive_replay(
+        self, filled_cluster: RqlitedCluster
+    ) -> None:
         def body(connection: Connection) -> None:
             for query in self.READS:
                 read_then_write(query)(connection)
 
-        outcomes = run(filled, body)
+        outcomes = run(filled_cluster, body)
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
 
     @pytest.mark.parametrize("query", READS)
-    def test_changed_timestamp_conflicts(self, filled: RqlitedCluster, query: str) -> None:
-        with connected(filled) as connection, connected(filled, autocommit=True) as other:
+    def test_changed_timestamp_conflicts(self, filled_cluster: RqlitedCluster, query: str) -> None:
+        with (
+            connect_to_cluster(filled_cluster) as connection,
+            connect_to_cluster(filled_cluster, autocommit=True) as other,
+        ):
             read_then_write(query)(connection)
             other.execute("UPDATE clocked SET exact = 'z' WHERE id IN (1, 3)")
             connection.execute("INSERT INTO done VALUES (1)")
@@ -127,29 +132,32 @@ class TestTriggersAndChecks:
     WRITE = "INSERT INTO watched(v) VALUES (?)"
 
     @pytest.fixture
-    def watched(self, uneven: RqlitedCluster) -> RqlitedCluster:
+    def trigger_cluster(self, uneven_cluster: RqlitedCluster) -> RqlitedCluster:
         execute(
-            uneven,
+            uneven_cluster,
             DONE,
             "CREATE TABLE watched(id INTEGER PRIMARY KEY, v INTEGER, CHECK (CURRENT_TIMESTAMP > ''))",
             "CREATE TABLE trail(v INTEGER, exact TEXT)",
             "CREATE TRIGGER follow AFTER INSERT ON watched BEGIN "
             "INSERT INTO trail VALUES (new.v, strftime('%Y-%m-%d %H:%M:%f', 'now')); END",
         )
-        return uneven
+        return uneven_cluster
 
     @pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
-    def test_transactions_survive_replay(self, watched: RqlitedCluster) -> None:
+    def test_transactions_survive_replay(self, trigger_cluster: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             connection.execute("SELECT * FROM trail").fetchall()
             connection.execute(self.WRITE, (1,))
             assert connection.execute("SELECT v FROM watched").fetchall()
 
-        outcomes = run(watched, body)
+        outcomes = run(trigger_cluster, body)
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
-        assert differing_tables(watched) == {"trail"}
+        assert differing_tables(trigger_cluster) == {"trail"}
 
-    def test_write_emits_determinism_warning(self, watched: RqlitedCluster) -> None:
-        with connected(watched) as connection, pytest.warns(pyrqlite.DeterminismWarning):
+    def test_write_emits_determinism_warning(self, trigger_cluster: RqlitedCluster) -> None:
+        with (
+            connect_to_cluster(trigger_cluster) as connection,
+            pytest.warns(pyrqlite.DeterminismWarning),
+        ):
             connection.execute(self.WRITE, (1,))

@@ -14,14 +14,14 @@ import pytest
 
 from pyrqlite import Connection
 from tests.determinism.nodes import differing_tables, execute, wait_for_replication
-from tests.determinism.workload import DONE, connected, held
+from tests.determinism.workload import DONE, connect_to_cluster, stored_transactions
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 
 pytestmark = pytest.mark.cluster
 
 
 @contextmanager
-def locked(node: RqlitedNode) -> Iterator[None]:
+def lock_database_file(node: RqlitedNode) -> Iterator[None]:
     """Hold the write lock on the node's database file."""
     file = node.directory / "data" / "db.sqlite"
     with closing(sqlite3.connect(file, isolation_level=None)) as connection:
@@ -54,20 +54,23 @@ def run_script(connection: Connection, number: int) -> None:
 @pytest.mark.parametrize("exactly_once", [False, True])
 @pytest.mark.parametrize("write", [read_and_write, run_script])
 def test_commits_wait(
-    uneven: RqlitedCluster, write: Callable[[Connection, int], None], exactly_once: bool
+    uneven_cluster: RqlitedCluster, write: Callable[[Connection, int], None], exactly_once: bool
 ) -> None:
     execute(
-        uneven, DONE, "CREATE TABLE t(id INTEGER PRIMARY KEY, n)", "INSERT INTO t VALUES (1, 0)"
+        uneven_cluster,
+        DONE,
+        "CREATE TABLE t(id INTEGER PRIMARY KEY, n)",
+        "INSERT INTO t VALUES (1, 0)",
     )
-    follower = uneven.followers()[0]
-    with connected(uneven, exactly_once=exactly_once) as connection:
+    follower = uneven_cluster.followers()[0]
+    with connect_to_cluster(uneven_cluster, exactly_once=exactly_once) as connection:
         write(connection, 0)
-        wait_for_replication(uneven)
+        wait_for_replication(uneven_cluster)
         before = executions(follower)
-        with locked(follower):
+        with lock_database_file(follower):
             for number in range(1, 4):
                 write(connection, number)
             wait_until(lambda: executions(follower) > before, what="the follower runs a commit")
-    wait_for_replication(uneven)
-    assert held(uneven) == [{0, 1, 2, 3}] * 3
-    assert differing_tables(uneven) == set()
+    wait_for_replication(uneven_cluster)
+    assert stored_transactions(uneven_cluster) == [{0, 1, 2, 3}] * 3
+    assert differing_tables(uneven_cluster) == set()

@@ -13,7 +13,7 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection
 from tests.determinism.nodes import execute, replay, rows, snapshot, wait_for_replication
-from tests.determinism.workload import DONE, connected, held
+from tests.determinism.workload import DONE, connect_to_cluster, stored_transactions
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
 
 pytestmark = [
@@ -37,7 +37,7 @@ WRITE = "INSERT INTO watched VALUES (1)"
 def diverge_follower(cluster: RqlitedCluster, refused: str) -> RqlitedNode:
     """Restart a follower, and add a trigger that rejects rows on nodes where `refused` is true."""
     execute(cluster, *SCHEMA)
-    with connected(cluster) as connection:  # create the system tables first
+    with connect_to_cluster(cluster) as connection:  # create the system tables first
         count(connection, 0)
     wait_for_replication(cluster)
     node = cluster.followers()[0]
@@ -77,7 +77,7 @@ def write_alone(connection: Connection) -> None:
 
 def run_counter(cluster: RqlitedCluster, write: Callable[[Connection], None] | None = None) -> None:
     """Call `write` on the first of two clients, then run ten transactions alternating between them."""
-    with connected(cluster) as one, connected(cluster) as other:
+    with connect_to_cluster(cluster) as one, connect_to_cluster(cluster) as other:
         if write is not None:
             write(one)
         for number in range(1, 11):
@@ -86,59 +86,61 @@ def run_counter(cluster: RqlitedCluster, write: Callable[[Connection], None] | N
 
 
 def expect_all_counted(cluster: RqlitedCluster) -> None:
-    assert held(cluster) == [set(range(11))] * 3
+    assert stored_transactions(cluster) == [set(range(11))] * 3
     assert [rows(node, "SELECT n FROM t WHERE id = 1") for node in cluster.nodes] == [[(11,)]] * 3
 
 
 @pytest.mark.parametrize("write", [write_in_transaction, write_alone])
 def test_node_that_rejects_a_write_misses_only_that_row(
-    uneven: RqlitedCluster, write: Callable[[Connection], None]
+    uneven_cluster: RqlitedCluster, write: Callable[[Connection], None]
 ) -> None:
-    node = diverge_follower(uneven, f"total_changes() < {MANY}")
-    run_counter(uneven, write)
-    expect_all_counted(uneven)
-    assert [rows(member, "SELECT * FROM watched") for member in uneven.nodes] == [
-        [] if member is node else [(1,)] for member in uneven.nodes
+    node = diverge_follower(uneven_cluster, f"total_changes() < {MANY}")
+    run_counter(uneven_cluster, write)
+    expect_all_counted(uneven_cluster)
+    assert [rows(member, "SELECT * FROM watched") for member in uneven_cluster.nodes] == [
+        [] if member is node else [(1,)] for member in uneven_cluster.nodes
     ]
 
 
-def test_node_that_applies_a_rejected_write_gains_only_that_row(uneven: RqlitedCluster) -> None:
-    node = diverge_follower(uneven, f"total_changes() >= {MANY}")
+def test_node_that_applies_a_rejected_write_gains_only_that_row(
+    uneven_cluster: RqlitedCluster,
+) -> None:
+    node = diverge_follower(uneven_cluster, f"total_changes() >= {MANY}")
 
     def refused(connection: Connection) -> None:
         with pytest.raises(pyrqlite.Error, match="refused here"):
             write_alone(connection)
 
-    run_counter(uneven, refused)
-    expect_all_counted(uneven)
-    assert [rows(member, "SELECT * FROM watched") for member in uneven.nodes] == [
-        [(1,)] if member is node else [] for member in uneven.nodes
+    run_counter(uneven_cluster, refused)
+    expect_all_counted(uneven_cluster)
+    assert [rows(member, "SELECT * FROM watched") for member in uneven_cluster.nodes] == [
+        [(1,)] if member is node else [] for member in uneven_cluster.nodes
     ]
 
 
-def test_client_can_commit_after_refused_write(uneven: RqlitedCluster) -> None:
+def test_client_can_commit_after_refused_write(uneven_cluster: RqlitedCluster) -> None:
     """The next transaction reads the table of the rejected write, with no other write in between."""
-    diverge_follower(uneven, f"total_changes() >= {MANY}")
-    with connected(uneven) as connection:
+    diverge_follower(uneven_cluster, f"total_changes() >= {MANY}")
+    with connect_to_cluster(uneven_cluster) as connection:
         with pytest.raises(pyrqlite.Error, match="refused here"):
             write_alone(connection)
         assert connection.execute("SELECT * FROM watched").fetchall() == []
         connection.execute("INSERT INTO done VALUES (1)")
         connection.commit()
-    wait_for_replication(uneven)
-    assert held(uneven) == [{0, 1}] * 3
+    wait_for_replication(uneven_cluster)
+    assert stored_transactions(uneven_cluster) == [{0, 1}] * 3
 
 
-def test_client_can_commit_after_check_fails_only_on_leader(uneven: RqlitedCluster) -> None:
-    diverge_follower(uneven, "0")
+def test_client_can_commit_after_check_fails_only_on_leader(uneven_cluster: RqlitedCluster) -> None:
+    diverge_follower(uneven_cluster, "0")
     execute(
-        uneven,
+        uneven_cluster,
         f"CREATE TABLE checked(n CHECK (n < {MANY}))",
         "CREATE TRIGGER copy AFTER INSERT ON watched "
         "BEGIN INSERT INTO checked VALUES (total_changes()); END",
     )
 
-    with connected(uneven) as connection:
+    with connect_to_cluster(uneven_cluster) as connection:
         with pytest.raises(pyrqlite.IntegrityError, match="CHECK constraint failed"):
             write_alone(connection)
 
@@ -146,23 +148,25 @@ def test_client_can_commit_after_check_fails_only_on_leader(uneven: RqlitedClust
         connection.execute("INSERT INTO done VALUES (1)")
         connection.commit()
 
-    wait_for_replication(uneven)
-    assert held(uneven) == [{0, 1}] * 3
+    wait_for_replication(uneven_cluster)
+    assert stored_transactions(uneven_cluster) == [{0, 1}] * 3
 
 
-def test_read_from_diverged_node_conflicts(uneven: RqlitedCluster) -> None:
+def test_read_from_diverged_node_conflicts(uneven_cluster: RqlitedCluster) -> None:
     """A transaction reads a stale row from the node that rejected a write."""
-    node = diverge_follower(uneven, "0")
+    node = diverge_follower(uneven_cluster, "0")
     execute(
-        uneven,
+        uneven_cluster,
         f"CREATE TRIGGER late BEFORE UPDATE ON t WHEN old.id = 2 AND total_changes() < {MANY} "
         "BEGIN SELECT RAISE(ABORT, 'refused here'); END",
     )
-    with connected(uneven, autocommit=True) as connection:
+    with connect_to_cluster(uneven_cluster, autocommit=True) as connection:
         connection.execute("UPDATE t SET n = 7 WHERE id = 2")
         connection.execute("UPDATE t SET n = 0 WHERE id = 1")  # the node's clock catches up
-    wait_for_replication(uneven)
-    with connected(uneven, host=node.http_address, level="none", discovery=False) as connection:
+    wait_for_replication(uneven_cluster)
+    with connect_to_cluster(
+        uneven_cluster, host=node.http_address, level="none", discovery=False
+    ) as connection:
         (n,) = connection.execute("SELECT n FROM t WHERE id = 2").fetchone()
         assert n == 0
         connection.execute("INSERT INTO t VALUES (3, ?)", (n,))

@@ -17,7 +17,7 @@ from tests.determinism.nodes import (
     trigger_maintenance,
     wait_for_replication,
 )
-from tests.determinism.workload import DONE, Body, connected, run
+from tests.determinism.workload import DONE, Body, connect_to_cluster, run
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.cluster
@@ -43,19 +43,19 @@ READS = [ORDER, JOIN, DISTINCT, CUT, SCALAR]
 
 
 @pytest.fixture
-def planned(uneven: RqlitedCluster) -> RqlitedCluster:
+def indexed_cluster(uneven_cluster: RqlitedCluster) -> RqlitedCluster:
     """Indexed tables for which one node chooses different query plans."""
     execute(
-        uneven,
+        uneven_cluster,
         *SCHEMA,
         *(["INSERT INTO t VALUES (?, ?, ?, '{}')", n, n % 3, n * 37 % 200] for n in range(200)),
         *(["INSERT INTO few VALUES (?, ?)", n, n % 3] for n in range(6)),
     )
-    trigger_maintenance(uneven)
-    return uneven
+    trigger_maintenance(uneven_cluster)
+    return uneven_cluster
 
 
-def querying(query: str) -> Body:
+def make_query_body(query: str) -> Body:
     """Return a transaction body that runs `query` and expects rows."""
 
     def body(connection: Connection) -> None:
@@ -64,23 +64,23 @@ def querying(query: str) -> Body:
     return body
 
 
-def test_query_results_differ_between_nodes(planned: RqlitedCluster) -> None:
+def test_query_results_differ_between_nodes(indexed_cluster: RqlitedCluster) -> None:
     for query in READS:
-        assert len({str(rows(node, query)) for node in planned.nodes}) == 2, query
+        assert len({str(rows(node, query)) for node in indexed_cluster.nodes}) == 2, query
 
 
 class TestReads:
     """Queries whose rows or row order depend on the plan."""
 
-    def test_transactions_survive_replay(self, planned: RqlitedCluster) -> None:
+    def test_transactions_survive_replay(self, indexed_cluster: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             for query in READS:
-                querying(query)(connection)
+                make_query_body(query)(connection)
 
-        outcomes = run(planned, body)
+        outcomes = run(indexed_cluster, body)
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
-        assert differing_tables(planned) == set()
+        assert differing_tables(indexed_cluster) == set()
 
 
 class TestErrors:
@@ -89,13 +89,13 @@ class TestErrors:
     QUERY = f"SELECT count(*) FROM t WHERE json_extract(doc, '$.x') IS NULL AND {FILTER}"
 
     @pytest.fixture
-    def malformed(self, planned: RqlitedCluster) -> RqlitedCluster:
-        execute(planned, "UPDATE t SET doc = 'none' WHERE a <> 1 AND b BETWEEN 60 AND 90")
-        lead_without_statistics(planned)
-        return planned
+    def bad_json_cluster(self, indexed_cluster: RqlitedCluster) -> RqlitedCluster:
+        execute(indexed_cluster, "UPDATE t SET doc = 'none' WHERE a <> 1 AND b BETWEEN 60 AND 90")
+        lead_without_statistics(indexed_cluster)
+        return indexed_cluster
 
-    def test_transactions_survive_replay(self, malformed: RqlitedCluster) -> None:
-        outcomes = run(malformed, querying(self.QUERY))
+    def test_transactions_survive_replay(self, bad_json_cluster: RqlitedCluster) -> None:
+        outcomes = run(bad_json_cluster, make_query_body(self.QUERY))
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
 
@@ -106,17 +106,17 @@ class TestFailingColumns:
     QUERY = f"SELECT id, part FROM t WHERE {FILTER} ORDER BY id LIMIT 3"
 
     @pytest.fixture
-    def failing(self, planned: RqlitedCluster) -> RqlitedCluster:
+    def failing_column_cluster(self, indexed_cluster: RqlitedCluster) -> RqlitedCluster:
         execute(
-            planned,
+            indexed_cluster,
             f"UPDATE t SET doc = 'none' WHERE {FILTER} AND id = 175",  # first when ordered by b, last by id
             "ALTER TABLE t ADD COLUMN part AS (json_extract(doc, '$.x'))",
         )
-        lead_without_statistics(planned)
-        return planned
+        lead_without_statistics(indexed_cluster)
+        return indexed_cluster
 
-    def test_transactions_survive_replay(self, failing: RqlitedCluster) -> None:
-        outcomes = run(failing, querying(self.QUERY))
+    def test_transactions_survive_replay(self, failing_column_cluster: RqlitedCluster) -> None:
+        outcomes = run(failing_column_cluster, make_query_body(self.QUERY))
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
 
@@ -139,28 +139,28 @@ class TestWrites:
 
     @CASES
     def test_transactions_survive_replay(
-        self, planned: RqlitedCluster, write: str, look: str, table: str
+        self, indexed_cluster: RqlitedCluster, write: str, look: str, table: str
     ) -> None:
         def body(connection: Connection) -> None:
             connection.execute(write)
             assert connection.execute(look).fetchall()
 
-        outcomes = run(planned, body)
+        outcomes = run(indexed_cluster, body)
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
-        assert differing_tables(planned) == set()
+        assert differing_tables(indexed_cluster) == set()
 
     @CASES
     def test_plan_dependent_write_warns(
-        self, planned: RqlitedCluster, write: str, look: str, table: str
+        self, indexed_cluster: RqlitedCluster, write: str, look: str, table: str
     ) -> None:
         with (
-            connected(planned, autocommit=True) as connection,
+            connect_to_cluster(indexed_cluster, autocommit=True) as connection,
             pytest.warns(pyrqlite.DeterminismWarning),
         ):
             connection.execute(write)
-        wait_for_replication(planned)
-        assert table in differing_tables(planned)
+        wait_for_replication(indexed_cluster)
+        assert table in differing_tables(indexed_cluster)
 
 
 class TestTies:
@@ -169,13 +169,15 @@ class TestTies:
     FIRST = f"SELECT id FROM t WHERE {FILTER} ORDER BY doc"
     CLAIM = f"UPDATE t SET a = 7 WHERE id = ({FIRST} LIMIT 1)"
 
-    def test_nodes_pick_different_rows_without_driver(self, planned: RqlitedCluster) -> None:
-        execute(planned, self.CLAIM)
-        wait_for_replication(planned)
-        assert differing_tables(planned) == {"t"}
+    def test_nodes_pick_different_rows_without_driver(
+        self, indexed_cluster: RqlitedCluster
+    ) -> None:
+        execute(indexed_cluster, self.CLAIM)
+        wait_for_replication(indexed_cluster)
+        assert differing_tables(indexed_cluster) == {"t"}
 
-    def test_all_nodes_pick_the_same_rows(self, planned: RqlitedCluster) -> None:
-        with connected(planned) as connection:
+    def test_all_nodes_pick_the_same_rows(self, indexed_cluster: RqlitedCluster) -> None:
+        with connect_to_cluster(indexed_cluster) as connection:
             for autocommit in True, False:
                 connection.autocommit = autocommit
                 connection.execute(f"CREATE TABLE kept_{autocommit} AS {CUT}")
@@ -187,8 +189,8 @@ class TestTies:
             connection.executescript(
                 f"CREATE TABLE kept AS {CUT}; DELETE FROM t WHERE id IN ({CUT})"
             )
-        wait_for_replication(planned)
-        assert differing_tables(planned) == set()
+        wait_for_replication(indexed_cluster)
+        assert differing_tables(indexed_cluster) == set()
 
 
 class TestUniqueKeyShifts:
@@ -201,10 +203,10 @@ class TestUniqueKeyShifts:
     MOVE = "UPDATE u SET k = k + 3 WHERE a = 1 AND b BETWEEN 60 AND 90"
 
     @pytest.fixture
-    def stepwise(self, uneven: RqlitedCluster) -> RqlitedCluster:
+    def unique_key_cluster(self, uneven_cluster: RqlitedCluster) -> RqlitedCluster:
         values = ([n, n % 3, 200 - n, 1000 - n] for n in range(200))
         execute(
-            uneven,
+            uneven_cluster,
             DONE,
             "CREATE TABLE u(id INTEGER PRIMARY KEY, a INTEGER, b INTEGER, k INTEGER UNIQUE)",
             "CREATE INDEX u_by_b ON u(b)",
@@ -212,31 +214,35 @@ class TestUniqueKeyShifts:
             *(["INSERT INTO u VALUES (?, ?, ?, ?)", *row] for row in values),
             "DELETE FROM u WHERE a = 1 AND b NOT BETWEEN 60 AND 90",
         )
-        trigger_maintenance(uneven)
-        lead_without_statistics(uneven)
-        return uneven
+        trigger_maintenance(uneven_cluster)
+        lead_without_statistics(uneven_cluster)
+        return uneven_cluster
 
     @pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
-    def test_unsplit_update_is_lost_on_one_node(self, stepwise: RqlitedCluster) -> None:
+    def test_unsplit_update_is_lost_on_one_node(self, unique_key_cluster: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             with connection.pipeline():
                 connection.execute(self.MOVE)
 
-        outcomes = run(stepwise, body, count=1)
+        outcomes = run(unique_key_cluster, body, count=1)
         assert outcomes.acknowledged == {0}
         assert sorted(outcomes.after, key=len) == [set(), {0}, {0}]
 
-    def test_split_update_is_applied_on_all_nodes(self, stepwise: RqlitedCluster) -> None:
-        outcomes = run(stepwise, lambda connection: connection.execute(self.MOVE), count=1)
+    def test_split_update_is_applied_on_all_nodes(self, unique_key_cluster: RqlitedCluster) -> None:
+        outcomes = run(
+            unique_key_cluster, lambda connection: connection.execute(self.MOVE), count=1
+        )
         assert outcomes.after == [{0}] * 3
 
-    def test_per_row_updates_are_applied_on_all_nodes(self, stepwise: RqlitedCluster) -> None:
+    def test_per_row_updates_are_applied_on_all_nodes(
+        self, unique_key_cluster: RqlitedCluster
+    ) -> None:
         def body(connection: Connection) -> None:
             found = connection.execute("SELECT id, k FROM u WHERE a = 1 ORDER BY id").fetchall()
             moves = [(key + 3, row) for row, key in found]
             connection.executemany("UPDATE u SET k = ? WHERE id = ?", moves)
 
-        outcomes = run(stepwise, body)
+        outcomes = run(unique_key_cluster, body)
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
-        assert differing_tables(stepwise) == set()
+        assert differing_tables(unique_key_cluster) == set()

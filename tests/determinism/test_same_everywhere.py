@@ -9,7 +9,7 @@ import pytest
 from pyrqlite import Connection
 from pyrqlite.admin import verify
 from tests.determinism.nodes import differing_tables, execute, replay, rows, wait_for_replication
-from tests.determinism.workload import connected
+from tests.determinism.workload import connect_to_cluster
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.cluster
@@ -31,10 +31,10 @@ PLAIN = 1000
 
 
 @pytest.fixture
-def events(uneven: RqlitedCluster) -> RqlitedCluster:
+def events(uneven_cluster: RqlitedCluster) -> RqlitedCluster:
     """A cluster with a table whose rows contain timestamps and random numbers."""
-    execute(uneven, SCHEMA)
-    return uneven
+    execute(uneven_cluster, SCHEMA)
+    return uneven_cluster
 
 
 def write(connection: Connection) -> list[tuple[Any, ...]]:
@@ -56,7 +56,7 @@ def replay_a_follower(cluster: RqlitedCluster) -> None:
 
 
 def test_nodes_agree_with_driver(events: RqlitedCluster) -> None:
-    with connected(events, autocommit=True) as connection:
+    with connect_to_cluster(events, autocommit=True) as connection:
         shown = write(connection)
     replay_a_follower(events)
     assert differing_tables(events) == set()

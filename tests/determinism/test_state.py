@@ -21,23 +21,23 @@ from tests.determinism.nodes import (
     trigger_maintenance,
     wait_for_replication,
 )
-from tests.determinism.workload import DONE, Body, connected, run
+from tests.determinism.workload import DONE, Body, connect_to_cluster, run
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture
-def with_tables(uneven: RqlitedCluster) -> RqlitedCluster:
+def with_tables(uneven_cluster: RqlitedCluster) -> RqlitedCluster:
     """A cluster with the tables for these tests."""
     execute(
-        uneven,
+        uneven_cluster,
         DONE,
         "CREATE TABLE t(id INTEGER PRIMARY KEY, name TEXT UNIQUE, n INTEGER CHECK (n < 10))",
         "CREATE TABLE audit(id INTEGER PRIMARY KEY, rowid_seen INTEGER, changed INTEGER, total INTEGER)",
         "INSERT INTO t VALUES (77, 'Anna', 1)",
     )
-    return uneven
+    return uneven_cluster
 
 
 def snapshot_all(cluster: RqlitedCluster) -> None:
@@ -47,7 +47,7 @@ def snapshot_all(cluster: RqlitedCluster) -> None:
         snapshot(node)
 
 
-def reading(query: str) -> Body:
+def make_reading_body(query: str) -> Body:
     """Return a transaction body that writes and then runs `query`."""
 
     def body(connection: Connection) -> None:
@@ -66,7 +66,7 @@ class TestCounts:
     )
 
     def test_frozen_to_connection_counters(self, with_tables: RqlitedCluster) -> None:
-        with connected(with_tables, autocommit=True) as connection:
+        with connect_to_cluster(with_tables, autocommit=True) as connection:
             connection.execute("INSERT INTO t VALUES (90, 'Bert', 1)")
             snapshot_all(with_tables)
             connection.execute(self.COPY)
@@ -76,7 +76,7 @@ class TestCounts:
         assert rows(with_tables.nodes[0], "SELECT * FROM audit LIMIT 1") == [(1, 90, 1, 1)]
 
     def test_nodes_diverge_without_freezing(self, with_tables: RqlitedCluster) -> None:
-        with connected(with_tables, autocommit=True) as connection:
+        with connect_to_cluster(with_tables, autocommit=True) as connection:
             connection.execute("INSERT INTO t VALUES (90, 'Bert', 1)")
         snapshot_all(with_tables)
         stored = {str(rows(node, "SELECT * FROM audit")) for node in with_tables.nodes}
@@ -107,7 +107,7 @@ class TestPragmas:
     QUERY = "SELECT count(*) FROM t WHERE name LIKE 'anna'"
 
     @pytest.fixture
-    def sticking(self, with_tables: RqlitedCluster) -> RqlitedCluster:
+    def stuck_pragma_cluster(self, with_tables: RqlitedCluster) -> RqlitedCluster:
         statements = ["PRAGMA case_sensitive_like = ON", "SELECT json_extract('{}', 'no path')"]
         body = json.dumps(statements).encode()
         response = with_tables.leader().send("POST", "/db/execute?transaction", body).json
@@ -115,8 +115,8 @@ class TestPragmas:
         snapshot_all(with_tables)
         return with_tables
 
-    def test_transactions_survive_replay(self, sticking: RqlitedCluster) -> None:
-        outcomes = run(sticking, reading(self.QUERY))
+    def test_transactions_survive_replay(self, stuck_pragma_cluster: RqlitedCluster) -> None:
+        outcomes = run(stuck_pragma_cluster, make_reading_body(self.QUERY))
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
 
@@ -129,7 +129,7 @@ class TestPragmas:
     ) -> None:
         before = with_tables.leader().status("store.raft.applied_index")
         with (
-            connected(with_tables, autocommit=autocommit) as connection,
+            connect_to_cluster(with_tables, autocommit=autocommit) as connection,
             suppress(pyrqlite.NotSupportedError),
         ):
             connection.execute(f"PRAGMA {pragma} = ON")
@@ -142,13 +142,13 @@ class TestTemporaryTables:
     QUERY = "SELECT v FROM scratch"
 
     @pytest.fixture
-    def scratched(self, with_tables: RqlitedCluster) -> RqlitedCluster:
+    def temp_table_cluster(self, with_tables: RqlitedCluster) -> RqlitedCluster:
         execute(with_tables, "CREATE TEMP TABLE scratch(v)", "INSERT INTO scratch VALUES (1)")
         snapshot_all(with_tables)
         return with_tables
 
-    def test_transactions_survive_replay(self, scratched: RqlitedCluster) -> None:
-        outcomes = run(scratched, reading(self.QUERY))
+    def test_transactions_survive_replay(self, temp_table_cluster: RqlitedCluster) -> None:
+        outcomes = run(temp_table_cluster, make_reading_body(self.QUERY))
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
 
@@ -156,7 +156,7 @@ class TestTemporaryTables:
     def test_temp_table_is_not_created_on_server(
         self, with_tables: RqlitedCluster, autocommit: bool
     ) -> None:
-        with connected(with_tables, autocommit=autocommit) as connection:
+        with connect_to_cluster(with_tables, autocommit=autocommit) as connection:
             connection.execute("CREATE TEMP TABLE mine(v)")
             connection.commit()
         execute(with_tables, "CREATE TEMP TABLE mine(v)", "DROP TABLE mine")
@@ -172,7 +172,7 @@ class TestRenumberedRowids:
     )
 
     @pytest.fixture
-    def numbered(self, with_tables: RqlitedCluster) -> RqlitedCluster:
+    def renumbered_cluster(self, with_tables: RqlitedCluster) -> RqlitedCluster:
         execute(
             with_tables,
             "CREATE TABLE bag(v INTEGER)",
@@ -186,16 +186,16 @@ class TestRenumberedRowids:
         assert sorted(bounds) == [[(1, 30)], [(21, 50)], [(21, 50)]]
         return with_tables
 
-    def test_transactions_survive_replay(self, numbered: RqlitedCluster) -> None:
+    def test_transactions_survive_replay(self, renumbered_cluster: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             for query in self.READS:
                 connection.execute(query).fetchall()
             connection.execute("INSERT INTO bag VALUES (0)")
 
-        outcomes = run(numbered, body)
+        outcomes = run(renumbered_cluster, body)
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept
-        assert differing_tables(numbered) == set()
+        assert differing_tables(renumbered_cluster) == set()
 
 
 class TestStatistics:
@@ -204,15 +204,15 @@ class TestStatistics:
     READS = ("SELECT count(*) FROM sqlite_schema", "SELECT name FROM sqlite_master")
 
     @pytest.fixture
-    def analyzed(self, with_tables: RqlitedCluster) -> RqlitedCluster:
+    def analyzed_cluster(self, with_tables: RqlitedCluster) -> RqlitedCluster:
         trigger_maintenance(with_tables)
         return with_tables
 
-    def test_transactions_survive_replay(self, analyzed: RqlitedCluster) -> None:
+    def test_transactions_survive_replay(self, analyzed_cluster: RqlitedCluster) -> None:
         def body(connection: Connection) -> None:
             for query in self.READS:
                 assert connection.execute(query).fetchall()
 
-        outcomes = run(analyzed, body)
+        outcomes = run(analyzed_cluster, body)
         assert len(outcomes.acknowledged) == 5
         assert outcomes.kept

@@ -45,7 +45,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[RqlitedC
     with running_cluster(Path(old), tmp_path, 3, options) as made:
         with closing(connect(made.urls)) as connection:
             connection.executescript(SCHEMA)
-            accounts = [(worker, real(worker)) for worker in range(WORKERS)]
+            accounts = [(worker, long_float(worker)) for worker in range(WORKERS)]
             connection.executemany("INSERT INTO account VALUES (?, 0, ?)", accounts)
         yield made
 
@@ -55,7 +55,7 @@ def connect(urls: list[str]) -> pyrqlite.Connection:
     return pyrqlite.connect(f"http://{hosts}", autocommit=True)
 
 
-def real(n: int) -> float:
+def long_float(n: int) -> float:
     """Return a float that needs more than 15 digits."""
     return (3 * n + 1) / 3
 
@@ -78,7 +78,8 @@ def work(urls: list[str], own: int, folder: Path, stop: Event) -> None:
             while not transfer(connection, own, n):
                 stop.wait(0.01)
             items = [
-                (own, number, real(number), json.dumps(real(number))) for number in (n + 1, n + 2)
+                (own, number, long_float(number), json.dumps(long_float(number)))
+                for number in (n + 1, n + 2)
             ]
             connection.executemany("INSERT INTO item VALUES (?, ?, ?, json_array(?))", items)
             if n % 15 == 0:
@@ -105,7 +106,7 @@ def transfer(connection: pyrqlite.Connection, own: int, n: int) -> bool:
             )
             connection.execute(
                 "INSERT INTO item VALUES (?, ?, ?, ?)",
-                [own, n, real(n), json.dumps([json.dumps(real(n))])],
+                [own, n, long_float(n), json.dumps([json.dumps(long_float(n))])],
             )
         return True
     return False
@@ -158,11 +159,11 @@ def test_rolling_upgrade_under_load(
     wait_for_replication(cluster)
     rounds = [len(progress(own)) for own in range(WORKERS)]
     items = [
-        (own, n, real(n), f'["{real(n)}"]')
+        (own, n, long_float(n), f'["{long_float(n)}"]')
         for own in range(WORKERS)
         for n in range(3 * rounds[own])
     ]
-    accounts = [(own, rounds[own - 1] - rounds[own], real(own)) for own in range(WORKERS)]
+    accounts = [(own, rounds[own - 1] - rounds[own], long_float(own)) for own in range(WORKERS)]
     tables = {f"t{own}_{n}" for own, n, _, _ in items if n % 15 == 0}
     for node in cluster.nodes:
         assert rows(node, "SELECT * FROM item ORDER BY 1, 2") == items

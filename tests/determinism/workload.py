@@ -17,7 +17,7 @@ DONE = "CREATE TABLE done(id INTEGER PRIMARY KEY)"
 
 
 @contextmanager
-def connected(cluster: RqlitedCluster, **options: Any) -> Iterator[Connection]:
+def connect_to_cluster(cluster: RqlitedCluster, **options: Any) -> Iterator[Connection]:
     """Connect to all nodes. Autocommit is off by default."""
     hosts = ",".join(node.http_address for node in cluster.nodes)
     connection = pyrqlite.connect(**{"host": hosts, "autocommit": False, **options})
@@ -49,7 +49,7 @@ class Outcomes:
 def run(cluster: RqlitedCluster, body: Body, count: int = 5, **options: Any) -> Outcomes:
     """Run `body` in `count` numbered transactions, then replay the log on every node."""
     outcomes = Outcomes()
-    with connected(cluster, **options) as connection:
+    with connect_to_cluster(cluster, **options) as connection:
         for number in range(count):
             body(connection)
             connection.execute("INSERT INTO done VALUES (?)", (number,))
@@ -61,12 +61,12 @@ def run(cluster: RqlitedCluster, body: Body, count: int = 5, **options: Any) -> 
             else:
                 outcomes.acknowledged.add(number)
     wait_for_replication(cluster)
-    outcomes.before = held(cluster)
+    outcomes.before = stored_transactions(cluster)
     replay(cluster)
-    outcomes.after = held(cluster)
+    outcomes.after = stored_transactions(cluster)
     return outcomes
 
 
-def held(cluster: RqlitedCluster) -> list[set[int]]:
+def stored_transactions(cluster: RqlitedCluster) -> list[set[int]]:
     """Return the transaction numbers stored on each node."""
     return [{number for (number,) in rows(node, "SELECT id FROM done")} for node in cluster.nodes]

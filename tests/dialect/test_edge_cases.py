@@ -36,16 +36,16 @@ from tests.dialect.models import Author, Base, Book
 
 
 @pytest.fixture
-def filled(engine: Engine) -> Engine:
+def engine_with_tables(engine: Engine) -> Engine:
     Base.metadata.create_all(engine)
     return engine
 
 
 class TestKeysOfManyRows:
     @pytest.mark.usefixtures("fake_clock")
-    def test_largest_key_is_in_use(self, filled: Engine) -> None:
+    def test_largest_key_is_in_use(self, engine_with_tables: Engine) -> None:
         for level in ("AUTOCOMMIT", "SERIALIZABLE"):
-            with Session(filled.execution_options(isolation_level=level)) as session:
+            with Session(engine_with_tables.execution_options(isolation_level=level)) as session:
                 session.merge(Author(id=2**63 - 1, name="last"))
                 session.commit()
                 session.add_all([Author(name=f"{level}{n}") for n in range(10)])
@@ -53,8 +53,8 @@ class TestKeysOfManyRows:
                     session.flush()
                 session.rollback()
 
-    def test_gaps_and_explicit_keys(self, filled: Engine) -> None:
-        with Session(filled) as session:
+    def test_gaps_and_explicit_keys(self, engine_with_tables: Engine) -> None:
+        with Session(engine_with_tables) as session:
             session.add_all([Author(id=50, name="x"), *(Author(name=f"n{n}") for n in range(9))])
             session.flush()
             session.execute(delete(Author).where(Author.id == 55))
@@ -66,25 +66,25 @@ class TestKeysOfManyRows:
                     session.scalar(select(Author.id).where(Author.name == author.name)) == author.id
                 )
 
-    def test_upsert_in_the_order_of_its_parameters(self, filled: Engine) -> None:
+    def test_upsert_in_the_order_of_its_parameters(self, engine_with_tables: Engine) -> None:
         upserted = upsert(Author)
         statement = upserted.on_conflict_do_update(
             index_elements=["name"], set_={"name": upserted.excluded.name}
         ).returning(Author.id, Author.name, sort_by_parameter_order=True)
-        with filled.begin() as connection:
+        with engine_with_tables.begin() as connection:
             connection.execute(insert(Author), [{"name": "ann"}, {"name": "bob"}])
             rows = connection.execute(statement, [{"name": n} for n in ("zoe", "bob", "ann")]).all()
         assert [tuple(row) for row in rows] == [(3, "zoe"), (2, "bob"), (1, "ann")]
 
-    def test_triggers_that_insert_into_the_same_table(self, filled: Engine) -> None:
-        with filled.begin() as connection:
+    def test_triggers_that_insert_into_the_same_table(self, engine_with_tables: Engine) -> None:
+        with engine_with_tables.begin() as connection:
             connection.execute(
                 text(
                     "CREATE TRIGGER twin AFTER INSERT ON author WHEN new.name NOT LIKE '%twin' BEGIN "
                     "INSERT INTO author (name) VALUES (new.name || 'twin'); END"
                 )
             )
-        with Session(filled) as session:
+        with Session(engine_with_tables) as session:
             authors = [Author(name=f"n{n}") for n in range(20)]
             session.add_all(authors)
             session.commit()
@@ -150,8 +150,8 @@ class TestNames:
 
 
 class TestSavepoints:
-    def test_deeply_nested_with_failures(self, filled: Engine) -> None:
-        with Session(filled) as session:
+    def test_deeply_nested_with_failures(self, engine_with_tables: Engine) -> None:
+        with Session(engine_with_tables) as session:
 
             def descend(depth: int) -> None:
                 if depth == 15:
@@ -173,12 +173,12 @@ class TestSavepoints:
             names = set(session.scalars(select(Author.name)))
         assert names == {f"kept{depth}" for depth in range(4)}
 
-    def test_session_is_usable_after_a_conflict(self, filled: Engine) -> None:
-        with filled.begin() as connection:
+    def test_session_is_usable_after_a_conflict(self, engine_with_tables: Engine) -> None:
+        with engine_with_tables.begin() as connection:
             connection.execute(insert(Author), [{"name": "ann"}])
-        with Session(filled) as session:
+        with Session(engine_with_tables) as session:
             author = session.scalars(select(Author)).one()
-            with filled.begin() as other:
+            with engine_with_tables.begin() as other:
                 other.execute(update(Author).values(name="zoe"))
             author.name = "bob"
             with pytest.raises((OperationalError, StaleDataError)):
@@ -191,8 +191,8 @@ class TestSavepoints:
 
 
 class TestConcurrency:
-    def test_sessions_in_threads(self, filled: Engine) -> None:
-        sessions = sessionmaker(filled)
+    def test_sessions_in_threads(self, engine_with_tables: Engine) -> None:
+        sessions = sessionmaker(engine_with_tables)
         numbers = count()
         lock = threading.Lock()
 
@@ -264,8 +264,8 @@ class TestConcurrency:
             assert session.scalar(select(func.count(Author.id))) == 1
 
     @pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork")
-    def test_fork(self, filled: Engine) -> None:
-        with filled.connect() as connection:
+    def test_fork(self, engine_with_tables: Engine) -> None:
+        with engine_with_tables.connect() as connection:
             connection.execute(select(Author)).all()
         children = []
         for number in range(3):
@@ -277,20 +277,20 @@ class TestConcurrency:
             if not child:
                 failed = 1
                 try:
-                    filled.dispose(close=False)
-                    run_transaction(filled, add)
+                    engine_with_tables.dispose(close=False)
+                    run_transaction(engine_with_tables, add)
                     failed = 0
                 finally:
                     os._exit(failed)
             children.append(child)
         assert [os.waitpid(child, 0)[1] for child in children] == [0, 0, 0]
-        with filled.connect() as connection:
+        with engine_with_tables.connect() as connection:
             assert connection.scalar(select(func.count(Author.id))) == 3
 
 
 class TestStatements:
-    def test_large_in_lists(self, filled: Engine) -> None:
-        with filled.begin() as connection:
+    def test_large_in_lists(self, engine_with_tables: Engine) -> None:
+        with engine_with_tables.begin() as connection:
             connection.execute(insert(Author), [{"name": str(n)} for n in range(1000)])
             found = connection.scalar(
                 select(func.count())
@@ -300,8 +300,8 @@ class TestStatements:
             nothing = connection.scalar(select(func.count(Author.id)).where(Author.id.in_([])))
         assert (found, nothing) == (500, 0)
 
-    def test_loading_strategies(self, filled: Engine) -> None:
-        with Session(filled) as session:
+    def test_loading_strategies(self, engine_with_tables: Engine) -> None:
+        with Session(engine_with_tables) as session:
             session.add_all(
                 [
                     Author(name=f"a{n}", books=[Book(title=f"{n}.{b}") for b in range(n)])
@@ -316,16 +316,16 @@ class TestStatements:
                 ).unique()
                 assert [len(author.books) for author in authors] == [0, 1, 2, 3, 4]
 
-    def test_yield_per_and_partitions(self, filled: Engine) -> None:
-        with filled.begin() as connection:
+    def test_yield_per_and_partitions(self, engine_with_tables: Engine) -> None:
+        with engine_with_tables.begin() as connection:
             connection.execute(insert(Author), [{"name": str(n)} for n in range(25)])
             stream = connection.execution_options(stream_results=True, yield_per=10).execute(
                 select(Author.name)
             )
             assert [len(part) for part in stream.partitions()] == [10, 10, 5]
 
-    def test_a_connection_that_streams_can_write(self, filled: Engine) -> None:
-        with filled.begin() as connection:
+    def test_a_connection_that_streams_can_write(self, engine_with_tables: Engine) -> None:
+        with engine_with_tables.begin() as connection:
             connection.execution_options(stream_results=True)
             sa.Table("other", sa.MetaData(), sa.Column("n", sa.Integer)).create(connection)
             connection.execute(insert(Author), [{"name": "a"}, {"name": "b"}])
@@ -334,17 +334,17 @@ class TestStatements:
             )
             assert sorted(connection.scalars(select(Author.name))) == ["ax", "bx"]
 
-    def test_recursive_cte_window_and_exists(self, filled: Engine) -> None:
+    def test_recursive_cte_window_and_exists(self, engine_with_tables: Engine) -> None:
         numbers = select(sa.literal(1).label("n")).cte("numbers", recursive=True)
         numbers = numbers.union_all(select(numbers.c.n + 1).where(numbers.c.n < 5))
         running = func.sum(numbers.c.n).over(order_by=numbers.c.n)
-        with filled.connect() as connection:
+        with engine_with_tables.connect() as connection:
             assert connection.scalars(select(running)).all() == [1, 3, 6, 10, 15]
             other = aliased(Author)
             assert connection.scalar(select(sa.exists(select(other.id)))) in (0, False)
 
-    def test_orm_update_and_delete(self, filled: Engine) -> None:
-        with Session(filled) as session:
+    def test_orm_update_and_delete(self, engine_with_tables: Engine) -> None:
+        with Session(engine_with_tables) as session:
             authors = [Author(name=f"a{n}") for n in range(4)]
             session.add_all(authors)
             session.flush()
@@ -361,7 +361,7 @@ class TestStatements:
             assert session.scalar(select(func.count(Author.id))) == 0
 
     def test_returning_after_conditions_that_confuse_the_server_parser(
-        self, filled: Engine
+        self, engine_with_tables: Engine
     ) -> None:
         named = Author.name.contains("a%", autoescape=True)
         hard = [
@@ -371,7 +371,7 @@ class TestStatements:
             (~Author.id.between(3, 5) & named) | (Author.id == 1),
             case((Author.id.between(1, 2), True), else_=named),
         ]
-        with Session(filled) as session:
+        with Session(engine_with_tables) as session:
             session.add_all([Author(name="a%1"), Author(name="ab2"), Author(name="c")])
             session.flush()
             for condition in hard:
@@ -382,20 +382,22 @@ class TestStatements:
             session.execute(delete(Author).where(hard[2]))
             assert session.scalars(select(Author.name)).all() == ["c!!"]
 
-    def test_transaction_keywords_as_values(self, filled: Engine) -> None:
-        with filled.begin() as connection:
+    def test_transaction_keywords_as_values(self, engine_with_tables: Engine) -> None:
+        with engine_with_tables.begin() as connection:
             connection.execute(
                 insert(Author), [{"name": word} for word in ("COMMIT", "; ROLLBACK --", "END")]
             )
-        with filled.connect() as connection:
+        with engine_with_tables.connect() as connection:
             assert connection.scalar(select(func.count(Author.id))) == 3
 
-    def test_multiple_statements_in_one_string_are_refused(self, filled: Engine) -> None:
-        with filled.connect() as connection, pytest.raises(DBAPIError):
+    def test_multiple_statements_in_one_string_are_refused(
+        self, engine_with_tables: Engine
+    ) -> None:
+        with engine_with_tables.connect() as connection, pytest.raises(DBAPIError):
             connection.execute(text("DELETE FROM author; COMMIT"))
 
-    def test_constraint_names_in_errors(self, filled: Engine) -> None:
-        with filled.connect() as connection:
+    def test_constraint_names_in_errors(self, engine_with_tables: Engine) -> None:
+        with engine_with_tables.connect() as connection:
             connection.execute(insert(Author).values(name="ann"))
             with pytest.raises(IntegrityError) as caught:
                 connection.execute(insert(Author).values(name="ann"))

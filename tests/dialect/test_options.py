@@ -24,15 +24,15 @@ def level_of(target: str) -> str | None:
 
 class TestReadLevels:
     @pytest.fixture
-    def filled(self, engine: Engine) -> Engine:
+    def engine_with_tables(self, engine: Engine) -> Engine:
         Base.metadata.create_all(engine)
         with engine.connect() as connection:
             connection.execute(select(Author.name))  # load the schema cache
         return engine
 
-    def test_set_per_statement(self, filled: Engine) -> None:
+    def test_set_per_statement(self, engine_with_tables: Engine) -> None:
         statement = select(Author.name)
-        with requests(filled) as sent, Session(filled) as session:
+        with requests(engine_with_tables) as sent, Session(engine_with_tables) as session:
             session.scalars(statement).all()
             session.scalars(
                 statement.execution_options(rqlite_level="none", rqlite_freshness="1s")
@@ -41,21 +41,21 @@ class TestReadLevels:
         assert [level_of(target) for target in sent] == [None, "none", "strong"]
         assert "freshness=1s" in sent[1]
 
-    def test_set_per_connection(self, filled: Engine) -> None:
-        with requests(filled) as sent, filled.connect() as connection:
+    def test_set_per_connection(self, engine_with_tables: Engine) -> None:
+        with requests(engine_with_tables) as sent, engine_with_tables.connect() as connection:
             connection.execution_options(rqlite_level="linearizable")
             connection.execute(select(Author.name))
             connection.execute(text("SELECT 1"), execution_options={"rqlite_level": "weak"})
         assert [level_of(target) for target in sent] == ["linearizable", "weak"]
 
-    def test_set_per_engine(self, filled: Engine) -> None:
-        stale = filled.execution_options(
+    def test_set_per_engine(self, engine_with_tables: Engine) -> None:
+        stale = engine_with_tables.execution_options(
             rqlite_level="none",
             rqlite_freshness=2,
             rqlite_freshness_strict=True,
             rqlite_timeout=5,
         )
-        with requests(filled) as sent, Session(stale) as session:
+        with requests(engine_with_tables) as sent, Session(stale) as session:
             session.scalars(select(Author.name)).all()
         assert [level_of(target) for target in sent] == ["none"]
         assert "freshness_strict" in sent[0]
@@ -68,9 +68,9 @@ class TestReadLevels:
             connection.execute(text("SELECT 1"))
         assert [level_of(target) for target in sent] == ["strong"]
 
-    def test_invalid_level(self, filled: Engine) -> None:
+    def test_invalid_level(self, engine_with_tables: Engine) -> None:
         with (
-            filled.connect() as connection,
+            engine_with_tables.connect() as connection,
             pytest.raises(Exception, match="'sloppy' is not one of"),
         ):
             connection.execute(text("SELECT 1"), execution_options={"rqlite_level": "sloppy"})

@@ -44,7 +44,7 @@ def create(connection: Connection, schema: str = SCHEMA) -> None:
 
 
 @pytest.fixture
-def filled(engine: Engine) -> Engine:
+def engine_with_tables(engine: Engine) -> Engine:
     with engine.begin() as connection:
         create(connection)
     return engine
@@ -80,8 +80,8 @@ def test_same_as_sqlite(engine: Engine, method: str, committed: bool) -> None:
     assert results[1] not in ("[]", "{}")
 
 
-def test_views_and_tables(filled: Engine) -> None:
-    inspector = inspect(filled)
+def test_views_and_tables(engine_with_tables: Engine) -> None:
+    inspector = inspect(engine_with_tables)
     assert inspector.get_view_definition("v") == "CREATE VIEW v AS SELECT a, b FROM child"
     assert inspector.has_table("child")
     assert inspector.has_table("v")
@@ -91,32 +91,32 @@ def test_views_and_tables(filled: Engine) -> None:
         inspector.get_columns("nobody")
 
 
-def test_no_comments_as_in_sqlite(filled: Engine) -> None:
+def test_no_comments_as_in_sqlite(engine_with_tables: Engine) -> None:
     with pytest.raises(NotImplementedError):
-        inspect(filled).get_table_comment("child")
+        inspect(engine_with_tables).get_table_comment("child")
 
 
-def test_round_trip(filled: Engine) -> None:
+def test_round_trip(engine_with_tables: Engine) -> None:
     metadata = MetaData()
-    metadata.reflect(filled, views=True)
+    metadata.reflect(engine_with_tables, views=True)
     assert sorted(metadata.tables) == ["child", "keys", "odd name", "parent", "v"]
-    with filled.begin() as connection:
+    with engine_with_tables.begin() as connection:
         metadata.drop_all(connection, tables=[metadata.tables[n] for n in ("child", "parent")])
         metadata.create_all(connection, tables=[metadata.tables[n] for n in ("child", "parent")])
     again = MetaData()
-    again.reflect(filled)
+    again.reflect(engine_with_tables)
     assert [c.name for c in again.tables["child"].columns] == ["a", "b", "c", "d", "e", "parent_id"]
 
 
-def test_uncommitted_ddl_is_visible_only_to_its_connection(filled: Engine) -> None:
-    with filled.connect() as connection:
+def test_uncommitted_ddl_is_visible_only_to_its_connection(engine_with_tables: Engine) -> None:
+    with engine_with_tables.connect() as connection:
         connection.execute(text("ALTER TABLE parent ADD COLUMN extra TEXT"))
         Table("new", MetaData(), sa.Column("id", sa.Integer, primary_key=True)).create(connection)
         seen = [column["name"] for column in inspect(connection).get_columns("parent")]
         assert seen == ["id", "code", "extra"]
         assert inspect(connection).has_table("new")
-    assert not inspect(filled).has_table("new")
-    assert len(inspect(filled).get_columns("parent")) == 2
+    assert not inspect(engine_with_tables).has_table("new")
+    assert len(inspect(engine_with_tables).get_columns("parent")) == 2
 
 
 def test_a_temporary_table_is_reflected(engine: Engine) -> None:
@@ -213,10 +213,10 @@ def test_unusual_schemas_match_sqlite(engine: Engine, broken: bool) -> None:
     assert results[0] == results[1]
 
 
-def test_inspector_can_be_reused_after_ddl(filled: Engine) -> None:
-    inspector = inspect(filled)
+def test_inspector_can_be_reused_after_ddl(engine_with_tables: Engine) -> None:
+    inspector = inspect(engine_with_tables)
     inspector.reflect_table(Table("parent", MetaData()), None)
-    with filled.begin() as connection:
+    with engine_with_tables.begin() as connection:
         connection.execute(text("ALTER TABLE parent ADD COLUMN extra TEXT"))
         connection.execute(text("CREATE INDEX ix_extra ON parent (extra)"))
     assert [index["name"] for index in inspector.get_indexes("parent")] == ["ix_extra"]

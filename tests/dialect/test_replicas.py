@@ -11,7 +11,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 import pyrqlite
 from tests.conformance.sqlalchemy_suite.server import dialect_url
 from tests.support.rqlited import RqlitedCluster, wait_until
-from tests.support.servers import fresh
+from tests.support.servers import reset_server
 
 
 class Base(DeclarativeBase):
@@ -31,7 +31,7 @@ class Stamped(Base):
 
 
 def test_same_on_every_node(rqlited_cluster: RqlitedCluster) -> None:
-    fresh(rqlited_cluster.leader().url)
+    reset_server(rqlited_cluster.leader().url)
     engine = create_engine(dialect_url(rqlited_cluster.urls[0]))
     Base.metadata.create_all(engine)
     with Session(engine, expire_on_commit=False) as session:

@@ -19,7 +19,7 @@ from tests.transactions.clients import as_another_client
 
 
 @pytest.fixture
-def filled(engine: Engine) -> Engine:
+def filled_engine(engine: Engine) -> Engine:
     """An engine whose database has an author and a counter."""
     Base.metadata.create_all(engine)
     with engine.begin() as connection:
@@ -33,13 +33,13 @@ def names(engine: Engine) -> list[str]:
 
 
 class TestLevels:
-    def test_default(self, filled: Engine) -> None:
-        with filled.connect() as connection:
+    def test_default(self, filled_engine: Engine) -> None:
+        with filled_engine.connect() as connection:
             assert connection.get_isolation_level() == "SERIALIZABLE"
             assert connection.default_isolation_level == "SERIALIZABLE"
             connection.execute(insert(Author).values(name="bob"))
             connection.rollback()
-        assert names(filled) == ["ann"]
+        assert names(filled_engine) == ["ann"]
 
     @pytest.mark.parametrize("level", ["SERIALIZABLE", "READ COMMITTED", "AUTOCOMMIT"])
     def test_set_per_engine(self, make_engine: MakeEngine, level: str) -> None:
@@ -51,27 +51,27 @@ class TestLevels:
         with make_engine("?isolation_level=READ%20COMMITTED").connect() as connection:
             assert connection.default_isolation_level == "READ COMMITTED"
 
-    def test_autocommit_applies_immediately(self, filled: Engine) -> None:
-        with filled.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
+    def test_autocommit_applies_immediately(self, filled_engine: Engine) -> None:
+        with filled_engine.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
             connection.execute(insert(Author).values(name="bob"))
             connection.rollback()
-        assert names(filled) == ["ann", "bob"]
-        with filled.connect() as connection:
+        assert names(filled_engine) == ["ann", "bob"]
+        with filled_engine.connect() as connection:
             assert connection.get_isolation_level() == "SERIALIZABLE"
 
-    def test_unsupported_level(self, filled: Engine) -> None:
+    def test_unsupported_level(self, filled_engine: Engine) -> None:
         with pytest.raises(Exception, match="READ UNCOMMITTED"):
-            filled.connect().execution_options(isolation_level="READ UNCOMMITTED")
+            filled_engine.connect().execution_options(isolation_level="READ UNCOMMITTED")
 
     @pytest.mark.parametrize(
         ("level", "conflict"), [("SERIALIZABLE", True), ("READ COMMITTED", False)]
     )
     def test_level_determines_whether_a_stale_read_conflicts(
-        self, filled: Engine, level: str, conflict: bool
+        self, filled_engine: Engine, level: str, conflict: bool
     ) -> None:
-        with filled.connect().execution_options(isolation_level=level) as connection:
+        with filled_engine.connect().execution_options(isolation_level=level) as connection:
             found = connection.scalars(select(Author.name)).all()
-            with filled.begin() as other:
+            with filled_engine.begin() as other:
                 other.execute(update(Author).values(name="zoe"))
             connection.execute(insert(Book).values(id=1, title=found[0], author_id=1))
             if conflict:
@@ -84,8 +84,8 @@ class TestLevels:
 
 
 class TestSavepoints:
-    def test_nested_with_failures(self, filled: Engine) -> None:
-        with Session(filled) as session:
+    def test_nested_with_failures(self, filled_engine: Engine) -> None:
+        with Session(filled_engine) as session:
             session.add(Author(name="bob"))
             session.flush()
             nested = session.begin_nested()
@@ -101,18 +101,18 @@ class TestSavepoints:
             with session.begin_nested():
                 session.add(Author(name="eve"))
             session.commit()
-        assert names(filled) == ["ann", "bob", "eve"]
+        assert names(filled_engine) == ["ann", "bob", "eve"]
 
-    def test_failed_statement_keeps_the_transaction_open(self, filled: Engine) -> None:
-        with filled.connect() as connection:
+    def test_failed_statement_keeps_the_transaction_open(self, filled_engine: Engine) -> None:
+        with filled_engine.connect() as connection:
             connection.execute(insert(Author).values(name="bob"))
             with pytest.raises(IntegrityError):
                 connection.execute(insert(Author).values(name="bob"))
             connection.commit()
-        assert names(filled) == ["ann", "bob"]
+        assert names(filled_engine) == ["ann", "bob"]
 
-    def test_ddl_rolls_back(self, filled: Engine) -> None:
-        with filled.connect() as connection:
+    def test_ddl_rolls_back(self, filled_engine: Engine) -> None:
+        with filled_engine.connect() as connection:
             with connection.begin_nested() as savepoint:
                 connection.execute(text("CREATE TABLE t (a)"))
                 connection.execute(text("INSERT INTO t VALUES (1)"))
@@ -124,27 +124,29 @@ class TestSavepoints:
 
 class TestRecipes:
     @pytest.fixture
-    def outside(self, filled: Engine) -> Iterator[Connection]:
+    def outer_connection(self, filled_engine: Engine) -> Iterator[Connection]:
         """An external transaction that is rolled back after the test."""
-        with filled.connect() as connection:
+        with filled_engine.connect() as connection:
             transaction = connection.begin()
             yield connection
             transaction.rollback()
 
-    def test_session_in_an_external_transaction(self, filled: Engine, outside: Connection) -> None:
-        with Session(outside, join_transaction_mode="create_savepoint") as session:
+    def test_session_in_an_external_transaction(
+        self, filled_engine: Engine, outer_connection: Connection
+    ) -> None:
+        with Session(outer_connection, join_transaction_mode="create_savepoint") as session:
             session.add(Author(name="bob"))
             session.commit()
             session.add(Author(name="cy"))
             session.rollback()
             session.add(Author(name="dan"))
             session.commit()
-        assert list(outside.scalars(select(Author.name).order_by(Author.id))) == [
+        assert list(outer_connection.scalars(select(Author.name).order_by(Author.id))) == [
             "ann",
             "bob",
             "dan",
         ]
-        assert names(filled) == ["ann"]
+        assert names(filled_engine) == ["ann"]
 
     def test_sqlite_savepoint_recipe(self, make_engine: MakeEngine) -> None:
         engine = make_engine()
@@ -173,32 +175,33 @@ class TestRunTransaction:
         return price + 1
 
     @pytest.fixture
-    def counted(self, filled: Engine) -> Engine:
-        with filled.begin() as connection:
+    def engine_with_book(self, filled_engine: Engine) -> Engine:
+        with filled_engine.begin() as connection:
             connection.execute(insert(Book).values(id=1, title="t", price=0, author_id=1))
-        return filled
+        return filled_engine
 
     def price(self, engine: Engine) -> float | None:
         with engine.connect() as connection:
             return connection.scalar(select(Book.price))
 
-    def test_threads(self, counted: Engine) -> None:
+    def test_threads(self, engine_with_book: Engine) -> None:
         policy = tenacity.Retrying(
             stop=tenacity.stop_after_attempt(500), wait=tenacity.wait_random(0, 0.05)
         )
         with ThreadPoolExecutor(4) as pool:
             futures = [
-                pool.submit(run_transaction, counted, self.increment, policy) for _ in range(20)
+                pool.submit(run_transaction, engine_with_book, self.increment, policy)
+                for _ in range(20)
             ]
             assert sorted(future.result() for future in futures) == list(range(1, 21))
-        assert self.price(counted) == 20
+        assert self.price(engine_with_book) == 20
 
     @pytest.mark.parametrize("kind", ["sessionmaker", "session", "connection"])
-    def test_conflict_is_retried(self, counted: Engine, kind: str) -> None:
+    def test_conflict_is_retried(self, engine_with_book: Engine, kind: str) -> None:
         attempts: list[float] = []
 
         def interfere() -> None:
-            with counted.begin() as other:
+            with engine_with_book.begin() as other:
                 other.execute(update(Book).values(price=10))
 
         def function(bind: Session | Connection) -> float:
@@ -209,19 +212,19 @@ class TestRunTransaction:
             bind.execute(update(Book).where(Book.id == 1).values(price=price + 1))
             return price
 
-        with Session(counted) as session, counted.connect() as connection:
+        with Session(engine_with_book) as session, engine_with_book.connect() as connection:
             binds = {
-                "sessionmaker": sessionmaker(counted),
+                "sessionmaker": sessionmaker(engine_with_book),
                 "session": session,
                 "connection": connection,
             }
             assert run_transaction(binds[kind], function) == 10  # type: ignore[call-overload]
         assert attempts == [0, 10]
-        assert self.price(counted) == 11
+        assert self.price(engine_with_book) == 11
 
-    def test_raises_after_the_last_attempt(self, counted: Engine) -> None:
+    def test_raises_after_the_last_attempt(self, engine_with_book: Engine) -> None:
         def interfere() -> None:
-            with counted.begin() as other:
+            with engine_with_book.begin() as other:
                 self.increment(other)
 
         def function(connection: Connection) -> None:
@@ -230,11 +233,11 @@ class TestRunTransaction:
 
         few = tenacity.Retrying(stop=tenacity.stop_after_attempt(3))
         with pytest.raises(OperationalError) as caught:
-            run_transaction(counted, function, few)
+            run_transaction(engine_with_book, function, few)
         assert isinstance(caught.value.orig, pyrqlite.SerializationError)
-        assert self.price(counted) == 3
+        assert self.price(engine_with_book) == 3
 
-    def test_other_errors_are_not_retried(self, counted: Engine) -> None:
+    def test_other_errors_are_not_retried(self, engine_with_book: Engine) -> None:
         calls = []
 
         def function(connection: Connection) -> None:
@@ -242,5 +245,5 @@ class TestRunTransaction:
             connection.execute(insert(Author).values(name="ann"))
 
         with pytest.raises(IntegrityError):
-            run_transaction(counted, function)
+            run_transaction(engine_with_book, function)
         assert calls == [1]

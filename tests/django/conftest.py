@@ -11,7 +11,7 @@ from django.apps import apps
 from django.db import connections
 
 from tests.support.rqlited import NodeOptions, running_node
-from tests.support.servers import Server, fresh
+from tests.support.servers import Server, reset_server
 
 
 @pytest.fixture(scope="session")
@@ -38,7 +38,7 @@ def url(request: pytest.FixtureRequest) -> str:
     """The URL of an empty database, parametrized over the embedded server and rqlited."""
     fixture = {"embedded": "embedded_with_everything", "rqlited": "rqlited_with_keys"}
     server: Server = request.getfixturevalue(fixture[request.param])
-    fresh(server.url)
+    reset_server(server.url)
     return server.url
 
 

@@ -12,7 +12,7 @@ import pyrqlite
 from django_rqlite.base import DatabaseWrapper
 
 
-def named(url: str, name: str, **test: Any) -> Any:
+def make_wrapper(url: str, name: str, **test: Any) -> Any:
     given = connections["other"].settings_dict
     host = url.removeprefix("http://")
     changes = {"HOST": host, "NAME": name, "TEST": {**given["TEST"], **test}}
@@ -21,22 +21,25 @@ def named(url: str, name: str, **test: Any) -> Any:
 
 @pytest.fixture(autouse=True)
 def app(url: str) -> None:
-    with closing(named(url, "app")) as connection:
+    with closing(make_wrapper(url, "app")) as connection:
         connection.cursor().execute("CREATE TABLE sale (x)")
 
 
 def test_another_name_is_refused(url: str) -> None:
-    with closing(named(url, "test")) as test, pytest.raises(ProgrammingError, match="name 'app'"):
+    with (
+        closing(make_wrapper(url, "test")) as test,
+        pytest.raises(ProgrammingError, match="name 'app'"),
+    ):
         test.cursor().execute("DROP TABLE sale")
 
 
 def test_tests_do_not_empty_a_database_of_another_name(url: str) -> None:
-    elsewhere = named("http://127.0.0.1:1", "app", NAME=f"{url}/?name=test")
+    elsewhere = make_wrapper("http://127.0.0.1:1", "app", NAME=f"{url}/?name=test")
     with pytest.raises(pyrqlite.ProgrammingError, match="name 'app'"):
         elsewhere.creation._create_test_db(0, autoclobber=True)
 
 
 def test_a_test_mirror_does_not_connect_to_the_cluster(url: str) -> None:
-    with closing(named(url, "app", MIRROR="other")) as mirror:
+    with closing(make_wrapper(url, "app", MIRROR="other")) as mirror:
         mirror.creation.set_as_test_mirror(connections["other"].settings_dict)
         assert mirror.get_connection_params()["target"] == ":memory:django-other"

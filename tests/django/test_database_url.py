@@ -18,7 +18,7 @@ PAGE = Path(__file__).parents[2] / "docs" / "django.md"
 PARSERS = ["dj_database_url", "environ"]
 
 
-def configured(module: str) -> Any:
+def example_connection(module: str) -> Any:
     """Return a connection with the settings of the example that imports `module`."""
     settings: dict[str, Any] = {}
     exec(next(s.text for s in steps(PAGE) if s.text.startswith(f"import {module}\n")), settings)
@@ -29,7 +29,7 @@ def configured(module: str) -> Any:
 def test_options(module: str, server: RunningServer, monkeypatch: pytest.MonkeyPatch) -> None:
     url = server.url if module == "os" else server.url.replace("http", "rqlite")
     monkeypatch.setenv("DATABASE_URL", f"{url}/?timeout=2.5&discovery=false&deadline=none")
-    with closing(configured(module)) as connection:
+    with closing(example_connection(module)) as connection:
         options = make_options(**connection.get_connection_params())
         assert (options.timeout, options.discovery, options.deadline) == (2.5, False, None)
         assert connection.cursor().execute("SELECT 1").fetchall() == [(1,)]
@@ -39,6 +39,6 @@ def test_options(module: str, server: RunningServer, monkeypatch: pytest.MonkeyP
 @pytest.mark.parametrize("tls", ["scheme=https", "ca_cert=/etc/ca.pem"])
 def test_several_nodes_with_tls(module: str, tls: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DATABASE_URL", f"rqlite://bob:p%40ss@a,b,c:4011/shop?{tls}")
-    options = make_options(**configured(module).get_connection_params())
+    options = make_options(**example_connection(module).get_connection_params())
     assert options.nodes() == [Node("https", host, 4011) for host in "abc"]
     assert (options.user, options.password, options.name) == ("bob", "p@ss", "shop")

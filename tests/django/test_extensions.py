@@ -81,7 +81,7 @@ def extensions(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def extended(rqlited_binary: Path, extensions: Path, tmp_path: Path) -> Iterator[Any]:
+def shop_with_extension(rqlited_binary: Path, extensions: Path, tmp_path: Path) -> Iterator[Any]:
     """The `shop` tables on a node that has loaded the extension."""
     options = NodeOptions(foreign_keys=True, extra=("-extensions-path", str(extensions)))
     with running_node(rqlited_binary, tmp_path, options) as node:
@@ -92,7 +92,7 @@ def extended(rqlited_binary: Path, extensions: Path, tmp_path: Path) -> Iterator
         connection.settings_dict.update(NAME=":memory:", OPTIONS={})
 
 
-@pytest.mark.usefixtures("extended")
+@pytest.mark.usefixtures("shop_with_extension")
 def test_functions_of_an_extension() -> None:
     for name in ("ann", "Bob", "cyd"):
         Customer.objects.create(name=name)
@@ -108,7 +108,7 @@ def test_functions_of_an_extension() -> None:
         Customer.objects.annotate(hash=MD5("name")).first()
 
 
-@pytest.mark.usefixtures("extended")
+@pytest.mark.usefixtures("shop_with_extension")
 def test_functions_with_another_meaning_are_not_used() -> None:
     Customer.objects.create(name="ann")
     found = Customer.objects.values_list(Sqrt(10**10), Sign(2**32), Sign(-0.5), Sign(0))
@@ -117,9 +117,11 @@ def test_functions_with_another_meaning_are_not_used() -> None:
         Customer.objects.values_list(Log(2, 8)).get()
 
 
-def test_check_names_only_unusable_functions(extended: Any) -> None:
+def test_check_names_only_unusable_functions(shop_with_extension: Any) -> None:
     [message] = [
-        warning.msg for warning in extended.validation.check() if warning.id == "rqlite.W002"
+        warning.msg
+        for warning in shop_with_extension.validation.check()
+        if warning.id == "rqlite.W002"
     ]
     assert "LOG" in message
     assert "REGEXP" not in message

@@ -40,7 +40,7 @@ from tests.django.conftest import use
 from tests.django.test_add_field import apply, rows
 from tests.support.plain_http import send_once
 from tests.support.replicas import wait_for_download, without_timeouts
-from tests.support.servers import fresh
+from tests.support.servers import reset_server
 
 pytestmark = pytest.mark.every_case
 
@@ -142,7 +142,7 @@ def start() -> list[Any]:
 def project(request: pytest.FixtureRequest) -> Iterator[Project]:
     """Makers and items on the embedded server, and on rqlited with and without `-fk`."""
     url = request.getfixturevalue(request.param).url
-    fresh(url)
+    reset_server(url)
     database = use("default", url)
     project = Project(database, redefines=request.param.startswith("rqlited"))
     project.migrate(*start())

@@ -19,7 +19,7 @@ import pyrqlite
 from django_rqlite.migrate_command import LOCK_NAME
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from tests.support.rqlited import wait_until
-from tests.support.servers import fresh
+from tests.support.servers import reset_server
 
 ROOT = Path(__file__).parents[2]
 # Each migration prints "begun", then blocks until its standard input is closed.
@@ -117,7 +117,7 @@ def test_concurrent_runs_wait_for_the_lock(
     rqlited_cluster: Any, start: Any, program: str, fate: str, machines: int
 ) -> None:
     urls = rqlited_cluster.urls
-    fresh(rqlited_cluster.leader().url)
+    reset_server(rqlited_cluster.leader().url)
     with closing(pyrqlite.connect(urls[0], autocommit=True)) as db:
         db.execute("CREATE TABLE applied (n)")
         first = start(program, urls[0])

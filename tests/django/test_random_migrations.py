@@ -15,7 +15,7 @@ from django.db import migrations, models
 from pyrqlite import hooks, quote_name
 from tests.django.conftest import use
 from tests.django.test_in_place import Project
-from tests.support.servers import fresh
+from tests.support.servers import reset_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.rqlited]
 
@@ -171,7 +171,7 @@ def node_url(request: pytest.FixtureRequest) -> Iterator[str]:
 def run_history(url: str, seed: int) -> list[dict[str, Any]]:
     """Apply a history to an empty database, and describe the result of each migration."""
     use("default", url)
-    fresh(url)
+    reset_server(url)
     project = Project(use("default", url))
     history = History(seed)
     project.migrate(*history.create_models())

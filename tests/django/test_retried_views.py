@@ -60,7 +60,7 @@ def take() -> None:
     Customer.objects.update(balance=balance - 1)
 
 
-def twice(look: Callable[[Any], Any], seen: list[Any]) -> Callable[..., Any]:
+def make_conflicting_view(look: Callable[[Any], Any], seen: list[Any]) -> Callable[..., Any]:
     """Return a view that conflicts once. Each attempt appends the result of `look` to `seen`."""
 
     @retry_on_conflict
@@ -101,7 +101,7 @@ def test_user_is_loaded_again(outer: Any, client: Client) -> None:
         request.user.save()
         in_a_thread(lambda: User.objects.update(last_name="150", is_staff=False))
 
-    client.post("/", view=outer(twice(buy, [])))
+    client.post("/", view=outer(make_conflicting_view(buy, [])))
     assert User.objects.values_list("last_name", "is_staff").get() == ("140", False)
 
 
@@ -113,7 +113,7 @@ def test_async_view(client: Client) -> None:
 
     async def view(request: Any) -> Any:
         await request.auser()
-        return await sync_to_async(twice(look, seen))(request)
+        return await sync_to_async(make_conflicting_view(look, seen))(request)
 
     seen: list[Any] = []
     browser = AsyncClient()
@@ -136,7 +136,7 @@ def test_session_and_messages(is_changed_before: bool, client: Client) -> None:
         messages.info(request, "hello")
         if is_changed_before:
             request.session["cart"] = ["gift"]
-        return twice(look, seen)(request)
+        return make_conflicting_view(look, seen)(request)
 
     seen: list[Any] = []
     client.post("/", view=view)
@@ -147,7 +147,7 @@ def test_session_and_messages(is_changed_before: bool, client: Client) -> None:
 def test_view_is_not_retried_after_saving_a_cached_session(client: Client) -> None:
     engine = "django.contrib.sessions.backends.cached_db"
     with override_settings(SESSION_ENGINE=engine), pytest.raises(SerializationError):
-        Client().post("/", view=twice(lambda request: request.session.save(), []))
+        Client().post("/", view=make_conflicting_view(lambda request: request.session.save(), []))
 
 
 @pytest.mark.parametrize("is_parsed_before", [False, True])
@@ -160,7 +160,7 @@ def test_form_files_and_attributes(is_parsed_before: bool) -> None:
     request = RequestFactory().post("/", {"a": "1", "file": SimpleUploadedFile("f", b"text")})
     assert not is_parsed_before or request.POST
     seen: list[Any] = []
-    twice(look, seen)(request=request)
+    make_conflicting_view(look, seen)(request=request)
     assert seen == [(False, False, b"text", ["1"])] * 2
 
 
@@ -172,7 +172,7 @@ def test_body(read: Callable[[Any], bytes], is_read_before: bool) -> None:
     request = RequestFactory().post("/", b"one\ntwo", content_type="text/plain")
     assert not is_read_before or request.body
     seen: list[Any] = []
-    twice(read, seen)(request)
+    make_conflicting_view(read, seen)(request)
     assert seen == [b"one\ntwo"] * 2
 
 
@@ -180,7 +180,7 @@ def test_body(read: Callable[[Any], bytes], is_read_before: bool) -> None:
 def test_moved_upload(tmp_path: Path) -> None:
     request = RequestFactory().post("/", {"file": SimpleUploadedFile("f", b"text")})
     with closing(request.FILES["file"]) as file, pytest.raises(SerializationError) as raised:
-        twice(lambda _: FileSystemStorage(tmp_path).save("f", file), [])(request)
+        make_conflicting_view(lambda _: FileSystemStorage(tmp_path).save("f", file), [])(request)
     assert "uploaded file" in raised.value.__notes__[0]
 
 
@@ -211,10 +211,10 @@ def test_another_database(backend: Any, tmp_path: Path) -> None:
     try:
         run("CREATE TABLE log (x)")
         with transaction.atomic(using="other"), pytest.raises(SerializationError):
-            twice(lambda _: run("INSERT INTO log VALUES (1)"), [])(None)
+            make_conflicting_view(lambda _: run("INSERT INTO log VALUES (1)"), [])(None)
         Customer.objects.update(balance=100)
         seen: list[Any] = []
-        twice(lambda _: run("SELECT count(*) FROM log"), seen)(None)
+        make_conflicting_view(lambda _: run("SELECT count(*) FROM log"), seen)(None)
         assert seen == [[(1,)]] * 2
     finally:
         connections["other"].close()

@@ -21,7 +21,7 @@ from django.utils import timezone
 
 from tests.costs.meter import measure
 from tests.django.conftest import use
-from tests.support.servers import fresh
+from tests.support.servers import reset_server
 
 BERLIN, NEW_YORK = ZoneInfo("Europe/Berlin"), ZoneInfo("America/New_York")
 INDIA = datetime.timezone(datetime.timedelta(hours=5, minutes=30))
@@ -37,10 +37,10 @@ BOTH = ("default", "stock")
         pytest.param("rqlited_with_keys", marks=pytest.mark.rqlited),
     ],
 )
-def ours(request: pytest.FixtureRequest) -> Iterator[Any]:
+def rqlite_database(request: pytest.FixtureRequest) -> Iterator[Any]:
     """The default database on a server without extensions, plus Django's SQLite as `stock`."""
     url = request.getfixturevalue(request.param).url
-    fresh(url)
+    reset_server(url)
     made = use("default", url)
     stock = SQLiteWrapper({**made.settings_dict, "NAME": ":memory:"}, "stock")
     connections["stock"] = stock
@@ -161,7 +161,7 @@ class Untyped(models.Field):
         return "blob"
 
 
-def generated(expression: Any, *, stored: bool = True) -> Any:
+def generated_field(expression: Any, *, stored: bool = True) -> Any:
     return models.GeneratedField(expression=expression, output_field=Untyped(), db_persist=stored)
 
 
@@ -193,7 +193,7 @@ def assert_same(sql: str) -> None:
 @pytest.mark.parametrize("kind", EXPRESSIONS)
 def test_values_match_sqlite(kind: str) -> None:
     named = {f"g{number}": expression for number, expression in enumerate(EXPRESSIONS[kind])}
-    sample = model(**{name: generated(expression) for name, expression in named.items()})
+    sample = model(**{name: generated_field(expression) for name, expression in named.items()})
     create(sample)
     fill(sample)
     assert_same("SELECT * FROM sample ORDER BY id")
@@ -202,20 +202,20 @@ def test_values_match_sqlite(kind: str) -> None:
     assert list(query) == list(query.using("stock"))
 
 
-def test_constraints_and_indexes_outlive_migrations(ours: Any) -> None:
+def test_constraints_and_indexes_outlive_migrations(rqlite_database: Any) -> None:
     short = models.CheckConstraint(condition=Q(end__lte=F("start") + DAY * 200), name="short")
     weekday = models.CheckConstraint(condition=~Q(start__iso_week_day=5), name="weekday")
     daily = models.UniqueConstraint(f.TruncDate("start", tzinfo=BERLIN), name="daily")
     long = models.Index((F("end") - F("start")).desc(), condition=Q(date__month__gt=2), name="long")
     meta = {"constraints": [short, weekday, daily], "indexes": [long]}
     # Too long for sqlparse.
-    root = {"root": generated(f.Sqrt("x"), stored=False)}
+    root = {"root": generated_field(f.Sqrt("x"), stored=False)}
     before = model(meta, **root)
     flag = models.BooleanField(default=bool)  # a callable default needs a rebuild
-    after = model(meta, root=generated(f.Sqrt("x"), stored=False), flag=flag)
+    after = model(meta, root=generated_field(f.Sqrt("x"), stored=False), flag=flag)
     create(before)
     fill(before)
-    with ours.schema_editor(collect_sql=True) as editor:
+    with rqlite_database.schema_editor(collect_sql=True) as editor:
         editor.add_field(before, after._meta.get_field("flag"))
     assert any("CREATE UNIQUE INDEX" in sql for sql in editor.collected_sql)
     described = []
@@ -264,7 +264,7 @@ def test_a_query_uses_the_index() -> None:
 @pytest.mark.parametrize("kind", sorted(set(EXPRESSIONS) - {"roots"}))
 def test_writes_need_no_dry_run(kind: str) -> None:
     sample = model(
-        **{f"g{n}": generated(expression) for n, expression in enumerate(EXPRESSIONS[kind])}
+        **{f"g{n}": generated_field(expression) for n, expression in enumerate(EXPRESSIONS[kind])}
     )
     create(sample, "default")
 
@@ -299,13 +299,13 @@ def test_defaults() -> None:
     assert len({instance.chance for instance in sample.objects.filter(chance__range=(0, 2))}) == 3
 
 
-def test_a_default_fills_the_nulls_of_a_column(ours: Any) -> None:
+def test_a_default_fills_the_nulls_of_a_column(rqlite_database: Any) -> None:
     default = f.TruncMonth(Value(datetime.date(2024, 3, 30)))
     before, after = model(), model(date=models.DateField(db_default=default))
     create(before, "default")
     before.objects.create()
     for collect_sql in (True, False):
-        with ours.schema_editor(collect_sql=collect_sql) as editor:
+        with rqlite_database.schema_editor(collect_sql=collect_sql) as editor:
             editor.alter_field(
                 before, *(version._meta.get_field("date") for version in (before, after))
             )
@@ -315,27 +315,27 @@ def test_a_default_fills_the_nulls_of_a_column(ours: Any) -> None:
 @pytest.mark.parametrize(
     ("field", "message"),
     [
-        (generated(f.Reverse("note")), "max_length"),
-        (generated(f.Power("x", 2)), "-extensions-path"),
-        (generated(f.Sqrt(f.Sqrt("x"))), "too long"),
-        (generated(f.Random()), "use db_default"),
+        (generated_field(f.Reverse("note")), "max_length"),
+        (generated_field(f.Power("x", 2)), "-extensions-path"),
+        (generated_field(f.Sqrt(f.Sqrt("x"))), "too long"),
+        (generated_field(f.Random()), "use db_default"),
         (models.IntegerField(db_default=f.Floor(f.Random() * 6)), "random value several times"),
     ],
 )
 def test_unsupported_expression_leaves_the_schema_unchanged(
-    ours: Any, field: Any, message: str
+    rqlite_database: Any, field: Any, message: str
 ) -> None:
     sample = model()
     create(sample, "default")
     before = fetch_all("default", "SELECT sql FROM sqlite_master WHERE name LIKE '%sample'")
-    with pytest.raises(NotSupportedError, match=message), ours.schema_editor() as editor:
+    with pytest.raises(NotSupportedError, match=message), rqlite_database.schema_editor() as editor:
         editor.add_field(sample, model(extra=field.clone())._meta.get_field("extra"))
     assert fetch_all("default", "SELECT sql FROM sqlite_master WHERE name LIKE '%sample'") == before
 
 
 @pytest.mark.parametrize("values", [{"name": "x" * 200}, {"x": 1e300}])
 def test_a_value_beyond_the_limits_is_refused(values: dict[str, Any]) -> None:
-    sample = model(back=generated(f.Reverse("name")), rest=generated(f.Mod("x", 0.1)))
+    sample = model(back=generated_field(f.Reverse("name")), rest=generated_field(f.Mod("x", 0.1)))
     create(sample, "default")
     with pytest.raises(NotSupportedError, match="takes"):
         sample.objects.create(**values)

@@ -56,7 +56,7 @@ def site(shop: Any) -> None:
 
 
 @contextmanager
-def receiving(signal: Any, sender: Any, receiver: Callable[..., None]) -> Iterator[None]:
+def connect_receiver(signal: Any, sender: Any, receiver: Callable[..., None]) -> Iterator[None]:
     signal.connect(receiver, sender=sender)
     try:
         yield
@@ -146,7 +146,7 @@ def test_eight_processes_get_the_counts_of_sqlite(url: str) -> None:
         check_clicks(pool, manager.Barrier(8), url, rounds=4)
 
 
-def at_once(call: Callable[[], object], clients: int = 4) -> None:
+def run_concurrently(call: Callable[[], object], clients: int = 4) -> None:
     barrier = threading.Barrier(clients)
 
     def run(_: int) -> None:
@@ -173,12 +173,12 @@ def test_handlers_run_once_for_each_change() -> None:
             count_up()
 
     with (
-        receiving(signals.post_save, Group, saved),
-        receiving(signals.m2m_changed, User.groups.through, changed),
+        connect_receiver(signals.post_save, Group, saved),
+        connect_receiver(signals.m2m_changed, User.groups.through, changed),
     ):
-        at_once(lambda: Group.objects.get_or_create(name="staff"))
+        run_concurrently(lambda: Group.objects.get_or_create(name="staff"))
         user, group = User.objects.get(), Group.objects.get()
-        at_once(lambda: user.groups.add(group))
+        run_concurrently(lambda: user.groups.add(group))
     assert (created, added) == (["staff"], [group.pk])
     assert Customer.objects.get().balance == 1 + 4
 
@@ -225,7 +225,7 @@ def test_error_of_a_handler_undoes_the_call_and_frees_the_lock() -> None:
         raise ZeroDivisionError
 
     Group.objects.create(name="staff")
-    with receiving(signals.post_delete, Group, fail), pytest.raises(ZeroDivisionError):
+    with connect_receiver(signals.post_delete, Group, fail), pytest.raises(ZeroDivisionError):
         Group.objects.get().delete()
     assert Customer.objects.get().balance == 0
     assert in_a_thread(Group.objects.all().delete) == (1, {"auth.Group": 1})
@@ -242,7 +242,7 @@ class TestAdmin:
         Admin.changeform_view.__wrapped__(Admin(Customer, AdminSite()), request)
 
     def test_concurrent_form_saves_are_serialized(self) -> None:
-        at_once(lambda: self.view("POST", count_up))
+        run_concurrently(lambda: self.view("POST", count_up))
         assert Customer.objects.get().balance == 4
 
     def test_showing_a_form_neither_conflicts_nor_locks(self) -> None:

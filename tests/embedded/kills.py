@@ -61,7 +61,7 @@ def end_under_load(folder: Path, number: signal.Signals, wanted: int = 50) -> se
     return {key for writer in writers for key in writer.acknowledged}
 
 
-def stored(folder: Path) -> set[int]:
+def stored_keys(folder: Path) -> set[int]:
     """Restart the server and return the stored keys."""
     with process(folder) as (_, url):
         reply = send_once(url, "POST", "/db/query", b'["SELECT id FROM t"]')
@@ -76,7 +76,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as name:
         for _ in range(count):
             acknowledged |= end_under_load(Path(name), signal.SIGKILL)
-        lost = acknowledged - stored(Path(name))
+        lost = acknowledged - stored_keys(Path(name))
     print(f"{count} kills, {len(acknowledged)} acknowledged writes, {len(lost)} lost")
 
 

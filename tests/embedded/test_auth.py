@@ -40,7 +40,7 @@ PERMISSIONS = {
 }
 
 
-def basic(name: str, password: str) -> dict[str, str]:
+def basic_auth_header(name: str, password: str) -> dict[str, str]:
     token = base64.b64encode(f"{name}:{password}".encode()).decode()
     return {"Authorization": f"Basic {token}"}
 
@@ -67,7 +67,7 @@ def test_each_endpoint_requires_its_permissions(api: ApiClient) -> None:
     for (method, path), wanted in PERMISSIONS.items():
         for name, permissions in own.items():
             allowed = permissions is None or wanted <= permissions | {"ready"}
-            reply = api(method, path, headers=basic(name, passwords[name]))
+            reply = api(method, path, headers=basic_auth_header(name, passwords[name]))
             assert (reply.status != 401) is allowed, (method, path, name)
             assert allowed or reply.body == b""
 
@@ -75,12 +75,12 @@ def test_each_endpoint_requires_its_permissions(api: ApiClient) -> None:
 def test_invalid_credentials_are_rejected(api: ApiClient) -> None:
     for headers in (
         {},
-        basic("all", "wrong"),
-        basic("", ""),
-        basic("*", ""),
+        basic_auth_header("all", "wrong"),
+        basic_auth_header("", ""),
+        basic_auth_header("*", ""),
         {"Authorization": "Bearer x"},
         {"Authorization": "Basic !"},
-        {"Authorization": basic("all", "secret")["Authorization"].rstrip("=")},
+        {"Authorization": basic_auth_header("all", "secret")["Authorization"].rstrip("=")},
     ):
         reply = api("GET", "/db/query?q=SELECT+1", headers=headers)
         assert reply.refusal == (401, "")

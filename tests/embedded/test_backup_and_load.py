@@ -25,7 +25,7 @@ SCHEMA = (
 
 
 @pytest.fixture
-def filled(api: ApiClient) -> ApiClient:
+def filled_api(api: ApiClient) -> ApiClient:
     api.execute(*SCHEMA, ["INSERT INTO t(a, b) VALUES (?,?)", "it's\né", [0, 255]])
     api.execute('INSERT INTO "od""d" VALUES (1.5)')
     return api
@@ -41,18 +41,18 @@ def read(path: Path, data: bytes, sql: str) -> list[Any]:
     ("query", "mode"),
     [("", b"\2\2"), ("fmt=odd", b"\2\2"), ("vacuum", b"\1\1"), ("fmt=delete", b"\1\1")],
 )
-def test_binary_backup(filled: ApiClient, tmp_path: Path, query: str, mode: bytes) -> None:
-    reply = filled("GET", "/db/backup?" + query)
+def test_binary_backup(filled_api: ApiClient, tmp_path: Path, query: str, mode: bytes) -> None:
+    reply = filled_api("GET", "/db/backup?" + query)
     assert reply.headers["content-type"] == "application/octet-stream"
     assert reply.body[18:20] == mode
-    squeezed = filled("GET", f"/db/backup?{query}&compress").body
+    squeezed = filled_api("GET", f"/db/backup?{query}&compress").body
     for data in (reply.body, gzip.decompress(squeezed)):
         rows = read(tmp_path / "copy.db", data, "SELECT a, b FROM t, pragma_integrity_check")
         assert rows == [("it's\né", b"\0\xff")]
 
 
-def test_sql_backup(filled: ApiClient) -> None:
-    reply = filled("GET", "/db/backup?fmt=sql")
+def test_sql_backup(filled_api: ApiClient) -> None:
+    reply = filled_api("GET", "/db/backup?fmt=sql")
     assert reply.headers["content-type"] == "application/sql"
     text = reply.body.decode()
     assert text.startswith("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE")
@@ -61,16 +61,16 @@ def test_sql_backup(filled: ApiClient) -> None:
         connection.executescript(text)
         assert connection.execute("SELECT * FROM t").fetchall() == [(1, "it's\né", b"\0\xff")]
         assert connection.execute('SELECT * FROM "od""d"').fetchall() == [(1.5, 3.0)]
-    some = filled("GET", "/db/backup?fmt=sql&tables=%20t,%20nope").body.decode()
+    some = filled_api("GET", "/db/backup?fmt=sql&tables=%20t,%20nope").body.decode()
     assert "INSERT INTO \"t\" VALUES(1,'it''s\né',X'00FF');" in some
     assert "od" not in some
-    assert gzip.decompress(filled("GET", "/db/backup?fmt=SQL&compress").body).decode() == text
+    assert gzip.decompress(filled_api("GET", "/db/backup?fmt=SQL&compress").body).decode() == text
     assert "CREATE INDEX i" in some
 
 
-def test_formats_that_cannot_be_vacuumed(local: ApiClient) -> None:
+def test_formats_that_cannot_be_vacuumed(local_api: ApiClient) -> None:
     for form in ("sql", "delete"):
-        reply = local("GET", f"/db/backup?vacuum&fmt={form}")
+        reply = local_api("GET", f"/db/backup?vacuum&fmt={form}")
         assert reply.refusal == (500, "invalid backup format\n")
 
 
@@ -92,18 +92,20 @@ def test_loading_sql(api: ApiClient) -> None:
     assert pragma == {"results": [], "error": "disallowed pragma"}
 
 
-def test_loading_a_long_script(local: ApiClient) -> None:
+def test_loading_a_long_script(local_api: ApiClient) -> None:
     inserts = [f"INSERT INTO t VALUES ({number}, 'a;b')" for number in range(20_000)]
     script = ";\n".join(["BEGIN", "CREATE TABLE t (a PRIMARY KEY, b)", *inserts, "COMMIT"])
-    assert local("POST", "/db/load", script.encode()).results == [
+    assert local_api("POST", "/db/load", script.encode()).results == [
         {"last_insert_id": 20_000, "rows_affected": 1}
     ]
-    again = local("POST", "/db/load", script.replace("CREATE TABLE t", "--").encode())
+    again = local_api("POST", "/db/load", script.replace("CREATE TABLE t", "--").encode())
     assert again.results == [{"error": "UNIQUE constraint failed: t.a"}]
-    assert local.column("SELECT count(*) FROM t") == [20_000]
-    commented = local("POST", "/db/load", (script.replace(" t", " u") + "; -- end").encode())
+    assert local_api.column("SELECT count(*) FROM t") == [20_000]
+    commented = local_api("POST", "/db/load", (script.replace(" t", " u") + "; -- end").encode())
     assert commented.results == [{}]
-    late = local.execute(script.replace(" t", " v") + ";" + "SELECT 1;" * 20, q="db_timeout=1ms")
+    late = local_api.execute(
+        script.replace(" t", " v") + ";" + "SELECT 1;" * 20, q="db_timeout=1ms"
+    )
     assert late.json["error"] == OPEN_TRANSACTION
 
 
@@ -144,47 +146,49 @@ def test_replacing_the_database(
 
 
 def test_a_backup_can_be_loaded(
-    filled: ApiClient, replace: Callable[[ApiClient, bytes], None]
+    filled_api: ApiClient, replace: Callable[[ApiClient, bytes], None]
 ) -> None:
-    backup = filled("GET", "/db/backup").body
-    filled.execute("DROP TABLE t")
-    replace(filled, backup)
-    assert filled.column("SELECT a FROM t") == ["it's\né"]
+    backup = filled_api("GET", "/db/backup").body
+    filled_api.execute("DROP TABLE t")
+    replace(filled_api, backup)
+    assert filled_api.column("SELECT a FROM t") == ["it's\né"]
 
 
-def test_bytes_that_only_look_like_a_database(filled: ApiClient) -> None:
+def test_bytes_that_only_look_like_a_database(filled_api: ApiClient) -> None:
     fake = b"SQLite format 3\0" + b"x" * 5000
-    assert filled("POST", "/db/load", fake).status == 500
-    assert filled("POST", "/boot", fake).status == 503
-    torn = bytearray(filled("GET", "/db/backup").body)
+    assert filled_api("POST", "/db/load", fake).status == 500
+    assert filled_api("POST", "/boot", fake).status == 503
+    torn = bytearray(filled_api("GET", "/db/backup").body)
     torn[4096:] = b"\xff" * (len(torn) - 4096)
-    assert filled("POST", "/db/load", bytes(torn)).status == 500
-    assert filled("POST", "/boot", b"x" * 100).refusal == (400, "invalid SQLite data\n")
-    assert filled("POST", "/boot", b"x").refusal == (503, "EOF\n")
-    assert filled.column("SELECT a FROM t") == ["it's\né"]
-    assert filled.execute("DELETE FROM t").results
+    assert filled_api("POST", "/db/load", bytes(torn)).status == 500
+    assert filled_api("POST", "/boot", b"x" * 100).refusal == (400, "invalid SQLite data\n")
+    assert filled_api("POST", "/boot", b"x").refusal == (503, "EOF\n")
+    assert filled_api.column("SELECT a FROM t") == ["it's\né"]
+    assert filled_api.execute("DELETE FROM t").results
 
 
-def test_a_backup_under_writes_is_consistent(local: ApiClient, tmp_path: Path) -> None:
-    local.execute("CREATE TABLE t (a)", "CREATE TABLE u (a)")
+def test_a_backup_under_writes_is_consistent(local_api: ApiClient, tmp_path: Path) -> None:
+    local_api.execute("CREATE TABLE t (a)", "CREATE TABLE u (a)")
     stop = threading.Event()
 
     def write() -> None:
         while not stop.is_set():
-            local.execute("INSERT INTO t VALUES (1)", "INSERT INTO u VALUES (1)", q="transaction")
+            local_api.execute(
+                "INSERT INTO t VALUES (1)", "INSERT INTO u VALUES (1)", q="transaction"
+            )
 
     writer = threading.Thread(target=write)
     writer.start()
     try:
         for query in ("", "vacuum", "fmt=delete"):
-            data = local("GET", "/db/backup?" + query).body
+            data = local_api("GET", "/db/backup?" + query).body
             ((t, u),) = read(
                 tmp_path / "copy.db",
                 data,
                 "SELECT (SELECT count(*) FROM t), (SELECT count(*) FROM u)",
             )
             assert t == u
-        text = local("GET", "/db/backup?fmt=sql").body
+        text = local_api("GET", "/db/backup?fmt=sql").body
         assert text.count(b'INTO "t"') == text.count(b'INTO "u"')
     finally:
         stop.set()
@@ -199,11 +203,11 @@ def test_snapshots(api: ApiClient) -> None:
 
 @pytest.mark.parametrize("invalid", ["61ff", "c1a1", "80", "eda080", "27e282"])
 def test_a_dump_keeps_text_that_is_not_utf8(
-    local: ApiClient, remote: ApiClient, invalid: str
+    local_api: ApiClient, remote_api: ApiClient, invalid: str
 ) -> None:
     text = f"(CAST(x'{invalid}' AS TEXT))"
     rows = f"('é'), {text}, ('é'), ('it''s'), (1.5), (2), (NULL), (x'ff'), {text}"
-    remote.execute('CREATE TABLE t ("{a}")', f"INSERT INTO t VALUES {rows}")
-    local("POST", "/db/load", remote("GET", "/db/backup?fmt=sql").body)
+    remote_api.execute('CREATE TABLE t ("{a}")', f"INSERT INTO t VALUES {rows}")
+    local_api("POST", "/db/load", remote_api("GET", "/db/backup?fmt=sql").body)
     query = 'SELECT typeof("{a}"), hex("{a}") FROM t'
-    assert local.query(query).values == remote.query(query).values
+    assert local_api.query(query).values == remote_api.query(query).values

@@ -29,11 +29,11 @@ def test_a_recurring_statement_is_compiled_once(monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.parametrize("sql", QUERIES)
-def test_columns_follow_ddl_and_its_rollback(local: ApiClient, sql: str) -> None:
-    local.execute(TABLE, "INSERT INTO pet VALUES (1, 'Rex')")
-    results = local.request(sql).results
-    results += local.request(sql, "BEGIN", RENAME, sql, "ROLLBACK", sql, RENAME).results
-    results += local.request(sql).results
+def test_columns_follow_ddl_and_its_rollback(local_api: ApiClient, sql: str) -> None:
+    local_api.execute(TABLE, "INSERT INTO pet VALUES (1, 'Rex')")
+    results = local_api.request(sql).results
+    results += local_api.request(sql, "BEGIN", RENAME, sql, "ROLLBACK", sql, RENAME).results
+    results += local_api.request(sql).results
     names = [result["columns"][1] for result in results if "columns" in result]
     assert names == ["name", "name", "title", "name", "title"]
 
@@ -54,11 +54,13 @@ def test_columns_follow_concurrent_ddl(tmp_path: Path, sql: str) -> None:
             session.query(RequestStatement(sql))
 
 
-def test_columns_follow_a_view_without_tables(local: ApiClient) -> None:
+def test_columns_follow_a_view_without_tables(local_api: ApiClient) -> None:
     sql = "SELECT * FROM v"
     for name in "abc":
-        reply = local.request("DROP VIEW IF EXISTS v", f"CREATE VIEW v AS SELECT 1 AS {name}", sql)
-        assert reply.results[-1]["columns"] == local.query(sql).results[0]["columns"] == [name]
+        reply = local_api.request(
+            "DROP VIEW IF EXISTS v", f"CREATE VIEW v AS SELECT 1 AS {name}", sql
+        )
+        assert reply.results[-1]["columns"] == local_api.query(sql).results[0]["columns"] == [name]
 
 
 @pytest.mark.own_process
@@ -78,13 +80,13 @@ def test_all_databases_share_the_budget_for_compiled_statements() -> None:
 
 
 @pytest.mark.own_process
-def test_plans_are_bounded_and_parameters_are_not_kept(local: ApiClient) -> None:
+def test_plans_are_bounded_and_parameters_are_not_kept(local_api: ApiClient) -> None:
     before = apsw.memory_used()
     tracemalloc.start()
     try:
         for number in range(600):
-            local.request(f"SELECT {number} WHERE '{'x' * 8000}'")
-        assert local.query(["SELECT length(?)", "x" * 5_000_000]).values == [[5_000_000]]
+            local_api.request(f"SELECT {number} WHERE '{'x' * 8000}'")
+        assert local_api.query(["SELECT length(?)", "x" * 5_000_000]).values == [[5_000_000]]
         assert tracemalloc.get_traced_memory()[0] + apsw.memory_used() - before < 3_500_000
     finally:
         tracemalloc.stop()

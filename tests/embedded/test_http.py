@@ -46,8 +46,8 @@ class Wire:
 
 
 @pytest.fixture
-def wire(served: EmbeddedServer) -> Iterator[Wire]:
-    wire = Wire(served.port)
+def wire(http_server: EmbeddedServer) -> Iterator[Wire]:
+    wire = Wire(http_server.port)
     yield wire
     wire.socket.close()
 
@@ -125,37 +125,39 @@ def test_upgrade_header_is_ignored(wire: Wire) -> None:
     wire.read_until(RESPONSE_BODY)
 
 
-def test_long_header_whitespace_does_not_block_the_server(wire: Wire, remote: ApiClient) -> None:
+def test_long_header_whitespace_does_not_block_the_server(
+    wire: Wire, remote_api: ApiClient
+) -> None:
     wire.send(b"GET /readyz?noleader HTTP/1.1\r\nA:" + b" " * 60_000 + b"x\r\n")
-    assert remote.query("SELECT 1").values == [[1]]
+    assert remote_api.query("SELECT 1").values == [[1]]
     wire.send(b"\r\n")
     wire.read_until(b"[+]node ok")
 
 
 @pytest.mark.parametrize("request_", [b"", PING[:-2], post(SELECT)[:-2]])
 def test_idle_or_stalled_connection_times_out(
-    monkeypatch: pytest.MonkeyPatch, served: EmbeddedServer, request_: bytes
+    monkeypatch: pytest.MonkeyPatch, http_server: EmbeddedServer, request_: bytes
 ) -> None:
     monkeypatch.setattr(http._RequestHandler, "timeout", 0.1)
-    wire = Wire(served.port)
+    wire = Wire(http_server.port)
     with wire.socket:
         wire.send(request_)
         assert wire.read_all() == b""
 
 
 def test_connection_limit(
-    monkeypatch: pytest.MonkeyPatch, served: EmbeddedServer, wire: Wire
+    monkeypatch: pytest.MonkeyPatch, http_server: EmbeddedServer, wire: Wire
 ) -> None:
     monkeypatch.setattr(http, "_MAX_CONNECTIONS", 1)
     with pytest.raises(ConnectionError):
-        send_once(served.url, "GET", "/readyz")
+        send_once(http_server.url, "GET", "/readyz")
     wire.send(PING)
     wire.read_until(b"[+]node ok")
 
 
-def test_chunked_body_has_a_limit(served: EmbeddedServer, wire: Wire) -> None:
-    assert served._running is not None
-    served._running.max_body = 10
+def test_chunked_body_has_a_limit(http_server: EmbeddedServer, wire: Wire) -> None:
+    assert http_server._running is not None
+    http_server._running.max_body = 10
     wire.send(post(b'5\r\n["sel\r\n7\r\nect 1"]\r\n0\r\n\r\n', b"Transfer-Encoding: chunked"))
     assert wire.read_all().startswith(b"HTTP/1.1 413 ")
 
@@ -222,13 +224,13 @@ def test_allowed_origin() -> None:
     ("header", "prefix"), [(b"Content-Length: 26", b""), (b"Transfer-Encoding: chunked", b"d\r\n")]
 )
 def test_truncated_body_is_not_run(
-    wire: Wire, remote: ApiClient, header: bytes, prefix: bytes
+    wire: Wire, remote_api: ApiClient, header: bytes, prefix: bytes
 ) -> None:
-    remote.execute("CREATE TABLE t AS SELECT 1 AS a")
+    remote_api.execute("CREATE TABLE t AS SELECT 1 AS a")
     wire.send(post(prefix + b"DELETE FROM t", header, path=b"/db/load"))
     wire.end()
     wire.read_all()
-    assert remote.column("SELECT a FROM t") == [1]
+    assert remote_api.column("SELECT a FROM t") == [1]
 
 
 def test_half_closed_client_gets_all_responses(wire: Wire) -> None:
@@ -238,45 +240,47 @@ def test_half_closed_client_gets_all_responses(wire: Wire) -> None:
     assert reply.count(b"HTTP/1.1 200 OK") == 2
 
 
-def test_large_headers_and_bodies(remote: ApiClient) -> None:
+def test_large_headers_and_bodies(remote_api: ApiClient) -> None:
     sql = "SELECT length('" + "x" * 60_000 + "')"
-    assert remote("GET", "/db/query?q=" + sql.replace(" ", "%20")).values == [[60_000]]
+    assert remote_api("GET", "/db/query?q=" + sql.replace(" ", "%20")).values == [[60_000]]
     text = "é" * 3_000_000
-    assert remote.query(["SELECT ?", text]).values == [[text]]
-    remote.execute("CREATE TABLE t (a)", ["INSERT INTO t VALUES (?)", text])
-    assert remote.request("SELECT length(a) FROM t", "DELETE FROM t").results[0]["values"] == [
+    assert remote_api.query(["SELECT ?", text]).values == [[text]]
+    remote_api.execute("CREATE TABLE t (a)", ["INSERT INTO t VALUES (?)", text])
+    assert remote_api.request("SELECT length(a) FROM t", "DELETE FROM t").results[0]["values"] == [
         [3_000_000]
     ]
 
 
-def test_stalled_clients_do_not_block_others(served: EmbeddedServer, remote: ApiClient) -> None:
-    wires = [Wire(served.port) for _ in range(50)]
+def test_stalled_clients_do_not_block_others(
+    http_server: EmbeddedServer, remote_api: ApiClient
+) -> None:
+    wires = [Wire(http_server.port) for _ in range(50)]
     try:
         for number, wire in enumerate(wires):
             wire.send(post(SELECT)[: number * 2])
         large = post(b'["SELECT hex(zeroblob(8000000))"]')
-        reader = Wire(served.port)
+        reader = Wire(http_server.port)
         wires.append(reader)
         reader.send(large * 3)  # and never reads
         for _ in range(20):
-            assert remote.query("SELECT 1").values == [[1]]
+            assert remote_api.query("SELECT 1").values == [[1]]
     finally:
         for wire in wires:
             wire.socket.close()
-    assert remote.query("SELECT 1").values == [[1]]
+    assert remote_api.query("SELECT 1").values == [[1]]
 
 
-def test_stalled_clients_do_not_block_shutdown(served: EmbeddedServer) -> None:
-    idle = [Wire(served.port) for _ in range(3)]
+def test_stalled_clients_do_not_block_shutdown(http_server: EmbeddedServer) -> None:
+    idle = [Wire(http_server.port) for _ in range(3)]
     idle[0].send(PING[:10])
     idle[1].send(post(SELECT)[:-3])
-    assert send_once(served.url, "GET", "/readyz").status == 200
-    served.stop()
+    assert send_once(http_server.url, "GET", "/readyz").status == 200
+    http_server.stop()
     for wire in idle:
         assert wire.read_all() == b""
         wire.socket.close()
     with pytest.raises(OSError, match="refused"):
-        send_once(served.url, "GET", "/readyz")
+        send_once(http_server.url, "GET", "/readyz")
 
 
 @pytest.mark.parametrize("chunk", [b"xxxxxx", b"\r\nA: b"])

@@ -63,15 +63,17 @@ def test_a_write_that_takes_too_long(api: ApiClient) -> None:
 
 
 @pytest.mark.parametrize("endpoint", ["query", "request"])
-def test_long_queries_do_not_block_other_clients(served: EmbeddedServer, endpoint: str) -> None:
+def test_long_queries_do_not_block_other_clients(
+    http_server: EmbeddedServer, endpoint: str
+) -> None:
     body = json.dumps([ENDLESS]).encode()
     head = f"POST /db/{endpoint} HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
-    address = ("127.0.0.1", served.port)
+    address = ("127.0.0.1", http_server.port)
     busy = [socket.create_connection(address) for _ in range(4)]
     try:
         for client in busy:
             client.sendall(head.encode() + body)
-        with PlainClient(served.url) as short:
+        with PlainClient(http_server.url) as short:
             api = over_http(short)
             api.execute("CREATE TABLE t (a)")
             for number in range(20):
@@ -84,10 +86,12 @@ def test_long_queries_do_not_block_other_clients(served: EmbeddedServer, endpoin
 
 
 @pytest.mark.parametrize("endpoint", ["query", "execute"])
-def test_client_disconnect_cancels_the_statement(served: EmbeddedServer, endpoint: str) -> None:
+def test_client_disconnect_cancels_the_statement(
+    http_server: EmbeddedServer, endpoint: str
+) -> None:
     sql = ENDLESS if endpoint == "query" else f"CREATE TABLE u AS {ENDLESS}"
     body = json.dumps([sql]).encode()
-    with socket.create_connection(("127.0.0.1", served.port), timeout=10) as client:
+    with socket.create_connection(("127.0.0.1", http_server.port), timeout=10) as client:
         client.sendall(b"POST /db/%b HTTP/1.1\r\nHost: x\r\n" % endpoint.encode())
         client.sendall(b"Content-Length: %d\r\n\r\n" % len(body) + body)
         client.shutdown(socket.SHUT_WR)
@@ -97,14 +101,14 @@ def test_client_disconnect_cancels_the_statement(served: EmbeddedServer, endpoin
     assert response.endswith(b'{"results":[{"error":"context canceled"}]}')
 
 
-def test_disconnected_clients_are_cleaned_up(served: EmbeddedServer) -> None:
-    assert served._running is not None
-    server = served._running
-    with PlainClient(served.url) as client:
+def test_disconnected_clients_are_cleaned_up(http_server: EmbeddedServer) -> None:
+    assert http_server._running is not None
+    server = http_server._running
+    with PlainClient(http_server.url) as client:
         over_http(client).execute("CREATE TABLE t (a)")
     wait_until(lambda: not server._connections)
     server.service.database.stop_late()
-    with PlainClient(served.url) as client:
+    with PlainClient(http_server.url) as client:
         assert over_http(client).column("SELECT a FROM t") == []
 
 
@@ -189,13 +193,13 @@ def test_an_interrupt_during_preparation_undoes_the_transaction() -> None:
     session.close()
 
 
-def test_a_snapshot_after_an_interrupt(served: EmbeddedServer, remote: ApiClient) -> None:
-    assert served._running is not None
-    remote.execute("CREATE TABLE t (a)")
-    served._running.service.database.writer.exclusively(
+def test_a_snapshot_after_an_interrupt(http_server: EmbeddedServer, remote_api: ApiClient) -> None:
+    assert http_server._running is not None
+    remote_api.execute("CREATE TABLE t (a)")
+    http_server._running.service.database.writer.exclusively(
         lambda session: session.connection.interrupt()
     )
-    assert remote("POST", "/snapshot").status == 200
+    assert remote_api("POST", "/snapshot").status == 200
 
 
 @pytest.mark.parametrize(
@@ -225,17 +229,17 @@ def test_regexp_can_be_interrupted() -> None:
         extensions._regexp(Mock(is_interrupted=True), "^(a|a)*$", "a" * 50 + "!")
 
 
-def test_a_load_has_a_time_limit(local: ApiClient) -> None:
-    local.execute("CREATE TABLE t AS " + ENDLESS.replace("count(*)", "x") + " LIMIT 5000")
+def test_a_load_has_a_time_limit(local_api: ApiClient) -> None:
+    local_api.execute("CREATE TABLE t AS " + ENDLESS.replace("count(*)", "x") + " LIMIT 5000")
     with EmbeddedServer(None, Options(time_limit=-1)) as server, PlainClient(server.url) as client:
         api = over_http(client)
         assert api("POST", "/db/load", b"SELECT 1").json["error"] == "context deadline exceeded"
-        assert b"-time-limit" in api("POST", "/db/load", local("GET", "/db/backup").body).body
+        assert b"-time-limit" in api("POST", "/db/load", local_api("GET", "/db/backup").body).body
 
 
-def test_a_long_blob_as_text_keeps_its_characters(remote: ApiClient) -> None:
+def test_a_long_blob_as_text_keeps_its_characters(remote_api: ApiClient) -> None:
     text = "a" + "€" * 50_000
-    reply = remote.query(["SELECT CAST(? || x'e282' AS BLOB)", text])
+    reply = remote_api.query(["SELECT CAST(? || x'e282' AS BLOB)", text])
     assert reply.values == [[text + "\ufffd\ufffd"]]
 
 
@@ -246,15 +250,15 @@ def test_a_server_leaves_no_threads() -> None:
     wait_until(lambda: set(threading.enumerate()) <= before)
 
 
-def test_a_dump_sends_long_values_in_chunks(local: ApiClient) -> None:
+def test_a_dump_sends_long_values_in_chunks(local_api: ApiClient) -> None:
     values = "randomblob(500000) a, hex(randomblob(250000)) || '''' b, 1.5 c, NULL d, x'' e"
     with open_database() as handler:
         in_process(handler).execute(f"CREATE TABLE t AS SELECT {values}")
         chunks = list(handler.stream("GET", "/db/backup?fmt=sql", {}, b"")[2])
         assert max(map(len, chunks)) < 200_000
-        local("POST", "/db/load", b"".join(chunks))
+        local_api("POST", "/db/load", b"".join(chunks))
         query = "SELECT quote(a), b, c, d, quote(e) FROM t"
-        assert local.query(query).values == in_process(handler).query(query).values
+        assert local_api.query(query).values == in_process(handler).query(query).values
 
 
 def test_shutdown_interrupts_waiting_writes(tmp_path: Path) -> None:

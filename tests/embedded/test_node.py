@@ -10,10 +10,10 @@ from rqlite_embedded import EmbeddedServer
 from tests.embedded.api_client import ApiClient
 
 
-def test_status(remote: ApiClient, served: EmbeddedServer) -> None:
-    status = remote("GET", "/status").json
-    assert status["build"]["version"] == remote("GET", "/nodes").headers["x-rqlite-version"]
-    assert status["cluster"]["api_addr"] == served.url.removeprefix("http://")
+def test_status(remote_api: ApiClient, http_server: EmbeddedServer) -> None:
+    status = remote_api("GET", "/status").json
+    assert status["build"]["version"] == remote_api("GET", "/nodes").headers["x-rqlite-version"]
+    assert status["cluster"]["api_addr"] == http_server.url.removeprefix("http://")
     assert status["http"]["auth"] == "disabled"
     store = status["store"]
     assert store["raft"]["state"] == "Leader"
@@ -41,15 +41,15 @@ def test_parts_of_the_status(api: ApiClient, key: str, part: object) -> None:
     assert api("GET", f"/status?pretty&key={key}").json == part
 
 
-def test_nodes(remote: ApiClient, served: EmbeddedServer) -> None:
-    (node,) = remote("GET", "/nodes?ver=2").json["nodes"]
-    assert node["api_addr"] == served.url
+def test_nodes(remote_api: ApiClient, http_server: EmbeddedServer) -> None:
+    (node,) = remote_api("GET", "/nodes?ver=2").json["nodes"]
+    assert node["api_addr"] == http_server.url
     assert node["reachable"] is node["leader"] is node["voter"] is True
     assert node["time"] > 0
-    legacy = remote("GET", "/nodes?nonvoters").json
+    legacy = remote_api("GET", "/nodes?nonvoters").json
     assert legacy.keys() == {node["id"]}
     assert legacy[node["id"]].keys() == node.keys()
-    assert remote("GET", "/leader").json.keys() == node.keys()
+    assert remote_api("GET", "/leader").json.keys() == node.keys()
 
 
 @pytest.mark.parametrize(

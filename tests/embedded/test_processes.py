@@ -16,7 +16,7 @@ import pytest
 
 from rqlite_embedded import DatabaseInUse, EmbeddedServer, open_database
 from tests.embedded.api_client import in_process
-from tests.embedded.kills import end_under_load, stored
+from tests.embedded.kills import end_under_load, stored_keys
 from tests.embedded.processes import process, wait_until
 from tests.support.plain_http import PlainClient, send_once
 
@@ -25,12 +25,12 @@ def test_acknowledged_writes_survive_a_kill(tmp_path: Path) -> None:
     acknowledged = end_under_load(tmp_path, signal.SIGKILL) | end_under_load(
         tmp_path, signal.SIGKILL
     )
-    assert stored(tmp_path) >= acknowledged
+    assert stored_keys(tmp_path) >= acknowledged
 
 
 def test_sigterm_stores_exactly_the_acknowledged_writes(tmp_path: Path) -> None:
     acknowledged = end_under_load(tmp_path, signal.SIGTERM)
-    assert stored(tmp_path) == acknowledged
+    assert stored_keys(tmp_path) == acknowledged
 
 
 def test_log_index_increases_across_restarts(tmp_path: Path) -> None:
@@ -164,11 +164,11 @@ def test_a_memory_database_leaves_nothing() -> None:
     server.stop()
 
 
-def test_a_port_that_is_taken(served: EmbeddedServer) -> None:
+def test_a_port_that_is_taken(http_server: EmbeddedServer) -> None:
     from rqlite_embedded import Options
 
     try:
-        EmbeddedServer(None, Options(port=served.port)).start()
+        EmbeddedServer(None, Options(port=http_server.port)).start()
     except OSError:
         return
     raise AssertionError("two servers on one port")

@@ -43,10 +43,10 @@ def test_query_strings_that_are_accepted(api: ApiClient) -> None:
     "level",
     ["none&freshness=1ns&freshness_strict", "weak", "AUTO", "linearizable", "strong", "odd"],
 )
-def test_every_level_reads_the_leader(local: ApiClient, level: str) -> None:
-    local.execute("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)")
-    assert local.query("SELECT a FROM t", q="level=" + level).values == [[1]]
-    assert local.request("SELECT a FROM t", q="level=" + level).values == [[1]]
+def test_every_level_reads_the_leader(local_api: ApiClient, level: str) -> None:
+    local_api.execute("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)")
+    assert local_api.query("SELECT a FROM t", q="level=" + level).values == [[1]]
+    assert local_api.request("SELECT a FROM t", q="level=" + level).values == [[1]]
 
 
 @pytest.mark.parametrize(
@@ -76,15 +76,15 @@ def test_every_level_reads_the_leader(local: ApiClient, level: str) -> None:
         (b'[["SELECT ?", {"a": {}}]]', NO_BLOB),
     ],
 )
-def test_bodies_that_are_refused(local: ApiClient, body: bytes, message: str) -> None:
+def test_bodies_that_are_refused(local_api: ApiClient, body: bytes, message: str) -> None:
     for path in ("/db/execute", "/db/query", "/db/request"):
-        assert local("POST", path, body).refusal == (400, message + "\n")
+        assert local_api("POST", path, body).refusal == (400, message + "\n")
 
 
-def test_bodies_that_are_accepted(local: ApiClient) -> None:
+def test_bodies_that_are_accepted(local_api: ApiClient) -> None:
     for body in (b' ["SELECT 1"] rest', b'[["SELECT 1"]]', b'["SELECT 1\\u0000 rest"]'):
-        assert local("POST", "/db/query", body).values == [[1]]
-    mixed = local("POST", "/db/query", b'["SELECT 1",["SELECT ?",2]]').results
+        assert local_api("POST", "/db/query", body).values == [[1]]
+    mixed = local_api("POST", "/db/query", b'["SELECT 1",["SELECT ?",2]]').results
     assert [result["values"] for result in mixed] == [[[1]], [[2]]]
 
 
@@ -99,9 +99,9 @@ def test_bodies_that_are_accepted(local: ApiClient) -> None:
         (["SELECT ?", {"": 7}], [7]),
     ],
 )
-def test_arguments(local: ApiClient, statement: list[Any], row: list[Any]) -> None:
-    assert local.query(statement).values == [row]
-    assert local.request(statement).values == [row]
+def test_arguments(local_api: ApiClient, statement: list[Any], row: list[Any]) -> None:
+    assert local_api.query(statement).values == [row]
+    assert local_api.request(statement).values == [row]
 
 
 @pytest.mark.parametrize(
@@ -113,14 +113,16 @@ def test_arguments(local: ApiClient, statement: list[Any], row: list[Any]) -> No
         (["SELECT :a", {"_a": 1}], 'name "_a" does not begin with a letter'),
     ],
 )
-def test_arguments_that_are_refused(local: ApiClient, statement: list[Any], message: str) -> None:
-    for api in (local.execute, local.query, local.request):
+def test_arguments_that_are_refused(
+    local_api: ApiClient, statement: list[Any], message: str
+) -> None:
+    for api in (local_api.execute, local_api.query, local_api.request):
         assert api(statement).results == [{"error": message}]
 
 
-def test_missing_parameters_are_bound_as_null(local: ApiClient) -> None:
-    local.execute("CREATE TABLE t (a)", "INSERT INTO t VALUES (?)")
-    assert local.column("SELECT a FROM t") == [None]
+def test_missing_parameters_are_bound_as_null(local_api: ApiClient) -> None:
+    local_api.execute("CREATE TABLE t (a)", "INSERT INTO t VALUES (?)")
+    assert local_api.column("SELECT a FROM t") == [None]
 
 
 @pytest.mark.parametrize(

@@ -13,9 +13,9 @@ TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a)"
 
 
 @pytest.fixture
-def table(local: ApiClient) -> ApiClient:
-    local.execute(TABLE)
-    return local
+def table(local_api: ApiClient) -> ApiClient:
+    local_api.execute(TABLE)
+    return local_api
 
 
 def test_a_write_and_a_read(api: ApiClient) -> None:
@@ -104,13 +104,13 @@ def test_read_batch_continues_after_errors(table: ApiClient) -> None:
     assert len(strong.results) == 2
 
 
-def test_a_deferred_foreign_key_drops_all_results(local: ApiClient) -> None:
-    local.execute(
+def test_a_deferred_foreign_key_drops_all_results(local_api: ApiClient) -> None:
+    local_api.execute(
         "PRAGMA foreign_keys=ON",
         "CREATE TABLE p (id INTEGER PRIMARY KEY)",
         "CREATE TABLE c (p REFERENCES p DEFERRABLE INITIALLY DEFERRED)",
     )
-    for api in (local.execute, local.request):
+    for api in (local_api.execute, local_api.request):
         assert api("INSERT INTO c VALUES (1)", q="transaction").json == {
             "results": [],
             "error": "FOREIGN KEY constraint failed",
@@ -119,7 +119,7 @@ def test_a_deferred_foreign_key_drops_all_results(local: ApiClient) -> None:
             {"error": "FOREIGN KEY constraint failed"}
         ]
         assert api("INSERT INTO c VALUES (1)", "INSERT INTO p VALUES (1)", q="transaction").results
-        local.execute("DELETE FROM c", "DELETE FROM p")
+        local_api.execute("DELETE FROM c", "DELETE FROM p")
 
 
 @pytest.mark.parametrize(
@@ -207,8 +207,8 @@ def test_several_statements_in_one_string(table: ApiClient) -> None:
     assert table.column("SELECT a FROM t") == [6]
 
 
-def test_empty_statements(local: ApiClient) -> None:
-    for api in (local.execute, local.query, local.request):
+def test_empty_statements(local_api: ApiClient) -> None:
+    for api in (local_api.execute, local_api.query, local_api.request):
         assert api("", "").json == {"results": []}
         assert api("", "-- nothing", "  ", ";").results == [{}, {}, {}]
 

@@ -40,8 +40,8 @@ def raw_value(api: ApiClient, *statement: Any, q: str = "") -> str:
         ("\ud800", '"\ufffd"'),
     ],
 )
-def test_values_that_are_bound(local: ApiClient, value: Any, shown: str) -> None:
-    assert raw_value(local, "SELECT ?", value) == shown
+def test_values_that_are_bound(local_api: ApiClient, value: Any, shown: str) -> None:
+    assert raw_value(local_api, "SELECT ?", value) == shown
 
 
 @pytest.mark.parametrize(
@@ -59,8 +59,8 @@ def test_values_that_are_bound(local: ApiClient, value: Any, shown: str) -> None
         ("[72,105]", "blob", '"Hi"'),
     ],
 )
-def test_literals_that_are_bound(local: ApiClient, literal: str, kind: str, shown: str) -> None:
-    reply = local("POST", "/db/query", f'[["SELECT typeof(?1), ?1", {literal}]]'.encode())
+def test_literals_that_are_bound(local_api: ApiClient, literal: str, kind: str, shown: str) -> None:
+    reply = local_api("POST", "/db/query", f'[["SELECT typeof(?1), ?1", {literal}]]'.encode())
     assert f'[["{kind}",{shown}]]'.encode() in reply.body
 
 
@@ -84,27 +84,27 @@ def test_literals_that_are_bound(local: ApiClient, literal: str, kind: str, show
         (None, None),
     ],
 )
-def test_dates(local: ApiClient, stored: Any, shown: Any) -> None:
-    local.execute(
+def test_dates(local_api: ApiClient, stored: Any, shown: Any) -> None:
+    local_api.execute(
         "CREATE TABLE t (d DATE, dt DateTime, ts TIMESTAMP, other DATETIME(6))",
         ["INSERT INTO t VALUES (?1, ?1, ?1, ?1)", stored],
     )
-    (row,) = local.query("SELECT d, dt, ts, other, +d FROM t").values
+    (row,) = local_api.query("SELECT d, dt, ts, other, +d FROM t").values
     assert row == [shown, shown, shown, stored, stored]
 
 
-def test_out_of_range_date_fails_its_statement(local: ApiClient) -> None:
-    local.execute("CREATE TABLE t (d DATE)", "INSERT INTO t VALUES (253402300800)")
-    assert local.query("SELECT d FROM t", "SELECT 1").results[0] == {
+def test_out_of_range_date_fails_its_statement(local_api: ApiClient) -> None:
+    local_api.execute("CREATE TABLE t (d DATE)", "INSERT INTO t VALUES (253402300800)")
+    assert local_api.query("SELECT d FROM t", "SELECT 1").results[0] == {
         "error": "Time.MarshalText: year outside of range [0,9999]"
     }
 
 
-def test_booleans(local: ApiClient) -> None:
-    local.execute(
+def test_booleans(local_api: ApiClient) -> None:
+    local_api.execute(
         "CREATE TABLE t (b BOOLEAN)", "INSERT INTO t VALUES (1),(0),(2),(-1),('x'),(NULL)"
     )
-    assert [row[0] for row in local.query("SELECT b FROM t").values] == [
+    assert [row[0] for row in local_api.query("SELECT b FROM t").values] == [
         True,
         False,
         True,
@@ -114,19 +114,19 @@ def test_booleans(local: ApiClient) -> None:
     ]
 
 
-def test_blobs_depend_on_the_declared_type(local: ApiClient) -> None:
-    local.execute(
+def test_blobs_depend_on_the_declared_type(local_api: ApiClient) -> None:
+    local_api.execute(
         "CREATE TABLE t (b BLOB, n INTEGER, v VARCHAR(9), u)",
         ["INSERT INTO t VALUES (?1, ?1, ?1, ?1)", [255, 65]],
     )
-    assert local.query("SELECT * FROM t").values == [["/0E=", "/0E=", "\ufffdA", "\ufffdA"]]
-    assert local.query("SELECT * FROM t", q="blob_array").values == [
+    assert local_api.query("SELECT * FROM t").values == [["/0E=", "/0E=", "\ufffdA", "\ufffdA"]]
+    assert local_api.query("SELECT * FROM t", q="blob_array").values == [
         [[255, 65], [255, 65], "\ufffdA", "\ufffdA"]
     ]
 
 
-def test_types_are_inferred_from_the_first_row(local: ApiClient) -> None:
-    results = local.query(
+def test_types_are_inferred_from_the_first_row(local_api: ApiClient) -> None:
+    results = local_api.query(
         "SELECT 1, 1.5, 'x', x'00', NULL",
         "SELECT 1 WHERE 0",
         "SELECT 1 AS a UNION ALL SELECT x'ff'",
@@ -138,39 +138,39 @@ def test_types_are_inferred_from_the_first_row(local: ApiClient) -> None:
     assert results[3]["values"] == [[None], ["\ufffd"]]
 
 
-def test_text_that_is_not_utf8(local: ApiClient) -> None:
+def test_text_that_is_not_utf8(local_api: ApiClient) -> None:
     """Each invalid byte becomes U+FFFD in a query. A write with RETURNING fails instead."""
     sql = "SELECT CAST(x'ff41e282' AS TEXT) AS t, 1 -- the end"
-    reply = local.query(sql, "WITH c(x) AS (VALUES (CAST(x'fe' AS TEXT))) SELECT x FROM c;")
+    reply = local_api.query(sql, "WITH c(x) AS (VALUES (CAST(x'fe' AS TEXT))) SELECT x FROM c;")
     assert rb'"values":[["\ufffdA\ufffd\ufffd",1]]' in reply.body
     assert reply.results[1]["values"] == [["\ufffd"]]
-    local.execute("CREATE TABLE t (a TEXT)")
+    local_api.execute("CREATE TABLE t (a TEXT)")
     assert (
-        local.execute("INSERT INTO t VALUES (CAST(x'ff' AS TEXT)) RETURNING a")
+        local_api.execute("INSERT INTO t VALUES (CAST(x'ff' AS TEXT)) RETURNING a")
         .results[0]["error"]
         .startswith("text is not UTF-8")
     )
 
 
-def test_many_rows(local: ApiClient) -> None:
+def test_many_rows(local_api: ApiClient) -> None:
     """Large results take a different code path in the encoder."""
     rows = [[i, f"<{i}>", None] for i in range(100)]
-    texts = local.query(
+    texts = local_api.query(
         ["SELECT value->>0, value->>1, value->>2 FROM json_each(?)", json.dumps(rows)]
     )
     assert texts.values == rows
-    numbers = local.query(["SELECT value/2.0, x'00' FROM json_each(?)", json.dumps([1, 2])])
+    numbers = local_api.query(["SELECT value/2.0, x'00' FROM json_each(?)", json.dumps([1, 2])])
     assert numbers.values == [[0.5, "\0"], [1, "\0"]]
 
 
-def test_an_infinity_breaks_the_response_after_the_write(local: ApiClient) -> None:
-    local.execute("CREATE TABLE t (a)")
-    reply = local.execute("INSERT INTO t VALUES (9e999) RETURNING a")
+def test_an_infinity_breaks_the_response_after_the_write(local_api: ApiClient) -> None:
+    local_api.execute("CREATE TABLE t (a)")
+    reply = local_api.execute("INSERT INTO t VALUES (9e999) RETURNING a")
     assert reply.refusal == (
         500,
         "json: error calling MarshalJSON for type *http.DBResults: json: unsupported value: +Inf\n",
     )
-    assert local.column("SELECT count(*) FROM t") == [1]
+    assert local_api.column("SELECT count(*) FROM t") == [1]
 
 
 @pytest.mark.parametrize(

@@ -218,7 +218,7 @@ def hold(proxy: Proxy, message: Message) -> Reply:
     return Reply()
 
 
-def around(before: Callable[[], object], act: Act, after: Callable[[], object]) -> Act:
+def wrap_action(before: Callable[[], object], act: Act, after: Callable[[], object]) -> Act:
     """Wrap `act` with the callbacks `before` and `after`."""
 
     def both(proxy: Proxy, message: Message) -> Reply:

@@ -37,19 +37,19 @@ LOST = ResponseLost("the connection was reset")
 CREATED = results(*[{}] * 6, {"last_insert_id": 1})
 
 
-def applied(*items: dict[str, Any]) -> Reply:
+def success_response(*items: dict[str, Any]) -> Reply:
     """Return a successful response: results for the key, the statements and a single write's counts."""
     return results({"rows_affected": 1}, *items, *([{"rows_affected": 1}] * (len(items) == 1)))
 
 
-def invalidated(counts: str | None) -> Reply:
+def invalidation_response(counts: str | None) -> Reply:
     """Return the response to the request that invalidates a key and reads its counts."""
     return results(
         {"rows_affected": 0}, {"columns": ["counts"], "types": ["text"], "values": [[counts]]}
     )
 
 
-def prepared(tries: int = 3, **options: Any) -> EngineSession:
+def make_keyed_session(tries: int = 3, **options: Any) -> EngineSession:
     """Return a session whose cluster already has the key table and a known generation."""
     made = session(**options)
     made.database.idempotency_keys.set_generation(1)
@@ -64,7 +64,9 @@ def prepared(tries: int = 3, **options: Any) -> EngineSession:
 def play(
     nodes: Nodes, items: Sequence[Any] = (WRITE,), made: EngineSession | None = None, **more: Any
 ) -> BatchResult:
-    flow = send_write(made or prepared(), list(items), EXECUTE, 3.0, (), WriteForm(None, **more))
+    flow = send_write(
+        made or make_keyed_session(), list(items), EXECUTE, 3.0, (), WriteForm(None, **more)
+    )
     try:
         return nodes.run(flow)
     finally:
@@ -102,7 +104,7 @@ class TestSending:
         nodes = Nodes(results(CHANGED))
         nodes.run(
             send_write(
-                prepared(),
+                make_keyed_session(),
                 [WRITE],
                 EXECUTE._replace(is_queued=True),
                 3.0,
@@ -113,7 +115,7 @@ class TestSending:
         assert nodes.sent[0].statements == [WRITE]
 
     def test_key_is_written_first_and_counts_last(self) -> None:
-        nodes = Nodes(applied(CHANGED))
+        nodes = Nodes(success_response(CHANGED))
         assert counts_of(play(nodes)) == [(1, 9)]
         (sent,) = nodes.sent
         mark, write, count = sent.statements
@@ -126,19 +128,19 @@ class TestSending:
         assert not sent.request.kind.repeatable
 
     def test_several_statements_have_no_counts(self) -> None:
-        nodes = Nodes(applied(CHANGED, CHANGED))
+        nodes = Nodes(success_response(CHANGED, CHANGED))
         assert counts_of(play(nodes, [WRITE, WRITE])) == [(1, 9), (1, 9)]
         assert nodes.sent[0].statements[1:] == [WRITE, WRITE]
 
     @pytest.mark.parametrize("makes_rowid", [False, True])
     def test_rowid_is_stored_only_if_statement_generates_it(self, makes_rowid: bool) -> None:
-        nodes = Nodes(applied(CHANGED))
+        nodes = Nodes(success_response(CHANGED))
         play(nodes, makes_rowid=makes_rowid)
         assert ("last_insert_rowid" in nodes.sent[0].statements[2]) is makes_rowid
 
     def test_each_write_has_a_distinct_key(self) -> None:
-        nodes = Nodes(applied(CHANGED), applied(CHANGED))
-        made = prepared()
+        nodes = Nodes(success_response(CHANGED), success_response(CHANGED))
+        made = make_keyed_session()
         for _ in range(2):
             nodes.run(send_write(made, [WRITE], EXECUTE, None, (), WriteForm(None)))
         assert len(sent_keys(nodes)) == 2
@@ -173,12 +175,12 @@ class TestSending:
 
 class TestKeyTable:
     def fresh(self) -> EngineSession:
-        made = prepared()
+        made = make_keyed_session()
         made.database.idempotency_keys.expire()
         return made
 
     def test_is_created_once_per_cluster(self) -> None:
-        nodes = Nodes(CREATED, applied(CHANGED), applied(CHANGED))
+        nodes = Nodes(CREATED, success_response(CHANGED), success_response(CHANGED))
         made = self.fresh()
         for _ in range(2):
             nodes.run(send_write(made, [WRITE], EXECUTE, None, (), WriteForm(None)))
@@ -186,7 +188,7 @@ class TestKeyTable:
         assert "redirect" in nodes.sent[0].request.target
 
     def test_creation_is_retried_after_lost_response(self) -> None:
-        nodes = Nodes(LOST, CREATED, applied(CHANGED))
+        nodes = Nodes(LOST, CREATED, success_response(CHANGED))
         assert counts_of(play(nodes, made=self.fresh())) == [(1, 9)]
         assert nodes.sent[0].statements == nodes.sent[1].statements
 
@@ -200,9 +202,11 @@ class TestKeyTable:
             play(Nodes(results({"error": "database or disk is full"})), made=self.fresh())
 
     def test_dropped_table_is_recreated(self) -> None:
-        made = prepared()
+        made = make_keyed_session()
         gone = results({"error": f"no such table: {IDEMPOTENCY_KEYS}"})
-        assert counts_of(play(Nodes(gone, CREATED, applied(CHANGED)), made=made)) == [(1, 9)]
+        assert counts_of(play(Nodes(gone, CREATED, success_response(CHANGED)), made=made)) == [
+            (1, 9)
+        ]
         with pytest.raises(ProgrammingError, match=IDEMPOTENCY_KEYS):
             play(Nodes(gone, CREATED, gone), made=made)
 
@@ -219,7 +223,7 @@ class TestLostResponses:
         assert caught.value.sqlite_errorname == "SQLITE_FULL"
 
     def test_retry_is_the_same_request(self) -> None:
-        nodes = Nodes(LOST, applied(CHANGED))
+        nodes = Nodes(LOST, success_response(CHANGED))
         assert counts_of(play(nodes)) == [(1, 9)]
         assert nodes.sent[0].request == nodes.sent[1].request._replace(until=None)
         assert nodes.slept == [7]
@@ -236,18 +240,20 @@ class TestLostResponses:
     def test_retry_returns_counts_of_applied_first_attempt(
         self, stored: str, counts: tuple[int, int | None]
     ) -> None:
-        nodes = Nodes(LOST, TAKEN, invalidated(stored))
+        nodes = Nodes(LOST, TAKEN, invalidation_response(stored))
         assert counts_of(play(nodes, makes_rowid=True)) == [counts]
         assert len(sent_keys(nodes)) == 1
         assert paths(nodes) == ["/db/execute", "/db/execute", "/db/request"]
 
     def test_retry_of_applied_batch_has_no_counts(self) -> None:
-        batch_result = play(Nodes(LOST, TAKEN, invalidated("[-1,null]")), [WRITE, WRITE, WRITE])
+        batch_result = play(
+            Nodes(LOST, TAKEN, invalidation_response("[-1,null]")), [WRITE, WRITE, WRITE]
+        )
         assert sum(result.rows_affected for result in batch_result.results) == -1
         assert [result.error for result in batch_result.results] == [None] * 3
 
     @pytest.mark.parametrize(
-        "batch_result", [results({"error": "no such table"}), invalidated(None)]
+        "batch_result", [results({"error": "no such table"}), invalidation_response(None)]
     )
     def test_dropped_key_table_leaves_outcome_unknown(self, batch_result: Reply) -> None:
         """The first attempt's key is lost, even if another client has recreated the table."""
@@ -256,11 +262,11 @@ class TestLostResponses:
             play(Nodes(LOST, gone, batch_result))
 
     def test_request_duplicated_in_transit(self) -> None:
-        assert counts_of(play(Nodes(TAKEN, invalidated("[1,4]")))) == [(1, 4)]
+        assert counts_of(play(Nodes(TAKEN, invalidation_response("[1,4]")))) == [(1, 4)]
 
     def test_restore_during_retry_leaves_outcome_unknown(self) -> None:
         with pytest.raises(OutcomeUnknownError, match="replaced"):
-            play(Nodes(LOST, TAKEN, invalidated(None)))
+            play(Nodes(LOST, TAKEN, invalidation_response(None)))
 
     def test_later_error_naming_key_table_is_not_a_duplicate(self) -> None:
         reply = results({}, {"error": f"NOT NULL constraint failed: {IDEMPOTENCY_KEYS}.sequence"})
@@ -276,7 +282,7 @@ class TestLostResponses:
         ],
     )
     def test_every_ambiguous_response_is_retried(self, reply: Reply) -> None:
-        assert counts_of(play(Nodes(reply, applied(CHANGED)))) == [(1, 9)]
+        assert counts_of(play(Nodes(reply, success_response(CHANGED)))) == [(1, 9)]
 
     @pytest.mark.parametrize(
         "reply", [NotSent("refused"), Reply(401, b""), failed_request("stale read")]
@@ -284,7 +290,7 @@ class TestLostResponses:
     def test_unreachable_cluster_is_waited_for_once_a_response_was_lost(
         self, reply: CannedReply
     ) -> None:
-        assert counts_of(play(Nodes(LOST, reply, applied(CHANGED)))) == [(1, 9)]
+        assert counts_of(play(Nodes(LOST, reply, success_response(CHANGED)))) == [(1, 9)]
 
     @pytest.mark.parametrize("last", [LOST, NotSent("refused"), Reply(401, b"")])
     def test_exhausted_retries_leave_outcome_unknown(self, last: CannedReply) -> None:
@@ -297,7 +303,7 @@ class TestLostResponses:
 
 class TestInvalidation:
     def test_failure_after_lost_response_is_reported_after_invalidation(self) -> None:
-        nodes = Nodes(LOST, REFUSED, invalidated(None))
+        nodes = Nodes(LOST, REFUSED, invalidation_response(None))
         batch_result = play(nodes)
         assert [result.error for result in batch_result.results] == [
             "CHECK constraint failed: n < 5"
@@ -309,16 +315,20 @@ class TestInvalidation:
         assert "&transaction&redirect" in nodes.sent[-1].request.target
 
     def test_request_level_error_is_raised_after_invalidation(self) -> None:
-        nodes = Nodes(LOST, failed_request("FOREIGN KEY constraint failed"), invalidated(None))
+        nodes = Nodes(
+            LOST, failed_request("FOREIGN KEY constraint failed"), invalidation_response(None)
+        )
         with pytest.raises(IntegrityError):
             play(nodes)
 
     def test_first_attempt_was_applied_between_retry_and_invalidation(self) -> None:
-        assert counts_of(play(Nodes(LOST, REFUSED, invalidated("[2,null]")))) == [(2, None)]
+        assert counts_of(play(Nodes(LOST, REFUSED, invalidation_response("[2,null]")))) == [
+            (2, None)
+        ]
 
     def test_applied_first_attempt_is_found_after_request_failure(self) -> None:
         nodes = Nodes(
-            LOST, failed_request("FOREIGN KEY constraint failed"), invalidated("[2,null]")
+            LOST, failed_request("FOREIGN KEY constraint failed"), invalidation_response("[2,null]")
         )
         assert counts_of(play(nodes)) == [(2, None)]
 
@@ -327,7 +337,7 @@ class TestInvalidation:
     def test_invalidation_is_retried_until_it_gets_a_response(
         self, fault: CannedReply, stored: str | None
     ) -> None:
-        nodes = Nodes(LOST, REFUSED, fault, fault, invalidated(stored))
+        nodes = Nodes(LOST, REFUSED, fault, fault, invalidation_response(stored))
         batch_result = play(nodes)
         assert (batch_result.results[0].error is None) is (stored is not None)
         assert len({(sent.request.target, sent.request.body) for sent in nodes.sent[2:]}) == 1
@@ -363,7 +373,7 @@ class TestCommits:
 
     def written(self, *replies: CannedReply) -> None:
         nodes = Nodes(Reply(401), *replies)  # the first reply is for the schema request
-        made = prepared()
+        made = make_keyed_session()
         made.mode = made.mode.with_autocommit(False)
         made.pipelines = 1
         nodes.run(execute(made, "CREATE TABLE u (a)", None, call_options(made.options)))
@@ -371,7 +381,7 @@ class TestCommits:
         nodes.play(commit_open(made))
 
     def test_commit_is_confirmed_after_lost_response(self) -> None:
-        self.written(LOST, TAKEN, invalidated("[-1,null]"))
+        self.written(LOST, TAKEN, invalidation_response("[-1,null]"))
 
     def test_internal_statement_failure_is_not_a_conflict(self) -> None:
         with pytest.raises(OutcomeUnknownError, match="disk") as caught:

@@ -36,7 +36,7 @@ FAULTS = (drop_request, drop_response, reset, cut_response, bad_gateway, duplica
 STEPS = (TABLE, DRY_RUN, APPLY, INVALIDATE)
 
 
-def sometimes(dice: random.Random, faults: Sequence[Act]) -> Act:
+def inject_randomly(dice: random.Random, faults: Sequence[Act]) -> Act:
     def act(proxy: Proxy, message: Message) -> Reply:
         chosen = dice.choice(faults) if dice.random() < 0.4 else forward
         return chosen(proxy, message)
@@ -51,7 +51,7 @@ def increment(connection: Connection) -> None:
 
 @pytest.mark.parametrize("transactions", [False, True])
 def test_counter_matches_acknowledged_writes(bank: Bank, transactions: bool) -> None:
-    faulty = sometimes(random.Random(1), FAULTS)
+    faulty = inject_randomly(random.Random(1), FAULTS)
     proxy = bank.proxy({step: [faulty] * 10_000 for step in STEPS})
 
     def work(number: int) -> int:

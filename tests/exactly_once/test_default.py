@@ -23,7 +23,7 @@ from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
-from tests.unit.nodes import CannedReply, Nodes, applied, no_leader, session
+from tests.unit.nodes import CannedReply, Nodes, no_leader, session, transaction_reply
 
 LOST = ResponseLost("the connection was reset")
 
@@ -89,7 +89,7 @@ def test_gives_up_in_time(outage: Outage, first: float, later: tuple[float, Cann
 
 
 def test_invalidation_counts_against_time_limit(outage: Outage) -> None:
-    refused = applied({"error": "CHECK constraint failed: n < 5"})
+    refused = transaction_reply({"error": "CHECK constraint failed: n < 5"})
 
     def script(request: Request) -> tuple[float, CannedReply]:
         is_write = request.path == "/db/execute"
@@ -104,7 +104,7 @@ def test_slow_first_attempt_does_not_count_against_time_limit(outage: Outage) ->
     def script(_: Request) -> tuple[float, CannedReply]:
         if not outage.now:
             return 40.0, LOST
-        return 0.1, no_leader() if outage.now < 44 else applied({"rows_affected": 3})
+        return 0.1, no_leader() if outage.now < 44 else transaction_reply({"rows_affected": 3})
 
     assert outage.write(script).results[0].rows_affected == 3
 
@@ -113,6 +113,6 @@ def test_policy_may_take_a_minute(outage: Outage) -> None:
     a_minute = tenacity.Retrying(stop=tenacity.stop_after_delay(60), wait=tenacity.wait_fixed(1))
 
     def script(_: Request) -> tuple[float, CannedReply]:
-        return (0.1, LOST) if outage.now < 50 else (20.0, applied({"rows_affected": 3}))
+        return (0.1, LOST) if outage.now < 50 else (20.0, transaction_reply({"rows_affected": 3}))
 
     assert outage.write(script, exactly_once_retry=a_minute).results[0].rows_affected == 3

@@ -133,7 +133,7 @@ def faults(*acts: Act) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("fault", acts, ids=lambda act: act.__name__)
 
 
-def twice(fault: Act) -> list[Act]:
+def repeat_fault(fault: Act) -> list[Act]:
     """Inject `fault` into the first attempt and into the retry, if it causes one."""
     return [fault] if fault is duplicate else [fault, fault]
 
@@ -159,11 +159,11 @@ class TestExactlyOnce:
     @few_works
     @faults(*QUICK, duplicate)
     def test_fault_while_resolving_outcome(self, bank: Bank, work: Work, fault: Act) -> None:
-        self.succeed(bank, work, {APPLY: [drop_response], INVALIDATE: twice(fault)}, 30.0)
+        self.succeed(bank, work, {APPLY: [drop_response], INVALIDATE: repeat_fault(fault)}, 30.0)
 
     @faults(*QUICK, duplicate)
     def test_fault_while_creating_key_table(self, bank: Bank, fault: Act) -> None:
-        self.succeed(bank, WORKS[0], {TABLE: twice(fault)}, 30.0)
+        self.succeed(bank, WORKS[0], {TABLE: repeat_fault(fault)}, 30.0)
 
     @pytest.mark.parametrize("step", [TABLE, APPLY, INVALIDATE])
     @faults(*DELAYS)

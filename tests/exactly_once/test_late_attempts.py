@@ -13,11 +13,11 @@ from tests.exactly_once.proxy import (
     APPLY,
     INVALIDATE,
     Act,
-    around,
     drop_request,
     drop_response,
     forward,
     hold,
+    wrap_action,
 )
 
 pytestmark = pytest.mark.slow
@@ -51,7 +51,7 @@ def test_retry_succeeded(bank: Bank) -> None:
 
 @pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
 def test_retry_violated_a_constraint(bank: Bank, response: list[Act]) -> None:
-    retry = around(bank.execute(INSERT), forward, bank.execute("DELETE FROM t WHERE id = 2"))
+    retry = wrap_action(bank.execute(INSERT), forward, bank.execute("DELETE FROM t WHERE id = 2"))
     proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
     connection = bank.connect(proxy, timeout=SECONDS)
     with pytest.raises(IntegrityError):
@@ -63,7 +63,7 @@ def test_retry_violated_a_constraint(bank: Bank, response: list[Act]) -> None:
 
 @pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
 def test_retry_conflicted(bank: Bank, response: list[Act]) -> None:
-    retry = around(bank.execute("UPDATE t SET n = 50"), forward, nothing)
+    retry = wrap_action(bank.execute("UPDATE t SET n = 50"), forward, nothing)
     proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
     connection = bank.connect(proxy, timeout=SECONDS, autocommit=False)
     with pytest.raises(SerializationError):
@@ -79,7 +79,7 @@ def test_retry_conflicted(bank: Bank, response: list[Act]) -> None:
 def test_retry_saw_a_change_that_was_later_reverted(bank: Bank, response: list[Act]) -> None:
     """The commit is resent with a new idempotency key."""
     other = bank.execute("UPDATE t SET n = 50")
-    retry = around(other, forward, bank.execute("UPDATE t SET n = 0"))
+    retry = wrap_action(other, forward, bank.execute("UPDATE t SET n = 0"))
     proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
     transfer(bank.connect(proxy, timeout=SECONDS, autocommit=False))
     assert proxy.count(APPLY) == 3
@@ -88,9 +88,9 @@ def test_retry_saw_a_change_that_was_later_reverted(bank: Bank, response: list[A
 
 
 def test_first_attempt_arrives_between_retry_and_invalidation(bank: Bank) -> None:
-    retry = around(bank.execute(INSERT), forward, bank.execute("DELETE FROM t WHERE id = 2"))
+    retry = wrap_action(bank.execute(INSERT), forward, bank.execute("DELETE FROM t WHERE id = 2"))
     proxy = bank.proxy({APPLY: [hold, retry]})
-    proxy.script(INVALIDATE, around(proxy.release_held, forward, nothing))
+    proxy.script(INVALIDATE, wrap_action(proxy.release_held, forward, nothing))
     connection = bank.connect(proxy, timeout=SECONDS)
     cursor = connection.execute(INSERT)
     assert (cursor.rowcount, cursor.lastrowid) == (1, 2)
@@ -120,7 +120,7 @@ def test_clock_skew_of_a_month(bank: Bank, monkeypatch: pytest.MonkeyPatch, days
             other._session.database.idempotency_keys.expire()
             other.execute("UPDATE t SET n = n + 100")
 
-    proxy = bank.proxy({APPLY: [around(nothing, drop_response, trim)]})
+    proxy = bank.proxy({APPLY: [wrap_action(nothing, drop_response, trim)]})
     connection = bank.connect(proxy)
     with monkeypatch.context() as patch:
         patch.setattr(time, "time", lambda: min(now, now + days * 86400))

@@ -27,10 +27,10 @@ from tests.exactly_once.proxy import (
     APPLY,
     Act,
     Proxy,
-    around,
     drop_request,
     drop_response,
     forward,
+    wrap_action,
 )
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
@@ -145,7 +145,7 @@ def test_clocks_that_disagree_do_not_expire_a_key(counter: Counter) -> None:
         for step in itertools.islice(itertools.cycle([MONTH, -2 * MONTH, MONTH]), 39):
             counter.add_in_new_processes(1, step)
 
-    with Proxy(counter.url, {APPLY: [around(bool, drop_response, others)]}) as proxy:
+    with Proxy(counter.url, {APPLY: [wrap_action(bool, drop_response, others)]}) as proxy:
         counter.add(proxy.url)
     assert counter.value() == 40
 
@@ -156,7 +156,7 @@ def test_a_key_that_expires_before_the_retry(counter: Counter, act: Act, applied
         counter.add_in_new_processes(KEPT_GENERATIONS, MONTH)
         counter.now -= KEPT_GENERATIONS * MONTH
 
-    with Proxy(counter.url, {APPLY: [act, around(others, forward, bool)]}) as proxy:
+    with Proxy(counter.url, {APPLY: [act, wrap_action(others, forward, bool)]}) as proxy:
         with pytest.raises(pyrqlite.OutcomeUnknownError, match="expired"):
             counter.add(proxy.url)
         counter.add(proxy.url)
@@ -178,7 +178,7 @@ def test_late_request_after_restore_without_keys(counter: Counter) -> None:
 
 def test_retry_after_restore_without_keys(counter: Counter) -> None:
     with Proxy(
-        counter.url, {APPLY: [around(bool, drop_response, counter.restore_without_keys)]}
+        counter.url, {APPLY: [wrap_action(bool, drop_response, counter.restore_without_keys)]}
     ) as proxy:
         with pytest.raises(pyrqlite.OutcomeUnknownError, match="replaced"):
             counter.add(proxy.url)

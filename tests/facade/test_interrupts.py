@@ -11,7 +11,7 @@ import pytest
 from pyrqlite import sqlite3
 from tests.facade.conftest import Compare
 from tests.support.servers import RunningServer
-from tests.transactions.clients import counting
+from tests.transactions.clients import count_requests
 
 # This query takes about a minute.
 SLOW = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3e8) SELECT {}(max(i)) FROM n"
@@ -79,7 +79,7 @@ def test_an_interrupted_write_ends_its_transaction(compare: Compare) -> None:
 def test_a_write_interrupted_in_flight_returns_its_result(connection: sqlite3.Connection) -> None:
     connection.isolation_level = None
     connection.execute("INSERT INTO empty VALUES (1)")
-    sent = counting(connection)
+    sent = count_requests(connection)
     sent.before = lambda request: (
         connection.interrupt() if b"DELETE FROM log" in (request.body or b"") else None
     )

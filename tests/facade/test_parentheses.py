@@ -10,7 +10,7 @@ import pytest
 from pyrqlite import sqlite3
 from pyrqlite._plan.conflicts.predicate import FetchLimits
 from tests.facade.conftest import Compare
-from tests.transactions.clients import counting
+from tests.transactions.clients import count_requests
 
 NARROW = [
     "(customer) WHERE id = '9d'",
@@ -58,7 +58,7 @@ def test_a_query_with_a_function(compare: Compare, monkeypatch: pytest.MonkeyPat
 def test_a_query_after_a_write_needs_no_dry_run(
     connection: sqlite3.Connection, compare: Compare
 ) -> None:
-    sent = counting(connection)
+    sent = count_requests(connection)
     for sources in (*NARROW, *WIDE):
         compare(
             lambda database: database.execute("UPDATE sale SET price = 2 WHERE customer = '02bc'")

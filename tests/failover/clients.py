@@ -166,7 +166,7 @@ def transact(connection: Connection, operation: Operation) -> None:
         return
 
 
-def connecting(
+def connection_factory(
     hosts: Sequence[str], *, io_mode: IOMode = SYNC, **options: Any
 ) -> Callable[[], Connection]:
     """Return a connection factory for `hosts`."""

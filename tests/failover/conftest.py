@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.determinism.nodes import wait_for_replication
-from tests.failover.clients import SCHEMA, connecting
+from tests.failover.clients import SCHEMA, connection_factory
 from tests.failover.wires import Wire
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, running_cluster
 
@@ -34,7 +34,7 @@ def cluster(fault_cluster: RqlitedCluster) -> RqlitedCluster:
 def heal(cluster: RqlitedCluster) -> None:
     """Revive all nodes and recreate the tables."""
     cluster.revive()
-    with closing(connecting(hosts_of(cluster), timeout=30.0)()) as connection:
+    with closing(connection_factory(hosts_of(cluster), timeout=30.0)()) as connection:
         connection.executescript(";".join(SCHEMA))
     wait_for_replication(cluster)
 
@@ -58,11 +58,11 @@ class Wired:
 
     def connecting(self, **options: Any) -> Any:
         hosts = [wire.address for wire in self.wires.values()]
-        return connecting(hosts, translate_address=self.translate, **options)
+        return connection_factory(hosts, translate_address=self.translate, **options)
 
 
 @contextmanager
-def wired_to(cluster: RqlitedCluster) -> Iterator[Wired]:
+def attach_wires(cluster: RqlitedCluster) -> Iterator[Wired]:
     """Put a `Wire` relay in front of each node."""
     with ExitStack() as stack:
         wires = {
@@ -72,6 +72,6 @@ def wired_to(cluster: RqlitedCluster) -> Iterator[Wired]:
 
 
 @pytest.fixture
-def wired(cluster: RqlitedCluster) -> Iterator[Wired]:
-    with wired_to(cluster) as wired:
+def wired_cluster(cluster: RqlitedCluster) -> Iterator[Wired]:
+    with attach_wires(cluster) as wired:
         yield wired

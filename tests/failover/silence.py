@@ -22,7 +22,9 @@ def cluster_with_users(binary: Path, directory: Path) -> Iterator[RqlitedCluster
 
 
 @contextmanager
-def prepared(cluster: RqlitedCluster, fault: str) -> Iterator[tuple[list[str], Callable[[], None]]]:
+def prepare_fault(
+    cluster: RqlitedCluster, fault: str
+) -> Iterator[tuple[list[str], Callable[[], None]]]:
     """Yield the addresses to connect to and a callback that injects `fault`.
 
     The fault is repaired on exit.

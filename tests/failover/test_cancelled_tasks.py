@@ -15,7 +15,7 @@ import pytest
 from pyrqlite import OperationalError, OutcomeUnknownError, SerializationError, aio
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.failover.clients import SECONDS, Operation, Tally, check, connecting
+from tests.failover.clients import SECONDS, Operation, Tally, check, connection_factory
 from tests.failover.conftest import hosts_of
 from tests.failover.test_leader import Fault, kill, step_down, stop
 from tests.support.rqlited import RqlitedCluster
@@ -181,7 +181,7 @@ def test_reported_outcomes_match_stored_data(
     tally = asyncio.run(_run_with_fault(cluster, fault, exactly_once))
     cluster.revive()
     tally.show_errors()
-    check(connecting(hosts_of(cluster), timeout=30.0), tally, parts=2)
+    check(connection_factory(hosts_of(cluster), timeout=30.0), tally, parts=2)
     assert tally.cancelled
     if exactly_once:
         assert not tally.ambiguous

@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.failover.clients import Clients, check, connecting, write
+from tests.failover.clients import Clients, check, connection_factory, write
 from tests.failover.conftest import Wired, hosts_of
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import RqlitedCluster
@@ -19,8 +19,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 class FaultInjector:
     """Disrupts one node or its relay at a time, so that the cluster keeps a quorum."""
 
-    def __init__(self, wired: Wired, seed: int) -> None:
-        self._wired = wired
+    def __init__(self, wired_cluster: Wired, seed: int) -> None:
+        self._wired = wired_cluster
         self._chance = random.Random(seed)
         self.done: list[str] = []
 
@@ -44,30 +44,30 @@ class FaultInjector:
         cluster.revive()
 
 
-def rounds(wired: Wired, seed: int, count: int) -> str:
-    injector = FaultInjector(wired, seed)
+def rounds(wired_cluster: Wired, seed: int, count: int) -> str:
+    injector = FaultInjector(wired_cluster, seed)
     io_mode = (SYNC, ASYNCIO)[seed % 2]
-    connect = wired.connecting(exactly_once=True, timeout=0.9, io_mode=io_mode)
+    connect = wired_cluster.connecting(exactly_once=True, timeout=0.9, io_mode=io_mode)
     clients = Clients(connect, write, count=4)
     with clients.working():
         for _ in range(count):
             injector.inject(clients)
         clients.inject_fault(lambda: None, then=5)
     clients.tally.show_errors()
-    check(connecting(hosts_of(wired.cluster), timeout=30.0), clients.tally)
+    check(connection_factory(hosts_of(wired_cluster.cluster), timeout=30.0), clients.tally)
     assert not clients.tally.ambiguous
     return clients.tally.summary(f"seed {seed}, {io_mode.name}: {', '.join(injector.done)}")
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("FAULT_RUNS", "1"))))
-def test_fault_injection(wired: Wired, seed: int) -> None:
+def test_fault_injection(wired_cluster: Wired, seed: int) -> None:
     """Set FAULT_RUNS=10 for ten runs. Each run takes several seconds."""
-    print(rounds(wired, seed, 4))
+    print(rounds(wired_cluster, seed, 4))
 
 
 def test_threads_with_one_connection(cluster: RqlitedCluster) -> None:
     """Eight threads share one connection while the leader is killed."""
-    with closing(connecting(hosts_of(cluster), exactly_once=True)()) as connection:
+    with closing(connection_factory(hosts_of(cluster), exactly_once=True)()) as connection:
 
         class SharedConnection:
             """A wrapper that keeps the threads from closing the shared connection."""
@@ -83,6 +83,6 @@ def test_threads_with_one_connection(cluster: RqlitedCluster) -> None:
             clients.wait(5)
             leader = cluster.leader()
             clients.inject_fault(leader.kill, then=5)
-    check(connecting(hosts_of(cluster), timeout=30.0), clients.tally)
+    check(connection_factory(hosts_of(cluster), timeout=30.0), clients.tally)
     assert not clients.tally.ambiguous
     print(clients.tally.summary("eight threads, one connection"))

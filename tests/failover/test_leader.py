@@ -10,7 +10,15 @@ from dataclasses import dataclass
 import pytest
 
 from pyrqlite.connection import Connection
-from tests.failover.clients import Clients, Operation, Perform, check, connecting, transact, write
+from tests.failover.clients import (
+    Clients,
+    Operation,
+    Perform,
+    check,
+    connection_factory,
+    transact,
+    write,
+)
 from tests.failover.conftest import hosts_of
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
@@ -54,7 +62,7 @@ def run_with_fault(
     cluster: RqlitedCluster, fault: Fault, work: Work, *, exactly_once: bool, io_mode: IOMode = SYNC
 ) -> str:
     """Inject `fault` while clients run, repair the cluster and check the data. Return a summary."""
-    connect = connecting(
+    connect = connection_factory(
         hosts_of(cluster),
         autocommit=work.autocommit,
         exactly_once=exactly_once,
@@ -72,7 +80,7 @@ def run_with_fault(
         leader.restart()
     cluster.wait_ready()
     clients.tally.show_errors()
-    check(connecting(hosts_of(cluster), timeout=30.0), clients.tally, work.parts)
+    check(connection_factory(hosts_of(cluster), timeout=30.0), clients.tally, work.parts)
     if exactly_once:
         assert not clients.tally.ambiguous
     once = ", exactly once" if exactly_once else ""
@@ -119,5 +127,5 @@ def test_first_request_while_the_leader_is_stopped(
     leader = cluster.leader()
     hosts = [node.http_address for node in (*cluster.followers(), leader)]
     leader.suspend()
-    with closing(connecting(hosts, timeout=None, deadline=30.0)()) as connection:
+    with closing(connection_factory(hosts, timeout=None, deadline=30.0)()) as connection:
         perform(connection, (1, 1))

@@ -13,7 +13,7 @@ import pytest
 from pyrqlite._cluster.discovery import update_nodes
 from pyrqlite._runner import run
 from pyrqlite.connection import Connection
-from tests.failover.clients import SCHEMA, Clients, check, connecting, write
+from tests.failover.clients import SCHEMA, Clients, check, connection_factory, write
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, free_port, wait_until
 from tests.support.servers import ClusterFactory
 
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 @pytest.fixture
-def spare(rqlited_binary: Path, tmp_path: Path) -> Iterator[RqlitedNode]:
+def spare_node(rqlited_binary: Path, tmp_path: Path) -> Iterator[RqlitedNode]:
     """A node that has not started yet."""
     node = RqlitedNode(rqlited_binary, tmp_path / "spare")
     yield node
@@ -29,12 +29,12 @@ def spare(rqlited_binary: Path, tmp_path: Path) -> Iterator[RqlitedNode]:
         node.kill()
 
 
-def add(spare: RqlitedNode, cluster: RqlitedCluster) -> RqlitedCluster:
-    spare.options = cluster.nodes[0].options
-    spare.join = tuple(node.raft_address for node in cluster.nodes)
-    spare.start()
-    spare.wait_ready()
-    return RqlitedCluster([*cluster.nodes, spare])
+def add(spare_node: RqlitedNode, cluster: RqlitedCluster) -> RqlitedCluster:
+    spare_node.options = cluster.nodes[0].options
+    spare_node.join = tuple(node.raft_address for node in cluster.nodes)
+    spare_node.start()
+    spare_node.wait_ready()
+    return RqlitedCluster([*cluster.nodes, spare_node])
 
 
 def remove(node: RqlitedNode, by: RqlitedNode) -> None:
@@ -50,18 +50,18 @@ def discover(connection: Connection) -> set[str]:
 
 
 def test_all_nodes_are_replaced_in_turn(
-    cluster_factory: ClusterFactory, spare: RqlitedNode
+    cluster_factory: ClusterFactory, spare_node: RqlitedNode
 ) -> None:
     """The only node in the connection URL is removed first."""
     cluster = cluster_factory(3)
     leader = cluster.leader()
-    with closing(connecting([leader.http_address], timeout=30.0)()) as connection:
+    with closing(connection_factory([leader.http_address], timeout=30.0)()) as connection:
         connection.executescript(";".join(SCHEMA))
         assert discover(connection) == {node.http_address for node in cluster.nodes}
-        clients = Clients(connecting([leader.http_address]), write, count=2)
+        clients = Clients(connection_factory([leader.http_address]), write, count=2)
         with clients.working():
             clients.wait(5)
-            grown = add(spare, cluster)
+            grown = add(spare_node, cluster)
             # Discovery is skipped while another client is running it.
             addresses = {node.http_address for node in grown.nodes}
             wait_until(lambda: discover(connection) == addresses, what="the new node is known")
@@ -73,7 +73,7 @@ def test_all_nodes_are_replaced_in_turn(
             clients.inject_fault(lambda: None, then=10)
         assert discover(connection) >= {node.http_address for node in left.nodes}
     clients.tally.show_errors()
-    check(connecting([left.leader().http_address], timeout=30.0), clients.tally)
+    check(connection_factory([left.leader().http_address], timeout=30.0), clients.tally)
     print(clients.tally.summary("a node is replaced"))
 
 
@@ -82,7 +82,7 @@ def test_a_removed_node_is_not_read_from(cluster_factory: ClusterFactory) -> Non
     cluster = cluster_factory(3)
     leader, (gone, _) = cluster.leader(), cluster.followers()
     hosts = [gone.http_address, leader.http_address]
-    with closing(connecting(hosts)()) as connection:
+    with closing(connection_factory(hosts)()) as connection:
         connection.execute("CREATE TABLE t (a)")
         discover(connection)
         remove(gone, leader)
@@ -107,7 +107,7 @@ def test_address_reused_by_another_cluster(cluster_factory: ClusterFactory) -> N
     cluster = cluster_factory(3)
     hosts = [node.http_address for node in cluster.nodes]
     stray = cluster.leader()
-    with closing(connecting(hosts)()) as connection:
+    with closing(connection_factory(hosts)()) as connection:
         connection.execute("CREATE TABLE t (a)")
         stray.kill()
         connection.execute("INSERT INTO t VALUES (1)")
@@ -125,7 +125,7 @@ def test_address_reused_by_another_cluster(cluster_factory: ClusterFactory) -> N
         assert stray.status("store.raft.term") > term
         discover(connection)
         connection.execute("INSERT INTO t VALUES (2)")
-        with closing(connecting(hosts)()) as other:
+        with closing(connection_factory(hosts)()) as other:
             other.execute("INSERT INTO t VALUES (3)")
         rows = connection.execute("SELECT a FROM t ORDER BY a", level="strong").fetchall()
         assert rows == [(1,), (2,), (3,)]
@@ -134,7 +134,7 @@ def test_address_reused_by_another_cluster(cluster_factory: ClusterFactory) -> N
 def test_only_seed_node_dies(cluster_factory: ClusterFactory) -> None:
     cluster = cluster_factory(3)
     leader = cluster.leader()
-    with closing(connecting([leader.http_address])()) as connection:
+    with closing(connection_factory([leader.http_address])()) as connection:
         connection.execute("CREATE TABLE t (a)")
         discover(connection)
         leader.kill()
@@ -145,24 +145,24 @@ def test_only_seed_node_dies(cluster_factory: ClusterFactory) -> None:
 
 
 def test_read_replicas_serve_level_auto(
-    cluster_factory: ClusterFactory, spare: RqlitedNode
+    cluster_factory: ClusterFactory, spare_node: RqlitedNode
 ) -> None:
     cluster = cluster_factory(3)
-    spare.options = cluster.nodes[0].options
-    spare.options = type(spare.options)(
-        raft_timeout=spare.options.raft_timeout, extra=("-raft-non-voter",)
+    spare_node.options = cluster.nodes[0].options
+    spare_node.options = type(spare_node.options)(
+        raft_timeout=spare_node.options.raft_timeout, extra=("-raft-non-voter",)
     )
-    spare.join = tuple(node.raft_address for node in cluster.nodes)
-    spare.start()
-    spare.wait_ready()
-    with closing(connecting([cluster.leader().http_address])()) as connection:
+    spare_node.join = tuple(node.raft_address for node in cluster.nodes)
+    spare_node.start()
+    spare_node.wait_ready()
+    with closing(connection_factory([cluster.leader().http_address])()) as connection:
         connection.execute("CREATE TABLE t (a)")
-        assert spare.http_address in discover(connection)
+        assert spare_node.http_address in discover(connection)
         read = connection.cursor(level="auto").execute
         wait_until(
             lambda: read("SELECT count(*) FROM t").fetchone() == (0,), what="the replica has it"
         )
-        served = spare.send("GET", "/debug/vars?key=http").json
+        served = spare_node.send("GET", "/debug/vars?key=http").json
         count = served["http"]["queries"]
         read("SELECT count(*) FROM t").fetchone()
-        assert spare.send("GET", "/debug/vars?key=http").json["http"]["queries"] > count
+        assert spare_node.send("GET", "/debug/vars?key=http").json["http"]["queries"] > count

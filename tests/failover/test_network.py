@@ -13,7 +13,7 @@ import pyrqlite
 from pyrqlite import IntegrityError, OutcomeUnknownError
 from pyrqlite._database.state.database import forget_clusters
 from pyrqlite.connection import Connection
-from tests.failover.clients import Clients, check, connecting, write
+from tests.failover.clients import Clients, check, connection_factory, write
 from tests.failover.conftest import Wired, hosts_of
 from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster, wait_until
 
@@ -21,18 +21,18 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 @pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "once"])
-def test_clients_without_route_to_leader(wired: Wired, exactly_once: bool) -> None:
+def test_clients_without_route_to_leader(wired_cluster: Wired, exactly_once: bool) -> None:
     """Followers forward the requests until the leader is reachable again."""
-    clients = Clients(wired.connecting(exactly_once=exactly_once), write)
-    leader = wired.cluster.leader()
-    wire = wired.wire(leader)
+    clients = Clients(wired_cluster.connecting(exactly_once=exactly_once), write)
+    leader = wired_cluster.cluster.leader()
+    wire = wired_cluster.wire(leader)
     with clients.working():
         clients.wait(5)
         wire.cut()
         clients.wait(15)
         clients.inject_fault(wire.repair, then=5)
     clients.tally.show_errors()
-    check(connecting(hosts_of(wired.cluster), timeout=30.0), clients.tally)
+    check(connection_factory(hosts_of(wired_cluster.cluster), timeout=30.0), clients.tally)
     if exactly_once:
         assert not clients.tally.ambiguous
     print(clients.tally.summary(f"no way to the leader{', exactly once' * exactly_once}"))
@@ -58,18 +58,22 @@ class TestLateAttempt:
         return thread, outcomes
 
     @pytest.mark.parametrize("exactly_once", [True, False], ids=["once", "plain"])
-    def test_late_attempt_after_failed_retry(self, wired: Wired, exactly_once: bool) -> None:
+    def test_late_attempt_after_failed_retry(
+        self, wired_cluster: Wired, exactly_once: bool
+    ) -> None:
         """Another client's row makes the retry fail, and is deleted before the first attempt arrives."""
-        with closing(connecting(hosts_of(wired.cluster), timeout=30.0)()) as other:
+        with closing(connection_factory(hosts_of(wired_cluster.cluster), timeout=30.0)()) as other:
             for _ in range(3):
-                self.try_once(wired, other, exactly_once=exactly_once)
+                self.try_once(wired_cluster, other, exactly_once=exactly_once)
 
-    def try_once(self, wired: Wired, other: Connection, *, exactly_once: bool) -> None:
+    def try_once(self, wired_cluster: Wired, other: Connection, *, exactly_once: bool) -> None:
         forget_clusters()  # otherwise the driver would still avoid the previous round's relay
-        leader = wired.cluster.leader()
-        wire = wired.wire(leader)
+        leader = wired_cluster.cluster.leader()
+        wire = wired_cluster.wire(leader)
         other.executescript(f"DROP TABLE IF EXISTS late; {self.TABLE}")
-        with closing(wired.connecting(exactly_once=exactly_once, timeout=0.9)()) as connection:
+        with closing(
+            wired_cluster.connecting(exactly_once=exactly_once, timeout=0.9)()
+        ) as connection:
             connection.execute("DELETE FROM late")
             wire.cut()
             thread, outcomes = self.start(connection)
@@ -89,12 +93,12 @@ class TestLateAttempt:
         # A write reported as failed must not be applied. Here, a write with an unknown outcome is.
         assert rows == ([] if exactly_once else [(1,)])
 
-    def test_late_attempt_after_successful_retry(self, wired: Wired) -> None:
-        leader = wired.cluster.leader()
-        wire = wired.wire(leader)
+    def test_late_attempt_after_successful_retry(self, wired_cluster: Wired) -> None:
+        leader = wired_cluster.cluster.leader()
+        wire = wired_cluster.wire(leader)
         with (
-            closing(connecting(hosts_of(wired.cluster), timeout=30.0)()) as other,
-            closing(wired.connecting(exactly_once=True)()) as connection,
+            closing(connection_factory(hosts_of(wired_cluster.cluster), timeout=30.0)()) as other,
+            closing(wired_cluster.connecting(exactly_once=True)()) as connection,
         ):
             other.executescript("DROP TABLE IF EXISTS late; CREATE TABLE late (id, n)")
             connection.execute("DELETE FROM late")
@@ -110,7 +114,7 @@ class TestLateAttempt:
 
 
 @pytest.fixture(scope="module")
-def hidden(
+def hidden_cluster(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RqlitedCluster]:
     # Nothing listens on the discard port, and privileged ports are never assigned automatically.
@@ -125,10 +129,10 @@ class TestUnreachableAdvertisedAddresses:
 
     @pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "once"])
     def test_requests_go_through_a_follower(
-        self, hidden: RqlitedCluster, exactly_once: bool
+        self, hidden_cluster: RqlitedCluster, exactly_once: bool
     ) -> None:
-        follower = hidden.followers()[0]
-        connect = connecting([follower.http_address], exactly_once=exactly_once)
+        follower = hidden_cluster.followers()[0]
+        connect = connection_factory([follower.http_address], exactly_once=exactly_once)
         with closing(connect()) as connection:
             connection.execute("DROP TABLE IF EXISTS t")
             connection.execute("CREATE TABLE t (a INTEGER PRIMARY KEY)")
@@ -148,12 +152,12 @@ class TestUnreachableAdvertisedAddresses:
             connection.execute("INSERT INTO t VALUES (5)")
             connection.commit()
             assert connection._session.cluster.nodes.proxy is not None
-        with closing(connecting([hidden.leader().http_address])()) as other:
+        with closing(connection_factory([hidden_cluster.leader().http_address])()) as other:
             assert other.execute("SELECT count(*) FROM t").fetchone() == (6,)
 
-    def test_discovery_keeps_working_address(self, hidden: RqlitedCluster) -> None:
-        leader = hidden.leader()
-        with closing(connecting([leader.http_address])()) as connection:
+    def test_discovery_keeps_working_address(self, hidden_cluster: RqlitedCluster) -> None:
+        leader = hidden_cluster.leader()
+        with closing(connection_factory([leader.http_address])()) as connection:
             known = connection._session.cluster
             known.next_update = 0.0
             assert connection.execute("SELECT 1").fetchone() == (1,)

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import tenacity
 
-from tests.failover.clients import Clients, check, connecting, write
-from tests.failover.conftest import heal, hosts_of, wired_to
+from tests.failover.clients import Clients, check, connection_factory, write
+from tests.failover.conftest import attach_wires, heal, hosts_of
 from tests.failover.partitions import CAN_TELL_NODES_APART, Network
 from tests.failover.test_leader import TRANSACTIONS, WRITES, Work
 from tests.failover.test_reads import LEVELS, Watch
@@ -35,7 +35,7 @@ def net() -> Iterator[Network]:
 
 
 @pytest.fixture(scope="module")
-def networked(
+def networked_cluster(
     net: Network, rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RqlitedCluster]:
     directory = tmp_path_factory.mktemp("partitions")
@@ -44,11 +44,11 @@ def networked(
 
 
 @pytest.fixture
-def cluster(net: Network, networked: RqlitedCluster) -> RqlitedCluster:
+def cluster(net: Network, networked_cluster: RqlitedCluster) -> RqlitedCluster:
     """Three fully connected nodes with empty tables."""
     net.repair()
-    heal(networked)
-    return networked
+    heal(networked_cluster)
+    return networked_cluster
 
 
 Fault = Callable[[Network, RqlitedNode, Sequence[RqlitedNode]], None]
@@ -90,7 +90,7 @@ def run_with_fault(
     io_mode: IOMode = SYNC,
 ) -> str:
     """Partition and repair the network while clients that reach all nodes run. Return a summary."""
-    connect = connecting(
+    connect = connection_factory(
         hosts_of(cluster),
         autocommit=work.autocommit,
         exactly_once=exactly_once,
@@ -108,7 +108,7 @@ def run_with_fault(
         clients.inject_fault(net.repair, then=5)
     cluster.wait_ready()
     clients.tally.show_errors()
-    check(connecting(hosts_of(cluster), timeout=30.0), clients.tally, work.parts)
+    check(connection_factory(hosts_of(cluster), timeout=30.0), clients.tally, work.parts)
     if exactly_once:
         assert not clients.tally.ambiguous
     once = ", exactly once" if exactly_once else ""
@@ -158,7 +158,7 @@ def test_half_of_the_clients_are_with_the_isolated_leader(
 ) -> None:
     """Each half reaches only the nodes on its side."""
     leader, others = cluster.leader(), cluster.followers()
-    with wired_to(cluster) as minority, wired_to(cluster) as majority:
+    with attach_wires(cluster) as minority, attach_wires(cluster) as majority:
         minority_clients, majority_clients = (
             Clients(
                 wired.connecting(exactly_once=exactly_once, timeout=0.9, retry=SHORT_TIMEOUTS),
@@ -186,7 +186,7 @@ def test_half_of_the_clients_are_with_the_isolated_leader(
     cluster.wait_ready()
     tally = minority_clients.tally | majority_clients.tally
     tally.show_errors()
-    check(connecting(hosts_of(cluster), timeout=30.0), tally)
+    check(connection_factory(hosts_of(cluster), timeout=30.0), tally)
     if exactly_once:
         assert not tally.ambiguous
     print(minority_clients.tally.summary("with the isolated leader"))
@@ -209,7 +209,7 @@ def all_working(everybody: Sequence[Clients]) -> Iterator[None]:
 @pytest.mark.parametrize("fault", [*QUORUM_LOSSES, bridge])
 def test_reads_continue_at_each_level(cluster: RqlitedCluster, net: Network, fault: Fault) -> None:
     """Clients that can reach all nodes keep reading."""
-    connect = connecting(hosts_of(cluster), timeout=None)
+    connect = connection_factory(hosts_of(cluster), timeout=None)
     watch = Watch()
     writers = Clients(connect, watch.write, count=2)
     readers = {level: Clients(connect, watch.read(level), count=1) for level in LEVELS}
@@ -239,8 +239,8 @@ def test_reads_from_leader_without_quorum(
     leader = cluster.leader()
     others = cluster.followers()
     watch = Watch()
-    writers = Clients(connecting(hosts_of(cluster)), watch.write, count=2)
-    alone = connecting(
+    writers = Clients(connection_factory(hosts_of(cluster)), watch.write, count=2)
+    alone = connection_factory(
         [leader.http_address], discovery=False, max_redirects=0, retry=SHORT_TIMEOUTS
     )
     levels = (*LEVELS, "auto")

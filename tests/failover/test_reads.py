@@ -12,7 +12,7 @@ import pytest
 
 from pyrqlite import OperationalError
 from pyrqlite.connection import Connection
-from tests.failover.clients import Clients, Operation, connecting, write
+from tests.failover.clients import Clients, Operation, connection_factory, write
 from tests.failover.conftest import hosts_of
 from tests.failover.test_leader import kill, step_down, stop
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
@@ -49,7 +49,7 @@ class Watch:
 def test_reads_at_each_level_during_leader_fault(
     cluster: RqlitedCluster, fault: Callable[[RqlitedCluster, RqlitedNode], object]
 ) -> None:
-    connect = connecting(hosts_of(cluster), timeout=None)
+    connect = connection_factory(hosts_of(cluster), timeout=None)
     watch = Watch()
     writers = Clients(connect, watch.write, count=2)
     readers = {level: Clients(connect, watch.read(level), count=1) for level in LEVELS}
@@ -88,7 +88,7 @@ def test_reads_at_each_level_during_leader_fault(
 def test_reads_at_none_need_no_leader(cluster: RqlitedCluster) -> None:
     """Only one of the three nodes is running."""
     _, *others = cluster.nodes
-    with closing(connecting(hosts_of(cluster), timeout=0.9, deadline=2.0)()) as connection:
+    with closing(connection_factory(hosts_of(cluster), timeout=0.9, deadline=2.0)()) as connection:
         connection.execute("INSERT INTO written VALUES (1, 1, 0)")
         connection.execute("SELECT count(*) FROM written", level="none").fetchone()
         for node in others:
@@ -102,7 +102,7 @@ def test_reads_at_none_need_no_leader(cluster: RqlitedCluster) -> None:
 
 def test_view_with_case_sensitive_like_needs_no_leader(cluster: RqlitedCluster) -> None:
     _, *others = cluster.nodes
-    with closing(connecting(hosts_of(cluster), timeout=0.9, deadline=2.0)()) as connection:
+    with closing(connection_factory(hosts_of(cluster), timeout=0.9, deadline=2.0)()) as connection:
         connection.execute("CREATE VIEW answer AS SELECT 42")
         connection.execute("PRAGMA case_sensitive_like = ON")
         connection.execute("SELECT * FROM answer", level="strong")
@@ -119,7 +119,7 @@ def test_stale_read_is_retried_on_next_node(cluster: RqlitedCluster) -> None:
     """With `freshness`, a stale follower rejects the read. The leader never does."""
     follower = cluster.followers()[0]
     hosts = [follower.http_address, cluster.leader().http_address]
-    with closing(connecting(hosts)()) as connection:
+    with closing(connection_factory(hosts)()) as connection:
         read = connection.cursor(level="none", freshness=1e-9).execute
         for _ in range(5):
             assert read("SELECT 1").fetchone() == (1,)

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.failover.clients import SCHEMA, Clients, check, connecting, transact, write
+from tests.failover.clients import SCHEMA, Clients, check, connection_factory, transact, write
 from tests.failover.conftest import hosts_of
-from tests.failover.silence import FAULTS, cluster_with_users, prepared
+from tests.failover.silence import FAULTS, cluster_with_users, prepare_fault
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import RqlitedCluster
 
@@ -33,11 +33,11 @@ def test_client_without_status_permission_recovers(
     io_mode, perform, parts = (
         (SYNC, write, 1) if work.endswith("writes") else (ASYNCIO, transact, 2)
     )
-    admin = connecting(hosts_of(nodes), user="admin", password="secret", timeout=30.0)
+    admin = connection_factory(hosts_of(nodes), user="admin", password="secret", timeout=30.0)
     with closing(admin()) as connection:
         connection.executescript(";".join(SCHEMA))
-    with prepared(nodes, fault) as (hosts, inject_fault):
-        connect = connecting(
+    with prepare_fault(nodes, fault) as (hosts, inject_fault):
+        connect = connection_factory(
             hosts,
             io_mode=io_mode,
             user="no-status",

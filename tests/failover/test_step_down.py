@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.failover.clients import Clients, check, connecting, write
+from tests.failover.clients import Clients, check, connection_factory, write
 from tests.failover.conftest import hosts_of
 from tests.support.rqlited import RqlitedCluster
 
@@ -16,7 +16,7 @@ ROUNDS = 2
 
 @pytest.mark.parametrize("end", ["kill", "suspend"])
 def test_successor_fails_after_step_down(cluster: RqlitedCluster, end: str) -> None:
-    connect = connecting(hosts_of(cluster), timeout=0.9)
+    connect = connection_factory(hosts_of(cluster), timeout=0.9)
     clients = Clients(connect, write, count=2)
     for _ in range(ROUNDS):
         with closing(connect()) as connection:
@@ -40,5 +40,5 @@ def test_successor_fails_after_step_down(cluster: RqlitedCluster, end: str) -> N
             successor.restart()
         cluster.wait_ready()
     clients.tally.show_errors()
-    check(connecting(hosts_of(cluster), timeout=30.0), clients.tally)
+    check(connection_factory(hosts_of(cluster), timeout=30.0), clients.tally)
     print(clients.tally.summary(f"step-down, then {end} of the new leader"))

@@ -10,7 +10,7 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection
 from tests.feed.consumer import Consumer
-from tests.support.servers import fresh
+from tests.support.servers import reset_server
 
 _RQLITED = pytest.param("rqlited_node", marks=[pytest.mark.rqlited, pytest.mark.slow])
 
@@ -19,7 +19,7 @@ _RQLITED = pytest.param("rqlited_node", marks=[pytest.mark.rqlited, pytest.mark.
 def url(request: pytest.FixtureRequest) -> str:
     """Each kind of server in turn, with an empty database."""
     found: str = request.getfixturevalue(request.param).url
-    fresh(found)
+    reset_server(found)
     return found
 
 

@@ -59,7 +59,7 @@ def comparable(rows: dict[tuple[Any, ...], dict[str, Any]]) -> set[str]:
     return {repr(row) for row in rows.items() if None not in row[0]}
 
 
-def outside(url: str, *statements: str, may_fail: bool = False) -> int:
+def execute_over_http(url: str, *statements: str, may_fail: bool = False) -> int:
     """Execute statements over plain HTTP and return how many succeeded."""
     body = json.dumps(statements).encode()
     results = send_once(url, "POST", "/db/execute?norwrandom&norwtime", body).json["results"]
@@ -75,7 +75,7 @@ def download(url: str) -> bytes:
     return response.body
 
 
-def opened(file: bytes) -> closing[apsw.Connection]:
+def open_serialized(file: bytes) -> closing[apsw.Connection]:
     """Open a serialized database in memory."""
     database = apsw.Connection(":memory:")
     database.deserialize("main", file[:18] + b"\1\1" + file[20:])  # no WAL mode in memory
@@ -94,7 +94,7 @@ def user_tables(database: apsw.Connection) -> list[str]:
 def tables_in(file: bytes) -> Tables:
     """Return the rows of the user's ordinary tables, as plain SQLite reads them."""
     found: Tables = {}
-    with opened(file) as database:
+    with open_serialized(file) as database:
         for name in user_tables(database):
             described = "SELECT name, pk FROM pragma_table_xinfo(?)"
             places = dict(list[Any](database.execute(described, (name,))))
@@ -109,7 +109,7 @@ def tables_in(file: bytes) -> Tables:
 
 def begin(url: str, consumer: Consumer, *statements: str) -> None:
     """Run statements, track all tables, and let the consumer read them."""
-    outside(url, *statements)
+    execute_over_http(url, *statements)
     consumer.connection.admin.track()
     consumer.read()
 

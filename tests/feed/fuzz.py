@@ -27,7 +27,7 @@ from pyrqlite._feed.position import FeedPosition
 from pyrqlite._replica import log_applier
 from pyrqlite.local_cluster import find_rqlited
 from rqlite_embedded import EmbeddedServer, Options
-from tests.feed.consumer import Consumer, download, opened, outside, tables_in
+from tests.feed.consumer import Consumer, download, execute_over_http, open_serialized, tables_in
 from tests.feed.replica import Replica
 from tests.feed.statements import Statements
 from tests.replica.sites import poll_next
@@ -94,7 +94,7 @@ class Fuzzer:
 
     def write_outside(self) -> None:
         writes = self._record("outside", self._writes(60))
-        self.counts["applied outside"] += outside(self.url, *writes, may_fail=True)
+        self.counts["applied outside"] += execute_over_http(self.url, *writes, may_fail=True)
 
     def write_by_driver(self) -> None:
         self._by_driver(self._writes(4))
@@ -120,7 +120,7 @@ class Fuzzer:
         else:
             if statements[0].startswith("DROP"):
                 self.connection.admin.track()  # a driver must have seen what is dropped
-            outside(self.url, *self._record("outside", statements), may_fail=True)
+            execute_over_http(self.url, *self._record("outside", statements), may_fail=True)
         self._list_objects(download(self.url))
 
     def migrate_and_undo(self) -> None:
@@ -129,7 +129,7 @@ class Fuzzer:
         self._list_objects(download(self.url))
 
     def _list_objects(self, file: bytes) -> None:
-        with opened(file) as database:
+        with open_serialized(file) as database:
             objects = list[Any](database.execute(_OBJECTS))
         self.statements.tables = [name for kind, name in objects if kind == "table"]
         self.statements.others = [
@@ -185,7 +185,7 @@ class Fuzzer:
         return True
 
     def _is_trimmed(self) -> bool:
-        with opened(download(self.url)) as database:
+        with open_serialized(download(self.url)) as database:
             last: int = database.execute("SELECT max(seq) FROM _pyrqlite_changes").get
         return (
             last - capture_triggers.KEPT_ROWS
@@ -200,7 +200,9 @@ class Fuzzer:
 
     def compare(self) -> None:
         if self.random.random() < 0.3:
-            outside(self.url, *self._record("outside", ["INSERT INTO quiet VALUES (NULL)"]))
+            execute_over_http(
+                self.url, *self._record("outside", ["INSERT INTO quiet VALUES (NULL)"])
+            )
         # After either branch, replica reads must see all earlier writes.
         if self.random.random() < 0.5:
             self.history.append("own write")
@@ -246,7 +248,7 @@ def fuzz(url: str, seed: int, statements: int) -> Counter[str]:
         try:
             fuzzer.run(statements)
         except Exception as error:
-            with opened(download(url)) as database:
+            with open_serialized(download(url)) as database:
                 texts = "SELECT sql FROM sqlite_schema WHERE name GLOB '[tTn][0-9]*'"
                 schema = [str(sql) for (sql,) in database.execute(texts)]
             error.add_note("\n".join([f"seed {seed}", *schema, *fuzzer.history]))

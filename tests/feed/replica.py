@@ -11,7 +11,7 @@ import apsw
 import pyrqlite
 from pyrqlite import quote_name
 from pyrqlite._replica.replica_reader import POSITION
-from tests.feed.consumer import opened, user_tables
+from tests.feed.consumer import open_serialized, user_tables
 from tests.replica.sites import replica_of
 from tests.support.rqlited import wait_until
 from tests.transactions.clients import query
@@ -31,7 +31,7 @@ class Replica:
 
     def check(self, server_file: bytes) -> None:
         """Assert that reads match `server_file` immediately, and that the replica catches up."""
-        with opened(server_file) as server:
+        with open_serialized(server_file) as server:
             reads = {
                 sql: _as_strings(server.execute(sql))
                 for name in user_tables(server)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, NotSupportedError
-from tests.feed.consumer import Consumer, begin, catch_up, outside, resets_in
+from tests.feed.consumer import Consumer, begin, catch_up, execute_over_http, resets_in
 from tests.transactions.clients import query
 
 TABLE = "CREATE TABLE Item (id INTEGER PRIMARY KEY, a)"
@@ -61,7 +61,7 @@ def test_changes_function_after_ddl_in_script_is_rejected(connection: Connection
 
 @pytest.mark.parametrize("way", ["autocommit", "transaction", "script"])
 def test_ddl_works_before_version_table_exists(url: str, connection: Connection, way: str) -> None:
-    outside(url, *SETUP, "DROP TABLE IF EXISTS _pyrqlite_versions")
+    execute_over_http(url, *SETUP, "DROP TABLE IF EXISTS _pyrqlite_versions")
     alter = "ALTER TABLE item ADD COLUMN b"
     if way == "script":
         connection.executescript(f"{alter}; UPDATE item SET b = (SELECT b FROM item LIMIT 1)")

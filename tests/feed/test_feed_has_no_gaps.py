@@ -15,12 +15,12 @@ from pyrqlite._feed import log_reader
 from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.feed.consumer import Consumer, begin, catch_up, download, outside, resets_in
+from tests.feed.consumer import Consumer, begin, catch_up, download, execute_over_http, resets_in
 from tests.feed.fuzz import fuzz
 from tests.support.io_modes import replace_transport
 from tests.support.plain_http import send_once
 from tests.support.servers import ClusterFactory
-from tests.transactions.clients import Counting, counting, query
+from tests.transactions.clients import Counting, count_requests, query
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a)"
 ROWS = "INSERT INTO t VALUES (1, 'x'), (2, 'y'), (3, 'z')"
@@ -43,10 +43,12 @@ def test_a_crash_after_each_change(
 ) -> None:
     monkeypatch.setattr(log_reader, "PAGE_ROWS", 2)
     keys = ["-9e999", "0.1", "'a'", "'B'", "'x''00'''", "x'00'"]
-    outside(url, f"CREATE TABLE t {table}", *(f"INSERT INTO t VALUES ({k}, 1)" for k in keys))
+    execute_over_http(
+        url, f"CREATE TABLE t {table}", *(f"INSERT INTO t VALUES ({k}, 1)" for k in keys)
+    )
     consumer.connection.admin.track()
     assert [len(consumer.read(1)) for _ in range(4)] == [1] * 4
-    outside(url, "DELETE FROM t WHERE k = 0.1", "UPDATE t SET k = 'c' WHERE k = 'B'")
+    execute_over_http(url, "DELETE FROM t WHERE k = 0.1", "UPDATE t SET k = 'c' WHERE k = 'B'")
     for _ in range(6):
         consumer.read(1)
     assert catch_up(url, consumer) == []
@@ -67,30 +69,30 @@ def test_a_crash_among_the_changes_of_one_logged_key(
 ) -> None:
     table = "CREATE TABLE t (k TEXT COLLATE NOCASE PRIMARY KEY, a)"
     begin(url, consumer, table, "INSERT INTO t VALUES ('a', 0)")
-    outside(url, write)
+    execute_over_http(url, write)
     assert [change.row for _ in range(12) for change in consumer.read(1)] == rows
     assert catch_up(url, consumer) == []
 
 
 def test_a_vacuum_resets_the_tables_without_a_key(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE, ROWS, "CREATE TABLE plain AS SELECT a FROM t")
-    outside(url, "DELETE FROM plain WHERE a = 'x'", "VACUUM")
+    execute_over_http(url, "DELETE FROM plain WHERE a = 'x'", "VACUUM")
     assert resets_in(catch_up(url, consumer)) == ["plain"]
 
 
 def test_a_vacuum_during_a_copy(url: str, consumer: Consumer) -> None:
-    outside(
+    execute_over_http(
         url, TABLE, ROWS, "CREATE TABLE plain AS SELECT a FROM t", "DELETE FROM plain WHERE a = 'x'"
     )
     consumer.connection.admin.track()
     assert consumer.read(6)[-1].row == ("y",)
-    outside(url, "VACUUM")
+    execute_over_http(url, "VACUUM")
     catch_up(url, consumer)
 
 
 def test_reset_precedes_rows_with_new_columns(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE)
-    outside(url, ROWS, "ALTER TABLE t ADD COLUMN b")
+    execute_over_http(url, ROWS, "ALTER TABLE t ADD COLUMN b")
     consumer.connection.execute("ALTER TABLE t ADD COLUMN c")
     consumer.connection.execute("ALTER TABLE t ADD COLUMN d")
     assert [change.is_reset for change in catch_up(url, consumer)] == [True, False, False, False]
@@ -113,10 +115,10 @@ def test_restore_followed_only_by_external_writes_is_detected(
 ) -> None:
     begin(url, consumer, TABLE, "CREATE TABLE u (id INTEGER PRIMARY KEY)")
     backup = download(url)
-    outside(url, "INSERT INTO t VALUES (1, 0)")
+    execute_over_http(url, "INSERT INTO t VALUES (1, 0)")
     consumer.read()
     restore(url, backup)
-    outside(url, write)
+    execute_over_http(url, write)
     with pytest.raises(PositionLostError, match="restored"):
         consumer.read()
 
@@ -124,9 +126,9 @@ def test_restore_followed_only_by_external_writes_is_detected(
 def test_restore_that_undoes_a_delivered_row_is_detected(url: str, consumer: Consumer) -> None:
     """The consumer has a row that is newer than the backup, although its position is older."""
     begin(url, consumer, TABLE)
-    outside(url, ROWS)
+    execute_over_http(url, ROWS)
     backup = download(url)
-    outside(url, "UPDATE t SET a = 'later' WHERE id = 1")
+    execute_over_http(url, "UPDATE t SET a = 'later' WHERE id = 1")
     assert consumer.read(1)[0].row == (1, "later")
     restore(url, backup)
     with pytest.raises(PositionLostError):
@@ -144,7 +146,7 @@ def test_a_load_logs_a_reset(url: str, consumer: Consumer, is_sql: bool) -> None
 
 def test_a_node_that_replays_its_log_loses_no_position(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE)
-    outside(url, ROWS)
+    execute_over_http(url, ROWS)
 
     class Behind(Counting):
         def send(self, node: Node, request: Request) -> Response:
@@ -162,10 +164,10 @@ def test_a_node_that_replays_its_log_loses_no_position(url: str, consumer: Consu
 def test_a_poll_is_one_request(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE)
     feed = consumer.connection.changes(after=consumer.position)
-    outside(url, "INSERT INTO t VALUES (1, 0)")
+    execute_over_http(url, "INSERT INTO t VALUES (1, 0)")
     next(feed)
-    sent = counting(consumer.connection)
-    outside(url, "UPDATE t SET a = 1")
+    sent = count_requests(consumer.connection)
+    execute_over_http(url, "UPDATE t SET a = 1")
     assert next(feed).row == (1, 1)
     assert sent.paths == ["/db/query"]
     assert sent.requests[-1].parameters.get("transaction")
@@ -187,14 +189,16 @@ def test_values_are_exact(url: str, consumer: Consumer, is_copy: bool) -> None:
         b"\xff",
     ]
     columns = ", ".join(f"c{n}" for n in range(140))
-    outside(url, f"CREATE TABLE t (k PRIMARY KEY, {columns}) WITHOUT ROWID")
+    execute_over_http(url, f"CREATE TABLE t (k PRIMARY KEY, {columns}) WITHOUT ROWID")
     consumer.connection.admin.track()
     if not is_copy:
         consumer.read()
     consumer.connection.executemany(
         "INSERT INTO t (k, c139) VALUES (?, ?)", zip(values, values, strict=True)
     )
-    outside(url, "INSERT INTO t (k, c139) VALUES (CAST(x'ff' AS TEXT), CAST(x'ff' AS TEXT))")
+    execute_over_http(
+        url, "INSERT INTO t (k, c139) VALUES (CAST(x'ff' AS TEXT), CAST(x'ff' AS TEXT))"
+    )
     found = {repr((*change.key, change.row["c139"])) for change in consumer.read() if change.row}
     assert found == {repr((value, value)) for value in [*values, "\udcff"]}
 
@@ -204,11 +208,11 @@ def test_a_page_is_limited_by_bytes(
     url: str, consumer: Consumer, is_copy: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(log_reader, "PAGE_BYTES", 15_000)
-    outside(url, TABLE)
+    execute_over_http(url, TABLE)
     consumer.connection.admin.track()
     if not is_copy:
         consumer.read()
-    outside(url, *["INSERT INTO t (a) VALUES (zeroblob(10000))"] * 9)
+    execute_over_http(url, *["INSERT INTO t (a) VALUES (zeroblob(10000))"] * 9)
     sizes: list[int] = []
 
     class Measuring(Counting):
@@ -223,7 +227,7 @@ def test_a_page_is_limited_by_bytes(
 
 
 def test_position_is_valid_only_for_its_tables(url: str, connection: Connection) -> None:
-    outside(url, TABLE, ROWS, "CREATE TABLE u (a)")
+    execute_over_http(url, TABLE, ROWS, "CREATE TABLE u (a)")
     consumer = Consumer(connection, ["T"])
     assert resets_in(consumer.read()) == ["t"]
     assert (
@@ -236,13 +240,15 @@ def test_position_is_valid_only_for_its_tables(url: str, connection: Connection)
 
 
 def test_position_of_idle_table_advances(url: str, connection: Connection) -> None:
-    outside(url, TABLE, "CREATE TABLE quiet (a PRIMARY KEY)")
+    execute_over_http(url, TABLE, "CREATE TABLE quiet (a PRIMARY KEY)")
     connection.admin.track()
     consumer = Consumer(connection, ["quiet"])
     consumer.read()
-    outside(url, ROWS)
+    execute_over_http(url, ROWS)
     assert consumer.read() == []
-    outside(url, "DELETE FROM _pyrqlite_changes WHERE k0 IS NOT 3", "INSERT INTO quiet VALUES (1)")
+    execute_over_http(
+        url, "DELETE FROM _pyrqlite_changes WHERE k0 IS NOT 3", "INSERT INTO quiet VALUES (1)"
+    )
     assert [change.key for change in consumer.read()] == [(1,)]
 
 

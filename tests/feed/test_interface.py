@@ -19,16 +19,16 @@ from pyrqlite import AccessDeniedError, Connection, ProgrammingError, aio
 from pyrqlite._cli import main
 from pyrqlite._feed import change_stream as feed_module
 from rqlite_embedded import EmbeddedServer, Options
-from tests.feed.consumer import outside
+from tests.feed.consumer import execute_over_http
 from tests.support.rqlited import User, write_users
-from tests.transactions.clients import counting, query
+from tests.transactions.clients import count_requests, query
 
 TABLE = "CREATE TABLE Article (id INTEGER PRIMARY KEY, title, body, size AS (length(body)))"
 ROW = "INSERT INTO article VALUES (1, 'a', 'bc')"
 
 
 def test_change_attributes(url: str) -> None:
-    outside(url, TABLE, ROW)
+    execute_over_http(url, TABLE, ROW)
     with closing(pyrqlite.connect(url, autocommit=False)) as connection:
         feed = connection.changes(tables=["article"])
         reset, change = next(feed), next(feed)
@@ -38,7 +38,7 @@ def test_change_attributes(url: str) -> None:
         assert dict(change.row.items()) == {"id": 1, "title": "a", "body": "bc", "size": 2}
         assert not connection.in_transaction
         connection.execute("INSERT INTO article (id) VALUES (2)")
-        outside(url, "DELETE FROM article")
+        execute_over_http(url, "DELETE FROM article")
         gone = next(feed)
         assert (gone.key, gone.row, gone.is_reset) == ((1,), None, False)
         connection.rollback()
@@ -48,10 +48,10 @@ def test_change_attributes(url: str) -> None:
 def test_iterator_blocks_until_change_or_close(
     url: str, connection: Connection, ending: str
 ) -> None:
-    outside(url, TABLE)
+    execute_over_http(url, TABLE)
     feed, has_asked = connection.changes(tables=["article"]), Event()
     next(feed)
-    counting(connection).before = lambda _: has_asked.set()
+    count_requests(connection).before = lambda _: has_asked.set()
     with ThreadPoolExecutor() as pool:
         waiting = pool.submit(lambda: next(feed, None))
         for _ in range(3):
@@ -59,7 +59,7 @@ def test_iterator_blocks_until_change_or_close(
             has_asked.clear()
         assert not waiting.done()
         if ending == "write":
-            outside(url, ROW)
+            execute_over_http(url, ROW)
             assert getattr(waiting.result(60), "key", None) == (1,)
         elif ending == "feed":
             feed.close()
@@ -87,12 +87,12 @@ def test_asyncio(url: str, is_in_process: bool) -> None:
 
 
 def test_start_at_now_and_poll(url: str, connection: Connection) -> None:
-    outside(url, TABLE, ROW)
+    execute_over_http(url, TABLE, ROW)
     feed = connection.changes(after="now", tables=["article"])
-    outside(url, "INSERT INTO article (id) VALUES (2)")
+    execute_over_http(url, "INSERT INTO article (id) VALUES (2)")
     assert getattr(feed.poll(0), "key", None) == (2,)
     assert (feed.poll(0.001), feed.closed) == (None, False)
-    outside(url, "INSERT INTO article (id) VALUES (3)")
+    execute_over_http(url, "INSERT INTO article (id) VALUES (3)")
     resumed = connection.changes(after=feed.position, tables=["article"], follow=False)
     assert [change.key for change in resumed] == [(3,)]
     assert (resumed.poll(None), resumed.closed) == (None, True)
@@ -109,15 +109,15 @@ def test_start_at_now_and_poll_with_asyncio(url: str) -> None:
             await connection.execute("INSERT INTO article (id) VALUES (2)")
             return [getattr(await feed.poll(0), "key", None) for _ in range(2)]
 
-    outside(url, TABLE, ROW)
+    execute_over_http(url, TABLE, ROW)
     assert asyncio.run(follow()) == [(2,), None]
 
 
 def test_cli_prints_position(url: str, capsys: pytest.CaptureFixture[str]) -> None:
-    outside(url, TABLE, ROW)
+    execute_over_http(url, TABLE, ROW)
     assert main(["changes", url, "article", "--after", "now"]) == 0
     position = json.loads(capsys.readouterr().out)["position"]
-    outside(url, "DELETE FROM article")
+    execute_over_http(url, "DELETE FROM article")
     assert main(["changes", url, "article", "--after", position, "--heartbeat", "9"]) == 0
     change, last = map(json.loads, capsys.readouterr().out.splitlines())
     assert (change["key"], list(last)) == ([1], ["position"])
@@ -125,7 +125,7 @@ def test_cli_prints_position(url: str, capsys: pytest.CaptureFixture[str]) -> No
 
 @pytest.mark.slow
 def test_cli_heartbeat(url: str) -> None:
-    outside(url, TABLE, ROW)
+    execute_over_http(url, TABLE, ROW)
     command = [sys.executable, "-m", "pyrqlite", "changes", url, "article", "-f", "--after=now"]
     with subprocess.Popen([*command, "--heartbeat=0.01"], stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
@@ -166,7 +166,7 @@ def test_permissions(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_cli_prints_changes_as_json(url: str, capsys: pytest.CaptureFixture[str]) -> None:
-    outside(url, TABLE, "INSERT INTO article VALUES (1, 9e999, x'ff')")
+    execute_over_http(url, TABLE, "INSERT INTO article VALUES (1, 9e999, x'ff')")
     assert main(["track", url]) == main(["changes", url]) == 0
     lines = capsys.readouterr().out.splitlines()
     reset, change = (json.loads(line, parse_constant=pytest.fail) for line in lines)
@@ -174,20 +174,20 @@ def test_cli_prints_changes_as_json(url: str, capsys: pytest.CaptureFixture[str]
     position = change.pop("position")
     assert reset["is_reset"]
     assert change == {"table": "Article", "key": [1], "row": row, "is_reset": False}
-    outside(url, "DELETE FROM article")
+    execute_over_http(url, "DELETE FROM article")
     assert main(["changes", url, "article", "--after", position]) == 0
     assert json.loads(capsys.readouterr().out)["row"] is None
 
 
 @pytest.mark.slow
 def test_cli_follow(url: str) -> None:
-    outside(url, TABLE)
+    execute_over_http(url, TABLE)
     command = [sys.executable, "-m", "pyrqlite", "changes", url, "article", "--follow"]
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         try:
             assert json.loads(process.stdout.readline())["is_reset"]
-            outside(url, ROW)
+            execute_over_http(url, ROW)
             assert json.loads(process.stdout.readline())["key"] == [1]
         finally:
             process.kill()
@@ -197,7 +197,9 @@ def test_cli_follow(url: str) -> None:
 def test_example_resumes_after_being_killed(
     url: str, connection: Connection, tmp_path: Path
 ) -> None:
-    outside(url, TABLE, *(f"INSERT INTO article VALUES ({n}, 'a', 'b')" for n in range(3000)))
+    execute_over_http(
+        url, TABLE, *(f"INSERT INTO article VALUES ({n}, 'a', 'b')" for n in range(3000))
+    )
     example = Path(__file__).parents[2] / "examples" / "search_index.py"
     command = [sys.executable, str(example), url, str(tmp_path / "index")]
     printed: list[str] = []
@@ -207,15 +209,15 @@ def test_example_resumes_after_being_killed(
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
             assert process.stdout is not None
             if last:
-                outside(url, "INSERT INTO article VALUES (-1, 'the', 'end')")
+                execute_over_http(url, "INSERT INTO article VALUES (-1, 'the', 'end')")
             for count, line in enumerate(process.stdout):
                 printed.append(line.strip())
                 if printed[-1] == last or (count == 20 and not last):
                     break
             process.kill()
         if not last:
-            outside(url, f"UPDATE article SET title = {number} WHERE id % 5 = {number}")
-            outside(url, f"DELETE FROM article WHERE id % 7 = {number}")
+            execute_over_http(url, f"UPDATE article SET title = {number} WHERE id % 5 = {number}")
+            execute_over_http(url, f"DELETE FROM article WHERE id % 7 = {number}")
     with closing(sqlite3.connect(tmp_path / "index")) as index:
         found = index.execute("SELECT rowid, * FROM search ORDER BY 1").fetchall()
     assert found == query(connection, "SELECT id, title, body FROM article ORDER BY 1")

@@ -15,9 +15,9 @@ from alembic.operations import Operations
 import pyrqlite
 import pyrqlite.sqlite3
 from pyrqlite import Connection
-from tests.feed.consumer import Consumer, begin, catch_up, outside
-from tests.support.servers import fresh
-from tests.transactions.clients import counting, query
+from tests.feed.consumer import Consumer, begin, catch_up, execute_over_http
+from tests.support.servers import reset_server
+from tests.transactions.clients import count_requests, query
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a UNIQUE, b)"
 WRITES = [
@@ -43,7 +43,7 @@ def test_counts_match_sqlite(url: str, connection: Connection, isolation_level: 
             database.commit()
         return found
 
-    outside(url, TABLE)
+    execute_over_http(url, TABLE)
     connection.admin.track()
     plain = sqlite3.connect(":memory:", isolation_level=isolation_level)
     plain.execute(TABLE)
@@ -54,7 +54,7 @@ def test_counts_match_sqlite(url: str, connection: Connection, isolation_level: 
 def test_a_transaction_sends_the_same_requests(url: str, connection: Connection) -> None:
     def paths() -> list[str]:
         for _ in range(2):
-            sent = counting(connection)
+            sent = count_requests(connection)
             with connection.transaction():
                 for sql in WRITES[:-1]:
                     connection.execute(sql)
@@ -62,7 +62,7 @@ def test_a_transaction_sends_the_same_requests(url: str, connection: Connection)
             connection.execute(WRITES[-1])
         return sent.paths
 
-    outside(url, TABLE)
+    execute_over_http(url, TABLE)
     untracked = paths()
     connection.admin.track()
     assert paths() == untracked
@@ -88,11 +88,11 @@ def test_iterdump_has_no_log(url: str, consumer: Consumer) -> None:
 def test_a_dump_is_loaded_beside_a_log(url: str, consumer: Consumer) -> None:
     begin(url, consumer, "CREATE TABLE t (a, b, PRIMARY KEY (a, b))", "INSERT INTO t VALUES (1, 2)")
     consumer.connection.admin.backup(dump := io.BytesIO(), fmt="sql")
-    fresh(url)
+    reset_server(url)
     with closing(pyrqlite.connect(url, autocommit=True, user="new")) as connection:
         connection.admin.track()
         connection.admin.load(io.BytesIO(dump.getvalue()))
-        outside(url, "INSERT INTO t VALUES (3, 4)")
+        execute_over_http(url, "INSERT INTO t VALUES (3, 4)")
         assert len(catch_up(url, Consumer(connection))) == 3
 
 

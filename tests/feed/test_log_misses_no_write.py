@@ -13,8 +13,16 @@ from pyrqlite import Connection
 from pyrqlite._database.schema_loader import renewed_schema
 from pyrqlite._database.system_tables import capture_triggers, tracked_tables
 from pyrqlite._transport.sans_io import Request
-from tests.feed.consumer import Consumer, begin, catch_up, download, opened, outside, resets_in
-from tests.transactions.clients import counting, query
+from tests.feed.consumer import (
+    Consumer,
+    begin,
+    catch_up,
+    download,
+    execute_over_http,
+    open_serialized,
+    resets_in,
+)
+from tests.transactions.clients import count_requests, query
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)"
 ROWS = "INSERT INTO t VALUES (1, 'x', 1), (2, 'y', 2)"
@@ -62,7 +70,7 @@ WRITES = {
 def test_external_write_is_logged(url: str, consumer: Consumer, case: str) -> None:
     setup, write = case.split(" | ")
     begin(url, consumer, setup)
-    outside(url, write)
+    execute_over_http(url, write)
     assert resets_in(catch_up(url, consumer)) == []
 
 
@@ -71,15 +79,15 @@ def test_an_update_whose_cascade_deletes_its_own_row(fk_server: str) -> None:
         consumer = Consumer(connection)
         table = "CREATE TABLE t (id INTEGER PRIMARY KEY, up REFERENCES t ON DELETE CASCADE)"
         begin(fk_server, consumer, table, "INSERT INTO t VALUES (1, NULL), (2, 1)")
-        outside(fk_server, "UPDATE OR REPLACE t SET id = 1 WHERE id = 2", may_fail=True)
+        execute_over_http(fk_server, "UPDATE OR REPLACE t SET id = 1 WHERE id = 2", may_fail=True)
         assert catch_up(fk_server, consumer)
 
 
 def test_later_trigger_with_raise_ignore_hides_no_change(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE)
-    outside(url, "CREATE TRIGGER quiet AFTER INSERT ON t BEGIN SELECT RAISE(IGNORE); END")
+    execute_over_http(url, "CREATE TRIGGER quiet AFTER INSERT ON t BEGIN SELECT RAISE(IGNORE); END")
     consumer.read()
-    outside(url, ROWS)
+    execute_over_http(url, ROWS)
     assert len(catch_up(url, consumer)) == 2
 
 
@@ -99,43 +107,45 @@ def test_ddl_resets_its_tables(
     url: str, consumer: Consumer, migration: str, resets: list[str]
 ) -> None:
     begin(url, consumer, TABLE, ROWS)
-    outside(url, migration)
+    execute_over_http(url, migration)
     assert resets_in(catch_up(url, consumer)) == resets
 
 
 def test_the_log_has_keys_and_not_rows(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE)
-    outside(url, "INSERT INTO t VALUES (1, 'secret', 0)")
+    execute_over_http(url, "INSERT INTO t VALUES (1, 'secret', 0)")
     assert "secret" not in str(query(consumer.connection, "SELECT * FROM _pyrqlite_changes"))
 
 
 def test_no_trigger_is_created_for_stale_schema(url: str, connection: Connection) -> None:
-    outside(url, "CREATE TABLE t (id INTEGER PRIMARY KEY, a)", "CREATE UNIQUE INDEX i ON t (a)")
+    execute_over_http(
+        url, "CREATE TABLE t (id INTEGER PRIMARY KEY, a)", "CREATE UNIQUE INDEX i ON t (a)"
+    )
     migrations = ["DROP INDEX i; ALTER TABLE t DROP COLUMN a"]
     applied: list[int] = []
 
     def migrate(request: Request) -> None:
         if not migrations:  # the next renewal would fix a wrong trigger, so write first
-            applied.append(outside(url, "INSERT INTO t VALUES (NULL)", may_fail=True))
+            applied.append(execute_over_http(url, "INSERT INTO t VALUES (NULL)", may_fail=True))
         elif b"CREATE TRIGGER" in (request.body or b""):
-            outside(url, migrations.pop())
+            execute_over_http(url, migrations.pop())
 
-    counting(connection).before = migrate
+    count_requests(connection).before = migrate
     connection.admin.track("t")
     assert set(applied) == {1}
 
 
 def test_a_renewal_does_not_undo_an_untrack(url: str, connection: Connection) -> None:
-    outside(url, TABLE, "CREATE TABLE u (a)")
+    execute_over_http(url, TABLE, "CREATE TABLE u (a)")
     connection.admin.track()
-    outside(url, "DROP TABLE t", TABLE)
+    execute_over_http(url, "DROP TABLE t", TABLE)
     untracks = [str(statement) for statement in tracked_tables.untrack("t")]
 
     def untrack(request: Request) -> None:
         if b"CREATE TRIGGER" in (request.body or b""):
-            outside(url, *untracks)
+            execute_over_http(url, *untracks)
 
-    counting(connection).before = untrack
+    count_requests(connection).before = untrack
     assert list(
         capture_triggers.logged_tables(connection._run(renewed_schema(connection._session)))
     ) == ["u"]
@@ -159,7 +169,7 @@ def test_an_insert_does_not_scan_its_table(url: str, consumer: Consumer) -> None
     created = (f"CREATE UNIQUE INDEX i{n} ON t {index}" for n, index in enumerate(indexes))
     begin(url, consumer, TABLE, rows, *created)
     steps = count()
-    with opened(download(url)) as database:
+    with open_serialized(download(url)) as database:
         database.execute("SELECT * FROM t LIMIT 0").fetchall()
         database.set_progress_handler(lambda: next(steps) < 0, 100)
         database.execute("INSERT INTO t VALUES (0, 777, 777)")
@@ -168,7 +178,7 @@ def test_an_insert_does_not_scan_its_table(url: str, consumer: Consumer) -> None
 
 def test_shadow_tables_get_no_triggers(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE, "CREATE VIRTUAL TABLE words USING fts5(a)")
-    with opened(download(url)) as database:
+    with open_serialized(download(url)) as database:
         database.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 1)
         with_triggers = (
             "SELECT DISTINCT tbl_name FROM sqlite_schema WHERE type = 'trigger' ORDER BY 1"
@@ -185,9 +195,9 @@ def test_the_log_trims_itself(
     monkeypatch.setattr(capture_triggers, "KEPT_ROWS", 10)
     begin(url, consumer, TABLE, ROWS)
     for _ in range(4):
-        outside(url, *["UPDATE t SET b = b + 1"] * 4)
+        execute_over_http(url, *["UPDATE t SET b = b + 1"] * 4)
         assert len(catch_up(url, consumer)) == 2
-    outside(url, *["UPDATE t SET b = b + 1"] * 10)
+    execute_over_http(url, *["UPDATE t SET b = b + 1"] * 10)
     assert query(consumer.connection, "SELECT count(*) < 20 FROM _pyrqlite_changes") == [(1,)]
     with pytest.raises(pyrqlite.PositionLostError, match="have expired"):
         consumer.read()
@@ -195,7 +205,7 @@ def test_the_log_trims_itself(
 
 def test_dropped_log_is_recreated(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLE)
-    outside(url, "DROP TABLE _pyrqlite_changes")
+    execute_over_http(url, "DROP TABLE _pyrqlite_changes")
     with pytest.raises(pyrqlite.PositionLostError):
         consumer.read()
-    outside(url, ROWS)
+    execute_over_http(url, ROWS)

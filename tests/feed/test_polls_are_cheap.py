@@ -13,8 +13,8 @@ from pyrqlite._database.system_tables.capture_triggers import logged_tables
 from pyrqlite._feed import log_reader
 from pyrqlite._feed.position import FeedPosition
 from pyrqlite._transport.sans_io import Request
-from tests.feed.consumer import Consumer, begin, download, opened, outside
-from tests.transactions.clients import counting
+from tests.feed.consumer import Consumer, begin, download, execute_over_http, open_serialized
+from tests.transactions.clients import count_requests
 
 TABLES = [f"CREATE TABLE t{n} (id INTEGER PRIMARY KEY)" for n in range(10)]
 WRITES = [f"INSERT INTO t{n} VALUES (NULL)" for n in range(10)]
@@ -35,7 +35,7 @@ def instructions(url: str, request: Request) -> int:
         steps.append(None)
         return False
 
-    with opened(download(url)) as database:
+    with open_serialized(download(url)) as database:
         database.execute("SELECT * FROM sqlite_schema").fetchall()
         database.set_progress_handler(step, 1)
         for sql, *values in statements(request):
@@ -49,13 +49,13 @@ def test_statements_per_poll(url: str, consumer: Consumer) -> None:
     reader = log_reader.LogReader(
         logged_tables(connection._run(renewed_schema(connection._session)))
     )
-    sent = counting(connection)
+    sent = count_requests(connection)
 
     def poll(writes: Sequence[str] = ()) -> list[int]:
         """Return the number of statements in each request."""
         nonlocal position
         if writes:
-            outside(url, *writes)
+            execute_over_http(url, *writes)
         sent.requests.clear()
         page = connection._run(reader.read_page(connection._session, position))
         position = page.position
@@ -68,7 +68,7 @@ def test_statements_per_poll(url: str, consumer: Consumer) -> None:
     assert instructions(url, sent.requests[-1]) < 100
     assert len(sent.requests[-1].body or b"") < 400  # compiling is most of the work
     # Processes that share a replica take turns polling, so another reader may have advanced the position.
-    outside(url, *WRITES)
+    execute_over_http(url, *WRITES)
     consumer.read()
     position = FeedPosition.parse(consumer.position or "").log
     assert poll() == [1]
@@ -84,9 +84,9 @@ def test_page_cost_for_lagging_reader(
     monkeypatch.setattr(log_reader, "PAGE_ROWS", 5)
     consumer.names = names
     begin(url, consumer, TABLES[0])
-    sent, costs = counting(consumer.connection), []
+    sent, costs = count_requests(consumer.connection), []
     for rows in (5, 5000):
-        outside(url, "INSERT INTO t0 VALUES " + ", ".join(["(NULL)"] * rows))
+        execute_over_http(url, "INSERT INTO t0 VALUES " + ", ".join(["(NULL)"] * rows))
         consumer.read(5)
         costs.append(instructions(url, sent.requests[-1]))
     assert costs[1] < 1.1 * costs[0]
@@ -96,7 +96,7 @@ def test_a_quiet_feed_writes_no_raft_entry(url: str, consumer: Consumer) -> None
     begin(url, consumer, TABLES[0])
     if not consumer.connection._session.database.capabilities.has_linearizable_reads:
         pytest.skip("this rqlite needs a strong read to open a feed")
-    sent = counting(consumer.connection)
+    sent = count_requests(consumer.connection)
     assert consumer.read() == []
     assert set(sent.paths) == {"/db/query"}
     assert "strong" not in [request.parameters.get("level") for request in sent.requests]

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from tests.feed.consumer import Consumer, catch_up, outside, resets_in
+from tests.feed.consumer import Consumer, catch_up, execute_over_http, resets_in
 
 
 @pytest.fixture(autouse=True)
 def tables(url: str, consumer: Consumer) -> None:
     for name, parent in ("aB", "bc", "cc", "de", "ed"):
         table = f"CREATE TABLE {name} (id INTEGER PRIMARY KEY, up REFERENCES {parent})"
-        outside(url, table)
-    outside(url, *(f"INSERT INTO {name} VALUES (1, NULL)" for name in "abcde"))
+        execute_over_http(url, table)
+    execute_over_http(url, *(f"INSERT INTO {name} VALUES (1, NULL)" for name in "abcde"))
     consumer.connection.admin.track()
 
 
@@ -33,11 +33,11 @@ def test_changed_order_skips_no_table(url: str, consumer: Consumer) -> None:
 
 def test_dropping_a_table_skips_no_other_table(url: str, consumer: Consumer) -> None:
     consumer.read(7)
-    outside(url, "DROP TABLE a")
+    execute_over_http(url, "DROP TABLE a")
     catch_up(url, consumer)
 
 
 def test_adding_a_table_repeats_no_other_table(url: str, consumer: Consumer) -> None:
     consumer.read(7)
-    outside(url, "CREATE TABLE aa (id INTEGER PRIMARY KEY)")
+    execute_over_http(url, "CREATE TABLE aa (id INTEGER PRIMARY KEY)")
     assert resets_in(catch_up(url, consumer)) == ["d", "aa"]

@@ -56,7 +56,7 @@ _JOIN = group_commit.GroupQueues.join
 
 
 @contextmanager
-def gathering(kind: type = WriteRequest) -> Iterator[Gathering]:
+def gather_writes(kind: type = WriteRequest) -> Iterator[Gathering]:
     """Hold writes during the block. On exit, send them and wait for all calls to finish."""
     with ThreadPoolExecutor(40) as pool, pytest.MonkeyPatch.context() as patch:
         made = Gathering(pool, kind)
@@ -82,9 +82,9 @@ def _hand_over(queues: group_commit.GroupQueues, key: Any) -> None:
     queues._start_flusher(flusher)
 
 
-def together(calls: Sequence[Call]) -> list[Any]:
+def run_as_group(calls: Sequence[Call]) -> list[Any]:
     """Run calls so that their writes are one group, in this order. Return their results or errors."""
-    with gathering() as group:
+    with gather_writes() as group:
         futures = list(map(group.add, calls))
     return [future.exception() or future.result() for future in futures]
 

@@ -21,7 +21,7 @@ from tests.determinism.nodes import differing_tables, replay, rows, wait_for_rep
 from tests.group_commit.failures import CONTENTS, FAILURES, SCHEMA, SUCCESSES, oracle, outcome
 from tests.support.io_modes import IOMode, replace_transport
 from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster, wait_until
-from tests.support.servers import fresh
+from tests.support.servers import reset_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.cluster]
 
@@ -46,7 +46,7 @@ def nodes(
 @pytest.fixture
 def cluster(nodes: RqlitedCluster) -> RqlitedCluster:
     nodes.revive()
-    fresh(nodes.leader().url)
+    reset_server(nodes.leader().url)
     return nodes
 
 

@@ -279,7 +279,7 @@ def echo(_: Node, request: Request) -> Response:
     return Response(200, {}, request.body or b"", NODE)
 
 
-def at_once(callers: Callers, word: bytes) -> bytes:
+def send_without_waiting(callers: Callers, word: bytes) -> bytes:
     """Send a word from this thread, and fail if it has to wait."""
     with pytest.MonkeyPatch.context() as patch:
         patch.delattr(group_commit.GroupQueues, "seconds_to_wait")
@@ -291,7 +291,7 @@ def test_a_signal_handler_does_not_wait_for_the_request_that_it_interrupts(
     callers: Callers,
 ) -> None:
     def send(node: Node, request: Request) -> Response:
-        assert at_once(callers, b"inner") == b"inner"
+        assert send_without_waiting(callers, b"inner") == b"inner"
         return echo(node, request)
 
     assert _runner.run(callers.flow(b"outer"), send) == b"outer"
@@ -366,7 +366,7 @@ def test_a_child_neither_waits_for_its_parent_nor_sends_its_requests(callers: Ca
     if (child := os.fork()) == 0:
         status = 1
         try:
-            status = at_once(callers, b"child") != b"child"
+            status = send_without_waiting(callers, b"child") != b"child"
         finally:
             os._exit(status)
     assert os.waitpid(child, 0)[1] == 0

@@ -86,7 +86,7 @@ def untracked_change_after(write: str) -> Program:
     return program._replace(setup=(*SETUP, NOISE, audit), tracks=False)
 
 
-def raced(own: str, rival: str, *ddl: str) -> Program:
+def make_race_program(own: str, rival: str, *ddl: str) -> Program:
     """Build a program whose rival writes between the commit's recheck and its write request."""
     program = history(
         "serializable", f"1 {WORD}", f"0 {own}", "0 DELETE FROM word WHERE name = 'a'"
@@ -269,7 +269,7 @@ MUTATIONS = {
     "a generated column has no buckets": Mutation(
         "_plan.conflicts.conflict_ranges.has_buckets",
         lambda table, column: has_buckets(table, column) or bool(column and column.hidden),
-        raced(
+        make_race_program(
             "SELECT count(*) FROM t WHERE twice = 4",
             RAISE,
             "ALTER TABLE t ADD twice INT AS (n * 2)",

@@ -10,7 +10,7 @@ import pytest
 
 from pyrqlite.sqlite3 import redirect
 from tests.support.rqlited import NodeOptions, running_cluster
-from tests.support.servers import fresh
+from tests.support.servers import reset_server
 
 aiosqlite = pytest.importorskip("aiosqlite")
 smoke = pytest.importorskip("aiosqlite.tests.smoke")
@@ -60,7 +60,7 @@ def test_aiosqlite(name: str, url: str, monkeypatch: pytest.MonkeyPatch) -> None
         case.addCleanup(connection._thread.join)
         return stop(connection)
 
-    fresh(url)
+    reset_server(url)
     monkeypatch.setattr(case, "setUp", set_up_on_cluster)
     monkeypatch.setattr(aiosqlite, "connect", connect_first)
     monkeypatch.setattr(aiosqlite.Connection, "stop", stop_in_time)

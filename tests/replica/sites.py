@@ -15,8 +15,8 @@ from pyrqlite._replica import FileReplica
 from pyrqlite._replica.freshness import ReplicaFreshness
 from tests.support.plain_http import send_once
 from tests.support.rqlited import wait_until
-from tests.support.servers import fresh
-from tests.transactions.clients import Counting, counting, query
+from tests.support.servers import reset_server
+from tests.transactions.clients import Counting, count_requests, query
 
 ROWS = "SELECT * FROM t ORDER BY id"
 
@@ -29,7 +29,7 @@ class Site:
 
     def __init__(self, url: str, folder: Path, *, is_fresh: bool = True) -> None:
         if not is_fresh:
-            fresh(url)
+            reset_server(url)
         self.url, self.path = url, folder / "replicas" / "app.db"
         self.path.parent.mkdir(exist_ok=True)
         self._opened: list[Connection] = []
@@ -52,7 +52,7 @@ class Site:
         """Connect and wait for the replica. Return the connection and a request recorder."""
         connection = self.connect(**options)
         from_replica(connection)
-        return connection, counting(connection)
+        return connection, count_requests(connection)
 
     def without_driver(self, *statements: str) -> None:
         """Execute statements over plain HTTP."""

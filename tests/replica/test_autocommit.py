@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 import pyrqlite
 from tests.replica.sites import from_replica, replica_of, without_polls
 from tests.support.servers import RunningServer
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, count_requests, query
 
 AT_NODE = "SELECT count(*) FROM t WHERE sqlite_version() IS NOT NULL"
 BY_KEY = "SELECT id, name, size, data, day, flag FROM t WHERE id = ?"
@@ -22,7 +22,7 @@ def test_reads_send_nothing(connect: Connect, path: str) -> None:
     connection = connect(replica=path)
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     assert query(connection, BY_KEY, 1) == [(1, "a", None, None, None, None)]
-    sent = counting(connection)
+    sent = count_requests(connection)
     for _ in range(20):
         query(connection, BY_KEY, 1)
     query(connection, "SELECT * FROM line WHERE t = ?", 1)
@@ -54,7 +54,7 @@ def test_a_schema_that_an_old_sqlite_cannot_read(connect: Connect, path: str) ->
     connection.execute("ALTER TABLE line ADD COLUMN most DEFAULT 1_000")
     connection.execute("INSERT INTO t (id) VALUES (1)")
     from_replica(connection)
-    sent = counting(connection)
+    sent = count_requests(connection)
     assert query(connection, BY_KEY, 1)
     assert sent.paths == []
 
@@ -63,7 +63,7 @@ def test_invalid_utf8_falls_back_to_server(connect: Connect, path: str) -> None:
     connection = connect(replica=path)
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a'), (2, CAST(x'ff' AS TEXT))")
     query(connection, BY_KEY, 1)
-    sent = counting(connection)
+    sent = count_requests(connection)
     with suppress(pyrqlite.Error):
         query(connection, BY_KEY, 2)
     assert "/db/query" in sent.paths
@@ -132,7 +132,7 @@ def test_other_levels_read_from_server(
     connection = connect(replica=path, **options)
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
-    sent = counting(connection)
+    sent = count_requests(connection)
     query(connection, BY_KEY, 1)
     assert sent.paths == ["/db/query"]
 
@@ -156,7 +156,7 @@ def test_own_write_is_visible_when_cluster_clock_is_ahead(connect: Connect, path
     assert query(connection, BY_KEY, 1)
     other.execute("UPDATE _pyrqlite_versions SET n = n + 3600000000 WHERE name = ''")
     connection.execute("UPDATE t SET name = 'b' WHERE id = 1")
-    sent = counting(connection)
+    sent = count_requests(connection)
     assert query(connection, BY_KEY, 1)[0][1] == "b"
     assert query(connection, BY_KEY, 1)[0][1] == "b"
     assert without_polls(sent) == []
@@ -167,7 +167,7 @@ def test_read_from_lagging_leader_is_retried_as_linearizable(connect: Connect, p
     connection = connect(replica=path)
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
-    sent = counting(connection)
+    sent = count_requests(connection)
     connection._session.database.clock.record(2**60)
     assert query(connection, AT_NODE) == [(1,)]
     assert ["level=linearizable" in request.target for request in sent.requests] == [False, True]
@@ -178,7 +178,7 @@ def test_read_is_linearizable_after_replica_is_lost(connect: Connect, path: str)
     connection = connect(replica=path)
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
-    sent = counting(connection)
+    sent = count_requests(connection)
     query(connection, AT_NODE)
     reader = replica_of(connection).reader
     reader.close()

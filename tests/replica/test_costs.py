@@ -17,7 +17,7 @@ from pyrqlite import Connection, SerializationError, aio
 from tests.costs.meter import calls_of
 from tests.replica.sites import ROWS, Site
 from tests.support.fake_clock import FakeClock
-from tests.transactions.clients import counting, query
+from tests.transactions.clients import count_requests, query
 
 ROOT = Path(__file__).parents[2]
 # Runs in a subprocess, because Django's settings are process-wide.
@@ -28,7 +28,7 @@ from django.conf import settings
 from pyrqlite._replica import freshness, replica_reader
 from pyrqlite._replica import log_applier, replica_reads
 from tests.support.rqlited import wait_until
-from tests.transactions.clients import Counting, counting
+from tests.transactions.clients import Counting, count_requests
 
 _, url, path = sys.argv
 replica_reads.WAIT_SECONDS = replica_reader._MAX_SECONDS = 60
@@ -45,7 +45,7 @@ def requests(work):
 
 shop.create("default")
 Counting.records_polls = True
-sent = counting(django.db.connection.connection)
+sent = count_requests(django.db.connection.connection)
 wait_until(lambda: not requests(shop.page), what="the replica answers the page")
 print(*map(requests, [shop.page, shop.checkout, shop.page, shop.page, shop.checkout, shop.checkout]))
 """
@@ -73,10 +73,10 @@ def test_order_entry(site: Site, monkeypatch: pytest.MonkeyPatch, fake_clock: Fa
     theirs = site.connect(autocommit=False, replica=None)
     for client in (theirs, ours, ours):
         order(client)
-    sent = counting(ours)
+    sent = count_requests(ours)
     order(ours)
     assert sent.paths == ["/db/query", "/db/execute"]  # the first is a poll
-    sent = counting(theirs)
+    sent = count_requests(theirs)
     order(theirs)
     assert len(sent.paths) > 3
     assert workloads.is_consistent(Cursors(site.writer), 0)

@@ -14,7 +14,7 @@ from rqlite_embedded import EmbeddedServer, Options
 from tests.replica.sites import ROWS, Site, from_replica, poll_next, replica_of, without_polls
 from tests.support.io_modes import IOMode
 from tests.support.rqlited import wait_until
-from tests.transactions.clients import counting, query
+from tests.transactions.clients import count_requests, query
 
 LONG = (
     "WITH RECURSIVE c (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c WHERE i < ?) "
@@ -42,7 +42,7 @@ def test_slow_query_in_snapshot_stays_on_replica(site: Site, io_mode: IOMode) ->
         assert query(connection, LONG, 9000) == [(9000,)]
         other.execute("UPDATE t SET n = 1")
         from_replica(other)
-        sent = counting(connection)
+        sent = count_requests(connection)
         assert query(connection, f"{LONG} LIMIT 1", 9000) == [(9000,)]
         assert query(connection, ROWS) == [(1, 0)]
     assert sent.paths == []

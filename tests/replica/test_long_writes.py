@@ -21,7 +21,7 @@ from tests.replica.sites import Site, from_replica
 from tests.support.fake_clock import FakeClock
 from tests.support.rqlited import NodeOptions, wait_until
 from tests.support.servers import ClusterFactory
-from tests.transactions.clients import counting, query
+from tests.transactions.clients import count_requests, query
 
 READ = "SELECT n FROM t WHERE id = 1"
 AT_NODE = "SELECT n FROM t WHERE sqlite_version() > ''"
@@ -60,7 +60,7 @@ class BusyLeader:
 @contextmanager
 def long_write(connection: Connection) -> Iterator[BusyLeader]:
     connection.execute(READ, level="weak")  # confirms the writes that set up the test
-    sent = counting(connection)
+    sent = count_requests(connection)
     leader = BusyLeader(sent.inner)
     with (
         mock.patch.object(replica_reads, "WAIT_SECONDS", 0.01),
@@ -115,7 +115,7 @@ def test_new_process_does_not_wait(
     # A new process has written nothing, and has no schema. The unusual option gives it a new cache.
     monkeypatch.setattr(read_your_writes, "_last_writes", read_your_writes.LastWrites())
     connection = site.connect(replica=None, autocommit=autocommit, max_redirects=77)
-    sent = counting(connection)
+    sent = count_requests(connection)
     leader = BusyLeader(sent.inner)
 
     with mock.patch.object(sent, "inner", leader):

@@ -19,7 +19,7 @@ from pyrqlite import Connection, SerializationError
 from pyrqlite._replica import replica_snapshot
 from tests.replica.sites import Site, from_replica, replica_of, without_polls
 from tests.support.io_modes import IOMode
-from tests.transactions.clients import counting, query
+from tests.transactions.clients import count_requests, query
 
 N = "SELECT n FROM t WHERE id = 1"
 Change = Callable[[], None]
@@ -50,7 +50,7 @@ def test_snapshot_is_stable_and_commits_without_a_request(
     report: Connection, change: Change
 ) -> None:
     change()
-    sent = counting(report)
+    sent = count_requests(report)
     with report.transaction():
         assert all(query(report, N) == [(0,)] for _ in range(250))
     assert query(report, "SELECT sum(n) FROM t") == [(0,)]
@@ -159,7 +159,7 @@ def test_a_block_validates_the_reads_that_it_adopts(site: Site, change: Change) 
 
 def test_snapshot_respects_at_least(site: Site, report: Connection) -> None:
     site.writer.execute("INSERT INTO t VALUES (2, 7)")
-    at_least, sent = site.writer.last_write(), counting(report)
+    at_least, sent = site.writer.last_write(), count_requests(report)
     assert report.execute("SELECT n FROM t WHERE id = 2", at_least=at_least).fetchall() == [(7,)]
     report.commit()
     assert without_polls(sent) == []

@@ -14,7 +14,7 @@ from rqlite_embedded import EmbeddedServer, Options
 from tests.replica.sites import ROWS, Site, without_polls
 from tests.support.io_modes import IOMode
 from tests.support.rqlited import wait_until
-from tests.transactions.clients import counting, query
+from tests.transactions.clients import count_requests, query
 
 
 def status_of(connection: Connection) -> ReplicaStatus:
@@ -28,7 +28,7 @@ def test_replica_serves_reads_after_wait(site: Site, io_mode: IOMode) -> None:
     for row in [(1, 0), (1, 0, None)]:
         assert status.wait(60)
         assert (status.is_ready, status.problem) == (True, None)
-        sent = counting(connection)
+        sent = count_requests(connection)
         assert query(connection, ROWS) == [row]
         assert without_polls(sent) == []
         site.writer.execute(f"ALTER TABLE t ADD COLUMN c{len(row)}")

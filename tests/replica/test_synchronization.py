@@ -20,7 +20,7 @@ from pyrqlite._transport.sans_io import Request
 from tests.replica.sites import ROWS, Site, downloads, from_replica, poll_next, replica_of
 from tests.support.plain_http import send_once
 from tests.support.rqlited import wait_until
-from tests.transactions.clients import counting, query
+from tests.transactions.clients import count_requests, query
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_the_first_poll_confirms_the_schema_of_a_download(site: Site, place: int
             site.without_driver("CREATE VIEW IF NOT EXISTS late AS SELECT * FROM t WHERE 0")
 
     connection = site.connect()
-    sent = counting(connection)
+    sent = count_requests(connection)
     sent.before = migrate
     assert from_replica(connection, "SELECT * FROM late") == []
     assert {request.target for request in sent.requests if request.path == "/db/backup"} == {
@@ -200,7 +200,7 @@ def test_server_serves_reads_during_download(site: Site) -> None:
     assert "needs a download" in str(replica_of(connection).problem)  # the read has not waited
     assert has_begun.wait(60)
     other = site.connect(connect_timeout=7)  # like another process, it finds the lock taken
-    other_sent = counting(other)
+    other_sent = count_requests(other)
     assert query(connection, ROWS) == query(other, ROWS) == [(1, 0, None)]
     assert replica_of(other).reader.hits == 1  # the hit from `warm`
     may_end.set()
@@ -232,7 +232,7 @@ def test_download_backoff_grows(any_site: Site, monkeypatch: pytest.MonkeyPatch)
 @pytest.mark.slow
 def test_polls_and_downloads_go_to_the_leader(any_site: Site) -> None:
     connection = any_site.connect(level="none")
-    sent = counting(connection)
+    sent = count_requests(connection)
     from_replica(connection)
     connection.execute("UPDATE t SET n = 1")
     assert query(connection, ROWS) == [(1, 1)]

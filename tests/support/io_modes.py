@@ -32,14 +32,14 @@ Sending = Callable[[Node, Request], Coroutine[Any, Any, Response]]
 def loop() -> asyncio.AbstractEventLoop:
     """Return the shared event loop, which runs in a background thread."""
     with _starting:
-        return _started()
+        return _start_loop()
 
 
 _starting = threading.Lock()
 
 
 @functools.cache
-def _started() -> asyncio.AbstractEventLoop:
+def _start_loop() -> asyncio.AbstractEventLoop:
     made = asyncio.new_event_loop()
     thread = threading.Thread(target=made.run_forever, name="asyncio test loop", daemon=True)
     thread.start()
@@ -74,7 +74,7 @@ class BlockingProxy:
         self.__dict__["inner"] = inner
 
     def __getattr__(self, name: str) -> Any:
-        return _blocking(getattr(self.inner, name))
+        return _make_blocking(getattr(self.inner, name))
 
     def __setattr__(self, name: str, value: Any) -> None:
         if name == "autocommit":
@@ -89,7 +89,7 @@ class BlockingProxy:
         return hash(self.inner)
 
     def __enter__(self) -> BlockingProxy:
-        entered: BlockingProxy = _blocking(wait_for(self.inner.__aenter__()))
+        entered: BlockingProxy = _make_blocking(wait_for(self.inner.__aenter__()))
         return entered
 
     def __exit__(self, *error: Any) -> None:
@@ -108,18 +108,18 @@ class BlockingProxy:
 _facades: weakref.WeakKeyDictionary[Any, BlockingProxy] = weakref.WeakKeyDictionary()
 
 
-def _blocking(value: Any) -> Any:
+def _make_blocking(value: Any) -> Any:
     """Wrap asyncio driver objects and functions for blocking use. Other values pass through."""
     if isinstance(value, (aio.AsyncConnection, aio.AsyncCursor, AsyncAdmin)):
         return _facades.setdefault(value, BlockingProxy(value))
     if isinstance(value, (aio.AsyncStream, aio.AsyncFeed, AsyncReplicaStatus)):
         return BlockingProxy(value)
     if inspect.ismethod(value) or inspect.isfunction(value):
-        return functools.partial(_called, value)
+        return functools.partial(_call_blocking, value)
     return value
 
 
-def _called(function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+def _call_blocking(function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     result = function(*args, **kwargs)
     if isinstance(result, Coroutine):
         result = wait_for(result)
@@ -127,7 +127,7 @@ def _called(function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         result, (aio.AsyncCursor, aio.AsyncStream, aio.AsyncFeed)
     ):
         return _block(result)
-    return _blocking(result)
+    return _make_blocking(result)
 
 
 @contextmanager
@@ -145,7 +145,7 @@ def _block(inner: AbstractAsyncContextManager[None]) -> Iterator[None]:
 
 def connect(*args: Any, **options: Any) -> Connection:
     """Open an asyncio connection and wrap it in a `BlockingProxy`."""
-    return cast(Connection, _blocking(wait_for(_connect(*args, **options))))
+    return cast(Connection, _make_blocking(wait_for(_connect(*args, **options))))
 
 
 async def _connect(*args: Any, **options: Any) -> aio.AsyncConnection:
@@ -158,12 +158,12 @@ def run_transaction(
     """Call `aio.run_transaction`, running the blocking `function` in a worker thread."""
 
     async def run(inner: aio.AsyncConnection) -> T:
-        return await asyncio.to_thread(function, _blocking(inner))
+        return await asyncio.to_thread(function, _make_blocking(inner))
 
-    return wait_for(aio.run_transaction(_inner(connection), run, **options))
+    return wait_for(aio.run_transaction(_async_connection(connection), run, **options))
 
 
-def _inner(connection: Connection) -> aio.AsyncConnection:
+def _async_connection(connection: Connection) -> aio.AsyncConnection:
     found = cast(Any, connection).inner
     assert isinstance(found, aio.AsyncConnection)
     return found
@@ -189,7 +189,7 @@ def replace_transport(connection: Connection, transport: Callable[[Transport], T
     In asyncio mode the replacement runs in a worker thread, so it can make blocking database calls.
     """
     if isinstance(connection, BlockingProxy):
-        inner: Any = _inner(connection)._transport
+        inner: Any = _async_connection(connection)._transport
         _undo.callback(vars(inner).pop, "send", None)
         made = transport(BlockingTransportAdapter(inner, inner.send))
 

@@ -44,7 +44,7 @@ def empty_database() -> bytes:
         return file.read_bytes()
 
 
-def fresh(url: str) -> None:
+def reset_server(url: str) -> None:
     """Reset a server's tables, sequences, open transactions and connection state.
 
     This loads an empty SQLite file, which takes about 4 ms.

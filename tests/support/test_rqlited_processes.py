@@ -9,7 +9,7 @@ import trustme
 
 from tests.support.plain_http import send_once
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, TLSFiles, User
-from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, fresh
+from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, reset_server
 
 
 def execute(node: RqlitedNode, sql: str) -> object:
@@ -24,9 +24,9 @@ def count(node: RqlitedNode, level: str = "strong") -> object:
 def test_shared_node_is_emptied(rqlited_node: RqlitedNode) -> None:
     execute(rqlited_node, "CREATE TABLE t (a)")
     execute(rqlited_node, "BEGIN")
-    fresh(rqlited_node.url)
+    reset_server(rqlited_node.url)
     assert "error" not in str(execute(rqlited_node, "CREATE TABLE t (a)"))
-    fresh(rqlited_node.url)
+    reset_server(rqlited_node.url)
 
 
 def test_each_kind_of_server_starts_empty(server: RunningServer) -> None:
@@ -83,7 +83,7 @@ def test_shared_cluster(rqlited_cluster: RqlitedCluster) -> None:
     assert leader not in followers
     nodes = leader.send("GET", "/nodes?ver=2").json["nodes"]
     assert {node["addr"] for node in nodes} == {n.raft_address for n in rqlited_cluster.nodes}
-    fresh(leader.url)
+    reset_server(leader.url)
     execute(leader, "CREATE TABLE t (a)")
     assert [count(node) for node in rqlited_cluster.nodes] == [[[0]]] * 3
 

@@ -10,7 +10,7 @@ from pyrqlite import Connection
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer
-from tests.transactions.clients import Connect, connecting
+from tests.transactions.clients import Connect, connection_factory
 from tests.transactions.waiting import Clock
 
 TABLES = """
@@ -25,7 +25,7 @@ CREATE TABLE plain (x, y);
 def connect(server: RunningServer, io_mode: IOMode) -> Iterator[Connect]:
     """Create the empty TABLES and yield a connection factory. Autocommit is off by default."""
     opened: list[Connection] = []
-    open_connection = connecting(server.url, opened, io_mode)
+    open_connection = connection_factory(server.url, opened, io_mode)
     setup = open_connection(autocommit=True)
     setup.executescript(TABLES)
     yield open_connection
@@ -52,7 +52,7 @@ def each_age(request: pytest.FixtureRequest, fake_clock: FakeClock) -> None:
 
 
 @pytest.fixture
-def one(connect: Connect) -> Connection:
+def client(connect: Connect) -> Connection:
     """A connection with autocommit off."""
     return connect()
 

@@ -47,7 +47,9 @@ def connect(
     with without_timeouts(), pytest.MonkeyPatch.context() as patch:
         for name in ("execute", "executescript"):
             patch.setattr(Connection, name, replicas.waiting_after_ddl(getattr(Connection, name)))
-        patch.setattr(io_modes, "_called", replicas.waiting_after_ddl(io_modes._called))
+        patch.setattr(
+            io_modes, "_call_blocking", replicas.waiting_after_ddl(io_modes._call_blocking)
+        )
         yield replicas.connect
 
 

@@ -23,7 +23,7 @@ def create(connection: Connection) -> None:
     connection.executemany("INSERT INTO lists VALUES (?, '')", [(key,) for key in range(KEYS)])
 
 
-def final(connection: Connection) -> dict[int, Elements]:
+def stored_lists(connection: Connection) -> dict[int, Elements]:
     """Return the stored lists by key."""
     return {key: _elements(text) for key, text in query(connection, "SELECT * FROM lists")}
 
@@ -93,7 +93,9 @@ def _append_by_expression(
     transaction.read(key, _elements(found[0][0]))
 
 
-def _undone(connection: Connection, transaction: Transaction, key: int, element: int) -> None:
+def _write_and_undo(
+    connection: Connection, transaction: Transaction, key: int, element: int
+) -> None:
     connection.execute("SAVEPOINT s")
     _read(connection, transaction, (key + 1) % KEYS, element)
     connection.execute("UPDATE lists SET elements = 'gone' WHERE key = ?", (key,))
@@ -114,7 +116,7 @@ def _seen_and_undone(
 
 
 OPERATIONS: tuple[Operation, ...] = (
-    _read, _read, _read_many, _append, _overwrite, _append_returning, _upsert, _undone,
+    _read, _read, _read_many, _append, _overwrite, _append_returning, _upsert, _write_and_undo,
     _read_expression, _append_by_expression, _seen_and_undone,
 )  # fmt: skip
 

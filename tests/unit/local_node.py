@@ -63,10 +63,10 @@ class LocalNode:
         else:
             columns = [column[0] for column in info.description]
             types = [(column[1] or "").lower() for column in info.description]
-            result = {"columns": columns, "types": _guessed(types, rows)}
+            result = {"columns": columns, "types": _guess_types(types, rows)}
             if rows:
                 result["values"] = [
-                    [_shown(value, kind) for value, kind in zip(row, types, strict=True)]
+                    [_encode_value(value, kind) for value, kind in zip(row, types, strict=True)]
                     for row in rows
                 ]
         return result if self._tamper is None else self._tamper(sql, result)
@@ -96,14 +96,14 @@ def _value(sent: Any) -> Any:
     return sent
 
 
-def _guessed(types: list[str], rows: Sequence[Sequence[Any]]) -> list[str]:
+def _guess_types(types: list[str], rows: Sequence[Sequence[Any]]) -> list[str]:
     """Infer undeclared column types from the first row, as the server does."""
     guesses = {int: "integer", float: "real", str: "text", bytes: "text"}
     first: Sequence[Any] = rows[0] if rows else [None] * len(types)
     return [kind or guesses.get(type(value), "") for kind, value in zip(types, first, strict=True)]
 
 
-def _shown(value: Any, declared: str) -> Any:
+def _encode_value(value: Any, declared: str) -> Any:
     if isinstance(value, float):
         if math.isinf(value):
             raise OverflowError

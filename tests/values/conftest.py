@@ -10,7 +10,7 @@ import pyrqlite
 from pyrqlite import Connection
 from tests.support.connections import connect as connect
 from tests.support.connections import transport as transport
-from tests.support.servers import Server, fresh
+from tests.support.servers import Server, reset_server
 
 
 @pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
@@ -18,7 +18,7 @@ def url(request: pytest.FixtureRequest) -> str:
     """The URL of an empty database, parametrized over the embedded server and rqlited."""
     fixture = {"embedded": "embedded_server", "rqlited": "rqlited_node"}[request.param]
     running: Server = request.getfixturevalue(fixture)
-    fresh(running.url)
+    reset_server(running.url)
     return running.url
 
 

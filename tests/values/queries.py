@@ -29,7 +29,7 @@ NAMES = [
 ]
 
 
-def quoted(name: str) -> str:
+def quote_name(name: str) -> str:
     escaped = name.replace('"', '""')
     return f'"{escaped}"'
 
@@ -62,7 +62,8 @@ def database(choose: Chooser) -> Database:
         name, declared = choose.one(base.columns)
         made.statements.append(
             (
-                f"CREATE VIEW v AS SELECT id, {quoted(name)} AS w, {quoted(name)}||'' AS e FROM {base.name}",
+                f"CREATE VIEW v AS SELECT id, {quote_name(name)} AS w, "
+                f"{quote_name(name)}||'' AS e FROM {base.name}",
                 [],
             )
         )
@@ -82,7 +83,7 @@ def _add_table(made: Database, choose: Chooser, name: str, invalid: bool) -> Non
         if column.lower() not in (known.lower() for known in names):
             names.append(column)
     columns = [(column, choose.one(DECLARED)) for column in names]
-    definitions = ", ".join(f"{quoted(column)} {declared}" for column, declared in columns)
+    definitions = ", ".join(f"{quote_name(column)} {declared}" for column, declared in columns)
     suffix = " WITHOUT ROWID" if choose.chance(10) else ""
     made.statements.append(
         (f"CREATE TABLE {name} (id INTEGER PRIMARY KEY, {definitions}){suffix}", [])
@@ -99,7 +100,7 @@ def _add_table(made: Database, choose: Chooser, name: str, invalid: bool) -> Non
         cells = ", CAST(x'ff41' AS TEXT)" * len(columns)
         made.statements.append((f"INSERT INTO {name} VALUES (100{cells})", []))
     if choose.chance(20):
-        made.statements.append((f"CREATE INDEX i_{name} ON {name} ({quoted(names[0])})", []))
+        made.statements.append((f"CREATE INDEX i_{name} ON {name} ({quote_name(names[0])})", []))
     made.tables.append(Table(name, columns))
 
 
@@ -136,7 +137,7 @@ class _Builder:
         if not scope:
             return self.constant()
         alias, table = self.choose.one(scope)
-        name = quoted(self.choose.one([*table.columns, ("id", "INTEGER")])[0])
+        name = quote_name(self.choose.one([*table.columns, ("id", "INTEGER")])[0])
         return f"{alias}.{name}" if len(scope) > 1 or self.choose.chance(20) else name
 
     def expression(self, scope: list[tuple[str, Table]], depth: int = 0) -> str:
@@ -163,7 +164,9 @@ class _Builder:
 
     def alias(self) -> str:
         kind = self.choose.below(6)
-        return "" if kind < 4 else f" {'AS ' if kind == 4 else ''}{quoted(self.choose.one(NAMES))}"
+        return (
+            "" if kind < 4 else f" {'AS ' if kind == 4 else ''}{quote_name(self.choose.one(NAMES))}"
+        )
 
     def source(self, depth: int = 0) -> tuple[str, list[tuple[str, Table]]]:
         """Return the body of a FROM clause, and the tables it brings into scope."""
@@ -390,7 +393,7 @@ def query(made: Database, choose: Chooser) -> Query:
     elif kind == 10:
         sql = builder.values_clause(choose.between(1, 3))
     else:
-        sql = _with(builder, choose)
+        sql = _cte_query(builder, choose)
     ordered = False
     if kind < 6 and not sql.startswith("SELECT DISTINCT") and " FROM " in sql and choose.chance(20):
         table = choose.one(made.tables)
@@ -400,11 +403,11 @@ def query(made: Database, choose: Chooser) -> Query:
         sql += _limit(builder, choose)
     elif kind in (8, 9) and not sql.rpartition("VALUES")[1] and choose.chance(30):
         sql += " ORDER BY 1"
-    return Query(sql, builder.values, _dressed(sql, choose), ordered)
+    return Query(sql, builder.values, _add_comments(sql, choose), ordered)
 
 
 def builder_columns(table: Table) -> str:
-    return ", ".join(["id", *(quoted(name) for name, _ in table.columns)])
+    return ", ".join(["id", *(quote_name(name) for name, _ in table.columns)])
 
 
 def _limit(builder: _Builder, choose: Chooser) -> str:
@@ -425,7 +428,7 @@ def _limit(builder: _Builder, choose: Chooser) -> str:
     return " LIMIT ?+1"
 
 
-def _with(builder: _Builder, choose: Chooser) -> str:
+def _cte_query(builder: _Builder, choose: Chooser) -> str:
     if choose.chance(30):
         return (
             "WITH RECURSIVE n(i, x) AS (SELECT 1, "
@@ -439,7 +442,7 @@ def _with(builder: _Builder, choose: Chooser) -> str:
     return f"WITH q(m, n) AS{materialized} ({inner}) SELECT {items} FROM q"
 
 
-def _dressed(sql: str, choose: Chooser) -> str:
+def _add_comments(sql: str, choose: Chooser) -> str:
     """Randomly surround a statement with comments and semicolons."""
     kind = choose.below(12)
     if kind < 7:

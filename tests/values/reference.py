@@ -9,7 +9,7 @@ import apsw
 import apsw.ext
 
 from tests.values.queries import Database, Query
-from tests.values.values import Value, shown
+from tests.values.values import Value, sortable_row
 
 Columns = list[tuple[str, str | None]]
 
@@ -50,7 +50,7 @@ class Reference:
     def result_of(self, query: Query) -> QueryResult:
         try:
             info = apsw.ext.query_info(self.connection, query.sql)
-            rows = [shown(row) for row in self.run(query.sql, query.values)]
+            rows = [sortable_row(row) for row in self.run(query.sql, query.values)]
         except (apsw.Error, UnicodeDecodeError):
             return FAILED
         columns: Columns = [

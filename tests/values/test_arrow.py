@@ -26,11 +26,11 @@ def test_polars(server: RunningServer, io_mode: IOMode, package: str) -> None:
     polars = pytest.importorskip("polars")
     connection = io_mode.connect(server.url, autocommit=True)
     connection.execute("CREATE TABLE t (i INTEGER, r REAL, s TEXT, b BLOB, n TEXT, x)")
-    empty = polars.DataFrame(inner(connection.execute("SELECT * FROM t")))
+    empty = polars.DataFrame(async_cursor(connection.execute("SELECT * FROM t")))
     connection.execute("INSERT INTO t VALUES (1, 2, 'é', x'00ff', NULL, 1)")
     connection.execute("INSERT INTO t VALUES (-9007199254740993, 0.5, NULL, NULL, NULL, 2.5)")
     cursor = connection.execute("SELECT *, 'twin' AS y FROM t")
-    table = polars.DataFrame(inner(cursor))
+    table = polars.DataFrame(async_cursor(cursor))
     assert len(cursor.fetchall()) == 2
     connection.close()
     assert table.rows() == [
@@ -93,6 +93,6 @@ def test_without_a_package(monkeypatch: pytest.MonkeyPatch) -> None:
         connection.execute("SELECT 1").__arrow_c_stream__()
 
 
-def inner(cursor: Any) -> Any:
+def async_cursor(cursor: Any) -> Any:
     """Return the asyncio cursor behind a blocking proxy."""
     return getattr(cursor, "inner", cursor)

@@ -11,11 +11,11 @@ from hypothesis import given
 import pyrqlite
 from pyrqlite import Connection
 from tests.support.properties import examples
-from tests.support.servers import fresh
+from tests.support.servers import reset_server
 from tests.values.choices import Chooser, choosers
 from tests.values.queries import Query, database, query
 from tests.values.reference import FAILED, QueryResult, Reference
-from tests.values.values import shown
+from tests.values.values import sortable_row
 
 QUERIES = 12
 
@@ -25,7 +25,7 @@ def run_on_driver(connection: Connection, query: Query) -> QueryResult:
         cursor = connection.execute(query.dressed, query.values)
     except pyrqlite.Error:
         return FAILED
-    rows = [shown(row) for row in cursor.fetchall()]
+    rows = [sortable_row(row) for row in cursor.fetchall()]
     assert cursor.rowcount == len(rows)
     columns = [
         (name, None if code is None else str(code)) for name, code, *_ in cursor.description or ()
@@ -40,7 +40,7 @@ def test_queries(choose: Chooser, url: str) -> None:
     reference = Reference()
     made = database(choose)
     reference.load(made)
-    fresh(url)
+    reset_server(url)
     with pyrqlite.connect(url, autocommit=True) as connection:
         for sql, values in made.statements:
             connection.execute(sql, values)
@@ -76,7 +76,7 @@ def test_a_collation_in_the_order_of_a_compound(sql: str, url: str) -> None:
     )
     with closing(apsw.Connection(":memory:")) as plain:
         expected = plain.execute(f"{script}; {sql}").fetchall()
-    fresh(url)
+    reset_server(url)
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         connection.executescript(script)
-        assert list(map(shown, connection.execute(sql))) == list(map(shown, expected))
+        assert list(map(sortable_row, connection.execute(sql))) == list(map(sortable_row, expected))

@@ -16,19 +16,19 @@ from tests.embedded.differential.differences import STORED_ANEW
 from tests.support.properties import examples
 from tests.values.choices import Chooser, choosers
 from tests.values.reference import Reference
-from tests.values.values import DECLARED, POOLS, Value, shown, value
+from tests.values.values import DECLARED, POOLS, Value, sortable_row, value
 
 EVERY: list[Value] = [sample for pool in POOLS for sample in pool]
 NULLABLE = sorted({declared.replace(" NOT NULL DEFAULT 'd'", "") for declared in DECLARED})
 
 
-def expected(declared: str, values: Sequence[Value]) -> list[tuple[str, ...]]:
+def expected_rows(declared: str, values: Sequence[Value]) -> list[tuple[str, ...]]:
     """Return the rows that SQLite itself returns."""
     reference = Reference()
     reference.run(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
     for sample in values:
         reference.run("INSERT INTO t(v) VALUES (?)", (sample,))
-    return [shown(row) for row in reference.run("SELECT v, typeof(v) FROM t ORDER BY id")]
+    return [sortable_row(row) for row in reference.run("SELECT v, typeof(v) FROM t ORDER BY id")]
 
 
 def put(connection: Connection, way: str, values: Sequence[Value]) -> None:
@@ -55,12 +55,16 @@ def read_back(connection: Connection) -> list[list[tuple[str, ...]]]:
         "SELECT s.v, typeof(s.v) FROM (SELECT v, id FROM t) AS s ORDER BY id",
         "SELECT v AS \"v [x]\", typeof(v) 'kind' FROM t AS t2 ORDER BY t2.id",
     ]
-    found = [[shown(row) for row in connection.execute(sql)] for sql in queries for _ in range(3)]
+    found = [
+        [sortable_row(row) for row in connection.execute(sql)] for sql in queries for _ in range(3)
+    ]
     for sql in ("SELECT v FROM t ORDER BY id", "SELECT * FROM t ORDER BY id"):
         kinds = [row[-1] for row in found[0]]
         for _ in range(3):
             rows = connection.execute(sql).fetchall()
-            found.append([(*shown(row[-1:]), kind) for row, kind in zip(rows, kinds, strict=True)])
+            found.append(
+                [(*sortable_row(row[-1:]), kind) for row, kind in zip(rows, kinds, strict=True)]
+            )
     return found
 
 
@@ -69,7 +73,7 @@ def read_back(connection: Connection) -> list[list[tuple[str, ...]]]:
 def test_every_value(connection: Connection, declared: str, way: str) -> None:
     connection.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
     put(connection, way, EVERY)
-    wanted = expected(declared, EVERY)
+    wanted = expected_rows(declared, EVERY)
     for found in read_back(connection):
         assert found == wanted
 
@@ -95,13 +99,13 @@ def test_every_value_read_individually(connection: Connection, declared: str) ->
     """Single-row reads use the unpacked query forms."""
     connection.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
     put(connection, "single", EVERY)
-    wanted = expected(declared, EVERY)
+    wanted = expected_rows(declared, EVERY)
     for key, row in enumerate(wanted, 1):
         for sql in ("SELECT v FROM t WHERE id = ?", "SELECT v, id FROM t WHERE ? = id"):
             for _ in range(2):
-                assert shown(connection.execute(sql, (key,)).fetchone()[:1]) == row[:1], EVERY[
-                    key - 1
-                ]
+                assert sortable_row(connection.execute(sql, (key,)).fetchone()[:1]) == row[:1], (
+                    EVERY[key - 1]
+                )
 
 
 @pytest.mark.parametrize(
@@ -118,12 +122,14 @@ def test_returning(connection: Connection, declared: str, clause: str) -> None:
     reference.run(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
     for sample in EVERY:
         sql = f"INSERT INTO t(v) VALUES (?) {clause}"
-        wanted = [shown(row) for row in reference.run(sql, (sample,))]
+        wanted = [sortable_row(row) for row in reference.run(sql, (sample,))]
         cursor = connection.execute(sql, (sample,))
-        assert [shown(row) for row in cursor.fetchall()] == wanted, sample
+        assert [sortable_row(row) for row in cursor.fetchall()] == wanted, sample
         assert cursor.rowcount == 1
-    wanted = sorted(shown(row) for row in reference.run(f"DELETE FROM t {clause}"))
-    assert sorted(shown(row) for row in connection.execute(f"DELETE FROM t {clause}")) == wanted
+    wanted = sorted(sortable_row(row) for row in reference.run(f"DELETE FROM t {clause}"))
+    assert (
+        sorted(sortable_row(row) for row in connection.execute(f"DELETE FROM t {clause}")) == wanted
+    )
 
 
 EXPRESSIONS = [
@@ -150,9 +156,9 @@ def test_every_parameter_of_a_query(connection: Connection, items: str) -> None:
         values = [sample] * items.count("?")
         if "json_array" in items and isinstance(sample, bytes):
             continue  # SQLite interprets some blobs as JSONB
-        wanted = [shown(row) for row in reference.run(sql, values)]
+        wanted = [sortable_row(row) for row in reference.run(sql, values)]
         for _ in range(2):
-            found = [shown(row) for row in connection.execute(sql, values)]
+            found = [sortable_row(row) for row in connection.execute(sql, values)]
             assert found == wanted, sample
 
 
@@ -206,7 +212,7 @@ def test_random_values(choose: Chooser, declared: str, way: str, connection: Con
     connection.execute("DROP TABLE IF EXISTS t")
     connection.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
     put(connection, way, values)
-    wanted = expected(declared, values)
+    wanted = expected_rows(declared, values)
     for found in read_back(connection):
         assert found == wanted
 

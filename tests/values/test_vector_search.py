@@ -54,7 +54,7 @@ STATEMENTS = [
         ),
     ],
 )
-def running(
+def vector_server_url(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[str]:
     if request.param == "embedded":
@@ -68,14 +68,14 @@ def running(
 
 
 @pytest.fixture
-def url(running: str) -> Iterator[str]:
+def url(vector_server_url: str) -> Iterator[str]:
     """A server with the extension. All its nodes must have identical data after the test."""
-    with closing(pyrqlite.connect(running, autocommit=True)) as connection:
+    with closing(pyrqlite.connect(vector_server_url, autocommit=True)) as connection:
         connection.executescript(
             "DROP TABLE IF EXISTS v; DROP TABLE IF EXISTS note; DROP TABLE IF EXISTS note_vector"
         )
-    yield running
-    report = verify(running, watch=0)
+    yield vector_server_url
+    report = verify(vector_server_url, watch=0)
     assert report.equal, report
     assert report.complete, report
 

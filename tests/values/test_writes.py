@@ -13,7 +13,7 @@ from hypothesis import given
 import pyrqlite
 from pyrqlite import Connection
 from tests.support.properties import examples
-from tests.support.servers import fresh
+from tests.support.servers import reset_server
 from tests.values.choices import Chooser, choosers
 from tests.values.reference import Reference
 from tests.values.values import DECLARED, value
@@ -105,7 +105,7 @@ def work(choose: Chooser) -> Work:
     made = Work()
     definitions = ["u", "n INTEGER DEFAULT 0"]
     definitions += [
-        f"c{number} {_declared(choose)}{choose.one(CONSTRAINTS) if number == 0 else ''}"
+        f"c{number} {_declared_type(choose)}{choose.one(CONSTRAINTS) if number == 0 else ''}"
         for number in range(columns)
     ]
     key = choose.one(["", "id INTEGER PRIMARY KEY, ", "id INTEGER PRIMARY KEY AUTOINCREMENT, "])
@@ -124,7 +124,7 @@ def work(choose: Chooser) -> Work:
     return made
 
 
-def _declared(choose: Chooser) -> str:
+def _declared_type(choose: Chooser) -> str:
     declared = choose.one(DECLARED)
     return "TEXT" if "DEFAULT" in declared else declared
 
@@ -157,7 +157,7 @@ def _insert(made: Work, choose: Chooser, columns: int, unique: bool) -> None:
     count = text.count("?")
     style = choose.one(STYLES)
     if style != "?":
-        text = _numbered(text, style)
+        text = _number_placeholders(text, style)
     comment = choose.one(["", "", "", " /* ? */ "])
     table = choose.one(["t", "main.t", "[t]"])
     made.sql = f"{verb} INTO {table} ({', '.join(names)}) VALUES{comment}({text}){upsert}"
@@ -169,7 +169,7 @@ def _insert(made: Work, choose: Chooser, columns: int, unique: bool) -> None:
         made.rows.append({f"p{n}": cell for n, cell in enumerate(row)} if named else row)
 
 
-def _numbered(text: str, style: str) -> str:
+def _number_placeholders(text: str, style: str) -> str:
     chunks = text.split("?")
     marks = [f"?{n + 1}" if style == "?n" else f"{style[0]}p{n}" for n in range(len(chunks) - 1)]
     return "".join(a + b for a, b in zip(chunks, [*marks, ""], strict=True))
@@ -179,7 +179,7 @@ Stored = list[list[tuple[Any, ...]]]
 Run = Callable[[str], list[tuple[Any, ...]]]
 
 
-def stored(run: Run) -> Stored:
+def table_contents(run: Run) -> Stored:
     """The contents of both tables: rowids, storage classes and exact values, as ASCII."""
     found = []
     for table in ("t", "log"):
@@ -192,11 +192,11 @@ def stored(run: Run) -> Stored:
 _EXACT = "typeof({0}) || CASE typeof({0}) WHEN 'real' THEN printf('%!.17g', {0}) ELSE hex({0}) END"
 
 
-def stored_by(connection: Connection) -> Stored:
-    return stored(lambda sql: connection.execute(sql).fetchall())
+def connection_contents(connection: Connection) -> Stored:
+    return table_contents(lambda sql: connection.execute(sql).fetchall())
 
 
-def one_by_one(made: Work) -> tuple[Stored, int | None]:
+def insert_each_in_sqlite(made: Work) -> tuple[Stored, int | None]:
     """Insert the rows one by one in SQLite, atomically. The count is None if a row fails."""
     reference = Reference()
     for sql in made.schema:
@@ -210,9 +210,9 @@ def one_by_one(made: Work) -> tuple[Stored, int | None]:
     except Exception:
         if reference.connection.in_transaction:
             reference.run("ROLLBACK")
-        return stored(reference.run), None
+        return table_contents(reference.run), None
     reference.run("COMMIT")
-    return stored(reference.run), changed
+    return table_contents(reference.run), changed
 
 
 @examples(60)
@@ -220,8 +220,8 @@ def one_by_one(made: Work) -> tuple[Stored, int | None]:
 @pytest.mark.slow
 def test_executemany(choose: Chooser, url: str) -> None:
     made = work(choose)
-    expected, changed = one_by_one(made)
-    fresh(url)
+    expected, changed = insert_each_in_sqlite(made)
+    reset_server(url)
     connection = pyrqlite.connect(url, autocommit=True)
     for sql in made.schema:
         connection.execute(sql)
@@ -231,7 +231,7 @@ def test_executemany(choose: Chooser, url: str) -> None:
         cursor.executemany(made.sql, made.rows)
         counted = cursor.rowcount
     assert counted == changed, made
-    assert stored_by(connection) == expected, made
+    assert connection_contents(connection) == expected, made
     connection.close()
 
 
@@ -241,7 +241,7 @@ def test_execute(choose: Chooser, url: str) -> None:
     """Each statement is committed separately."""
     made = work(choose)
     reference = Reference()
-    fresh(url)
+    reset_server(url)
     connection = pyrqlite.connect(url, autocommit=True)
     for sql in made.schema:
         reference.run(sql)
@@ -260,5 +260,5 @@ def test_execute(choose: Chooser, url: str) -> None:
         else:
             assert not failed, (made, row)
             assert cursor.rowcount == reference.connection.changes()
-    assert stored_by(connection) == stored(reference.run), made
+    assert connection_contents(connection) == table_contents(reference.run), made
     connection.close()

@@ -121,10 +121,10 @@ def value(choose: Chooser) -> Value:
     kind = choose.below(6)
     if kind < 5:
         return choose.one(POOLS[kind])
-    return _made_up(choose)
+    return _random_value(choose)
 
 
-def _made_up(choose: Chooser) -> Value:
+def _random_value(choose: Chooser) -> Value:
     kind = choose.below(4)
     if kind == 0:
         return choose.between(-(2**63), 2**63 - 1)
@@ -157,11 +157,11 @@ def literal(value: Value) -> str:
     return repr(value)
 
 
-def same(one: Any, other: Any) -> bool:
+def is_same_value(one: Any, other: Any) -> bool:
     """Compare type and value. -0.0 equals 0.0, because SQLite's JSON drops the sign."""
     return type(one) is type(other) and one == other
 
 
-def shown(row: Any) -> tuple[str, ...]:
+def sortable_row(row: Any) -> tuple[str, ...]:
     """Return a sortable form of a row that distinguishes 1, 1.0 and '1'."""
     return tuple(repr(cell + 0.0 if isinstance(cell, float) else cell) for cell in row)

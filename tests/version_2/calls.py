@@ -103,7 +103,7 @@ db.close(), typed.close()
 """.strip().splitlines()
 
 
-def stored(connection: Any, declared: str, *values: object) -> list[object]:
+def store_and_read(connection: Any, declared: str, *values: object) -> list[object]:
     """Store `values` in a column of type `declared`, and return the values read back."""
     # Use a unique name, or rqlited would report the column types of an earlier table.
     table = f"t{uuid.uuid4().hex}"
@@ -116,7 +116,7 @@ def stored(connection: Any, declared: str, *values: object) -> list[object]:
 
 def results(host: str, port: int) -> dict[str, str]:
     """Map each call to the repr of its result or the name of its exception."""
-    names = {"host": host, "port": port, "stored": stored}
+    names = {"host": host, "port": port, "stored": store_and_read}
     found = {}
     for call in CALLS:
         try:

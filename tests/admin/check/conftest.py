@@ -16,7 +16,7 @@ def stage() -> Iterator[Stage]:
 
 
 @pytest.fixture
-def three(stage: Stage) -> Stage:
+def healthy_cluster(stage: Stage) -> Stage:
     """A simulated cluster of three healthy nodes."""
     for _ in range(3):
         stage.add(fk=True, fsync="off")

@@ -41,7 +41,7 @@ def with_statements(change: Callable[[RequestStatement], RequestStatement]) -> F
     return with_calls(lambda call: setattr(call, "statements", list(map(change, call.statements))))
 
 
-def replacing(pattern: str, text: str) -> Fault:
+def replace_in_statements(pattern: str, text: str) -> Fault:
     return with_statements(
         lambda statement: RequestStatement(re.sub(pattern, text, statement.sql), statement.args)
     )
@@ -79,25 +79,25 @@ def keeps_second_transaction(patch: pytest.MonkeyPatch) -> None:
 FAULTS: list[tuple[str, Fault]] = [
     ("values", with_statements(blobs_as_texts)),
     ("rollback", with_calls(lambda call: setattr(call, "transaction", False))),
-    ("rollback", replacing("^CREATE TABLE .*", r"\g<0>; COMMIT; BEGIN")),
+    ("rollback", replace_in_statements("^CREATE TABLE .*", r"\g<0>; COMMIT; BEGIN")),
     ("continue after error", with_calls(lambda call: setattr(call, "roll_back_on_error", True))),
-    ("several statements", replacing("(?<=.);.*", "")),
+    ("several statements", replace_in_statements("(?<=.);.*", "")),
     ("counts", without_counts),
-    ("returning", replacing("(?<=RETURNING 1);.*", "")),
-    ("no rewriting", replacing(r'(?<!")random\(\)', "4")),
-    ("commit", replacing("^COMMIT; BEGIN IMMEDIATE", "SELECT 1")),
-    ("commit", replacing("^COMMIT; BEGIN IMMEDIATE", "REFUSED")),
+    ("returning", replace_in_statements("(?<=RETURNING 1);.*", "")),
+    ("no rewriting", replace_in_statements(r'(?<!")random\(\)', "4")),
+    ("commit", replace_in_statements("^COMMIT; BEGIN IMMEDIATE", "SELECT 1")),
+    ("commit", replace_in_statements("^COMMIT; BEGIN IMMEDIATE", "REFUSED")),
     ("commit", keeps_second_transaction),
-    ("chain", replacing("^BEGIN IMMEDIATE", "REFUSED")),
-    ("chain", replacing("^ROLLBACK", "REFUSED")),
-    ("recursive triggers", replacing("PRAGMA recursive_triggers = ON", "SELECT 1")),
-    ("recursive triggers", replacing("PRAGMA recursive_triggers = OFF", "REFUSED")),
-    ("foreign keys", replacing("PRAGMA foreign_keys = OFF", "SELECT 1")),
-    ("foreign keys", replacing("PRAGMA foreign_keys = ON", "REFUSED")),
+    ("chain", replace_in_statements("^BEGIN IMMEDIATE", "REFUSED")),
+    ("chain", replace_in_statements("^ROLLBACK", "REFUSED")),
+    ("recursive triggers", replace_in_statements("PRAGMA recursive_triggers = ON", "SELECT 1")),
+    ("recursive triggers", replace_in_statements("PRAGMA recursive_triggers = OFF", "REFUSED")),
+    ("foreign keys", replace_in_statements("PRAGMA foreign_keys = OFF", "SELECT 1")),
+    ("foreign keys", replace_in_statements("PRAGMA foreign_keys = ON", "REFUSED")),
 ]
 
 
-def failed(diagnosis: Diagnosis) -> list[str]:
+def failed_behaviours(diagnosis: Diagnosis) -> list[str]:
     return [re.findall('"(.*?)"', error.problem)[0] for error in diagnosis.errors]
 
 
@@ -118,7 +118,7 @@ def test_unexpected_behaviour_is_an_error(stage: Stage, name: str, fault: Fault)
     url = stage.add(fk=True, fsync="off").server.url
     with pytest.MonkeyPatch.context() as patch:
         fault(patch)
-        assert failed(check(url)) == [name]
+        assert failed_behaviours(check(url)) == [name]
     assert state(url) == [None, [[1, 0]]]
 
 
@@ -135,14 +135,14 @@ def test_transaction_left_open_by_a_probe_is_committed(
     assert sent[-3:-1] == ["COMMIT; BEGIN IMMEDIATE", "COMMIT"]
 
 
-def test_forwarding_follower_fails_the_redirect_probe(three: Stage) -> None:
-    three.nodes[1].redirects = False
-    assert failed(three.check()) == ["redirect"]
+def test_forwarding_follower_fails_the_redirect_probe(healthy_cluster: Stage) -> None:
+    healthy_cluster.nodes[1].redirects = False
+    assert failed_behaviours(healthy_cluster.check()) == ["redirect"]
 
 
-def test_each_probe_has_a_fault_and_passes_without_it(three: Stage) -> None:
+def test_each_probe_has_a_fault_and_passes_without_it(healthy_cluster: Stage) -> None:
     assert {name for name, _ in FAULTS} | {"redirect"} == set(NAMES)
-    diagnosis = three.check()
+    diagnosis = healthy_cluster.check()
     assert (list(diagnosis.probes), diagnosis.findings) == (NAMES, ())
 
 

@@ -37,7 +37,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {}) SELECT "
 
 
-def differing(report: Report) -> dict[str, dict[str, dict[str, int]]]:
+def difference_counts(report: Report) -> dict[str, dict[str, dict[str, int]]]:
     """Return the number of differing rows, by table and node."""
     return {
         table.name: {node: dict(counts) for node, counts in table.nodes.items()}
@@ -106,7 +106,7 @@ def test_a_file_changed_by_hand(
     )
     node = follower.raft_address
     report = verify(url)
-    assert differing(report) == {
+    assert difference_counts(report) == {
         "t": {node: {"changed": 4, "missing": 2, "extra": 2}},
         "pair": {node: {"changed": 1}},
         "loose": {node: {"missing": 1, "extra": 1}},
@@ -189,7 +189,7 @@ def test_file_changed_while_the_node_is_stopped(empty_cluster: RqlitedCluster) -
     report = verify(leader.url)
     node = follower.raft_address
     assert {row.name["name"] for row in report.schema} == {"gone", "wider", "more"}
-    assert differing(report) == {"t": {node: {"changed": 10}}}
+    assert difference_counts(report) == {"t": {node: {"changed": 10}}}
     problems = {table.name: table.problems for table in report.tables if table.problems}
     assert problems == {"gone": {node: "no such table: gone"}}
     change_file(

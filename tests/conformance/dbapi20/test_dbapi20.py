@@ -9,7 +9,7 @@ import pyrqlite
 from pyrqlite import dbapi2
 from tests.support import io_modes
 from tests.support.rqlited import RqlitedNode
-from tests.support.servers import Server, fresh
+from tests.support.servers import Server, reset_server
 
 # The suite closes connections without committing.
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.UncommittedWarning")
@@ -52,7 +52,7 @@ class Compliance(dbapi20.DatabaseAPI20Test):  # type: ignore[misc]  # it has no 
         connection.close()
 
     def use(self, url: str) -> None:
-        fresh(url)
+        reset_server(url)
         self.connect_args = (url,)
 
 

@@ -103,8 +103,8 @@ def set_flags(requirements: type, opened: Iterable[str], closed: Mapping[str, st
     for name in opened:
         setattr(requirements, name, property(lambda self: exclusions.open()))
     for name, reason in closed.items():
-        setattr(requirements, name, _closed(reason))
+        setattr(requirements, name, _closed_requirement(reason))
 
 
-def _closed(reason: str) -> property:
+def _closed_requirement(reason: str) -> property:
     return property(lambda self: exclusions.skip_if(lambda: True, reason))

@@ -37,7 +37,7 @@ SQLALCHEMY_TESTS = (
 def main() -> int:
     """Run pytest in the unpacked distribution, and return its exit status."""
     project, *arguments = sys.argv[1:]
-    directory = unpacked(project)
+    directory = unpacked_source(project)
     if project == "sqlalchemy":
         (directory / "test.cfg").write_text(TEST_CFG)
         # With -s, the tests import the installed SQLAlchemy instead of the source tree.
@@ -52,7 +52,7 @@ def main() -> int:
         return subprocess.run(command, cwd=directory, check=False).returncode
 
 
-def unpacked(project: str) -> Path:
+def unpacked_source(project: str) -> Path:
     """Return the unpacked source distribution, downloading it on first use."""
     release = f"{project}-{version(project)}"
     if not (CACHE / release).exists():

@@ -27,30 +27,30 @@ def find_tests() -> Iterator[Any]:
         try:
             package = import_module(PACKAGE)
         except ImportError:
-            yield skipped(
+            yield skipped_param(
                 "all", "this Python has no package test: on Debian, install libpython3-testsuite"
             )
             return
         if sys.version_info[:2] > known.NEWEST:
-            yield skipped("all", "known.py is not made for the tests of this Python yet")
+            yield skipped_param("all", "known.py is not made for the tests of this Python yet")
             return
         for module in pkgutil.iter_modules(package.__path__, f"{PACKAGE}."):
             name = module.name.removeprefix(f"{PACKAGE}.")
             reason = known.reason(name, known.NOT_RUN)
             if reason is not None:
-                yield skipped(name, reason)
+                yield skipped_param(name, reason)
             elif name.startswith("test_"):
                 suite = unittest.defaultTestLoader.loadTestsFromModule(import_module(module.name))
-                yield from map(parameter, flat(suite))
+                yield from map(parameter, flatten_suite(suite))
 
 
-def flat(suite: Iterable[Any]) -> Iterator[unittest.TestCase]:
+def flatten_suite(suite: Iterable[Any]) -> Iterator[unittest.TestCase]:
     """Yield the tests of a suite, which may contain other suites."""
     for test in suite:
         if isinstance(test, unittest.TestCase):
             yield test
         else:
-            yield from flat(test)
+            yield from flatten_suite(test)
 
 
 def parameter(test: unittest.TestCase) -> Any:
@@ -58,13 +58,13 @@ def parameter(test: unittest.TestCase) -> Any:
     name = ".".join(test.id().split(".")[-2:])
     not_run = known.reason(name, known.NOT_RUN)
     if not_run is not None:
-        return skipped(name, not_run)
+        return skipped_param(name, not_run)
     failing = known.reason(name, known.FAILING)
     marks = () if failing is None else pytest.mark.xfail(reason=failing, strict=True)
     return pytest.param(test, id=name, marks=marks)
 
 
-def skipped(name: str, reason: str) -> Any:
+def skipped_param(name: str, reason: str) -> Any:
     """Return a placeholder parameter for tests that are skipped."""
     return pytest.param(None, id=name, marks=pytest.mark.skip(reason=reason))
 

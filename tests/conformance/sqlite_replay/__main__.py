@@ -19,7 +19,7 @@ from tests.conformance.sqlite_replay.record import Event, find_files, fixed_half
 from tests.conformance.sqlite_replay.replay import MODES, Replay
 from tests.conformance.sqlite_replay.report import check
 from tests.model.search import _load_apsw
-from tests.support.isolation import isolated
+from tests.support.isolation import isolate_global_state
 from tests.support.rqlited import NodeOptions, RqlitedNode, running_node
 
 _FILES_PER_NODE = 40  # each loaded database stays in the node's Raft log
@@ -80,7 +80,7 @@ def main() -> int:
                 saved = cache / half.__name__ / mode / f"{name}.json"
                 if not (args.resume and saved.exists()):
                     print(mode, name, file=sys.stderr)
-                    with isolated(), TemporaryDirectory() as folder:
+                    with isolate_global_state(), TemporaryDirectory() as folder:
                         replay = Replay(mode, next(nodes), apsw, Path(folder))
                         replay.run(events)
                     _save(saved, [replay.statements, replay.differences])

@@ -23,7 +23,7 @@ class Result(NamedTuple):
         return re.sub(r"^\w+Error: ", "", str(self.error))
 
 
-def typed(rows: Iterable[Any]) -> list[str]:
+def typed_rows(rows: Iterable[Any]) -> list[str]:
     """Return rows in a form in which 1 differs from 1.0, but -0.0 equals 0.0, as documented."""
     return [repr([v + 0.0 if type(v) is float else v for v in row]) for row in rows]
 
@@ -39,7 +39,7 @@ def compare(sql: str, verb: str, expected: Result, actual: Result) -> str:
         return _compare_errors(expected, actual)
     if expected.error:
         return "silent: no error"
-    if (ours := typed(actual.rows)) != (theirs := typed(expected.rows)):
+    if (ours := typed_rows(actual.rows)) != (theirs := typed_rows(expected.rows)):
         if sorted(ours) == sorted(theirs) and not re.search(r"(?is)order\s+by[^)]*$", sql):
             return "not comparable"
         return "silent: rows"

@@ -30,7 +30,7 @@ from tests.conformance.sqlite_replay.compare import (
     Result,
     compare,
     server_explains,
-    typed,
+    typed_rows,
     without_random_suffix,
 )
 from tests.conformance.sqlite_replay.record import Event
@@ -242,7 +242,7 @@ class Replay:
                 for columns in ("_rowid_, *", "*"):  # the second is for WITHOUT ROWID
                     with suppress(self._apsw.Error, UnicodeError):
                         rows = db.execute(f"SELECT {columns} FROM main.{quote_name(name)}")
-                        content["rows", name] = sorted(typed(rows))
+                        content["rows", name] = sorted(typed_rows(rows))
                         break
         return content
 

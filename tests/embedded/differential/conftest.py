@@ -11,7 +11,7 @@ from tests.embedded.differential.perform import Targets, running_targets
 
 
 @pytest.fixture(scope="session")
-def embedded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Targets]:
+def embedded_targets(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Targets]:
     with running_targets(tmp_path_factory.mktemp("embedded")) as targets:
         yield targets
 

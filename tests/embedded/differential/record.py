@@ -47,7 +47,7 @@ def record_differences() -> int:
     embedded = run_all(None)
     listed: dict[str, list[NormalizedResponse]] = {}
     unlisted = 0
-    for name, expected, actual in differing(load(), embedded):
+    for name, expected, actual in find_differences(load(), embedded):
         if reasons_for(name):
             listed[name] = [actual]
         else:
@@ -78,7 +78,7 @@ def versions(target: Target) -> dict[str, str]:
     }
 
 
-def differing(
+def find_differences(
     recorded: Recording, other: Recording
 ) -> Iterator[tuple[str, NormalizedResponse, NormalizedResponse]]:
     for name, responses in recorded.responses.items():

@@ -91,7 +91,7 @@ class Normalizer:
                 document = json.loads(self._masked(step, response.body))
                 return {key: look_up(document, key) for key in step.keys}
         text = self._masked(step, response.body)
-        return text if len(text) <= LONG else abridged(text)
+        return text if len(text) <= LONG else summarize_body(text)
 
     def _masked(self, step: Step, body: bytes) -> str:
         text = self._addresses(body.decode("utf-8", "backslashreplace"))
@@ -147,7 +147,7 @@ def table_contents(connection: sqlite3.Connection) -> dict[str, Any]:
     return {"schema": [list(entry) for entry in schema], "rows": rows}
 
 
-def abridged(text: str) -> dict[str, Any]:
+def summarize_body(text: str) -> dict[str, Any]:
     """Summarize a long body as its prefix, length and hash."""
     digest = hashlib.sha256(text.encode()).hexdigest()
     return {"begins": text[:300], "length": len(text), "sha256": digest}

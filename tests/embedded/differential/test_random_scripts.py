@@ -20,6 +20,6 @@ scripts = st.lists(requests, min_size=1, max_size=4).map(script)
 @pytest.mark.rqlited
 @examples(60)
 @given(steps=scripts)
-def test_scripts(steps: tuple[Step, ...], embedded: Targets, rqlited: Targets) -> None:
+def test_scripts(steps: tuple[Step, ...], embedded_targets: Targets, rqlited: Targets) -> None:
     case = Case("random script", steps)
-    assert embedded["plain"].perform(case) == rqlited["plain"].perform(case)
+    assert embedded_targets["plain"].perform(case) == rqlited["plain"].perform(case)

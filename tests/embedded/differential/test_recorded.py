@@ -40,14 +40,14 @@ def known_differences() -> Mapping[str, Sequence[NormalizedResponse]]:
     return load(KNOWN_DIFFERENCES).responses
 
 
-def compared(case: Case) -> list[Step]:
+def compared_steps(case: Case) -> list[Step]:
     return [step for step in case.steps if not step.setup]
 
 
 def explain(
     case: Case, number: int, expected: NormalizedResponse, actual: NormalizedResponse
 ) -> str:
-    step = compared(case)[number]
+    step = compared_steps(case)[number]
     return (
         f"{key(case.id, number)}\n"
         f"request:  {step.method} {step.target} {dict(step.headers)} {(step.body or b'')[:2000]!r}\n"
@@ -70,13 +70,13 @@ def perform(
 @each_subject
 def test_embedded(
     subject: str,
-    embedded: Targets,
+    embedded_targets: Targets,
     recording: Recording,
     known_differences: Mapping[str, Sequence[NormalizedResponse]],
 ) -> None:
     versions = recording.server["sqlite"], apsw.sqlite_lib_version()
     wrong = []
-    for case, number, expected, actual in perform(subject, embedded, recording):
+    for case, number, expected, actual in perform(subject, embedded_targets, recording):
         name = key(case.id, number)
         differs = name in known_differences and is_expected(name, *versions)
         if differs and actual == expected:
@@ -102,14 +102,16 @@ def test_every_case_has_a_name_of_its_own() -> None:
 
 
 def test_recording_matches_the_cases(recording: Recording) -> None:
-    cases = {case.id: len(compared(case)) for case in CASES}
+    cases = {case.id: len(compared_steps(case)) for case in CASES}
     assert {name: len(responses) for name, responses in recording.responses.items()} == cases
 
 
 def test_each_known_difference_has_one_reason(
     known_differences: Mapping[str, Sequence[NormalizedResponse]],
 ) -> None:
-    responses = {key(case.id, number) for case in CASES for number in range(len(compared(case)))}
+    responses = {
+        key(case.id, number) for case in CASES for number in range(len(compared_steps(case)))
+    }
     assert set(known_differences) <= responses
     assert {
         name: reasons_for(name) for name in known_differences if len(reasons_for(name)) != 1

@@ -19,7 +19,7 @@ from pyrqlite.admin import verify
 from pyrqlite.local_cluster import find_rqlited
 from tests.failover.endurance import network
 from tests.failover.endurance.checks import check_books, check_memory, check_pages
-from tests.failover.endurance.clients import Page, visiting
+from tests.failover.endurance.clients import Page, run_clients
 from tests.failover.endurance.deployment import MACHINES, NODES, SITES, Deployment
 from tests.failover.endurance.faults import FAULTS, Fault
 from tests.support.haproxy import HAPROXY
@@ -31,7 +31,7 @@ def run_with_fault(
 ) -> Iterator[str]:
     """Run the clients through one fault, add their pages to `all_pages`, and yield the problems."""
     workers = deployment.workers()
-    with visiting() as pages:
+    with run_clients() as pages:
         time.sleep(1)
         try:
             pages.extend(fault.cause(deployment, seconds) or ())
@@ -55,7 +55,7 @@ def run_with_fault(
         yield f"{len(killed)} workers were killed"
 
 
-def largest(processes: Iterable[psutil.Process]) -> float:
+def largest_resident_size(processes: Iterable[psutil.Process]) -> float:
     """Return the resident megabytes of the largest process."""
     return max(int(process.memory_info().rss) for process in processes) / 1e6
 
@@ -79,8 +79,8 @@ def run(arguments: argparse.Namespace) -> int:
         for problem in run_with_fault(deployment, FAULTS[name], arguments.fault_seconds, all_pages):
             print(f"    FAILED: {problem}")
             problems.append(f"{title}: {problem}")
-        megabytes.append(largest(deployment.workers()))
-        node = largest(deployment.processes[node] for node in NODES)
+        megabytes.append(largest_resident_size(deployment.workers()))
+        node = largest_resident_size(deployment.processes[node] for node in NODES)
         print(f"    largest worker {megabytes[-1]:.0f} MB, largest node {node:.0f} MB")
     elapsed = time.monotonic() - began
     longest, cores = max(page.seconds for page in all_pages), (cpu_seconds() - cpu) / elapsed

@@ -50,7 +50,7 @@ def visit(site: Site, name: str) -> Page:
 
 
 @contextmanager
-def visiting() -> Iterator[list[Page]]:
+def run_clients() -> Iterator[list[Page]]:
     """Run all clients during the block, and yield the list that collects their results."""
     pages: list[Page] = []
     stopped = threading.Event()

@@ -135,7 +135,7 @@ class Deployment:
 
     def migrate(self, step: str) -> None:
         """Run a step of the application's command. Raises CalledProcessError if it fails."""
-        command = [*network.on(DIRECT.machine), sys.executable, "-m", _BANK, step]
+        command = [*network.command_prefix(DIRECT.machine), sys.executable, "-m", _BANK, step]
         subprocess.run(command, env=self._environment(DIRECT), check=True)
 
     def _environment(self, site: Site) -> dict[str, str]:
@@ -151,7 +151,7 @@ class Deployment:
     ) -> None:
         with (self.folder / f"{machine}.log").open("ab") as log:
             self.processes[machine] = psutil.Popen(
-                [*network.on(machine), *command],
+                [*network.command_prefix(machine), *command],
                 stdout=log,
                 stderr=log,
                 env=env,

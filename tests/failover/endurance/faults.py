@@ -11,7 +11,7 @@ from tests.failover.endurance.clients import Page, visit
 from tests.failover.endurance.deployment import DIRECT, LIMITED, NODES, PORT, SITES, Deployment
 
 
-def calm(deployment: Deployment, seconds: float) -> None:
+def do_nothing(deployment: Deployment, seconds: float) -> None:
     sleep(seconds)
 
 
@@ -87,7 +87,7 @@ class Fault(NamedTuple):
 FAULTS = {
     fault.cause.__name__: fault
     for fault in (
-        Fault(calm, allows_errors=False),
+        Fault(do_nothing, allows_errors=False),
         Fault(stream, allows_errors=False),
         Fault(migration, allows_errors=False),
         Fault(stepdown),

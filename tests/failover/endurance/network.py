@@ -21,13 +21,13 @@ def find_obstacle() -> str | None:
     return f"no network namespace with a firewall: {tried.stderr}" if tried.returncode else None
 
 
-def on(machine: str) -> list[str]:
+def command_prefix(machine: str) -> list[str]:
     """Return the prefix that runs a command on `machine`."""
     return [] if machine == HUB else ["ip", "netns", "exec", machine]
 
 
 def _run(machine: str, command: str) -> str:
-    return subprocess.check_output([*on(machine), *command.split()], text=True)
+    return subprocess.check_output([*command_prefix(machine), *command.split()], text=True)
 
 
 def create(machines: Iterable[str]) -> None:

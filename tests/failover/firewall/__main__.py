@@ -35,7 +35,9 @@ class Node(RqlitedNode):
 
     def __init__(self, binary: str, folder: Path, machine: str, options: NodeOptions) -> None:
         script = folder / f"rqlited-{machine}"
-        script.write_text(f'#!/bin/sh\nexec {shlex.join([*network.on(machine), binary])} "$@"\n')
+        script.write_text(
+            f'#!/bin/sh\nexec {shlex.join([*network.command_prefix(machine), binary])} "$@"\n'
+        )
         script.chmod(0o700)
         join = [f"{node}:4002" for node in NODES]
         super().__init__(script, folder / machine, options, join=join, bootstrap_expect=len(join))
@@ -55,7 +57,12 @@ class Client:
 
     def __init__(self, url: str, machine: str, workers: int, flags: Sequence[str]) -> None:
         self.events, self.calls = Counter[str](), list[object]()
-        command = [*network.on(machine), sys.executable, "-m", "tests.failover.firewall.client"]
+        command = [
+            *network.command_prefix(machine),
+            sys.executable,
+            "-m",
+            "tests.failover.firewall.client",
+        ]
         command += [url, machine, str(workers), *flags]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         self._reader = threading.Thread(target=self._read, daemon=True)
@@ -95,7 +102,7 @@ def drop(senders: Sequence[str], receivers: Sequence[str]) -> None:
         f"table ip faults {{ chain input {{ type filter hook input priority 0; {match} drop; }}; }}"
     )
     for machine in receivers:
-        subprocess.run([*network.on(machine), "nft", table], check=True)
+        subprocess.run([*network.command_prefix(machine), "nft", table], check=True)
 
 
 def cut(ones: Sequence[str], others: Sequence[str]) -> None:
@@ -130,7 +137,9 @@ class Faults:
 
         def reset() -> bool:
             self.busy.wait(1, "append")
-            subprocess.run([*network.on(BUSY), "ss", "--tcp", "--kill"], capture_output=True)
+            subprocess.run(
+                [*network.command_prefix(BUSY), "ss", "--tcp", "--kill"], capture_output=True
+            )
             return min(events["lost group of threads"], events["lost group of tasks"]) >= 8
 
         wait_until(reset, what="groups lose responses", seconds=DEADLINE_SECONDS)
@@ -175,7 +184,7 @@ class Faults:
 
     def _heal(self) -> None:
         for machine in MACHINES:
-            subprocess.run([*network.on(machine), "nft", "flush ruleset"], check=True)
+            subprocess.run([*network.command_prefix(machine), "nft", "flush ruleset"], check=True)
         self.cluster.wait_ready(DEADLINE_SECONDS)
         self.busy.wait(3, "group of threads", "group of tasks")
         self.other.wait_for_commits()

@@ -37,7 +37,7 @@ def anomalies(calls: Sequence[Call], tables: Tables) -> Iterator[str]:
 
 def _of_call(call: Call, copies: Sequence[int]) -> Iterator[str]:
     """Check one call. `copies` holds the number of times each of its writes was stored."""
-    is_ok, is_refused = call.outcome == "ok", call.kind == "refused"
+    is_ok, is_refused = call.outcome == "ok", call.kind == "violate_constraint"
     found = {
         "applied twice": any(count > 1 for count in copies),
         "lost": is_ok and not all(copies),

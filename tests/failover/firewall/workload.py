@@ -102,11 +102,11 @@ def insert(call: Call) -> Steps:
     call.rowid = cursor.lastrowid
 
 
-def refused(call: Call) -> Steps:
+def violate_constraint(call: Call) -> Steps:
     yield "UPDATE account SET balance = NULL WHERE id = ?", (random.randrange(ACCOUNTS),)
 
 
 TRANSACTIONS = (lists, transfer, total)
 WEIGHTS: dict[Callable[[Call], Steps], int] = {
-    lists: 4, transfer: 2, total: 1, append: 4, insert: 2, refused: 1, read: 8,
+    lists: 4, transfer: 2, total: 1, append: 4, insert: 2, violate_constraint: 1, read: 8,
 }  # fmt: skip

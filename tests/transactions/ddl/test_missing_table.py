@@ -8,7 +8,7 @@ import pytest
 
 from pyrqlite import Connection, ProgrammingError
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import counting
+from tests.transactions.clients import count_requests
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
@@ -17,7 +17,7 @@ io_mode = sync_only  # these tests do not depend on the I/O mode
     ("level", "last"), [("weak", "strong"), ("auto", "strong"), ("none", "none")]
 )
 def test_read_level_that_confirms_missing_table(other: Connection, level: Any, last: str) -> None:
-    sent = counting(other)
+    sent = count_requests(other)
     with pytest.raises(ProgrammingError, match="no such table"):
         other.execute("SELECT count(*) FROM missing", level=level)
     assert sent.requests[-1].parameters["level"] == last

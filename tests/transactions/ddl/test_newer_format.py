@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from pyrqlite import Connection, NotSupportedError
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, count_requests, query
 
 INSERT = "INSERT INTO plain VALUES (1, 2)"
 UPGRADE = "CREATE TABLE _pyrqlite_format_2 (unused)"
@@ -56,16 +56,16 @@ def test_running_client_stops_writing(write: str, other: Connection, connect: Co
     assert query(client, "SELECT * FROM plain") == []
 
 
-def test_open_transaction_cannot_commit(one: Connection, connect: Connect) -> None:
-    one.execute(INSERT)
+def test_open_transaction_cannot_commit(client: Connection, connect: Connect) -> None:
+    client.execute(INSERT)
     connect(autocommit=True, max_redirects=8).execute(UPGRADE)
     with pytest.raises(NotSupportedError, match="newer format"):
-        one.commit()
+        client.commit()
 
 
 def test_current_format_costs_no_request(other: Connection) -> None:
     other.execute("CREATE TABLE _pyrqlite_format_1 (unused)")
     other.execute(INSERT)
-    sent = counting(other)
+    sent = count_requests(other)
     other.execute(INSERT)
     assert sent.paths == ["/db/execute"]

@@ -6,8 +6,8 @@ import pytest
 
 from pyrqlite import Connection, DeterminismWarning, ProgrammingError, SerializationError
 from tests.support.io_modes import sync_only
-from tests.support.servers import RunningServer, fresh
-from tests.transactions.clients import counting, query
+from tests.support.servers import RunningServer, reset_server
+from tests.transactions.clients import count_requests, query
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
@@ -29,230 +29,232 @@ def test_maintenance_after_ddl(other: Connection, sql: str) -> None:
 
 
 def test_external_restore_without_system_tables(
-    server: RunningServer, one: Connection, other: Connection
+    server: RunningServer, client: Connection, other: Connection
 ) -> None:
     """The restored database has none of the driver's system tables."""
-    one.execute("INSERT INTO t(a) VALUES (1)")
-    one.commit()
+    client.execute("INSERT INTO t(a) VALUES (1)")
+    client.commit()
     query(other, "SELECT * FROM t")
-    fresh(server.url)
+    reset_server(server.url)
     other.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a)")
-    one.execute("INSERT INTO t(a) VALUES (1)")
-    one.commit()
+    client.execute("INSERT INTO t(a) VALUES (1)")
+    client.commit()
     assert query(other, "SELECT * FROM t") == [(1, 1)]
 
 
 def test_ddl_with_stale_schema_cache(
-    server: RunningServer, one: Connection, other: Connection
+    server: RunningServer, client: Connection, other: Connection
 ) -> None:
-    query(one, "SELECT * FROM t")
-    one.rollback()
-    schema = one._session.database.schema_cache
+    query(client, "SELECT * FROM t")
+    client.rollback()
+    schema = client._session.database.schema_cache
     known = schema.schema, schema.time
     other.execute("CREATE TABLE another (a)")
     query(other, "SELECT * FROM another")
     schema.put(*known)  # simulate a process with a stale schema cache
-    one.execute("CREATE TABLE made (id INTEGER PRIMARY KEY, b)")
-    one.execute("INSERT INTO made(b) VALUES (1)")
-    one.commit()
+    client.execute("CREATE TABLE made (id INTEGER PRIMARY KEY, b)")
+    client.execute("INSERT INTO made(b) VALUES (1)")
+    client.commit()
 
 
 @pytest.mark.parametrize(
     "definition", ["a, b DEFAULT CURRENT_TIMESTAMP", "a DATE, b, c", "a UNIQUE, b"]
 )
 def test_write_to_table_recreated_by_another_process(
-    one: Connection, other: Connection, definition: str
+    client: Connection, other: Connection, definition: str
 ) -> None:
     other.execute("CREATE TABLE made (a, b)")
-    one.execute("INSERT INTO made(a) VALUES (1)")
-    one.commit()
-    schema = one._session.database.schema_cache
+    client.execute("INSERT INTO made(a) VALUES (1)")
+    client.commit()
+    schema = client._session.database.schema_cache
     known = schema.schema, schema.time
     other.execute("DROP TABLE made")
     other.execute(f"CREATE TABLE made ({definition})")
     schema.put(*known)  # simulate a process with a stale schema cache
-    returned = query(one, "INSERT INTO made(a) VALUES (2) RETURNING *")
-    one.commit()
+    returned = query(client, "INSERT INTO made(a) VALUES (2) RETURNING *")
+    client.commit()
     assert query(other, "SELECT * FROM made") == returned
     assert query(other, "SELECT a FROM made") == [(2,)]
 
 
 def test_lock_can_be_retaken_after_database_is_replaced(
-    server: RunningServer, one: Connection
+    server: RunningServer, client: Connection
 ) -> None:
-    one.lock("mine")
-    fresh(server.url)
-    one.rollback()
-    one.lock("mine")
-    one.commit()
+    client.lock("mine")
+    reset_server(server.url)
+    client.rollback()
+    client.lock("mine")
+    client.commit()
 
 
 class TestOwnDDL:
-    def test_invisible_to_others_until_commit(self, one: Connection, other: Connection) -> None:
-        one.execute("CREATE TABLE made (id INTEGER PRIMARY KEY, v TEXT NOT NULL DEFAULT 'd')")
-        assert query(one, "INSERT INTO made DEFAULT VALUES RETURNING *") == [(1, "d")]
-        assert query(one, "SELECT * FROM made") == [(1, "d")]
+    def test_invisible_to_others_until_commit(self, client: Connection, other: Connection) -> None:
+        client.execute("CREATE TABLE made (id INTEGER PRIMARY KEY, v TEXT NOT NULL DEFAULT 'd')")
+        assert query(client, "INSERT INTO made DEFAULT VALUES RETURNING *") == [(1, "d")]
+        assert query(client, "SELECT * FROM made") == [(1, "d")]
         with pytest.raises(ProgrammingError, match="no such table"):
             query(other, "SELECT * FROM made")
-        one.commit()
+        client.commit()
         assert query(other, "SELECT * FROM made") == [(1, "d")]
 
-    def test_rollback_undoes_ddl(self, one: Connection, other: Connection) -> None:
-        one.execute("CREATE TABLE made (id INTEGER PRIMARY KEY)")
-        one.execute("DROP TABLE plain")
-        one.rollback()
-        for connection in (one, other):
+    def test_rollback_undoes_ddl(self, client: Connection, other: Connection) -> None:
+        client.execute("CREATE TABLE made (id INTEGER PRIMARY KEY)")
+        client.execute("DROP TABLE plain")
+        client.rollback()
+        for connection in (client, other):
             assert query(connection, "SELECT * FROM plain") == []
             with pytest.raises(ProgrammingError, match="no such table"):
                 query(connection, "SELECT * FROM made")
 
-    def test_rollback_to_savepoint(self, one: Connection, other: Connection) -> None:
-        one.execute("CREATE TABLE made (a)")
-        one.execute("SAVEPOINT s")
-        one.execute("ALTER TABLE made ADD COLUMN b")
-        one.execute("INSERT INTO made VALUES (1, 2)")
-        assert query(one, "SELECT * FROM made") == [(1, 2)]
-        one.execute("ROLLBACK TO s")
-        one.execute("INSERT INTO made VALUES (1)")
-        assert query(one, "SELECT * FROM made") == [(1,)]
-        one.commit()
+    def test_rollback_to_savepoint(self, client: Connection, other: Connection) -> None:
+        client.execute("CREATE TABLE made (a)")
+        client.execute("SAVEPOINT s")
+        client.execute("ALTER TABLE made ADD COLUMN b")
+        client.execute("INSERT INTO made VALUES (1, 2)")
+        assert query(client, "SELECT * FROM made") == [(1, 2)]
+        client.execute("ROLLBACK TO s")
+        client.execute("INSERT INTO made VALUES (1)")
+        assert query(client, "SELECT * FROM made") == [(1,)]
+        client.commit()
         assert query(other, "SELECT * FROM made") == [(1,)]
 
-    def test_migrations_are_sent_once(self, one: Connection, other: Connection) -> None:
+    def test_migrations_are_sent_once(self, client: Connection, other: Connection) -> None:
         query(other, "SELECT * FROM plain")
-        recorder = counting(one)
-        one.execute("CREATE TABLE migrations (version INTEGER NOT NULL)")
-        assert one.execute("INSERT INTO migrations VALUES (0)").rowcount == 1
+        recorder = count_requests(client)
+        client.execute("CREATE TABLE migrations (version INTEGER NOT NULL)")
+        assert client.execute("INSERT INTO migrations VALUES (0)").rowcount == 1
         recorder.requests.clear()  # the schema
         for number in range(10):
-            one.execute(f"CREATE TABLE made{number} (id INTEGER PRIMARY KEY)")
-            one.execute(f"ALTER TABLE made{number} ADD COLUMN a NOT NULL DEFAULT 1")
-            assert one.execute(f"INSERT INTO made{number}(a) VALUES (?)", (number,)).lastrowid == 1
-            assert one.execute("UPDATE migrations SET version = version + 1").rowcount == 1
+            client.execute(f"CREATE TABLE made{number} (id INTEGER PRIMARY KEY)")
+            client.execute(f"ALTER TABLE made{number} ADD COLUMN a NOT NULL DEFAULT 1")
+            assert (
+                client.execute(f"INSERT INTO made{number}(a) VALUES (?)", (number,)).lastrowid == 1
+            )
+            assert client.execute("UPDATE migrations SET version = version + 1").rowcount == 1
         assert not recorder.requests
-        one.commit()
+        client.commit()
         assert query(other, "SELECT version, a FROM migrations, made9") == [(10, 9)]
 
     @pytest.mark.usefixtures("fake_clock")
-    def test_ddl_costs_a_request_only_when_read(self, one: Connection) -> None:
-        query(one, "SELECT * FROM plain")
-        recorder = counting(one)
+    def test_ddl_costs_a_request_only_when_read(self, client: Connection) -> None:
+        query(client, "SELECT * FROM plain")
+        recorder = count_requests(client)
         for number in range(5):
-            one.execute(f"CREATE TABLE made{number} (id INTEGER PRIMARY KEY)")
-            assert len(query(one, f"PRAGMA table_info(made{number})")) == 1
+            client.execute(f"CREATE TABLE made{number} (id INTEGER PRIMARY KEY)")
+            assert len(query(client, f"PRAGMA table_info(made{number})")) == 1
         assert len(recorder.requests) == 1 + 5  # the first loads the schema
-        one.execute("CREATE TABLE copied AS SELECT * FROM made0")  # reads existing data
-        one.execute("INSERT INTO made4 VALUES (7)")
-        assert query(one, "SELECT * FROM made4") == [(7,)]
-        one.commit()
+        client.execute("CREATE TABLE copied AS SELECT * FROM made0")  # reads existing data
+        client.execute("INSERT INTO made4 VALUES (7)")
+        assert query(client, "SELECT * FROM made4") == [(7,)]
+        client.commit()
 
-    def test_commit_needs_no_revalidation(self, one: Connection, other: Connection) -> None:
+    def test_commit_needs_no_revalidation(self, client: Connection, other: Connection) -> None:
         """Otherwise a migration could never finish while other clients write."""
         other.execute("INSERT INTO t(a) VALUES (1)")
-        one.execute("ALTER TABLE t ADD COLUMN c DEFAULT 5")
-        one.execute("CREATE INDEX i ON t(c)")
+        client.execute("ALTER TABLE t ADD COLUMN c DEFAULT 5")
+        client.execute("CREATE INDEX i ON t(c)")
         other.execute("INSERT INTO t(a) VALUES (2)")
-        transport = counting(one)
-        one.commit()
+        transport = count_requests(client)
+        client.commit()
         assert transport.paths == ["/db/execute"]
         assert query(other, "SELECT a, c FROM t") == [(1, 5), (2, 5)]
 
-    def test_clock_in_ddl_warns(self, one: Connection) -> None:
-        one.execute("CREATE TABLE made (a)")
+    def test_clock_in_ddl_warns(self, client: Connection) -> None:
+        client.execute("CREATE TABLE made (a)")
         with pytest.warns(DeterminismWarning, match="CHECK constraint on clocked"):
-            one.execute("CREATE TABLE clocked (a CHECK (a < datetime('now')))")
+            client.execute("CREATE TABLE clocked (a CHECK (a < datetime('now')))")
         with pytest.warns(DeterminismWarning, match="trigger ticks"):
-            one.execute(
+            client.execute(
                 "CREATE TRIGGER ticks AFTER INSERT ON made BEGIN UPDATE made SET a = datetime('now'); END"
             )
 
-    def test_visible_to_reflection(self, one: Connection, other: Connection) -> None:
-        one.execute("CREATE TABLE made (id INTEGER PRIMARY KEY, u INTEGER REFERENCES u(id))")
-        one.execute("CREATE UNIQUE INDEX made_u ON made(u)")
-        one.execute("CREATE VIEW seen AS SELECT id FROM made")
-        assert [row[1] for row in query(one, "PRAGMA table_info(made)")] == ["id", "u"]
-        assert [row[1] for row in query(one, "PRAGMA main.index_list('made')")] == ["made_u"]
-        assert [row[2] for row in query(one, "PRAGMA foreign_key_list(made)")] == ["u"]
-        assert query(one, "PRAGMA index_xinfo(made_u)")[0][2] == "u"
+    def test_visible_to_reflection(self, client: Connection, other: Connection) -> None:
+        client.execute("CREATE TABLE made (id INTEGER PRIMARY KEY, u INTEGER REFERENCES u(id))")
+        client.execute("CREATE UNIQUE INDEX made_u ON made(u)")
+        client.execute("CREATE VIEW seen AS SELECT id FROM made")
+        assert [row[1] for row in query(client, "PRAGMA table_info(made)")] == ["id", "u"]
+        assert [row[1] for row in query(client, "PRAGMA main.index_list('made')")] == ["made_u"]
+        assert [row[2] for row in query(client, "PRAGMA foreign_key_list(made)")] == ["u"]
+        assert query(client, "PRAGMA index_xinfo(made_u)")[0][2] == "u"
         sql = "SELECT name FROM sqlite_master WHERE type IN ('table', 'view') ORDER BY name"
-        names = [name for (name,) in query(one, sql)]
+        names = [name for (name,) in query(client, sql)]
         assert {"made", "seen"} <= set(names)
-        assert query(one, "SELECT name FROM pragma_table_xinfo('made')") == [("id",), ("u",)]
-        assert "made" in str(query(one, "EXPLAIN QUERY PLAN SELECT * FROM made WHERE u = 1"))
+        assert query(client, "SELECT name FROM pragma_table_xinfo('made')") == [("id",), ("u",)]
+        assert "made" in str(query(client, "EXPLAIN QUERY PLAN SELECT * FROM made WHERE u = 1"))
         assert query(other, "PRAGMA table_info(made)") == []
-        one.commit()
+        client.commit()
         assert len(query(other, "PRAGMA table_info(made)")) == 2
 
-    def test_data_access_before_and_after_ddl(self, one: Connection, other: Connection) -> None:
+    def test_data_access_before_and_after_ddl(self, client: Connection, other: Connection) -> None:
         other.execute("INSERT INTO t VALUES (1, 10, 'x')")
-        assert query(one, "SELECT * FROM t") == [(1, 10, "x")]
-        one.execute("ALTER TABLE t ADD COLUMN c DEFAULT 7")
-        assert query(one, "SELECT * FROM t") == [(1, 10, "x", 7)]
-        assert one.execute("UPDATE t SET c = 8 WHERE id = 1").rowcount == 1
-        assert one.executemany("INSERT INTO t VALUES (?, 1, 2, 3)", [(5,), (6,)]).rowcount == 2
-        one.commit()
+        assert query(client, "SELECT * FROM t") == [(1, 10, "x")]
+        client.execute("ALTER TABLE t ADD COLUMN c DEFAULT 7")
+        assert query(client, "SELECT * FROM t") == [(1, 10, "x", 7)]
+        assert client.execute("UPDATE t SET c = 8 WHERE id = 1").rowcount == 1
+        assert client.executemany("INSERT INTO t VALUES (?, 1, 2, 3)", [(5,), (6,)]).rowcount == 2
+        client.commit()
         assert query(other, "SELECT c FROM t WHERE id = 1") == [(8,)]
 
-    def test_later_reads_are_validated(self, one: Connection, other: Connection) -> None:
-        one.execute("CREATE INDEX t_a ON t(a)")
-        assert query(one, "SELECT count(*) FROM t") == [(0,)]
+    def test_later_reads_are_validated(self, client: Connection, other: Connection) -> None:
+        client.execute("CREATE INDEX t_a ON t(a)")
+        assert query(client, "SELECT count(*) FROM t") == [(0,)]
         other.execute("INSERT INTO t(a) VALUES (1)")
         with pytest.raises(SerializationError):
-            one.commit()
+            client.commit()
         assert "t_a" not in str(query(other, "PRAGMA index_list(t)"))
 
 
 class TestConcurrentDDL:
     @pytest.mark.parametrize("sql", ["SELECT a FROM t", "SELECT * FROM t"])
     def test_new_column_of_a_table_that_was_read_is_a_conflict(
-        self, one: Connection, other: Connection, sql: str
+        self, client: Connection, other: Connection, sql: str
     ) -> None:
         other.execute("INSERT INTO t VALUES (1, 10, 'x')")
-        query(one, sql)
-        one.execute("INSERT INTO plain VALUES (1, 1)")
+        query(client, sql)
+        client.execute("INSERT INTO plain VALUES (1, 1)")
         other.execute("ALTER TABLE t ADD COLUMN c")
         with pytest.raises(SerializationError):
-            one.commit()
+            client.commit()
         assert query(other, "SELECT * FROM plain") == []
 
     def test_new_column_in_unread_table_does_not_conflict(
-        self, one: Connection, other: Connection
+        self, client: Connection, other: Connection
     ) -> None:
-        query(one, "SELECT a FROM t")
-        one.execute("INSERT INTO plain VALUES (1, 1)")
+        query(client, "SELECT a FROM t")
+        client.execute("INSERT INTO plain VALUES (1, 1)")
         other.execute("ALTER TABLE u ADD COLUMN c")
-        one.commit()
+        client.commit()
 
     def test_new_column_while_the_transaction_runs(
-        self, one: Connection, other: Connection
+        self, client: Connection, other: Connection
     ) -> None:
         other.execute("INSERT INTO t VALUES (1, 10, 'x')")
-        assert query(one, "SELECT * FROM t") == [(1, 10, "x")]
+        assert query(client, "SELECT * FROM t") == [(1, 10, "x")]
         other.execute("ALTER TABLE t ADD COLUMN c")
-        assert query(one, "SELECT * FROM t") == [(1, 10, "x", None)]
-        one.execute("INSERT INTO plain VALUES (1, 1)")
+        assert query(client, "SELECT * FROM t") == [(1, 10, "x", None)]
+        client.execute("INSERT INTO plain VALUES (1, 1)")
         with pytest.raises(SerializationError):
-            one.commit()
+            client.commit()
 
-    def test_dropped_table_conflicts(self, one: Connection, other: Connection) -> None:
-        one.execute("INSERT INTO plain VALUES (1, 1)")
-        query(one, "SELECT count(*) FROM t")
+    def test_dropped_table_conflicts(self, client: Connection, other: Connection) -> None:
+        client.execute("INSERT INTO plain VALUES (1, 1)")
+        query(client, "SELECT count(*) FROM t")
         other.execute("DROP TABLE t")
         with pytest.raises(SerializationError):
-            one.commit()
-        one.rollback()
-        one.execute("INSERT INTO plain VALUES (2, 2)")
+            client.commit()
+        client.rollback()
+        client.execute("INSERT INTO plain VALUES (2, 2)")
         other.execute("DROP TABLE plain")
         with pytest.raises(SerializationError):
-            query(one, "SELECT * FROM plain")
-        one.rollback()
+            query(client, "SELECT * FROM plain")
+        client.rollback()
 
-    def test_unrelated_ddl_does_not_conflict(self, one: Connection, other: Connection) -> None:
-        query(one, "SELECT * FROM t")
-        one.execute("INSERT INTO plain VALUES (1, 1)")
+    def test_unrelated_ddl_does_not_conflict(self, client: Connection, other: Connection) -> None:
+        query(client, "SELECT * FROM t")
+        client.execute("INSERT INTO plain VALUES (1, 1)")
         other.execute("CREATE TABLE made (a)")
         other.execute("ALTER TABLE u ADD COLUMN z")
-        one.commit()
+        client.commit()
         assert query(other, "SELECT * FROM plain") == [(1, 1)]
 
 
@@ -267,16 +269,16 @@ class TestTriggers:
             other.execute(TRIGGER.format(event=event, row=row))
 
     def test_trigger_effects_are_visible_in_transaction(
-        self, one: Connection, other: Connection
+        self, client: Connection, other: Connection
     ) -> None:
-        assert query(one, "INSERT INTO t(a) VALUES (30) RETURNING id, a") == [(3, 30)]
-        assert query(one, "UPDATE t SET a = a + 1 WHERE id = 1 RETURNING a") == [(11,)]
-        assert query(one, "DELETE FROM t WHERE id = 2 RETURNING b") == [("y",)]
+        assert query(client, "INSERT INTO t(a) VALUES (30) RETURNING id, a") == [(3, 30)]
+        assert query(client, "UPDATE t SET a = a + 1 WHERE id = 1 RETURNING a") == [(11,)]
+        assert query(client, "DELETE FROM t WHERE id = 2 RETURNING b") == [("y",)]
         events = [("INSERT", 3), ("UPDATE", 1), ("DELETE", 2)]
-        assert query(one, "SELECT * FROM plain") == events
-        assert one.execute("INSERT INTO t(a) VALUES (40)").lastrowid == 4
-        assert one.execute("UPDATE t SET a = 0").rowcount == 3
-        one.commit()
+        assert query(client, "SELECT * FROM plain") == events
+        assert client.execute("INSERT INTO t(a) VALUES (40)").lastrowid == 4
+        assert client.execute("UPDATE t SET a = 0").rowcount == 3
+        client.commit()
         assert query(other, "SELECT count(*) FROM plain") == [(7,)]
 
     @pytest.mark.parametrize(
@@ -287,55 +289,55 @@ class TestTriggers:
         ],
     )
     def test_returning_is_validated(
-        self, sql: str, change: str, one: Connection, other: Connection
+        self, sql: str, change: str, client: Connection, other: Connection
     ) -> None:
-        query(one, sql)
+        query(client, sql)
         other.execute(change)
         with pytest.raises(SerializationError):
-            one.commit()
+            client.commit()
 
-    def test_raise_rollback_applies_nothing(self, one: Connection, other: Connection) -> None:
+    def test_raise_rollback_applies_nothing(self, client: Connection, other: Connection) -> None:
         other.execute(
             "CREATE TRIGGER no BEFORE INSERT ON u BEGIN SELECT RAISE(ROLLBACK, 'not here'); END"
         )
-        one.execute("INSERT INTO t(id) VALUES (50)")
+        client.execute("INSERT INTO t(id) VALUES (50)")
         with pytest.raises(Exception, match="not here"):
-            one.execute("INSERT INTO u(name) VALUES ('a')")
+            client.execute("INSERT INTO u(name) VALUES ('a')")
         assert query(other, "SELECT id FROM t WHERE id = 50") == []
-        one.rollback()
+        client.rollback()
 
-    def test_trigger_that_ignores_rows(self, one: Connection, other: Connection) -> None:
+    def test_trigger_that_ignores_rows(self, client: Connection, other: Connection) -> None:
         other.execute(
             "CREATE TRIGGER no BEFORE INSERT ON u WHEN new.n = 0 BEGIN SELECT RAISE(IGNORE); END"
         )
         rows = [("a", 0), ("b", 1), ("c", 0)]
-        assert one.executemany("INSERT INTO u(name, n) VALUES (?, ?)", rows).rowcount == 1
-        assert one.execute("INSERT INTO u(name, n) VALUES ('d', 0)").rowcount == 0
-        one.commit()
+        assert client.executemany("INSERT INTO u(name, n) VALUES (?, ?)", rows).rowcount == 1
+        assert client.execute("INSERT INTO u(name, n) VALUES ('d', 0)").rowcount == 0
+        client.commit()
         assert query(other, "SELECT name FROM u") == [("b",)]
 
 
-def test_concurrently_created_trigger_conflicts(one: Connection, other: Connection) -> None:
+def test_concurrently_created_trigger_conflicts(client: Connection, other: Connection) -> None:
     """The trigger would add writes that the transaction has not accounted for."""
-    one.execute("INSERT INTO t(id) VALUES (2)")
+    client.execute("INSERT INTO t(id) VALUES (2)")
     other.execute(
         "CREATE TRIGGER later AFTER INSERT ON t BEGIN INSERT INTO plain VALUES (1, 1); END"
     )
     with pytest.raises(SerializationError, match="schema"):
-        one.commit()
-    one.rollback()
-    one.execute("INSERT INTO t(id) VALUES (2)")
-    one.commit()
+        client.commit()
+    client.rollback()
+    client.execute("INSERT INTO t(id) VALUES (2)")
+    client.commit()
     assert query(other, "SELECT * FROM plain") == [(1, 1)]
 
 
-def test_column_names_follow_own_ddl(one: Connection) -> None:
+def test_column_names_follow_own_ddl(client: Connection) -> None:
     def names_after_a_write() -> tuple[str, ...]:
-        one.execute("REPLACE INTO t (id, a) VALUES (1, 1)")
-        return one.execute("SELECT * FROM t WHERE id = 1").column_names
+        client.execute("REPLACE INTO t (id, a) VALUES (1, 1)")
+        return client.execute("SELECT * FROM t WHERE id = 1").column_names
 
     assert names_after_a_write() == ("id", "a", "b")
-    one.execute("ALTER TABLE t ADD COLUMN added")
+    client.execute("ALTER TABLE t ADD COLUMN added")
     assert names_after_a_write() == ("id", "a", "b", "added")
-    one.rollback()
+    client.rollback()
     assert names_after_a_write() == ("id", "a", "b")

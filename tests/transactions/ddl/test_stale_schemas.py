@@ -16,7 +16,7 @@ from pyrqlite._transport.sans_io import Request
 from tests.support.io_modes import sync_only
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, count_requests, query
 
 io_mode = sync_only
 
@@ -44,10 +44,10 @@ FIRST = [
 
 
 @pytest.fixture
-def oracle(other: Connection, one: Connection) -> Iterator[sqlite3.Connection]:
+def oracle(other: Connection, client: Connection) -> Iterator[sqlite3.Connection]:
     other.executescript(TABLES)
-    query(one, "SELECT * FROM doc")
-    one.rollback()
+    query(client, "SELECT * FROM doc")
+    client.rollback()
     with closing(sqlite3.connect(":memory:")) as plain:
         plain.executescript(TABLES)
         yield plain
@@ -66,7 +66,7 @@ def outcome(connection: Connection | sqlite3.Connection, sql: str) -> Any:
 @pytest.mark.parametrize(("table", "first"), FIRST)
 def test_first_statement_uses_new_schema(
     server: RunningServer,
-    one: Connection,
+    client: Connection,
     oracle: sqlite3.Connection,
     table: str,
     first: str,
@@ -77,25 +77,25 @@ def test_first_statement_uses_new_schema(
         shell.send("POST", "/db/execute", json.dumps([change.format(table)]).encode())
     oracle.executescript(change.format(table))
     for sql in (*begin.split(";"), first, f"UPDATE {table} SET n = n + 1"):
-        assert outcome(one, sql) == outcome(oracle, sql), sql
-    one.commit()
+        assert outcome(client, sql) == outcome(oracle, sql), sql
+    client.commit()
     everything = f"SELECT n FROM {table} ORDER BY n"
-    assert query(one, everything) == oracle.execute(everything).fetchall()
+    assert query(client, everything) == oracle.execute(everything).fetchall()
 
 
 @pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
 def test_pipeline_uses_new_schema(
-    connect: Connect, one: Connection, oracle: sqlite3.Connection, change: str
+    connect: Connect, client: Connection, oracle: sqlite3.Connection, change: str
 ) -> None:
     write = "INSERT INTO line (n) VALUES (1); INSERT INTO line (n) VALUES (5)"
     connect(max_redirects=8).executescript(change.format("line"))
     oracle.executescript(f"{change.format('line')}; {write}")
-    with one.pipeline():
+    with client.pipeline():
         for sql in write.split(";"):
-            one.execute(sql)
-    one.commit()
+            client.execute(sql)
+    client.commit()
     everything = "SELECT * FROM line ORDER BY n"
-    assert query(one, everything) == oracle.execute(everything).fetchall()
+    assert query(client, everything) == oracle.execute(everything).fetchall()
 
 
 @pytest.mark.usefixtures("oracle")
@@ -116,24 +116,26 @@ def test_new_schema_is_used_after_migration_by_another_process(
 
 @pytest.mark.usefixtures("oracle")
 def test_a_table_may_change_until_the_transaction_reads_it(
-    connect: Connect, one: Connection
+    connect: Connect, client: Connection
 ) -> None:
-    one.execute("UPDATE item SET n = 2 WHERE id = 1")
+    client.execute("UPDATE item SET n = 2 WHERE id = 1")
     connect(max_redirects=8).executescript("ALTER TABLE doc ADD COLUMN c DEFAULT 7")
-    assert query(one, "SELECT * FROM doc") == [("a", 1, "{}", 7)]
-    one.commit()
+    assert query(client, "SELECT * FROM doc") == [("a", 1, "{}", 7)]
+    client.commit()
 
 
 @pytest.mark.usefixtures("oracle")
-def test_write_is_not_committed_if_schema_check_fails(one: Connection, other: Connection) -> None:
+def test_write_is_not_committed_if_schema_check_fails(
+    client: Connection, other: Connection
+) -> None:
     def fail(_: Request) -> None:
         recorder.before = lambda _: None
         raise OperationalError("no node answers")
 
-    recorder = counting(one)
+    recorder = count_requests(client)
     recorder.before = fail
     with pytest.raises(OperationalError, match="no node answers"):
-        one.execute("INSERT INTO line VALUES (1)")
+        client.execute("INSERT INTO line VALUES (1)")
     with pytest.raises(OperationalError, match="roll back"):
-        one.commit()
+        client.commit()
     assert query(other, "SELECT * FROM line") == []

@@ -39,16 +39,16 @@ def read_and_write(connection: Connection, condition: str = "id = 1") -> None:
 
 @pytest.mark.parametrize("ddl", ["DROP TABLE stock", AWAY])
 @pytest.mark.parametrize("way", ["autocommit", "transaction", "script"])
-def test_no_version_remains(one: Connection, other: Connection, ddl: str, way: str) -> None:
-    one.execute("INSERT INTO stock (code) VALUES ('rice')")
-    one.commit()
+def test_no_version_remains(client: Connection, other: Connection, ddl: str, way: str) -> None:
+    client.execute("INSERT INTO stock (code) VALUES ('rice')")
+    client.commit()
     other.execute("DELETE FROM stock WHERE id = 1")
     other.execute("UPDATE stock SET code = upper(code)")
     assert versions(other)
     if way == "transaction":
-        one.execute("INSERT INTO stock VALUES (7, 'salt', 1)")
-        one.execute(ddl)
-        one.commit()
+        client.execute("INSERT INTO stock VALUES (7, 'salt', 1)")
+        client.execute(ddl)
+        client.commit()
     else:
         (other.executescript if way == "script" else other.execute)(ddl)
     assert versions(other) == []
@@ -65,37 +65,41 @@ def test_no_version_remains(one: Connection, other: Connection, ddl: str, way: s
     ids=["other table", "rename", "recreate"],
 )
 def test_conflict_outlasts_its_version(
-    one: Connection, other: Connection, condition: str, race: list[str]
+    client: Connection, other: Connection, condition: str, race: list[str]
 ) -> None:
-    read_and_write(one, condition)
+    read_and_write(client, condition)
     for statement in race:
         other.execute(statement)
     assert versions(other) == []
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
     assert query(other, "SELECT * FROM k") == []
 
 
-def test_pruning_does_not_conflict(one: Connection, other: Connection) -> None:
-    read_and_write(one)
+def test_pruning_does_not_conflict(client: Connection, other: Connection) -> None:
+    read_and_write(client)
     other.execute("DROP TABLE plain")
-    one.commit()
+    client.commit()
     assert query(other, "SELECT * FROM k") == [("seen", 5)]
 
 
 @pytest.mark.parametrize("tracked", ["stock", None])
 @pytest.mark.parametrize("ddl", [["DROP TABLE plain"], [AWAY, BACK], ["DROP TABLE stock", CREATE]])
 def test_external_writes_still_conflict(
-    server: RunningServer, one: Connection, other: Connection, tracked: str | None, ddl: list[str]
+    server: RunningServer,
+    client: Connection,
+    other: Connection,
+    tracked: str | None,
+    ddl: list[str],
 ) -> None:
     other.admin.track(tracked)
     for statement in ddl:
         other.execute(statement)
-    read_and_write(one)
+    read_and_write(client)
     body = json.dumps(["REPLACE INTO stock VALUES (1, 'tea', 9)"]).encode()
     urlopen(Request(f"{server.url}/db/execute", body, {"Content-Type": "application/json"})).close()
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 def test_dropped_tracked_table_is_pruned_by_next_ddl(other: Connection) -> None:

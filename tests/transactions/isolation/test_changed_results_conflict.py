@@ -13,7 +13,7 @@ import pytest
 from pyrqlite import Connection, SerializationError
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import counting, query, without_validation
+from tests.transactions.clients import count_requests, query, without_validation
 from tests.transactions.with_replica import nodes_only
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
@@ -56,7 +56,7 @@ def read_back(write: str, read: str) -> Callable[[Connection], object]:
     return look
 
 
-def many(sql: str, *values: Any) -> Callable[[Connection], object]:
+def executemany_step(sql: str, *values: Any) -> Callable[[Connection], object]:
     return lambda connection: connection.executemany(sql, values)
 
 
@@ -176,14 +176,14 @@ CASES = {
         statement("INSERT INTO plain(x) SELECT id FROM t WHERE a > 10"),
         ("DELETE FROM t WHERE id = 2",)),
     "counts of many UPDATEs": Case(
-        many("UPDATE t SET b = ? WHERE a = ?", ("p", 10), ("q", 20)),
+        executemany_step("UPDATE t SET b = ? WHERE a = ?", ("p", 10), ("q", 20)),
         ("UPDATE t SET a = 20 WHERE id = 3",),
     ),
     "counts of many DELETEs": Case(
-        many("DELETE FROM t WHERE a = ?", (10,), (20,)), ("DELETE FROM t WHERE id = 2",)
+        executemany_step("DELETE FROM t WHERE a = ?", (10,), (20,)), ("DELETE FROM t WHERE id = 2",)
     ),
     "counts of many INSERTs that ignore": Case(
-        many("INSERT OR IGNORE INTO u(name) VALUES (?)", ("a",), ("z",)),
+        executemany_step("INSERT OR IGNORE INTO u(name) VALUES (?)", ("a",), ("z",)),
         ("DELETE FROM u WHERE name = 'a'",)),
     "RETURNING of an UPDATE": Case(
         rows("UPDATE t SET a = a + 1 WHERE id = 1 RETURNING a"),
@@ -282,7 +282,7 @@ DATA = (
 
 
 @pytest.fixture
-def filled(other: Connection) -> Connection:
+def filled_database(other: Connection) -> Connection:
     for sql in DATA:
         other.execute(sql)
     return other
@@ -291,45 +291,45 @@ def filled(other: Connection) -> Connection:
 @pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
 class TestObservation:
-    def look(self, case: Case, one: Connection) -> None:
-        case.look(one)
-        one.execute("INSERT INTO plain VALUES ('done', 1)")
+    def look(self, case: Case, client: Connection) -> None:
+        case.look(client)
+        client.execute("INSERT INTO plain VALUES ('done', 1)")
 
     def test_changed_result_conflicts(
-        self, case: Case, one: Connection, filled: Connection
+        self, case: Case, client: Connection, filled_database: Connection
     ) -> None:
-        self.look(case, one)
+        self.look(case, client)
         for sql in case.change:
-            filled.execute(sql)
+            filled_database.execute(sql)
         with pytest.raises(SerializationError, match="run the transaction again") as caught:
-            one.commit()
-        one.rollback()
+            client.commit()
+        client.rollback()
         assert str(caught.value.statement) in str(caught.value)
-        assert query(filled, "SELECT * FROM plain") == []
-        assert not one.in_transaction
-        one.execute("INSERT INTO plain VALUES ('again', 1)")
-        one.commit()
-        assert query(filled, "SELECT x FROM plain") == [("again",)]
+        assert query(filled_database, "SELECT * FROM plain") == []
+        assert not client.in_transaction
+        client.execute("INSERT INTO plain VALUES ('again', 1)")
+        client.commit()
+        assert query(filled_database, "SELECT x FROM plain") == [("again",)]
 
     def test_unchanged_result_commits(
-        self, case: Case, one: Connection, filled: Connection
+        self, case: Case, client: Connection, filled_database: Connection
     ) -> None:
-        self.look(case, one)
-        filled.execute("INSERT INTO k VALUES ('unrelated', 1)")
-        one.commit()
-        assert query(filled, "SELECT 1 FROM plain WHERE x = 'done'") == [(1,)]
+        self.look(case, client)
+        filled_database.execute("INSERT INTO k VALUES ('unrelated', 1)")
+        client.commit()
+        assert query(filled_database, "SELECT 1 FROM plain WHERE x = 'done'") == [(1,)]
 
     @pytest.mark.filterwarnings("ignore::pyrqlite.RowcountWarning")  # emitted after the commit
     @pytest.mark.slow
     def test_change_is_missed_without_validation(
-        self, case: Case, one: Connection, filled: Connection
+        self, case: Case, client: Connection, filled_database: Connection
     ) -> None:
-        self.look(case, one)
+        self.look(case, client)
         for sql in case.change:
-            filled.execute(sql)
+            filled_database.execute(sql)
         with without_validation():
-            one.commit()
-        assert query(filled, "SELECT 1 FROM plain WHERE x = 'done'") == [(1,)]
+            client.commit()
+        assert query(filled_database, "SELECT 1 FROM plain WHERE x = 'done'") == [(1,)]
 
 
 @pytest.mark.parametrize(
@@ -344,12 +344,12 @@ class TestObservation:
     ],
 )
 def test_unobserved_change_does_not_conflict(
-    sql: str, change: str, one: Connection, filled: Connection
+    sql: str, change: str, client: Connection, filled_database: Connection
 ) -> None:
-    query(one, sql)
-    one.execute("INSERT INTO plain VALUES ('done', 1)")
-    filled.execute(change)
-    one.commit()
+    query(client, sql)
+    client.execute("INSERT INTO plain VALUES ('done', 1)")
+    filled_database.execute(change)
+    client.commit()
 
 
 @pytest.fixture
@@ -368,76 +368,78 @@ def only_versions(fake_clock: FakeClock) -> None:
     ],
 )
 def test_values_that_json_cannot_carry(
-    sql: str, value: object, one: Connection, other: Connection
+    sql: str, value: object, client: Connection, other: Connection
 ) -> None:
     other.execute("CREATE TABLE odd (id INTEGER PRIMARY KEY, n INT UNIQUE, s TEXT UNIQUE, x)")
     other.execute("INSERT INTO odd VALUES (5, ?, ?, 0)", (math.inf, "x'00'"))
-    assert query(one, sql, value) == [(0,)]
-    one.execute("INSERT INTO plain VALUES (1, 1)")
+    assert query(client, sql, value) == [(0,)]
+    client.execute("INSERT INTO plain VALUES (1, 1)")
     other.execute("UPDATE odd SET x = 1 WHERE id = 5")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.usefixtures("only_versions")
 @pytest.mark.parametrize("value", ["'c'", "lower('C')"], ids=["constant", "computed"])
 def test_success_of_rolled_back_update_is_validated(
-    value: str, one: Connection, filled: Connection
+    value: str, client: Connection, filled_database: Connection
 ) -> None:
-    one.execute("SAVEPOINT s")
-    one.execute(f"UPDATE u SET name = {value} WHERE id = 1")
-    one.execute("ROLLBACK TO s")
-    one.execute("INSERT INTO plain VALUES ('the name is free', 1)")
-    filled.execute("UPDATE u SET name = 'c' WHERE id = 2")
+    client.execute("SAVEPOINT s")
+    client.execute(f"UPDATE u SET name = {value} WHERE id = 1")
+    client.execute("ROLLBACK TO s")
+    client.execute("INSERT INTO plain VALUES ('the name is free', 1)")
+    filled_database.execute("UPDATE u SET name = 'c' WHERE id = 2")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
-def test_a_query_without_tables_has_nothing_to_lock(one: Connection) -> None:
-    assert query(one, "SELECT 1 FOR UPDATE") == [(1,)]
+def test_a_query_without_tables_has_nothing_to_lock(client: Connection) -> None:
+    assert query(client, "SELECT 1 FOR UPDATE") == [(1,)]
 
 
-def test_trigger_reads_are_validated_once_observed(one: Connection, other: Connection) -> None:
+def test_trigger_reads_are_validated_once_observed(client: Connection, other: Connection) -> None:
     """The INSERT's row count is certain, but the rows that its trigger wrote are not."""
     other.execute("INSERT INTO k VALUES ('a', 1)")
     other.execute(
         "CREATE TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO plain SELECT new.id, value FROM k; END"
     )
-    one.execute("INSERT INTO t(a) VALUES (1)")
-    assert query(one, "SELECT y FROM plain") == [(1,)]
+    client.execute("INSERT INTO t(a) VALUES (1)")
+    assert query(client, "SELECT y FROM plain") == [(1,)]
     other.execute("UPDATE k SET value = 2")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.parametrize(
     "insert", ["INSERT INTO k VALUES (1, 1)", "INSERT INTO t VALUES (1, 1, '')"]
 )
 def test_success_of_rolled_back_insert_is_validated(
-    one: Connection, other: Connection, insert: str
+    client: Connection, other: Connection, insert: str
 ) -> None:
-    one.execute("SAVEPOINT s")
-    one.execute(insert)
-    one.execute("ROLLBACK TO s")
-    one.execute("INSERT INTO plain VALUES ('the key was free', 1)")
+    client.execute("SAVEPOINT s")
+    client.execute(insert)
+    client.execute("ROLLBACK TO s")
+    client.execute("INSERT INTO plain VALUES ('the key was free', 1)")
     other.execute(insert)
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.usefixtures("fake_clock")
 @nodes_only  # counts requests
-def test_a_read_by_key_and_the_clock_are_one_statement(one: Connection, other: Connection) -> None:
+def test_a_read_by_key_and_the_clock_are_one_statement(
+    client: Connection, other: Connection
+) -> None:
     other.execute("INSERT INTO t VALUES (1, 2, 'x')")
     sql = "SELECT a, b, id FROM t WHERE id = ?"  # selecting fewer columns would also fetch the row
     query(other, sql, 1)
-    sent = counting(one)
-    assert [query(one, sql, key) for key in (1, 2)] == [[(2, "x", 1)], []]
+    sent = count_requests(client)
+    assert [query(client, sql, key) for key in (1, 2)] == [[(2, "x", 1)], []]
     assert [len(json.loads(request.body or b"")) for request in sent.requests] == [1, 1]
 
 
-def test_random_values_in_query_do_not_conflict(one: Connection, fake_clock: FakeClock) -> None:
+def test_random_values_in_query_do_not_conflict(client: Connection, fake_clock: FakeClock) -> None:
     fake_clock.be_slow()
-    query(one, "SELECT key, random() FROM k UNION ALL SELECT 'a', random()")
-    one.execute("INSERT INTO plain VALUES ('done', 1)")
-    one.commit()
+    query(client, "SELECT key, random() FROM k UNION ALL SELECT 'a', random()")
+    client.execute("INSERT INTO plain VALUES ('done', 1)")
+    client.commit()

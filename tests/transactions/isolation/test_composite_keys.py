@@ -8,7 +8,7 @@ from pyrqlite import Connection, SerializationError
 from pyrqlite.types import Value
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import asyncio_is_slow
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, count_requests, query
 
 io_mode = asyncio_is_slow
 TABLES = """
@@ -29,7 +29,7 @@ def order(connection: Connection, till: Value) -> None:
 
 @pytest.mark.parametrize("tills", [(1, 2), ("12e4-a", "12e4-b"), (b"\xff\0", b"\xff\1")], ids=repr)
 def test_only_overlapping_orders_conflict(
-    one: Connection,
+    client: Connection,
     other: Connection,
     connect: Connect,
     tills: tuple[Value, Value],
@@ -38,15 +38,15 @@ def test_only_overlapping_orders_conflict(
     other.executescript(TABLES)
     other.executemany("INSERT INTO till VALUES (1, ?, 1)", zip(tills))
     two = connect()
-    order(one, tills[0])
+    order(client, tills[0])
     order(two, tills[1])
     two.commit()
-    sent = counting(one)
-    one.commit()
+    sent = count_requests(client)
+    client.commit()
     assert sent.paths.count("/db/execute") == 1
 
-    query(one, TOTAL, tills[0])
-    order(one, tills[1])
+    query(client, TOTAL, tills[0])
+    order(client, tills[1])
     other.execute("UPDATE sale SET total = 6 WHERE shop = 1 AND till = ? AND id = 1", tills[:1])
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()

@@ -82,89 +82,91 @@ def only_versions(fake_clock: FakeClock) -> None:
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_a_change_is_a_conflict(one: Connection, other: Connection, case: str) -> None:
+def test_a_change_is_a_conflict(client: Connection, other: Connection, case: str) -> None:
     script, own, others = CASES[case]
     other.executescript(script)
     for sql in own:
-        one.execute(sql)
-    one.execute("INSERT INTO k VALUES ('done', 1)")
+        client.execute(sql)
+    client.execute("INSERT INTO k VALUES ('done', 1)")
     for sql in others:
         other.execute(sql)
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.parametrize("more", [0, 200])
 @pytest.mark.parametrize("key", ["NULL", ":key"])
 def test_keys_generated_by_sqlite_for_many_rows(
-    one: Connection, other: Connection, key: str, more: int
+    client: Connection, other: Connection, key: str, more: int
 ) -> None:
-    with one.pipeline():
+    with client.pipeline():
         rows = [{"key": None, "name": str(name)} for name in ("a", "b", *range(more))]
-        one.executemany(f"INSERT INTO u (id, name) VALUES ({key}, :name)", rows)
-    assert query(one, "SELECT id FROM u WHERE name = 'b'") == [(2,)]
+        client.executemany(f"INSERT INTO u (id, name) VALUES ({key}, :name)", rows)
+    assert query(client, "SELECT id FROM u WHERE name = 'b'") == [(2,)]
     other.execute("INSERT INTO u (name) VALUES ('c')")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.parametrize("rows", ["* FROM t", "1, 1, 1 FROM (SELECT 1 AS a) JOIN t USING (a)"])
-def test_rows_that_are_copied_to_a_new_table(one: Connection, other: Connection, rows: str) -> None:
+def test_rows_that_are_copied_to_a_new_table(
+    client: Connection, other: Connection, rows: str
+) -> None:
     other.execute("INSERT INTO t VALUES (1, 1, '')")
-    one.execute(NEW)
-    assert one.execute(f"INSERT INTO new SELECT {rows}").rowcount == 1
-    assert one.execute("INSERT INTO new (a) VALUES (2)").lastrowid == 2
+    client.execute(NEW)
+    assert client.execute(f"INSERT INTO new SELECT {rows}").rowcount == 1
+    assert client.execute("INSERT INTO new (a) VALUES (2)").lastrowid == 2
 
 
-def test_rows_that_a_new_trigger_copies(one: Connection, other: Connection) -> None:
+def test_rows_that_a_new_trigger_copies(client: Connection, other: Connection) -> None:
     other.execute("INSERT INTO t VALUES (1, 1, '')")
-    one.execute(NEW)
-    one.execute("CREATE TABLE start (n)")
-    one.execute(
+    client.execute(NEW)
+    client.execute("CREATE TABLE start (n)")
+    client.execute(
         "CREATE TRIGGER g AFTER INSERT ON start BEGIN "
         "INSERT INTO new SELECT 1, 1, 1 FROM (SELECT 1 AS a) JOIN t USING (a); END"
     )
-    one.execute("INSERT INTO start VALUES (1)")
-    assert one.execute("DELETE FROM new").rowcount == 1
+    client.execute("INSERT INTO start VALUES (1)")
+    assert client.execute("DELETE FROM new").rowcount == 1
 
 
 def test_undone_insert_is_validated_after_log_overflows(
-    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+    client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MAX_READ_ONLY_ENTRIES", 1)
-    one.execute("SAVEPOINT s")
-    one.execute("INSERT INTO t VALUES (1, 1, '')")
-    one.execute("ROLLBACK TO s")
-    one.execute("INSERT INTO plain VALUES ('the key was free', 1)")
+    client.execute("SAVEPOINT s")
+    client.execute("INSERT INTO t VALUES (1, 1, '')")
+    client.execute("ROLLBACK TO s")
+    client.execute("INSERT INTO plain VALUES ('the key was free', 1)")
     other.execute("INSERT INTO t VALUES (1, 1, '')")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 def test_write_conflicts_if_another_thread_changes_its_schema(
-    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+    client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With the old schema, the write would not bump the version for the new index value."""
 
     def interrupted(*arguments: Any) -> Any:
         monkeypatch.setattr("pyrqlite._database.writes.autocommit.prepare", prepare)
-        one.execute("CREATE INDEX by_a ON t(a)")
-        one.commit()
-        assert query(one, "SELECT * FROM t WHERE a = 1") == []
+        client.execute("CREATE INDEX by_a ON t(a)")
+        client.commit()
+        assert query(client, "SELECT * FROM t WHERE a = 1") == []
         return prepare(*arguments)
 
     monkeypatch.setattr("pyrqlite._database.writes.autocommit.prepare", interrupted)
     other.execute("INSERT INTO t VALUES (1, 1, '')")
-    one.execute("INSERT INTO k VALUES ('done', 1)")
+    client.execute("INSERT INTO k VALUES ('done', 1)")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.parametrize("call", ["last_insert_rowid()", "changes()"])
-def test_counts_are_unknown_after_pipeline(one: Connection, call: str) -> None:
-    with one.pipeline():
-        one.execute("INSERT INTO t (a) VALUES (1)")
+def test_counts_are_unknown_after_pipeline(client: Connection, call: str) -> None:
+    with client.pipeline():
+        client.execute("INSERT INTO t (a) VALUES (1)")
         with pytest.raises(NotSupportedError, match="not known"):
-            one.execute(f"INSERT INTO plain VALUES ({call}, 1)")
-    one.execute("INSERT INTO u VALUES (1, 'a', 1)")
-    assert query(one, f"SELECT {call}") == [(1,)]
+            client.execute(f"INSERT INTO plain VALUES ({call}, 1)")
+    client.execute("INSERT INTO u VALUES (1, 'a', 1)")
+    assert query(client, f"SELECT {call}") == [(1,)]

@@ -11,7 +11,7 @@ from pyrqlite import Connection, SerializationError
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
 from tests.support.plain_http import send_once
-from tests.support.servers import RunningServer, empty_database, fresh
+from tests.support.servers import RunningServer, empty_database, reset_server
 from tests.support.write_queue import write_by_queue
 from tests.transactions.clients import query
 
@@ -30,39 +30,39 @@ def write_without_driver(url: str, *statements: str) -> None:
     assert "error" not in response.body.decode()
 
 
-def test_queued_write_with_stale_schema(one: Connection, other: Connection) -> None:
+def test_queued_write_with_stale_schema(client: Connection, other: Connection) -> None:
     other.execute("INSERT INTO t VALUES (1, 10, '')")
     query(other, "SELECT * FROM t")
-    schema = one._session.database.schema_cache
+    schema = client._session.database.schema_cache
     known = schema.schema, schema.time
     other.execute("CREATE TABLE another (a)")
-    [(found,)] = query(one, "SELECT a FROM t")
+    [(found,)] = query(client, "SELECT a FROM t")
     schema.put(*known)  # simulate a process with a stale schema cache
     write_by_queue(other, "UPDATE t SET a = a - 3")
-    one.execute("UPDATE t SET a = ?", (found + 1,))
+    client.execute("UPDATE t SET a = ?", (found + 1,))
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
     assert query(other, "SELECT a FROM t") == [(7,)]
 
 
-def test_first_write_to_a_database_is_queued(server: RunningServer, one: Connection) -> None:
-    fresh(server.url)
+def test_first_write_to_a_database_is_queued(server: RunningServer, client: Connection) -> None:
+    reset_server(server.url)
     write_without_driver(server.url, "CREATE TABLE made (a)")
-    one._session.database.expire_schema()
-    one.autocommit = True
-    write_by_queue(one, "INSERT INTO made VALUES (1)")
-    assert one.last_write() > 0
+    client._session.database.expire_schema()
+    client.autocommit = True
+    write_by_queue(client, "INSERT INTO made VALUES (1)")
+    assert client.last_write() > 0
 
 
 @pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
-def test_vacuum_renumbers_rowids(one: Connection, other: Connection) -> None:
+def test_vacuum_renumbers_rowids(client: Connection, other: Connection) -> None:
     other.execute("INSERT INTO plain VALUES ('gone', 0), ('ann', 0), ('bob', 0)")
     other.execute("DELETE FROM plain WHERE x = 'gone'")
-    [(rowid,)] = query(one, "SELECT rowid FROM plain WHERE x = 'ann'")
-    one.execute("UPDATE plain SET y = 1 WHERE rowid = ?", (rowid,))
+    [(rowid,)] = query(client, "SELECT rowid FROM plain WHERE x = 'ann'")
+    client.execute("UPDATE plain SET y = 1 WHERE rowid = ?", (rowid,))
     other.execute("VACUUM")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
     assert query(other, "SELECT * FROM plain") == [("ann", 0), ("bob", 0)]
 
 
@@ -74,15 +74,15 @@ def test_database_is_loaded_from_a_file(other: Connection) -> None:
 
 
 def test_database_is_replaced_externally(
-    server: RunningServer, one: Connection, other: Connection
+    server: RunningServer, client: Connection, other: Connection
 ) -> None:
     """The replacement discards all versions."""
     other.execute("INSERT INTO t VALUES (1, 10, '')")
-    [(found,)] = query(one, "SELECT a FROM t")
-    one.execute("UPDATE t SET a = ?", (found + 1,))
-    fresh(server.url)
+    [(found,)] = query(client, "SELECT a FROM t")
+    client.execute("UPDATE t SET a = ?", (found + 1,))
+    reset_server(server.url)
     write_without_driver(server.url, "CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT)")
     write_without_driver(server.url, "INSERT INTO t VALUES (1, 7, '')")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
     assert query(other, "SELECT a FROM t") == [(7,)]

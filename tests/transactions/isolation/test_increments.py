@@ -11,7 +11,7 @@ from pyrqlite import Connection, IntegrityError, SerializationError
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.rqlited import NodeOptions
-from tests.support.servers import ClusterFactory, fresh
+from tests.support.servers import ClusterFactory, reset_server
 from tests.transactions.clients import query
 
 io_mode = asyncio_is_slow
@@ -67,7 +67,7 @@ def test_each_takes_one_raft_entry(cluster_factory: ClusterFactory, foreign_keys
     entries = {}
     for name, (schema, increment) in COUNTERS.items():
         leader = cluster.leader()  # on a busy machine, leadership changes and a follower's log lags
-        fresh(leader.url)
+        reset_server(leader.url)
         with ExitStack() as stack:
             setup, *clients = (
                 stack.enter_context(closing(pyrqlite.connect(leader.url, autocommit=not number)))
@@ -110,43 +110,43 @@ def counter(other: Connection, fake_clock: FakeClock) -> None:
     ],
 )
 def test_a_result_that_has_changed_is_a_conflict(
-    one: Connection, other: Connection, own: list[str], theirs: str
+    client: Connection, other: Connection, own: list[str], theirs: str
 ) -> None:
     for sql in own:
-        one.execute(sql)
+        client.execute(sql)
     other.execute(theirs)
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.usefixtures("counter")
-def test_a_trigger_may_delete_the_row_first(one: Connection, other: Connection) -> None:
+def test_a_trigger_may_delete_the_row_first(client: Connection, other: Connection) -> None:
     other.execute(
         "CREATE TRIGGER used BEFORE UPDATE OF n ON c WHEN old.name = 'b' BEGIN DELETE FROM c WHERE id = old.id; END"
     )
-    assert one.execute(BY_ID).rowcount == 1
+    assert client.execute(BY_ID).rowcount == 1
     other.execute("UPDATE c SET name = 'b' WHERE id = 1")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.usefixtures("counter")
-def test_the_last_item_is_sold_once(one: Connection, other: Connection) -> None:
+def test_the_last_item_is_sold_once(client: Connection, other: Connection) -> None:
     sell = "UPDATE c SET n = n - 1 WHERE id = 1"
     other.execute(BY_ID)
-    one.execute(sell)
+    client.execute(sell)
     other.execute(sell)
     with pytest.raises(SerializationError):
-        one.commit()
-    one.rollback()
+        client.commit()
+    client.rollback()
     with pytest.raises(IntegrityError):
-        one.execute(sell)
+        client.execute(sell)
 
 
 @pytest.mark.usefixtures("counter")
 @pytest.mark.parametrize("script", ["DELETE FROM c; DELETE FROM t", f"DROP TABLE c; {TABLE}"])
-def test_a_script_may_remove_the_row(one: Connection, other: Connection, script: str) -> None:
-    assert one.execute(BY_ID).rowcount == 1
+def test_a_script_may_remove_the_row(client: Connection, other: Connection, script: str) -> None:
+    assert client.execute(BY_ID).rowcount == 1
     other.executescript(script)
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()

@@ -12,7 +12,7 @@ import pytest
 from pyrqlite import Connection, SerializationError
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, count_requests, query
 
 io_mode = sync_only
 
@@ -44,50 +44,52 @@ def fill(connection: Connection | sqlite3.Connection, values: list[Any]) -> None
 @pytest.mark.parametrize("values", ROWS.values(), ids=ROWS)
 @pytest.mark.slow
 def test_a_lone_client_saves_any_row(
-    one: Connection, other: Connection, fake_clock: FakeClock, values: list[Any], read: str
+    client: Connection, other: Connection, fake_clock: FakeClock, values: list[Any], read: str
 ) -> None:
     with closing(sqlite3.connect(":memory:")) as oracle:
         fill(other, values)
         fill(oracle, values)
-        for connection in (one, oracle):
+        for connection in (client, oracle):
             visits = connection.execute(read, [KEY]).fetchall()[0][0]
             connection.execute(SAVE, [visits + 1, KEY])
-        assert query(one, "SELECT * FROM guest") == oracle.execute("SELECT * FROM guest").fetchall()
+        assert (
+            query(client, "SELECT * FROM guest") == oracle.execute("SELECT * FROM guest").fetchall()
+        )
     fake_clock.advance(0.05)
-    one.commit()
+    client.commit()
     assert query(other, "SELECT visits FROM guest") == [(1,)]
 
 
 @pytest.mark.parametrize("value", ["Ren\ufffd", "x" * 1_200_000], ids=["replacement", "long"])
 def test_increment_succeeds_if_row_grows_concurrently(
-    one: Connection, other: Connection, fake_clock: FakeClock, value: str
+    client: Connection, other: Connection, fake_clock: FakeClock, value: str
 ) -> None:
     fill(other, ["short"])
-    one.execute("UPDATE guest SET visits = visits + 1 WHERE id = ?", [KEY])
+    client.execute("UPDATE guest SET visits = visits + 1 WHERE id = ?", [KEY])
     other.execute("UPDATE guest SET c0 = ? WHERE id = ?", [value, KEY])
     fake_clock.advance(0.05)
-    one.commit()
+    client.commit()
     assert query(other, "SELECT visits, c0 FROM guest") == [(1, value)]
 
 
 @pytest.mark.parametrize("values", ROWS.values(), ids=ROWS)
 def test_change_to_unusual_row_still_conflicts(
-    one: Connection, other: Connection, values: list[Any]
+    client: Connection, other: Connection, values: list[Any]
 ) -> None:
     fill(other, values)
-    query(one, READS["all columns"], KEY)
-    one.execute(SAVE, [1, KEY])
+    query(client, READS["all columns"], KEY)
+    client.execute(SAVE, [1, KEY])
     other.execute(SAVE, [5, KEY])
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.parametrize("name", ["replacement character", "very wide"])
-def test_unusual_rows_need_no_dry_run(one: Connection, other: Connection, name: str) -> None:
+def test_unusual_rows_need_no_dry_run(client: Connection, other: Connection, name: str) -> None:
     fill(other, ROWS[name])
-    query(one, "SELECT 1 FROM guest")
-    recorder = counting(one)
-    returned = query(one, "UPDATE guest SET visits = 1 WHERE id = ? RETURNING c0", KEY)
+    query(client, "SELECT 1 FROM guest")
+    recorder = count_requests(client)
+    returned = query(client, "UPDATE guest SET visits = 1 WHERE id = ? RETURNING c0", KEY)
     assert returned == [(ROWS[name][0],)]
     assert "/db/request" not in recorder.paths
 

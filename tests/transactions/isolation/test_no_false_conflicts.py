@@ -38,186 +38,186 @@ NAMES = [
 ]
 
 
-def quoted(name: str) -> str:
+def quote_name(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
 class TestValues:
-    def test_in_reads(self, one: Connection, other: Connection) -> None:
+    def test_in_reads(self, client: Connection, other: Connection) -> None:
         other.executemany("INSERT INTO plain VALUES (?, ?)", list(enumerate(VALUES)))
         for number, value in enumerate(VALUES):
-            assert query(one, "SELECT y FROM plain WHERE x = ?", number) == [(value,)]
-        assert query(one, "SELECT * FROM plain") == list(enumerate(VALUES))
-        one.execute("INSERT INTO t(id) VALUES (1)")
-        assert query(one, "SELECT y FROM plain") == [(value,) for value in VALUES]
-        one.commit()
+            assert query(client, "SELECT y FROM plain WHERE x = ?", number) == [(value,)]
+        assert query(client, "SELECT * FROM plain") == list(enumerate(VALUES))
+        client.execute("INSERT INTO t(id) VALUES (1)")
+        assert query(client, "SELECT y FROM plain") == [(value,) for value in VALUES]
+        client.commit()
         assert query(other, "SELECT id FROM t") == [(1,)]
 
-    def test_in_conditions(self, one: Connection, other: Connection) -> None:
+    def test_in_conditions(self, client: Connection, other: Connection) -> None:
         other.executemany("INSERT INTO plain VALUES (?, ?)", list(enumerate(VALUES)))
-        one.execute("INSERT INTO t(id) VALUES (1)")
+        client.execute("INSERT INTO t(id) VALUES (1)")
         for number, value in enumerate(VALUES):
-            assert (number,) in query(one, "SELECT x FROM plain WHERE y IS ?", value)
-            assert one.execute("UPDATE plain SET x = x WHERE y IS ?", (value,)).rowcount >= 1
-        one.commit()
+            assert (number,) in query(client, "SELECT x FROM plain WHERE y IS ?", value)
+            assert client.execute("UPDATE plain SET x = x WHERE y IS ?", (value,)).rowcount >= 1
+        client.commit()
         assert query(other, "SELECT id FROM t") == [(1,)]
 
     @pytest.mark.parametrize("collation", ["BINARY", "NOCASE", "RTRIM"])
     def test_in_order_by_min_and_max(
-        self, collation: str, one: Connection, other: Connection
+        self, collation: str, client: Connection, other: Connection
     ) -> None:
         other.execute(f"CREATE TABLE c (x INTEGER PRIMARY KEY, y COLLATE {collation})")
         values = [*VALUES, "A\0B", "a\0c", "a\0cd", "a", "A", "a ", "\x00 "]
         other.executemany("INSERT INTO c VALUES (?, ?)", list(enumerate(values)))
         for direction in ("", "DESC", "NULLS LAST", "DESC NULLS FIRST"):
             order = f"SELECT y FROM c ORDER BY y {direction}"
-            rows = query(one, order)
+            rows = query(client, order)
             for count in range(len(values) + 1):
                 # The order of equal strings is unspecified.
-                assert len(query(one, f"{order} LIMIT ?", count)) == count
-            assert query(one, f"{order} LIMIT ?", len(values) + 1) == rows
+                assert len(query(client, f"{order} LIMIT ?", count)) == count
+            assert query(client, f"{order} LIMIT ?", len(values) + 1) == rows
         for number, value in enumerate(values):
             sql = "SELECT max(y), min(y), count(y) FROM c WHERE x = ?"
-            assert query(one, sql, number) == [(value, value, int(value is not None))]
-        query(one, "SELECT max(y), min(y), count(*) FROM c")
-        one.execute("INSERT INTO t(id) VALUES (1)")
-        one.commit()
+            assert query(client, sql, number) == [(value, value, int(value is not None))]
+        query(client, "SELECT max(y), min(y), count(*) FROM c")
+        client.execute("INSERT INTO t(id) VALUES (1)")
+        client.commit()
         assert query(other, "SELECT id FROM t") == [(1,)]
 
-    def test_in_sums(self, one: Connection, other: Connection) -> None:
+    def test_in_sums(self, client: Connection, other: Connection) -> None:
         other.execute("CREATE TABLE n (id INTEGER PRIMARY KEY, v INTEGER)")
         numbers = [5, -1, -(2**63), 2**63 - 1, None]  # in sorted order, a partial sum overflows
         other.executemany("INSERT INTO n VALUES (?, ?)", list(enumerate(numbers)))
         for highest, total in enumerate([5, 4, 4 - 2**63, 3, 3]):
             sql = "SELECT sum(v), count(v), count(*) FROM n WHERE id <= ?"
-            rows = query(one, sql, highest)
+            rows = query(client, sql, highest)
             assert rows == [(total, highest + (highest < 4), highest + 1)]
-        one.execute("INSERT INTO t(id) VALUES (1)")
-        one.commit()
+        client.execute("INSERT INTO t(id) VALUES (1)")
+        client.commit()
         assert query(other, "SELECT id FROM t") == [(1,)]
 
     def test_adapters_do_not_affect_validation(
-        self, one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+        self, client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         other.execute("INSERT INTO t VALUES (1, 2, 'ab'), (2, 3, 'b')")
         other.execute("INSERT INTO k VALUES ('ab', 1)")
         monkeypatch.setattr("pyrqlite.types.adapters", {})
         monkeypatch.setattr("pyrqlite.types.NATIVE_TYPES", {int, bytes, float, type(None)})
         pyrqlite.types.adapters[str] = str.upper
-        assert query(one, "SELECT max(b) FROM t") == [("b",)]
-        assert query(one, "SELECT b FROM t ORDER BY b LIMIT 1") == [("ab",)]
-        assert query(one, "UPDATE k SET value = 2 RETURNING *") == [("ab", 2)]
-        one.commit()
+        assert query(client, "SELECT max(b) FROM t") == [("b",)]
+        assert query(client, "SELECT b FROM t ORDER BY b LIMIT 1") == [("ab",)]
+        assert query(client, "UPDATE k SET value = 2 RETURNING *") == [("ab", 2)]
+        client.commit()
         assert query(other, "SELECT value FROM k") == [(2,)]
 
     @pytest.mark.parametrize("value", VALUES, ids=repr)
-    def test_as_keys_in_returning(self, value: Any, one: Connection, other: Connection) -> None:
+    def test_as_keys_in_returning(self, value: Any, client: Connection, other: Connection) -> None:
         if value is None:
             value = "NULL is no key"
         sql = "INSERT INTO k VALUES (?, ?) RETURNING key, value"
-        shown = query(one, sql, value, value)
-        updated = query(one, "UPDATE k SET value = value RETURNING key, value")
+        shown = query(client, sql, value, value)
+        updated = query(client, "UPDATE k SET value = value RETURNING key, value")
         assert updated == shown
-        assert query(one, "DELETE FROM k RETURNING value, key") == [shown[0][::-1]]
-        again = query(one, sql, value, value)
-        one.commit()
+        assert query(client, "DELETE FROM k RETURNING value, key") == [shown[0][::-1]]
+        again = query(client, sql, value, value)
+        client.commit()
         assert query(other, "SELECT * FROM k") == again == shown
 
-    def test_replacement_character(self, one: Connection, other: Connection) -> None:
+    def test_replacement_character(self, client: Connection, other: Connection) -> None:
         other.execute("INSERT INTO plain VALUES (1, '\ufffd'), (2, 'good')")
-        assert query(one, "SELECT y FROM plain WHERE x = 1") == [("\ufffd",)]
-        assert query(one, "SELECT y FROM plain WHERE y = '\ufffd'") == [("\ufffd",)]
-        one.execute("INSERT INTO t(id) VALUES (1)")
-        one.commit()
-        assert query(one, "SELECT y FROM plain WHERE x = 1") == [("\ufffd",)]
-        one.execute("INSERT INTO t(id) VALUES (2)")
+        assert query(client, "SELECT y FROM plain WHERE x = 1") == [("\ufffd",)]
+        assert query(client, "SELECT y FROM plain WHERE y = '\ufffd'") == [("\ufffd",)]
+        client.execute("INSERT INTO t(id) VALUES (1)")
+        client.commit()
+        assert query(client, "SELECT y FROM plain WHERE x = 1") == [("\ufffd",)]
+        client.execute("INSERT INTO t(id) VALUES (2)")
         other.execute("UPDATE plain SET y = 'q' WHERE x = 1")
         with pytest.raises(SerializationError):
-            one.commit()
+            client.commit()
 
     @pytest.mark.parametrize("sql", ["ORDER BY x", "ORDER BY y", "WHERE x < 2"])
     def test_invalid_utf8_does_not_break_limit(
-        self, sql: str, one: Connection, other: Connection
+        self, sql: str, client: Connection, other: Connection
     ) -> None:
         other.execute("INSERT INTO plain VALUES (2, 'good'), (1, '\ufffd'), (3, '\ufffd')")
         other.execute("INSERT INTO plain VALUES (4, CAST(x'ff' AS TEXT))")
         for count in (0, 1):
-            assert len(query(one, f"SELECT y FROM plain {sql} LIMIT ?", count)) == count
-            assert len(query(one, f"SELECT y, x FROM plain {sql} LIMIT {count}")) == count
-        one.execute("INSERT INTO t(id) VALUES (1)")
-        one.commit()
+            assert len(query(client, f"SELECT y FROM plain {sql} LIMIT ?", count)) == count
+            assert len(query(client, f"SELECT y, x FROM plain {sql} LIMIT {count}")) == count
+        client.execute("INSERT INTO t(id) VALUES (1)")
+        client.commit()
         assert query(other, "SELECT id FROM t") == [(1,)]
 
-    def test_clocks(self, one: Connection, other: Connection) -> None:
+    def test_clocks(self, client: Connection, other: Connection) -> None:
         other.execute(
             "CREATE TABLE c (id INTEGER PRIMARY KEY, at TIMESTAMP DEFAULT CURRENT_TIMESTAMP, v)"
         )
-        returned = query(one, "INSERT INTO c(v) VALUES (1) RETURNING *")
-        assert query(one, "SELECT * FROM c") == returned
-        assert query(one, "SELECT v, at, id FROM c") == [
+        returned = query(client, "INSERT INTO c(v) VALUES (1) RETURNING *")
+        assert query(client, "SELECT * FROM c") == returned
+        assert query(client, "SELECT v, at, id FROM c") == [
             (row[2], row[1], row[0]) for row in returned
         ]
-        query(one, "SELECT v FROM c WHERE at > '2000-01-01'")
-        one.commit()
+        query(client, "SELECT v FROM c WHERE at > '2000-01-01'")
+        client.commit()
         assert query(other, "SELECT * FROM c") == returned
-        query(one, "SELECT at, v FROM c")
-        one.execute("INSERT INTO t(id) VALUES (1)")
+        query(client, "SELECT at, v FROM c")
+        client.execute("INSERT INTO t(id) VALUES (1)")
         other.execute("UPDATE c SET at = '1999-01-01 00:00:00'")
         with pytest.raises(SerializationError):
-            one.commit()
+            client.commit()
 
 
 class TestShapes:
-    def test_many_columns(self, one: Connection, other: Connection) -> None:
+    def test_many_columns(self, client: Connection, other: Connection) -> None:
         names = [f"c{number}" for number in range(150)]
         declared = ", ".join(f"{name} {'TIMESTAMP' if name == 'c77' else ''}" for name in names)
         other.execute(f"CREATE TABLE wide (id INTEGER PRIMARY KEY, {declared})")
         row = tuple(range(151))
         marks = ",".join("?" * 151)
-        one.execute(f"INSERT INTO wide VALUES ({marks})", row)
-        assert query(one, "SELECT * FROM wide") == [row]
+        client.execute(f"INSERT INTO wide VALUES ({marks})", row)
+        assert query(client, "SELECT * FROM wide") == [row]
         some = ", ".join(names[:70] + names[80:99])
-        assert query(one, f"UPDATE wide SET c1 = c1 RETURNING {some}") == [
+        assert query(client, f"UPDATE wide SET c1 = c1 RETURNING {some}") == [
             (*row[1:71], *row[81:100])
         ]
-        one.execute(f"INSERT INTO wide VALUES ({marks})", (1, *row[1:]))
-        assert sorted(query(one, "SELECT * FROM wide")) == [row, (1, *row[1:])]
-        one.commit()
+        client.execute(f"INSERT INTO wide VALUES ({marks})", (1, *row[1:]))
+        assert sorted(query(client, "SELECT * FROM wide")) == [row, (1, *row[1:])]
+        client.commit()
         assert len(query(other, "SELECT * FROM wide")) == 2
 
-    def test_large_reads(self, one: Connection, other: Connection) -> None:
+    def test_large_reads(self, client: Connection, other: Connection) -> None:
         other.execute("INSERT INTO plain VALUES (1, ?)", ("x" * 1_200_000,))
-        query(one, "SELECT y FROM plain WHERE x = 1")
+        query(client, "SELECT y FROM plain WHERE x = 1")
         other.execute("INSERT INTO plain VALUES (2, 2)")
-        one.execute("INSERT INTO t(id) VALUES (1)")
-        one.commit()
-        query(one, "SELECT y FROM plain WHERE x = 1")
-        one.execute("INSERT INTO t(id) VALUES (2)")
+        client.execute("INSERT INTO t(id) VALUES (1)")
+        client.commit()
+        query(client, "SELECT y FROM plain WHERE x = 1")
+        client.execute("INSERT INTO t(id) VALUES (2)")
         other.execute("UPDATE plain SET y = 1 WHERE x = 1")
         with pytest.raises(SerializationError):
-            one.commit()
+            client.commit()
 
-    def test_user_table_named_json_each(self, one: Connection, other: Connection) -> None:
+    def test_user_table_named_json_each(self, client: Connection, other: Connection) -> None:
         other.execute("CREATE TABLE json_each (id INTEGER PRIMARY KEY, value)")
         other.execute("INSERT INTO json_each VALUES (1, 'a'), (2, 'b')")
-        assert len(query(one, "SELECT * FROM json_each")) == 2
-        assert len(query(one, "UPDATE json_each SET value = 'c' RETURNING id")) == 2
-        assert len(query(one, "INSERT INTO t(a) VALUES (1), (2) RETURNING id")) == 2
-        one.commit()
+        assert len(query(client, "SELECT * FROM json_each")) == 2
+        assert len(query(client, "UPDATE json_each SET value = 'c' RETURNING id")) == 2
+        assert len(query(client, "INSERT INTO t(a) VALUES (1), (2) RETURNING id")) == 2
+        client.commit()
         assert query(other, "SELECT value FROM json_each") == [("c",), ("c",)]
 
     @pytest.mark.parametrize("name", NAMES)
-    def test_odd_names(self, name: str, one: Connection, other: Connection) -> None:
-        table, column = quoted(name), quoted(f"{name} c")
+    def test_odd_names(self, name: str, client: Connection, other: Connection) -> None:
+        table, column = quote_name(name), quote_name(f"{name} c")
         other.execute(f"CREATE TABLE {table} (id INTEGER PRIMARY KEY, {column})")
-        assert query(one, f"INSERT INTO {table}({column}) VALUES (1) RETURNING id, {column}") == [
-            (1, 1)
-        ]
-        assert query(one, f"INSERT INTO {table}({column}) VALUES (2), (3) RETURNING *") != []
-        assert len(query(one, f"UPDATE {table} SET {column} = 5 RETURNING {column}")) == 3
-        assert query(one, f"SELECT x.{column} FROM {table} AS x WHERE x.id = 1") == [(5,)]
-        assert query(one, f"DELETE FROM {table} AS x WHERE x.id = 2 RETURNING id") == [(2,)]
-        one.commit()
+        assert query(
+            client, f"INSERT INTO {table}({column}) VALUES (1) RETURNING id, {column}"
+        ) == [(1, 1)]
+        assert query(client, f"INSERT INTO {table}({column}) VALUES (2), (3) RETURNING *") != []
+        assert len(query(client, f"UPDATE {table} SET {column} = 5 RETURNING {column}")) == 3
+        assert query(client, f"SELECT x.{column} FROM {table} AS x WHERE x.id = 1") == [(5,)]
+        assert query(client, f"DELETE FROM {table} AS x WHERE x.id = 2 RETURNING id") == [(2,)]
+        client.commit()
         assert query(other, f"SELECT count(*) FROM {table}") == [(2,)]
 
     @pytest.mark.parametrize(
@@ -239,59 +239,59 @@ class TestShapes:
             ("DELETE FROM main.t WHERE id IN (?, ?) RETURNING b", (1, 5)),
         ],
     )  # fmt: skip
-    def test_parameters(self, sql: str, values: Any, one: Connection, other: Connection) -> None:
+    def test_parameters(self, sql: str, values: Any, client: Connection, other: Connection) -> None:
         other.execute("INSERT INTO t VALUES (1, 10, 'x'), (2, 10, 'y')")
-        assert one.execute(sql, values).fetchall() == [("x",)]
-        one.execute("INSERT INTO plain VALUES (1, 1)")
-        one.commit()
+        assert client.execute(sql, values).fetchall() == [("x",)]
+        client.execute("INSERT INTO plain VALUES (1, 1)")
+        client.commit()
         assert query(other, "SELECT * FROM plain") == [(1, 1)]
 
-    def test_rows_that_replace_each_other(self, one: Connection, other: Connection) -> None:
+    def test_rows_that_replace_each_other(self, client: Connection, other: Connection) -> None:
         sql = "REPLACE INTO k VALUES ('a', 1), ('a', 2), ('b', 3) RETURNING key, value"
-        assert query(one, sql) == [("a", 1), ("a", 2), ("b", 3)]
-        one.commit()
+        assert query(client, sql) == [("a", 1), ("a", 2), ("b", 3)]
+        client.commit()
         assert query(other, "SELECT * FROM k") == [("a", 2), ("b", 3)]
 
-    def test_columns_that_shadow_rowid(self, one: Connection, other: Connection) -> None:
+    def test_columns_that_shadow_rowid(self, client: Connection, other: Connection) -> None:
         other.execute("CREATE TABLE hidden (rowid TEXT UNIQUE, _rowid_, oid)")
-        for connection, name in ((one, "a"), (other, "b")):
+        for connection, name in ((client, "a"), (other, "b")):
             sql = "INSERT INTO hidden VALUES (?, 1, 2) RETURNING rowid, oid"
             assert query(connection, sql, name) == [(name, 2)]
-        assert query(one, "SELECT rowid FROM hidden ORDER BY rowid") == [("a",), ("b",)]
-        one.commit()
+        assert query(client, "SELECT rowid FROM hidden ORDER BY rowid") == [("a",), ("b",)]
+        client.commit()
         assert query(other, "SELECT count(*) FROM hidden") == [(2,)]
 
     @pytest.mark.parametrize("limit", [0, 1, 2, 3, 4, 100, 2**63 - 2, 2**63 - 1, -1])
     @pytest.mark.parametrize("order", ["", "ORDER BY id", "ORDER BY a", "ORDER BY name"])
-    def test_limits(self, limit: int, order: str, one: Connection, other: Connection) -> None:
+    def test_limits(self, limit: int, order: str, client: Connection, other: Connection) -> None:
         other.execute("INSERT INTO u VALUES (1, 'a', 1), (2, 'b', 1), (3, 'c', 1)")
         order = order.replace("a", "n") if order == "ORDER BY a" else order
         wanted = [(1,), (2,), (3,)][: limit if limit >= 0 else None]
         for sql, values in ((f"LIMIT {limit}", ()), ("LIMIT ?", (limit,))):
-            cursor = one.execute(f"SELECT id FROM u {order} {sql}", values)
+            cursor = client.execute(f"SELECT id FROM u {order} {sql}", values)
             assert cursor.fetchall() == wanted
-        one.execute("INSERT INTO plain VALUES (1, 1)")
-        one.commit()
+        client.execute("INSERT INTO plain VALUES (1, 1)")
+        client.commit()
         assert query(other, "SELECT * FROM plain") == [(1, 1)]
 
     @pytest.mark.parametrize("limit", [1, 2, 3])
     @pytest.mark.parametrize("place", [1, 2, 3])
     def test_limit_with_replacement_characters(
-        self, limit: int, place: int, one: Connection, other: Connection
+        self, limit: int, place: int, client: Connection, other: Connection
     ) -> None:
         rows = [(n, "\ufffd" if n == place else "good") for n in (1, 2, 3)]
         other.executemany("INSERT INTO plain VALUES (?, ?)", rows)
-        assert query(one, "SELECT x, y FROM plain LIMIT ?", limit) == rows[:limit]
-        one.execute("INSERT INTO plain VALUES (4, 4)")
-        one.commit()
+        assert query(client, "SELECT x, y FROM plain LIMIT ?", limit) == rows[:limit]
+        client.execute("INSERT INTO plain VALUES (4, 4)")
+        client.commit()
 
-    def test_row_after_the_limit_was_not_seen(self, one: Connection, other: Connection) -> None:
+    def test_row_after_the_limit_was_not_seen(self, client: Connection, other: Connection) -> None:
         other.execute("INSERT INTO u VALUES (1, 'a', 1), (2, 'b', 1), (3, 'c', 1)")
         for limit in (0, 1, 2):
-            assert len(query(one, "SELECT * FROM u ORDER BY id LIMIT ?", limit)) == limit
-        one.execute("INSERT INTO plain VALUES (1, 1)")
+            assert len(query(client, "SELECT * FROM u ORDER BY id LIMIT ?", limit)) == limit
+        client.execute("INSERT INTO plain VALUES (1, 1)")
         other.execute("UPDATE u SET n = 5 WHERE id = 3")
-        one.commit()
+        client.commit()
         assert query(other, "SELECT * FROM plain") == [(1, 1)]
 
 
@@ -304,10 +304,10 @@ CREATE TRIGGER remove INSTEAD OF DELETE ON shown BEGIN DELETE FROM days WHERE id
 """
 
 
-def test_returned_through_a_view(one: Connection, other: Connection) -> None:
+def test_returned_through_a_view(client: Connection, other: Connection) -> None:
     """A server that knew the declared column types would parse the strings as dates."""
     other.executescript(VIEW)
-    for connection in (other, one):
+    for connection in (other, client):
         for value in VALUES:
             cursor = connection.execute(
                 "INSERT INTO shown(day) VALUES (?) RETURNING day, shown.day AS again", (value,)

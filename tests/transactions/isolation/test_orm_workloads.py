@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from pyrqlite import Connection
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, count_requests, query
 
 SCHEMA = """
 CREATE TABLE author (id INTEGER NOT NULL PRIMARY KEY AUTOINCREMENT, name VARCHAR(50) NOT NULL UNIQUE,
@@ -114,22 +114,22 @@ def test_two_at_once_do_not_conflict(
     assert query(library, "SELECT count(*) FROM book_tags") != [(0,)]
 
 
-def test_get_change_commit_is_one_write(library: Connection, one: Connection) -> None:
-    query(one, "SELECT book.id, book.title FROM book WHERE book.id = ?", 10)
-    sent = counting(one)
-    one.execute("UPDATE book SET title=? WHERE book.id = ?", ("new", 10))
+def test_get_change_commit_is_one_write(library: Connection, client: Connection) -> None:
+    query(client, "SELECT book.id, book.title FROM book WHERE book.id = ?", 10)
+    sent = count_requests(client)
+    client.execute("UPDATE book SET title=? WHERE book.id = ?", ("new", 10))
     assert sent.paths == []
-    one.commit()
+    client.commit()
     assert [path for path in sent.paths if path != "/db/query"] == ["/db/execute"]
 
 
-def test_a_loop_of_writes_needs_few_requests(one: Connection) -> None:
-    sent = counting(one)
+def test_a_loop_of_writes_needs_few_requests(client: Connection) -> None:
+    sent = count_requests(client)
     for _ in range(100):
-        key = one.execute("INSERT INTO t(a) VALUES (NULL)").lastrowid
-        one.execute("INSERT INTO t(a) VALUES (?)", (key,))
-        one.execute("UPDATE t SET b = 'x' WHERE id = ?", (key,))
-    one.commit()
+        key = client.execute("INSERT INTO t(a) VALUES (NULL)").lastrowid
+        client.execute("INSERT INTO t(a) VALUES (?)", (key,))
+        client.execute("UPDATE t SET b = 'x' WHERE id = ?", (key,))
+    client.commit()
     assert len(sent.paths) < 50
 
 

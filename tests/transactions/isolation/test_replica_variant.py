@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from pyrqlite import Connection
-from tests.transactions.clients import counting, query
+from tests.transactions.clients import count_requests, query
 from tests.transactions.with_replica import replica_is_quick
 
 has_replica = replica_is_quick
 
 
-def test_who_serves_reads_after_ddl(one: Connection, other: Connection, has_replica: bool) -> None:
+def test_who_serves_reads_after_ddl(
+    client: Connection, other: Connection, has_replica: bool
+) -> None:
     other.execute("CREATE TABLE item (id INTEGER PRIMARY KEY, price)")
     other.execute("INSERT INTO item VALUES (1, 5)")
-    sent = counting(one)
-    assert query(one, "SELECT price * 2 FROM item") == [(10,)]
+    sent = count_requests(client)
+    assert query(client, "SELECT price * 2 FROM item") == [(10,)]
     is_sent = any(b"price * 2" in (request.body or b"") for request in sent.requests)
     assert is_sent != has_replica

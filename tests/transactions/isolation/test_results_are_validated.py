@@ -16,7 +16,7 @@ from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, count_requests, query
 from tests.transactions.with_replica import nodes_only
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
@@ -63,34 +63,34 @@ def test_read_committed_lets_other_rows_change(connect: Connect, other: Connecti
 
 
 @pytest.mark.parametrize("source", ["poorest", "(SELECT id FROM account ORDER BY n)"])
-def test_subquery_order_is_validated(one: Connection, other: Connection, source: str) -> None:
-    query(one, f"SELECT id FROM {source}")
-    one.execute("INSERT INTO plain VALUES (1, 2)")
+def test_subquery_order_is_validated(client: Connection, other: Connection, source: str) -> None:
+    query(client, f"SELECT id FROM {source}")
+    client.execute("INSERT INTO plain VALUES (1, 2)")
     other.execute(TRANSFER)
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
-def test_foreign_key_check_function_sees_own_writes(one: Connection, other: Connection) -> None:
+def test_foreign_key_check_function_sees_own_writes(client: Connection, other: Connection) -> None:
     other.execute("CREATE TABLE child (p REFERENCES account DEFERRABLE INITIALLY DEFERRED)")
-    one.execute("INSERT INTO child VALUES (0)")
-    assert query(one, "SELECT count(*) FROM pragma_foreign_key_check") == [(1,)]
-    one.execute("DELETE FROM child")
-    one.commit()
+    client.execute("INSERT INTO child VALUES (0)")
+    assert query(client, "SELECT count(*) FROM pragma_foreign_key_check") == [(1,)]
+    client.execute("DELETE FROM child")
+    client.commit()
 
 
 @pytest.mark.parametrize("amount", [1, 60], ids=["count", "error"])
 def test_an_old_dry_run_on_an_untracked_table_is_repeated(
-    one: Connection, server: RunningServer, fake_clock: FakeClock, amount: int
+    client: Connection, server: RunningServer, fake_clock: FakeClock, amount: int
 ) -> None:
     fake_clock.be_slow()
     with suppress(IntegrityError):
-        one.execute("UPDATE account SET n = n - ? WHERE id = 1 AND n > 0", (amount,))
-    one.execute("INSERT INTO plain VALUES (1, 2)")
+        client.execute("UPDATE account SET n = n - ? WHERE id = 1 AND n > 0", (amount,))
+    client.execute("INSERT INTO plain VALUES (1, 2)")
     write = ["UPDATE account SET n = ?", 0 if amount == 1 else 70]
     send_once(server.url, "POST", "/db/execute", json.dumps([write]).encode())
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.parametrize(
@@ -105,7 +105,7 @@ def test_an_old_dry_run_on_an_untracked_table_is_repeated(
 )
 @pytest.mark.filterwarnings("ignore::pyrqlite.ProvisionalValueWarning")
 def test_clocks_and_random_numbers_do_not_conflict(
-    one: Connection, other: Connection, fake_clock: FakeClock, sql: str
+    client: Connection, other: Connection, fake_clock: FakeClock, sql: str
 ) -> None:
     fake_clock.be_slow()
     other.executescript("""
@@ -113,10 +113,10 @@ def test_clocks_and_random_numbers_do_not_conflict(
         CREATE TRIGGER touch AFTER UPDATE OF n ON account
         BEGIN UPDATE account SET note = julianday('now') WHERE id = new.id; END
     """)
-    one.execute(TRANSFER)
-    query(one, sql)
-    query(one, "SELECT * FROM poorest")
-    one.commit()
+    client.execute(TRANSFER)
+    query(client, sql)
+    query(client, "SELECT * FROM poorest")
+    client.commit()
     assert query(other, BALANCE, 2) == [(80,)]
 
 
@@ -131,36 +131,36 @@ def test_clocks_and_random_numbers_do_not_conflict(
     ],
 )
 def test_half_a_transfer_is_never_shown(
-    one: Connection, other: Connection, sql: str, reads: int, has_replica: bool
+    client: Connection, other: Connection, sql: str, reads: int, has_replica: bool
 ) -> None:
-    one.execute("BEGIN")
+    client.execute("BEGIN")
     for key in (1, *range(3, reads)):
-        query(one, BALANCE, key)
+        query(client, BALANCE, key)
     other.execute(TRANSFER)
     if has_replica and not sql.startswith("DELETE"):  # the replica still has the earlier state
-        assert query(one, sql) == [("1" if "json" in sql else 50,)]
+        assert query(client, sql) == [("1" if "json" in sql else 50,)]
     else:
         with pytest.raises(SerializationError):
-            one.execute(sql)
+            client.execute(sql)
 
 
-def test_reads_in_implicit_transaction_do_not_fail(one: Connection, other: Connection) -> None:
-    query(one, BALANCE, 1)
+def test_reads_in_implicit_transaction_do_not_fail(client: Connection, other: Connection) -> None:
+    query(client, BALANCE, 1)
     other.execute(TRANSFER)
-    assert query(one, BALANCE, 2) == [(80,)]
+    assert query(client, BALANCE, 2) == [(80,)]
 
 
 @nodes_only  # counts requests
-def test_a_read_validates_in_its_own_small_request(one: Connection, other: Connection) -> None:
-    one.execute("BEGIN")
-    query(one, BALANCE, 1)
+def test_a_read_validates_in_its_own_small_request(client: Connection, other: Connection) -> None:
+    client.execute("BEGIN")
+    query(client, BALANCE, 1)
     other.execute("UPDATE account SET note = 'not read' WHERE id = 1")
-    query(one, BALANCE, 2)
-    sent = counting(one)
+    query(client, BALANCE, 2)
+    sent = count_requests(client)
     for key in range(10, 90):
         other.execute("UPDATE account SET n = n + 1 WHERE id = 99")
-        query(one, BALANCE, key)
-    one.commit()
+        query(client, BALANCE, key)
+    client.commit()
     # The clients share a transport, which also runs node discovery after a second.
     requests = [request for request in sent.requests if request.path.startswith("/db/")]
     assert [request.path for request in requests] == ["/db/execute", "/db/query"] * 80
@@ -168,19 +168,19 @@ def test_a_read_validates_in_its_own_small_request(one: Connection, other: Conne
 
 
 @pytest.mark.usefixtures("without_sandbox")
-def test_one_dry_run_validates_all(one: Connection, other: Connection) -> None:
-    query(one, BALANCE, 9)
+def test_one_dry_run_validates_all(client: Connection, other: Connection) -> None:
+    query(client, BALANCE, 9)
     for key in range(1, 6):
-        one.execute("UPDATE account SET n = n + 1 WHERE id = ?", (key,))
-        one.execute("SAVEPOINT s")
-        one.execute("UPDATE account SET n = n * 2 WHERE id = ?", (key,))
-        assert query(one, BALANCE, key) == [(102,)]
-        with one.pipeline():
-            one.execute("UPDATE account SET n = -1")
-        one.execute("ROLLBACK TO s")
+        client.execute("UPDATE account SET n = n + 1 WHERE id = ?", (key,))
+        client.execute("SAVEPOINT s")
+        client.execute("UPDATE account SET n = n * 2 WHERE id = ?", (key,))
+        assert query(client, BALANCE, key) == [(102,)]
+        with client.pipeline():
+            client.execute("UPDATE account SET n = -1")
+        client.execute("ROLLBACK TO s")
     other.execute("UPDATE account SET note = 'not read'")
-    sent = counting(one)
-    one.commit()
+    sent = count_requests(client)
+    client.commit()
     assert sent.paths == ["/db/execute", "/db/query", "/db/request", "/db/execute"]
 
 
@@ -198,64 +198,68 @@ def test_one_dry_run_validates_all(one: Connection, other: Connection) -> None:
     ],
 )
 @nodes_only  # counts requests
-def test_only_unusual_statements_are_replayed(one: Connection, sql: str, replays: int) -> None:
-    one.execute("INSERT INTO u (name) VALUES ('makes the table of keys')")
-    one.commit()
-    one.execute("INSERT INTO t (id) VALUES (1)")
-    one.execute(sql)
-    sent = counting(one)
-    one.commit()
+def test_only_unusual_statements_are_replayed(client: Connection, sql: str, replays: int) -> None:
+    client.execute("INSERT INTO u (name) VALUES ('makes the table of keys')")
+    client.commit()
+    client.execute("INSERT INTO t (id) VALUES (1)")
+    client.execute(sql)
+    sent = count_requests(client)
+    client.commit()
     assert sent.paths == ["/db/request"] * replays + ["/db/execute"]
 
 
 def test_replay_catches_conflict_missed_by_analysis(
-    one: Connection, monkeypatch: pytest.MonkeyPatch
+    client: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    one.execute(TRANSFER)
+    client.execute(TRANSFER)
     monkeypatch.setattr(StatementLog, "has_changed", lambda *_: False)
-    query(one, "SELECT * FROM poorest")
+    query(client, "SELECT * FROM poorest")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
-def test_observed_rowid_is_replayed(one: Connection, other: Connection) -> None:
-    one.execute("INSERT INTO plain VALUES (1, 2)")
+def test_observed_rowid_is_replayed(client: Connection, other: Connection) -> None:
+    client.execute("INSERT INTO plain VALUES (1, 2)")
     assert (
-        query(one, "SELECT last_insert_rowid()") == query(one, "SELECT rowid FROM plain") == [(1,)]
+        query(client, "SELECT last_insert_rowid()")
+        == query(client, "SELECT rowid FROM plain")
+        == [(1,)]
     )
-    one.commit()
+    client.commit()
     assert query(other, "SELECT * FROM plain") == [(1, 2)]
 
 
-def test_a_block_after_a_read_shows_one_state(one: Connection, other: Connection) -> None:
-    query(one, BALANCE, 9)
-    with suppress(SerializationError), one.transaction():
-        query(one, BALANCE, 1)
+def test_a_block_after_a_read_shows_one_state(client: Connection, other: Connection) -> None:
+    query(client, BALANCE, 9)
+    with suppress(SerializationError), client.transaction():
+        query(client, BALANCE, 1)
         other.execute(TRANSFER)
-        assert query(one, BALANCE, 2) == [(50,)]
+        assert query(client, BALANCE, 2) == [(50,)]
 
 
-def test_a_key_that_was_taken_is_not_free_in_a_dry_run(one: Connection, other: Connection) -> None:
+def test_a_key_that_was_taken_is_not_free_in_a_dry_run(
+    client: Connection, other: Connection
+) -> None:
     other.execute("CREATE TABLE tag (name TEXT PRIMARY KEY)")
     other.execute("INSERT INTO tag VALUES ('a')")
-    one.execute("BEGIN")
+    client.execute("BEGIN")
     with pytest.raises(IntegrityError):
-        one.execute("INSERT INTO tag VALUES ('a')")
+        client.execute("INSERT INTO tag VALUES ('a')")
     other.execute("CREATE TABLE new (x)")  # the workspace has an old schema now
     other.execute("DELETE FROM tag")
     with pytest.raises(SerializationError):
-        one.execute("INSERT INTO tag VALUES ('a')")
+        client.execute("INSERT INTO tag VALUES ('a')")
 
 
 @nodes_only  # counts requests
-def test_a_migration_is_replayed_once(one: Connection) -> None:
+def test_a_migration_is_replayed_once(client: Connection) -> None:
     for number in range(10):
-        one.execute(f"CREATE TABLE new{number} (id INTEGER PRIMARY KEY, n)")
-        one.execute(f"INSERT INTO new{number} VALUES (0, 0)")
-        one.execute(f"INSERT INTO new{number} SELECT id, n FROM account")
-        query(one, f"PRAGMA table_info(new{number})")
-    sent = counting(one)
-    one.commit()
+        client.execute(f"CREATE TABLE new{number} (id INTEGER PRIMARY KEY, n)")
+        client.execute(f"INSERT INTO new{number} VALUES (0, 0)")
+        client.execute(f"INSERT INTO new{number} SELECT id, n FROM account")
+        query(client, f"PRAGMA table_info(new{number})")
+    sent = count_requests(client)
+    client.commit()
     assert sent.paths == ["/db/request", "/db/execute"]
 
 
@@ -285,13 +289,13 @@ def test_read_committed_never_returns_same_rowid_twice(
 
 
 def test_a_slow_increment_is_not_run_again(
-    one: Connection, other: Connection, fake_clock: FakeClock
+    client: Connection, other: Connection, fake_clock: FakeClock
 ) -> None:
     fake_clock.be_slow()
-    one.execute(WITHDRAW, (1,))
+    client.execute(WITHDRAW, (1,))
     other.execute(WITHDRAW, (1,))
     with mock.patch.object(TransactionSandbox, "run", side_effect=AssertionError):
-        one.commit()
+        client.commit()
     assert query(other, BALANCE, 1) == [(10,)]
 
 
@@ -301,7 +305,7 @@ def test_a_slow_increment_is_not_run_again(
     ids=["row", "unique value", "check"],
 )
 def test_slow_increment_detects_external_writes(
-    one: Connection,
+    client: Connection,
     other: Connection,
     server: RunningServer,
     fake_clock: FakeClock,
@@ -309,37 +313,39 @@ def test_slow_increment_detects_external_writes(
 ) -> None:
     fake_clock.be_slow()
     other.executescript("UPDATE account SET note = id; CREATE UNIQUE INDEX notes ON account (note)")
-    one.execute(WITHDRAW, (1,))
-    assert one.execute("UPDATE account SET n = n - 20 WHERE note = 1").rowcount == 1
+    client.execute(WITHDRAW, (1,))
+    assert client.execute("UPDATE account SET n = n - 20 WHERE note = 1").rowcount == 1
     send_once(server.url, "POST", "/db/execute", json.dumps([change]).encode())
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @nodes_only  # reads another connection's later write
-def test_an_increment_does_not_fetch_other_rows_again(one: Connection, other: Connection) -> None:
-    one.execute(WITHDRAW, (1,))
+def test_an_increment_does_not_fetch_other_rows_again(
+    client: Connection, other: Connection
+) -> None:
+    client.execute(WITHDRAW, (1,))
     other.execute(WITHDRAW, (1,))
     with mock.patch.object(FetchedPredicates, "refetch", side_effect=AssertionError):
-        one.execute(WITHDRAW, (2,))
-    assert query(one, BALANCE, 1) == [(10,)]
-    one.commit()
+        client.execute(WITHDRAW, (2,))
+    assert query(client, BALANCE, 1) == [(10,)]
+    client.commit()
 
 
-def test_failed_write_does_not_hide_read_skew(one: Connection, other: Connection) -> None:
+def test_failed_write_does_not_hide_read_skew(client: Connection, other: Connection) -> None:
     with pytest.raises(IntegrityError):
-        one.execute("INSERT INTO account VALUES (9, 0, '')")
+        client.execute("INSERT INTO account VALUES (9, 0, '')")
 
-    balances = query(one, BALANCE, 1)
+    balances = query(client, BALANCE, 1)
     other.execute(TRANSFER)
 
     with suppress(SerializationError):
-        balances += query(one, BALANCE, 2)
-        one.commit()
+        balances += query(client, BALANCE, 2)
+        client.commit()
         assert balances == [(50,), (50,)]
 
 
-def test_rowcount_of_do_nothing_is_validated(one: Connection, other: Connection) -> None:
+def test_rowcount_of_do_nothing_is_validated(client: Connection, other: Connection) -> None:
     """Applications use this rowcount to handle a message only once."""
     # The trigger's random value keeps the INSERT out of the sandbox.
     other.executescript("""
@@ -347,14 +353,14 @@ def test_rowcount_of_do_nothing_is_validated(one: Connection, other: Connection)
         CREATE TRIGGER logged AFTER INSERT ON inbox BEGIN INSERT INTO plain (x) VALUES (random()); END
     """)
     receive = "INSERT INTO inbox VALUES (?, ?) ON CONFLICT DO NOTHING"
-    with one:
-        assert one.execute(receive, ("first", "mine")).rowcount == 1
+    with client:
+        assert client.execute(receive, ("first", "mine")).rowcount == 1
 
-    assert one.execute(receive, ("second", "mine")).rowcount == 1
+    assert client.execute(receive, ("second", "mine")).rowcount == 1
     other.execute(receive, ("second", "theirs"))
 
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.usefixtures("without_sandbox")
@@ -370,75 +376,79 @@ def test_rowcount_of_do_nothing_is_validated(one: Connection, other: Connection)
     ids=["constraint", "upsert"],
 )
 def test_rowcount_of_insert_that_may_skip_its_row_is_validated(
-    one: Connection, other: Connection, on_table: str, on_insert: str
+    client: Connection, other: Connection, on_table: str, on_insert: str
 ) -> None:
     other.execute(f"CREATE TABLE page (name TEXT PRIMARY KEY {on_table}, version)")
     save = f"INSERT INTO page VALUES (?, ?) {on_insert}"
 
-    assert one.execute(save, ("home", 1)).rowcount == 1
+    assert client.execute(save, ("home", 1)).rowcount == 1
     other.execute(save, ("home", 2))
 
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
-def test_phantom_in_generated_column_index_conflicts(one: Connection, other: Connection) -> None:
+def test_phantom_in_generated_column_index_conflicts(client: Connection, other: Connection) -> None:
     """The UPDATE moves a row into the index range without naming the indexed column."""
     other.executescript("""
         CREATE TABLE booking (id INTEGER PRIMARY KEY, data TEXT, room TEXT AS (data ->> 'room'));
         CREATE INDEX by_room ON booking (room);
         INSERT INTO booking VALUES (1, json_object('room', 'red'))
     """)
-    assert query(one, "SELECT count(*) FROM booking WHERE room = 'blue'") == [(0,)]
-    one.execute("INSERT INTO plain VALUES (1, 2)")
+    assert query(client, "SELECT count(*) FROM booking WHERE room = 'blue'") == [(0,)]
+    client.execute("INSERT INTO plain VALUES (1, 2)")
 
     other.execute("UPDATE booking SET data = ? WHERE id = 1", ['{"room": "blue"}'])
 
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @nodes_only  # reads another connection's later write
 def test_inserted_row_is_not_seen_with_rows_of_its_duplicate(
-    one: Connection, other: Connection
+    client: Connection, other: Connection
 ) -> None:
-    one.execute("BEGIN")
-    one.execute("INSERT INTO u (id, name) VALUES (1, 'ann')")
+    client.execute("BEGIN")
+    client.execute("INSERT INTO u (id, name) VALUES (1, 'ann')")
 
     with other.transaction():
         other.execute("INSERT INTO u (id, name) VALUES (2, 'ann')")
         other.execute("INSERT INTO t VALUES (1, 0, 'ann')")
 
     with pytest.raises(SerializationError):
-        one.execute("SELECT b FROM t WHERE id = 1")
+        client.execute("SELECT b FROM t WHERE id = 1")
 
 
 def test_upsert_after_concurrent_increment_loses_nothing(
-    one: Connection, other: Connection
+    client: Connection, other: Connection
 ) -> None:
     upsert = "INSERT INTO account VALUES (?, 0, '') ON CONFLICT (id) DO UPDATE SET n = n + 1"
-    one.execute(upsert, (1,))
+    client.execute(upsert, (1,))
     other.execute(upsert, (1,))
 
-    assert one.execute(upsert, (2,)).rowcount == 1
-    one.commit()
+    assert client.execute(upsert, (2,)).rowcount == 1
+    client.commit()
 
     assert query(other, "SELECT n FROM account WHERE id <= 2 ORDER BY id") == [(52,), (51,)]
 
 
 @pytest.mark.parametrize("changed", [1, 2, 3])
 def test_large_reads_are_all_rechecked_for_writes_of_other_drivers(
-    server: RunningServer, one: Connection, other: Connection, fake_clock: FakeClock, changed: int
+    server: RunningServer,
+    client: Connection,
+    other: Connection,
+    fake_clock: FakeClock,
+    changed: int,
 ) -> None:
     """The results are too large to recheck in one request."""
     other.execute("UPDATE account SET note = printf('%.*c', 1200000, 'x') WHERE id <= 3")
     fake_clock.be_slow()
     for key in (1, 2, 3):
-        query(one, "SELECT n, note FROM account WHERE id = ?", key)
-    one.execute("INSERT INTO plain VALUES ('total', 150)")
+        query(client, "SELECT n, note FROM account WHERE id = ?", key)
+    client.execute("INSERT INTO plain VALUES ('total', 150)")
 
     write = f"UPDATE account SET n = 0 WHERE id = {changed}"
     send_once(server.url, "POST", "/db/execute", json.dumps([write]).encode())
 
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()

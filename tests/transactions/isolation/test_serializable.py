@@ -15,7 +15,7 @@ from pyrqlite.connection import run_transaction
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.rqlited import RqlitedCluster
 from tests.transactions import workload
-from tests.transactions.clients import Connect, connecting, query, without_validation
+from tests.transactions.clients import Connect, connection_factory, query, without_validation
 from tests.transactions.histories import Anomaly, Transaction, check
 from tests.transactions.workload import OPERATIONS, clients, history_of, interleave
 
@@ -24,7 +24,7 @@ io_mode = asyncio_is_slow
 SEEDS = [1, 2, 3]
 
 
-def made(
+def make_transaction(
     number: int, appends: list[tuple[int, int]], reads: list[tuple[int, tuple[int, ...]]]
 ) -> Transaction:
     transaction = Transaction(number, 0.0, 1.0, True)
@@ -38,29 +38,47 @@ class TestChecker:
     """Tests for the serializability checker itself."""
 
     def test_serial_history(self) -> None:
-        history = [made(1, [(0, 10)], []), made(2, [(0, 20)], [(0, (10,))])]
+        history = [make_transaction(1, [(0, 10)], []), make_transaction(2, [(0, 20)], [(0, (10,))])]
         assert check(history, {0: (10, 20)}) == 1
 
     @pytest.mark.parametrize(
         ("history", "final"),
         [
-            ([made(1, [(0, 1)], [(0, ())]), made(2, [(0, 2)], [(0, ())])], {0: (1, 2)}),
-            ([made(1, [(0, 1)], [(1, ())]), made(2, [(1, 2)], [(0, ())])], {0: (1,), 1: (2,)}),
-            ([made(1, [(0, 1)], [])], {0: ()}),
-            ([made(1, [], [(0, (7,))])], {0: ()}),
-            ([made(1, [(0, 1), (1, 2)], []), made(2, [], [(0, (1,)), (1, ())])], {0: (1,), 1: (2,)}),
+            (
+                [
+                    make_transaction(1, [(0, 1)], [(0, ())]),
+                    make_transaction(2, [(0, 2)], [(0, ())]),
+                ],
+                {0: (1, 2)},
+            ),
+            (
+                [
+                    make_transaction(1, [(0, 1)], [(1, ())]),
+                    make_transaction(2, [(1, 2)], [(0, ())]),
+                ],
+                {0: (1,), 1: (2,)},
+            ),
+            ([make_transaction(1, [(0, 1)], [])], {0: ()}),
+            ([make_transaction(1, [], [(0, (7,))])], {0: ()}),
+            (
+                [
+                    make_transaction(1, [(0, 1), (1, 2)], []),
+                    make_transaction(2, [], [(0, (1,)), (1, ())]),
+                ],
+                {0: (1,), 1: (2,)},
+            ),
         ],
         ids=["lost update", "write skew", "lost append", "aborted read", "read skew"],
-    )  # fmt: skip
+    )
     def test_anomalies(self, history: list[Transaction], final: dict[int, tuple[int, ...]]) -> None:
         with pytest.raises(Anomaly):
             check(history, final)
 
     def test_real_time_order_is_checked(self) -> None:
-        stale = made(2, [], [(0, ())])
+        stale = make_transaction(2, [], [(0, ())])
         stale.start, stale.end = 2.0, 3.0
         with pytest.raises(Anomaly):
-            check([made(1, [(0, 1)], []), stale], {0: (1,)})
+            check([make_transaction(1, [(0, 1)], []), stale], {0: (1,)})
 
 
 class TestInterleaved:
@@ -78,7 +96,7 @@ class TestInterleaved:
         interleave(running, seed)
         history = history_of(running)
         committed = sum(transaction.committed for transaction in history)
-        assert check(history, workload.final(other)) > committed
+        assert check(history, workload.stored_lists(other)) > committed
         assert committed >= 15
         assert sum(client.conflicts for client in running) >= 5
 
@@ -93,7 +111,7 @@ class TestInterleaved:
             interleave(running, seed)
         assert sum(client.conflicts for client in running) == 0
         with pytest.raises(Anomaly):
-            check(history_of(running), workload.final(other))
+            check(history_of(running), workload.stored_lists(other))
 
 
 def in_threads(jobs: Sequence[Callable[[], None]]) -> None:
@@ -115,7 +133,7 @@ def check_threads(connections: Sequence[Connection], seed: int, transactions: in
     in_threads([lambda client=client: list(client.steps) and None for client in running])  # type: ignore[misc]
     history = history_of(running)
     assert sum(transaction.committed for transaction in history) >= len(connections)
-    check(history, workload.final(connections[0]))
+    check(history, workload.stored_lists(connections[0]))
 
 
 ACCOUNTS = 8
@@ -177,7 +195,7 @@ class TestCluster:
     def connections(self, rqlited_cluster: RqlitedCluster) -> Iterator[list[Connection]]:
         opened: list[Connection] = []
         for number in range(7):
-            connecting(rqlited_cluster.urls[number % 3], opened)()
+            connection_factory(rqlited_cluster.urls[number % 3], opened)()
         yield opened
         for connection in opened:
             connection.rollback()

@@ -13,7 +13,7 @@ from pyrqlite import Connection, NotSupportedError
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.servers import RunningServer
 from tests.support.write_queue import write_by_queue
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, count_requests, query
 from tests.transactions.with_replica import replica_is_quick
 
 has_replica = replica_is_quick
@@ -41,9 +41,9 @@ def add(connection: Connection, n: int) -> int | None:
 
 
 def test_later_rows_have_larger_keys(
-    outbox: str, one: Connection, independent_client: Connection, other: Connection
+    outbox: str, client: Connection, independent_client: Connection, other: Connection
 ) -> None:
-    writers = random.Random(1).choices([one, independent_client, other], [4, 2, 1], k=40)
+    writers = random.Random(1).choices([client, independent_client, other], [4, 2, 1], k=40)
     for n, writer in enumerate(writers):
         add(writer, n)
     assert query(other, "SELECT n FROM outbox ORDER BY id") == [(n,) for n in range(40)]
@@ -51,44 +51,50 @@ def test_later_rows_have_larger_keys(
 
 def test_keys_follow_deleted_and_explicit_ones(
     outbox: str,
-    one: Connection,
+    client: Connection,
     independent_client: Connection,
     other: Connection,
     has_replica: bool,
 ) -> None:
-    assert [add(one, n) for n in range(4)] == [1, 2, 3, 4]
+    assert [add(client, n) for n in range(4)] == [1, 2, 3, 4]
     other.execute("INSERT INTO outbox (id) VALUES (5)")
-    assert add(one, 4) == 6
+    assert add(client, 4) == 6
     free = 33 if has_replica else 8  # with a replica, the first reservation is larger
     assert add(independent_client, 5) == free
     other.execute("DELETE FROM outbox")
-    assert add(one, 6) == (65 if has_replica else 9)
+    assert add(client, 6) == (65 if has_replica else 9)
 
 
 @pytest.mark.parametrize("outbox", ["AUTOINCREMENT"], indirect=True)
 @pytest.mark.parametrize("condition", ["id = 6", "n IS NULL"])
 def test_autoincrement_never_repeats_a_key_that_was_given_and_deleted(
-    outbox: str, one: Connection, independent_client: Connection, condition: str, has_replica: bool
+    outbox: str,
+    client: Connection,
+    independent_client: Connection,
+    condition: str,
+    has_replica: bool,
 ) -> None:
-    assert [add(one, n) for n in range(4)] == [1, 2, 3, 4]  # 5 to 7 are reserved too
+    assert [add(client, n) for n in range(4)] == [1, 2, 3, 4]  # 5 to 7 are reserved too
     for sql in "INSERT INTO outbox (id) VALUES (6)", f"DELETE FROM outbox WHERE {condition}":
         independent_client.execute(sql)
         independent_client.commit()
-    assert add(one, 4) == (33 if has_replica else 8)
+    assert add(client, 4) == (33 if has_replica else 8)
 
 
 def test_deleting_an_older_row_leaves_no_gap(
-    outbox: str, one: Connection, other: Connection
+    outbox: str, client: Connection, other: Connection
 ) -> None:
-    assert [add(one, n) for n in range(4)] == [1, 2, 3, 4]
+    assert [add(client, n) for n in range(4)] == [1, 2, 3, 4]
     other.execute("DELETE FROM outbox WHERE id = 4")
-    assert add(one, 4) == 5
+    assert add(client, 4) == 5
 
 
-def test_a_single_client_seldom_reserves(outbox: str, one: Connection, has_replica: bool) -> None:
-    add(one, 1)
-    transport = counting(one)
-    assert [add(one, n) for n in range(2, 32)] == list(range(2, 32))
+def test_a_single_client_seldom_reserves(
+    outbox: str, client: Connection, has_replica: bool
+) -> None:
+    add(client, 1)
+    transport = count_requests(client)
+    assert [add(client, n) for n in range(2, 32)] == list(range(2, 32))
     reservations = 0 if has_replica else 4
     assert (
         sum(path in ("/db/execute", "/db/request") for path in transport.paths) == 30 + reservations
@@ -97,74 +103,74 @@ def test_a_single_client_seldom_reserves(outbox: str, one: Connection, has_repli
 
 @pytest.mark.parametrize("verb", ["INSERT", "INSERT OR IGNORE"])
 def test_queued_rows_cannot_fail_on_a_key(
-    verb: str, outbox: str, one: Connection, other: Connection
+    verb: str, outbox: str, client: Connection, other: Connection
 ) -> None:
     for n in range(4):
-        add(one, n)
+        add(client, n)
     other.execute("INSERT INTO outbox (n) SELECT 4")
     write_by_queue(other, f"{verb} INTO outbox (n) VALUES (5), (6)")
     assert query(other, "SELECT n FROM outbox ORDER BY id") == [(n,) for n in range(7)]
 
 
 def test_scripts_and_pipelines_avoid_reserved_keys(
-    outbox: str, one: Connection, independent_client: Connection, other: Connection
+    outbox: str, client: Connection, independent_client: Connection, other: Connection
 ) -> None:
-    one.execute(ADD, (0,))
+    client.execute(ADD, (0,))
     other.executescript("DELETE FROM plain")
     other.executescript("INSERT INTO outbox (n) VALUES (1), (2)")
-    one.execute(ADD, (3,))
+    client.execute(ADD, (3,))
     with independent_client.pipeline():
         independent_client.execute(ADD, (4,))
         independent_client.executemany(ADD, [(5,), (6,)])
     independent_client.commit()
-    one.commit()
+    client.commit()
     assert query(other, "SELECT n FROM outbox ORDER BY id") == [(n,) for n in range(7)]
 
 
 def test_a_script_learns_of_the_first_reservation(
-    one: Connection, independent_client: Connection, has_replica: bool
+    client: Connection, independent_client: Connection, has_replica: bool
 ) -> None:
     independent_client.execute("DELETE FROM t")
     independent_client.commit()
-    one.execute("INSERT INTO t (a) VALUES (1)")
+    client.execute("INSERT INTO t (a) VALUES (1)")
     independent_client.executescript("INSERT INTO t (a) VALUES (2)")
-    one.commit()
-    assert query(one, "SELECT id, a FROM t") == [(1, 1), (33 if has_replica else 2, 2)]
+    client.commit()
+    assert query(client, "SELECT id, a FROM t") == [(1, 1), (33 if has_replica else 2, 2)]
 
 
 def test_triggers_and_upserts_do_not_cause_key_conflicts(
-    outbox: str, one: Connection, independent_client: Connection, other: Connection
+    outbox: str, client: Connection, independent_client: Connection, other: Connection
 ) -> None:
     other.executescript("""
         CREATE TRIGGER audit AFTER INSERT ON outbox BEGIN INSERT INTO t (a) VALUES (new.id); END;
         CREATE TRIGGER publish AFTER INSERT ON u BEGIN INSERT INTO outbox (n) VALUES (new.name); END;
     """)
-    for n, writer in enumerate([one, independent_client] * 2):
+    for n, writer in enumerate([client, independent_client] * 2):
         writer.execute(f"{ADD} ON CONFLICT (n) DO UPDATE SET n = -n", (n,))
     independent_client.commit()
-    one.commit()
+    client.commit()
     assert query(other, "SELECT count(*) FROM outbox JOIN t ON a = outbox.id") == [(4,)]
 
 
-def test_ddl_after_the_first_reservation(one: Connection) -> None:
-    one.execute("INSERT INTO t (a) VALUES (1)")
-    one.execute("ALTER TABLE t ADD c")
-    one.execute("UPDATE t SET c = a")
-    one.commit()
-    assert query(one, "SELECT id, c FROM t") == [(1, 1)]
+def test_ddl_after_the_first_reservation(client: Connection) -> None:
+    client.execute("INSERT INTO t (a) VALUES (1)")
+    client.execute("ALTER TABLE t ADD c")
+    client.execute("UPDATE t SET c = a")
+    client.commit()
+    assert query(client, "SELECT id, c FROM t") == [(1, 1)]
 
 
 @pytest.mark.parametrize("outbox", ["AUTOINCREMENT"], indirect=True)
 def test_sqlite_sequence_cannot_be_read_after_uncommitted_insert(
-    outbox: str, one: Connection
+    outbox: str, client: Connection
 ) -> None:
-    add(one, 0)
-    one.execute(ADD, (1,))
+    add(client, 0)
+    client.execute(ADD, (1,))
     with pytest.raises(NotSupportedError, match="lastrowid"):
-        query(one, "SELECT seq FROM sqlite_sequence")
-    one.commit()
-    [(last,)] = query(one, "SELECT seq FROM sqlite_sequence")
-    assert add(one, 2) == last + 1
+        query(client, "SELECT seq FROM sqlite_sequence")
+    client.commit()
+    [(last,)] = query(client, "SELECT seq FROM sqlite_sequence")
+    assert add(client, 2) == last + 1
 
 
 def test_keys_under_database_lock_match_sqlite(outbox: str, server: RunningServer) -> None:
@@ -263,17 +269,17 @@ def test_next_key_follows_a_change_of_the_largest_key(
 
 @pytest.mark.usefixtures("without_sandbox")
 def test_key_shown_by_a_scan_is_the_key_that_is_committed(
-    outbox: str, one: Connection, independent_client: Connection
+    outbox: str, client: Connection, independent_client: Connection
 ) -> None:
     """A reservation moves the next key without changing any row of the table."""
-    add(one, 0)
-    with one.pipeline():
-        one.execute(ADD, (1,))
-    shown = query(one, "SELECT id, n FROM outbox ORDER BY id")
+    add(client, 0)
+    with client.pipeline():
+        client.execute(ADD, (1,))
+    shown = query(client, "SELECT id, n FROM outbox ORDER BY id")
 
     independent_client.execute(ADD, (2,))
     independent_client.rollback()
 
     with suppress(pyrqlite.SerializationError):
-        one.commit()
-        assert query(one, "SELECT id, n FROM outbox ORDER BY id") == shown
+        client.commit()
+        assert query(client, "SELECT id, n FROM outbox ORDER BY id") == shown

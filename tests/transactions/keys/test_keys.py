@@ -6,7 +6,7 @@ import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError
 from tests.support.io_modes import asyncio_is_slow
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, count_requests, query
 
 io_mode = asyncio_is_slow
 INSERTS = ["INSERT INTO t(a) VALUES (1)", "INSERT INTO t VALUES (NULL, 1, 'x')", "INSERT INTO t DEFAULT VALUES",
@@ -58,83 +58,83 @@ def test_none_as_key_generates_a_key(connect: Connect, other: Connection) -> Non
 
 
 @pytest.mark.parametrize("verb", ["INSERT", "INSERT OR IGNORE"])
-def test_bulk_insert_avoids_reserved_keys(verb: str, one: Connection, other: Connection) -> None:
+def test_bulk_insert_avoids_reserved_keys(verb: str, client: Connection, other: Connection) -> None:
     other.execute("CREATE TABLE s (id INTEGER PRIMARY KEY, v UNIQUE)")
     other.execute("INSERT INTO s(v) VALUES (0)")
-    key = one.execute("INSERT INTO s(v) VALUES (-1)").lastrowid
+    key = client.execute("INSERT INTO s(v) VALUES (-1)").lastrowid
     skipped = 1000 if verb == "INSERT OR IGNORE" else 0  # the number of rows in one statement
     rows = [*[0] * skipped, *range(1, 2100)]
     other.executemany(f"{verb} INTO s(v) VALUES (?)", [(row,) for row in rows])
-    one.commit()
+    client.commit()
     assert query(other, "SELECT v FROM s WHERE id = ?", key) == [(-1,)]
     assert query(other, "SELECT count(*) FROM s WHERE v > 0") == [(2099,)]
 
 
 @pytest.mark.parametrize(("value", "queue"), [("(SELECT ?)", False), ("?", True)])
 def test_unpacked_rows_avoid_reserved_keys(
-    value: str, queue: bool, one: Connection, other: Connection, has_replica: bool
+    value: str, queue: bool, client: Connection, other: Connection, has_replica: bool
 ) -> None:
-    one.execute("INSERT INTO t(a) VALUES (0)")
+    client.execute("INSERT INTO t(a) VALUES (0)")
     other.executemany(f"INSERT INTO t(a) VALUES ({value})", [(1,), (2,)], queue=queue)
     if queue:  # an awaited write comes after all queued ones
         other.execute("DELETE FROM t WHERE 0", queue=True, wait=True)
-    one.commit()
+    client.commit()
     free = 33 if has_replica else 2  # with a replica, the first reservation is larger
     assert query(other, "SELECT id, a FROM t") == [(1, 0), (free, 1), (free + 1, 2)]
 
 
 def test_unpackable_values_avoid_reserved_keys(
-    one: Connection, other: Connection, has_replica: bool
+    client: Connection, other: Connection, has_replica: bool
 ) -> None:
-    one.execute("INSERT INTO t(a) VALUES (0)")
+    client.execute("INSERT INTO t(a) VALUES (0)")
     values = ["a\0b", b"1", float("inf")]
     other.executemany("INSERT INTO t(a) VALUES (?)", [(value,) for value in values])
-    one.commit()
+    client.commit()
     free = 33 if has_replica else 2  # with a replica, the first reservation is larger
     assert query(other, "SELECT id, a FROM t") == [(1, 0), *enumerate(values, free)]
 
 
-def test_a_single_client_counts_from_one(one: Connection) -> None:
-    assert [one.execute("INSERT INTO t(a) VALUES (1)").lastrowid for _ in range(9)] == list(
+def test_a_single_client_counts_from_one(client: Connection) -> None:
+    assert [client.execute("INSERT INTO t(a) VALUES (1)").lastrowid for _ in range(9)] == list(
         range(1, 10)
     )
-    one.commit()
+    client.commit()
 
 
-def test_generated_keys_follow_own_explicit_keys(one: Connection, other: Connection) -> None:
-    one.execute("INSERT INTO t(id) VALUES (50)")
-    assert one.execute("INSERT INTO t(a) VALUES (1)").lastrowid == 51
-    one.executemany("INSERT INTO t(id) VALUES (?)", [(70,), (60,)])
-    assert query(one, "INSERT INTO t(a) VALUES (1) RETURNING id") == [(71,)]
-    one.execute("UPDATE t SET id = 90 WHERE id = 50")
-    assert one.execute("INSERT INTO t(a) VALUES (1)").lastrowid == 91
-    one.commit()
+def test_generated_keys_follow_own_explicit_keys(client: Connection, other: Connection) -> None:
+    client.execute("INSERT INTO t(id) VALUES (50)")
+    assert client.execute("INSERT INTO t(a) VALUES (1)").lastrowid == 51
+    client.executemany("INSERT INTO t(id) VALUES (?)", [(70,), (60,)])
+    assert query(client, "INSERT INTO t(a) VALUES (1) RETURNING id") == [(71,)]
+    client.execute("UPDATE t SET id = 90 WHERE id = 50")
+    assert client.execute("INSERT INTO t(a) VALUES (1)").lastrowid == 91
+    client.commit()
     assert query(other, "SELECT max(id), count(*) FROM t") == [(91, 6)]
 
 
 @pytest.mark.parametrize("verb", ["INSERT", "INSERT OR IGNORE", "REPLACE"])
 def test_concurrent_explicit_key_conflicts_once(
-    verb: str, one: Connection, other: Connection
+    verb: str, client: Connection, other: Connection
 ) -> None:
-    key = one.execute(f"{verb} INTO t(a) VALUES (1)").lastrowid
+    key = client.execute(f"{verb} INTO t(a) VALUES (1)").lastrowid
     other.execute("INSERT INTO t(id) VALUES (?)", (key,))
     with pytest.raises(SerializationError) as caught:
-        one.commit()
-    one.rollback()
+        client.commit()
+    client.rollback()
     assert ("UNIQUE constraint failed" in str(caught.value)) is (verb == "INSERT")
-    one.execute(f"{verb} INTO t(a) VALUES (1)")
-    one.commit()
+    client.execute(f"{verb} INTO t(a) VALUES (1)")
+    client.commit()
     assert query(other, "SELECT count(*) FROM t") == [(2,)]
 
 
 @pytest.mark.parametrize("verb", ["INSERT OR IGNORE", "REPLACE"])
 def test_a_taken_key_of_a_later_row_is_a_conflict(
-    verb: str, one: Connection, other: Connection
+    verb: str, client: Connection, other: Connection
 ) -> None:
-    key = one.execute(f"{verb} INTO t(a) VALUES (1), (2), (3)").lastrowid
+    key = client.execute(f"{verb} INTO t(a) VALUES (1), (2), (3)").lastrowid
     other.execute("INSERT INTO t(id, a) VALUES (?, 9)", (key,))
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
     assert query(other, "SELECT id, a FROM t") == [(key, 9)]
 
 
@@ -144,7 +144,7 @@ def test_a_taken_key_of_a_later_row_is_a_conflict(
     "sql", ["INSERT INTO t(a) VALUES (abs(?))", "INSERT OR IGNORE INTO t(a) VALUES (?)"]
 )
 def test_reserved_keys_used_by_another_client_are_skipped(
-    one: Connection, other: Connection, sql: str, autocommit: bool
+    client: Connection, other: Connection, sql: str, autocommit: bool
 ) -> None:
     """An error would refer to a key that the application never chose."""
 
@@ -153,39 +153,39 @@ def test_reserved_keys_used_by_another_client_are_skipped(
         other.executemany("INSERT INTO t(id) VALUES (?)", [(last + 1,), (last + 2,)])
 
     for _ in range(4):  # the last reservation has more keys than are used
-        one.execute(sql, (1,))
-    one.commit()
-    one.autocommit = autocommit
+        client.execute(sql, (1,))
+    client.commit()
+    client.autocommit = autocommit
     for rows in (1, 2, 1, 2):
         take_next_keys()
         if rows == 1:
-            one.execute(sql, (1,))
+            client.execute(sql, (1,))
         else:
-            one.executemany(sql, [(1,), (2,)])
-        one.commit()
+            client.executemany(sql, [(1,), (2,)])
+        client.commit()
     assert query(other, "SELECT count(a), count(*) FROM t") == [(10, 18)]
 
 
 def test_concurrent_row_is_not_mistaken_for_own_insert(
-    one: Connection, other: Connection, has_replica: bool
+    client: Connection, other: Connection, has_replica: bool
 ) -> None:
     """SQLite generates this key, and would generate a different key once it is taken."""
-    key = one.execute("INSERT INTO t(a) SELECT 1").lastrowid
+    key = client.execute("INSERT INTO t(a) SELECT 1").lastrowid
     other.execute("INSERT INTO t(id, a) VALUES (?, 2)", (key,))
     read = f"SELECT a FROM t WHERE id = {key}"
     if has_replica:
-        assert query(one, read) == [(1,)]
+        assert query(client, read) == [(1,)]
     with pytest.raises(SerializationError):
-        one.execute("COMMIT" if has_replica else read)
-    one.rollback()
+        client.execute("COMMIT" if has_replica else read)
+    client.rollback()
 
 
-def test_application_duplicates_raise_integrity_error(one: Connection) -> None:
-    one.execute("INSERT INTO u(name) VALUES ('a')")
+def test_application_duplicates_raise_integrity_error(client: Connection) -> None:
+    client.execute("INSERT INTO u(name) VALUES ('a')")
     with pytest.raises(IntegrityError, match=r"u\.name"):
-        one.execute("INSERT INTO u(name) VALUES ('a')")
+        client.execute("INSERT INTO u(name) VALUES ('a')")
     with pytest.raises(IntegrityError, match=r"u\.id"):
-        one.execute("INSERT INTO u(id) VALUES (1)")
+        client.execute("INSERT INTO u(id) VALUES (1)")
 
 
 def test_autoincrement_keys_are_never_reused(connect: Connect, other: Connection) -> None:
@@ -207,12 +207,12 @@ def test_autoincrement_keys_are_never_reused(connect: Connect, other: Connection
                                  "INSERT INTO u(name) VALUES ('a') ON CONFLICT DO UPDATE SET n = 5",
                                  "INSERT INTO u(name) SELECT 'a' WHERE true ON CONFLICT DO NOTHING"])  # fmt: skip
 def test_conflict_clause_leaves_other_rows_alone(
-    sql: str, one: Connection, other: Connection
+    sql: str, client: Connection, other: Connection
 ) -> None:
     other.execute("INSERT INTO u(id, name) VALUES (5, 'a'), (1, 'first')")
-    one.execute("INSERT INTO u(name) VALUES ('b')")
-    one.execute(sql)
-    one.commit()
+    client.execute("INSERT INTO u(name) VALUES ('b')")
+    client.execute(sql)
+    client.commit()
     assert query(other, "SELECT count(*) FROM u WHERE name IN ('first', 'b')") == [(2,)]
     assert query(other, "SELECT count(*) FROM u WHERE name = 'a'") == [(1,)]
 
@@ -238,12 +238,12 @@ def test_concurrent_inserts_with_conflict_clause_all_commit(
     assert query(other, "SELECT count(*) FROM u") == [(5,)]
 
 
-def test_copied_rows_do_not_conflict_with_inserts(one: Connection, other: Connection) -> None:
+def test_copied_rows_do_not_conflict_with_inserts(client: Connection, other: Connection) -> None:
     other.execute("INSERT INTO plain VALUES (1, 2), (3, 4)")
-    copied = one.execute("INSERT INTO t(a, b) SELECT x, y FROM plain ORDER BY x")
+    copied = client.execute("INSERT INTO t(a, b) SELECT x, y FROM plain ORDER BY x")
     assert copied.rowcount == 2
     other.execute("INSERT INTO t(a) VALUES (5)")
-    one.commit()
+    client.commit()
     assert query(other, "SELECT a FROM t ORDER BY id") == [(1,), (3,), (5,)]
 
 
@@ -258,34 +258,34 @@ def test_inserts_with_triggers_need_no_revalidation(
     for connection in (one, another):
         connection.execute("INSERT INTO t(a) VALUES (1)")
     another.commit()
-    transport = counting(one)
+    transport = count_requests(one)
     one.commit()
     assert transport.paths == ["/db/execute"]
     assert query(other, "SELECT count(*) FROM t") == [(3,)]
 
 
 @pytest.mark.parametrize("shown", ["rowid", "x, plain.oid AS number"])
-def test_returned_rowid_is_validated(shown: str, one: Connection, other: Connection) -> None:
-    query(one, f"INSERT INTO plain VALUES (1, 2) RETURNING {shown}")
+def test_returned_rowid_is_validated(shown: str, client: Connection, other: Connection) -> None:
+    query(client, f"INSERT INTO plain VALUES (1, 2) RETURNING {shown}")
     other.execute("INSERT INTO plain VALUES (3, 4)")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
-def test_recreated_table_restarts_keys(one: Connection, other: Connection) -> None:
-    assert one.execute("INSERT INTO t(a) VALUES (1)").lastrowid == 1
-    one.commit()
+def test_recreated_table_restarts_keys(client: Connection, other: Connection) -> None:
+    assert client.execute("INSERT INTO t(a) VALUES (1)").lastrowid == 1
+    client.commit()
     other.execute("DROP TABLE t")
     other.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a)")
-    assert one.execute("INSERT INTO t(a) VALUES (1)").lastrowid == 1
-    one.commit()
+    assert client.execute("INSERT INTO t(a) VALUES (1)").lastrowid == 1
+    client.commit()
 
 
-def test_trigger_that_inserts_into_same_table(one: Connection, other: Connection) -> None:
+def test_trigger_that_inserts_into_same_table(client: Connection, other: Connection) -> None:
     other.execute(
         "CREATE TRIGGER twice AFTER INSERT ON t WHEN new.b IS NULL BEGIN INSERT INTO t(b) VALUES ('x'); END"
     )
-    one.execute("INSERT INTO t(a) VALUES (1), (2)")
-    one.execute("INSERT INTO t(a) VALUES (3)")
-    one.commit()
+    client.execute("INSERT INTO t(a) VALUES (1), (2)")
+    client.execute("INSERT INTO t(a) VALUES (3)")
+    client.commit()
     assert query(other, "SELECT count(*) FROM t") == [(6,)]

@@ -19,7 +19,7 @@ from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
 from tests.support.io_modes import SYNC, IOMode, asyncio_is_slow, replace_transport
 from tests.support.write_queue import write_by_queue
-from tests.transactions.clients import Connect, Counting, counting, query
+from tests.transactions.clients import Connect, Counting, count_requests, query
 
 io_mode = asyncio_is_slow
 
@@ -136,10 +136,10 @@ def test_rowid_of_a_write_that_arrives_twice(
         assert query(connection, "SELECT last_insert_rowid()") == [(expected,)]
 
 
-def test_lastrowid_in_table_created_by_same_transaction(one: Connection) -> None:
-    with one.transaction():
-        one.execute("CREATE TABLE fresh (id INTEGER PRIMARY KEY, a)")
-        assert one.execute("INSERT INTO fresh (a) VALUES (1)").lastrowid == 1
+def test_lastrowid_in_table_created_by_same_transaction(client: Connection) -> None:
+    with client.transaction():
+        client.execute("CREATE TABLE fresh (id INTEGER PRIMARY KEY, a)")
+        assert client.execute("INSERT INTO fresh (a) VALUES (1)").lastrowid == 1
 
 
 def test_value_that_changes_with_each_row_is_refused(other: Connection) -> None:
@@ -149,34 +149,34 @@ def test_value_that_changes_with_each_row_is_refused(other: Connection) -> None:
         other.execute("INSERT INTO doc SELECT name, last_insert_rowid() FROM user")
 
 
-def test_lastrowid_needs_no_request_after_commit(one: Connection, other: Connection) -> None:
+def test_lastrowid_needs_no_request_after_commit(client: Connection, other: Connection) -> None:
     other.execute(UPSERT, (7, "ann"))
     cursors = [
-        one.execute(UPSERT, (8, "ann")),
-        one.execute("INSERT INTO doc VALUES ('a', 1)"),
-        one.execute(UPSERT, (9, "bob")),
-        one.execute("INSERT INTO doc VALUES ('c', 1) RETURNING uuid"),
+        client.execute(UPSERT, (8, "ann")),
+        client.execute("INSERT INTO doc VALUES ('a', 1)"),
+        client.execute(UPSERT, (9, "bob")),
+        client.execute("INSERT INTO doc VALUES ('c', 1) RETURNING uuid"),
     ]
     other.execute("INSERT INTO doc VALUES ('b', 1)")
-    one.commit()
-    transport = counting(one)
+    client.commit()
+    transport = count_requests(client)
     assert [cursor.lastrowid for cursor in cursors] == [None, 2, 9, 3]
     assert transport.paths == []
 
 
 @pytest.mark.parametrize("sql", ["INSERT INTO doc VALUES (?, 1)", "INSERT INTO words VALUES (?)"])
 def test_observed_rowid_is_validated(
-    sql: str, one: Connection, other: Connection, io_mode: IOMode
+    sql: str, client: Connection, other: Connection, io_mode: IOMode
 ) -> None:
-    cursor = one.execute(sql, ("a",))
+    cursor = client.execute(sql, ("a",))
     if io_mode is not SYNC:
         with pytest.raises(NotSupportedError, match="not known yet"):
             _ = cursor.lastrowid
-        one.execute("SELECT last_insert_rowid()")
+        client.execute("SELECT last_insert_rowid()")
     assert cursor.lastrowid == 1
     other.execute(sql, ("b",))
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 def test_counts_after_discarded_returning_rows(other: Connection) -> None:
@@ -203,51 +203,51 @@ def test_dropping_unreferenced_table_keeps_counts(other: Connection) -> None:
     assert query(other, "SELECT total_changes()") == [(1,)]
 
 
-def test_rowids_of_a_series_take_one_dry_run(one: Connection) -> None:
-    one.execute("INSERT INTO doc VALUES ('a', 1)")
-    one.execute("SELECT last_insert_rowid()")
+def test_rowids_of_a_series_take_one_dry_run(client: Connection) -> None:
+    client.execute("INSERT INTO doc VALUES ('a', 1)")
+    client.execute("SELECT last_insert_rowid()")
     cursors = [
-        one.execute("INSERT OR IGNORE INTO doc VALUES ('b', 1), ('a', 1), ('c', 1)"),
-        one.execute("INSERT INTO pair VALUES (1, 2)"),
-        one.execute("REPLACE INTO doc VALUES ('c', 2)"),
+        client.execute("INSERT OR IGNORE INTO doc VALUES ('b', 1), ('a', 1), ('c', 1)"),
+        client.execute("INSERT INTO pair VALUES (1, 2)"),
+        client.execute("REPLACE INTO doc VALUES ('c', 2)"),
     ]
-    transport = counting(one)
+    transport = count_requests(client)
     assert [cursor.lastrowid for cursor in cursors] == [3, None, 4]
     assert transport.paths == []
-    assert query(one, "SELECT rowid FROM doc WHERE uuid = 'c'") == [(4,)]
-    one.execute("DELETE FROM doc WHERE uuid = 'c'")
-    one.execute("INSERT INTO doc VALUES ('d', 1)")
-    assert query(one, "SELECT last_insert_rowid()") == [(3,)]
-    one.commit()
+    assert query(client, "SELECT rowid FROM doc WHERE uuid = 'c'") == [(4,)]
+    client.execute("DELETE FROM doc WHERE uuid = 'c'")
+    client.execute("INSERT INTO doc VALUES ('d', 1)")
+    assert query(client, "SELECT last_insert_rowid()") == [(3,)]
+    client.commit()
 
 
 @pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
-def test_lastrowid_of_explicit_rowids_is_not_counted_up(one: Connection) -> None:
+def test_lastrowid_of_explicit_rowids_is_not_counted_up(client: Connection) -> None:
     for rowid in (10, 20, 5):
-        cursor = one.execute("INSERT INTO plain (rowid, x) VALUES (?, 0)", [rowid])
-        assert query(one, "SELECT last_insert_rowid()") == [(rowid,)]
+        cursor = client.execute("INSERT INTO plain (rowid, x) VALUES (?, 0)", [rowid])
+        assert query(client, "SELECT last_insert_rowid()") == [(rowid,)]
         assert cursor.lastrowid == rowid
 
-    one.commit()
-    assert query(one, "SELECT rowid FROM plain ORDER BY rowid") == [(5,), (10,), (20,)]
+    client.commit()
+    assert query(client, "SELECT rowid FROM plain ORDER BY rowid") == [(5,), (10,), (20,)]
 
 
 @pytest.mark.usefixtures("without_sandbox")
-def test_last_rowid_of_copied_keys_is_not_counted_up(one: Connection) -> None:
+def test_last_rowid_of_copied_keys_is_not_counted_up(client: Connection) -> None:
     for first, last in (10, 20), (50, 70):
-        one.execute(f"INSERT INTO t SELECT column1, 0, 'x' FROM (VALUES ({first}), ({last}))")
-        assert query(one, "SELECT last_insert_rowid()") == [(last,)]
+        client.execute(f"INSERT INTO t SELECT column1, 0, 'x' FROM (VALUES ({first}), ({last}))")
+        assert query(client, "SELECT last_insert_rowid()") == [(last,)]
 
-    one.commit()
+    client.commit()
 
 
 @pytest.mark.usefixtures("without_sandbox")
-def test_lastrowid_of_updating_upsert_matches_sqlite_after_commit(one: Connection) -> None:
-    one.execute("INSERT INTO user VALUES (7, 'ann', 0)")
-    cursor = one.execute(UPSERT, (8, "ann"))
-    one.commit()
+def test_lastrowid_of_updating_upsert_matches_sqlite_after_commit(client: Connection) -> None:
+    client.execute("INSERT INTO user VALUES (7, 'ann', 0)")
+    cursor = client.execute(UPSERT, (8, "ann"))
+    client.commit()
     assert cursor.lastrowid == 7
-    assert query(one, "SELECT last_insert_rowid()") == [(7,)]
+    assert query(client, "SELECT last_insert_rowid()") == [(7,)]
 
 
 @pytest.mark.parametrize(
@@ -258,12 +258,12 @@ def test_lastrowid_of_updating_upsert_matches_sqlite_after_commit(one: Connectio
         ("user VALUES (NULL, 'ann', 0)", apsw.SQLITE_CONSTRAINT_UNIQUE),
     ],
 )
-def test_error_code_of_duplicate_key(row: str, code: int, one: Connection) -> None:
-    one.execute(f"INSERT INTO {row}")
+def test_error_code_of_duplicate_key(row: str, code: int, client: Connection) -> None:
+    client.execute(f"INSERT INTO {row}")
     with pytest.raises(IntegrityError) as caught:
-        one.execute(f"INSERT INTO {row}")
+        client.execute(f"INSERT INTO {row}")
     assert caught.value.sqlite_errorcode == code
-    one.rollback()
+    client.rollback()
 
 
 @pytest.mark.parametrize("is_raced", [False, True])
@@ -292,8 +292,8 @@ def test_total_changes_is_unknown_after_a_dry_run_with_triggers(connect: Connect
         query(connection, "SELECT total_changes()")
 
 
-def test_script_applies_what_follows_its_rollback(one: Connection, other: Connection) -> None:
-    one.executescript(
+def test_script_applies_what_follows_its_rollback(client: Connection, other: Connection) -> None:
+    client.executescript(
         "BEGIN; INSERT INTO pair VALUES (1, 1); ROLLBACK; INSERT INTO pair VALUES (2, 2)"
     )
     assert query(other, "SELECT * FROM pair") == [(2, 2)]
@@ -306,28 +306,28 @@ def test_second_begin_of_a_script_commits_nothing(other: Connection) -> None:
 
 
 def test_lastrowid_is_not_counted_up_after_table_is_replaced(
-    one: Connection, other: Connection
+    client: Connection, other: Connection
 ) -> None:
     other.execute("CREATE TABLE spare (x, y)")
     other.execute("INSERT INTO spare VALUES (1, 0), (2, 0), (3, 0)")
-    one.execute("INSERT INTO plain VALUES ('first', 0)")
-    assert query(one, "SELECT last_insert_rowid()") == [(1,)]
+    client.execute("INSERT INTO plain VALUES ('first', 0)")
+    assert query(client, "SELECT last_insert_rowid()") == [(1,)]
 
-    one.execute("DROP TABLE plain")
-    one.execute("ALTER TABLE spare RENAME TO plain")
-    cursor = one.execute("INSERT INTO plain VALUES ('second', 0)")
-    one.commit()
+    client.execute("DROP TABLE plain")
+    client.execute("ALTER TABLE spare RENAME TO plain")
+    cursor = client.execute("INSERT INTO plain VALUES ('second', 0)")
+    client.commit()
 
-    assert query(one, "SELECT rowid FROM plain WHERE x = 'second'") == [(4,)]
+    assert query(client, "SELECT rowid FROM plain WHERE x = 'second'") == [(4,)]
     assert cursor.lastrowid == 4
 
 
 @pytest.mark.usefixtures("without_sandbox")
-def test_transaction_whose_upsert_only_updates_keeps_last_rowid(one: Connection) -> None:
-    with one.transaction():
-        one.execute("INSERT INTO user VALUES (7, 'ann', 0)")
+def test_transaction_whose_upsert_only_updates_keeps_last_rowid(client: Connection) -> None:
+    with client.transaction():
+        client.execute("INSERT INTO user VALUES (7, 'ann', 0)")
 
-    with one.transaction():
-        one.execute(UPSERT, (8, "ann"))
+    with client.transaction():
+        client.execute(UPSERT, (8, "ann"))
 
-    assert query(one, "SELECT last_insert_rowid()") == [(7,)]
+    assert query(client, "SELECT last_insert_rowid()") == [(7,)]

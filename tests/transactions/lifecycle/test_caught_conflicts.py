@@ -28,7 +28,7 @@ def swallow(error: SerializationError) -> None:
     return None
 
 
-def incrementing(other: Connection, handle: Handler) -> Callable[[Connection], None]:
+def make_conflicting_increment(other: Connection, handle: Handler) -> Callable[[Connection], None]:
     """Return a function whose first attempt passes a conflict to `handle`."""
     other.execute("INSERT INTO k VALUES ('visits', 0)")
 
@@ -45,39 +45,41 @@ def incrementing(other: Connection, handle: Handler) -> Callable[[Connection], N
 
 
 @pytest.mark.parametrize("handle", [wrap, hide, swallow])
-def test_is_retried(handle: Handler, one: Connection, other: Connection, io_mode: IOMode) -> None:
-    io_mode.run_transaction(one, incrementing(other, handle))
+def test_is_retried(
+    handle: Handler, client: Connection, other: Connection, io_mode: IOMode
+) -> None:
+    io_mode.run_transaction(client, make_conflicting_increment(other, handle))
     assert query(other, "SELECT value FROM k") == [(11,)]
 
 
 def test_conflict_from_another_context(server: RunningServer, other: Connection) -> None:
-    increment = incrementing(other, wrap)
+    increment = make_conflicting_increment(other, wrap)
     with closing(connect(server.url)) as shared:
         run_transaction(shared, lambda connection: as_another_client(increment, connection))
     assert query(other, "SELECT value FROM k") == [(11,)]
 
 
 def test_committed_write_is_not_repeated(
-    one: Connection, other: Connection, io_mode: IOMode
+    client: Connection, other: Connection, io_mode: IOMode
 ) -> None:
     def log(error: SerializationError) -> None:
         other.execute("INSERT INTO plain VALUES (1, 1)")
         wrap(error)
 
     with pytest.raises(LookupError, match="not retried"):
-        io_mode.run_transaction(one, incrementing(other, log))
+        io_mode.run_transaction(client, make_conflicting_increment(other, log))
 
 
-def test_policy_may_decline(one: Connection, other: Connection, io_mode: IOMode) -> None:
+def test_policy_may_decline(client: Connection, other: Connection, io_mode: IOMode) -> None:
     never = conflict_retry().copy(retry=tenacity.retry_never)
     with pytest.raises(LookupError):
-        io_mode.run_transaction(one, incrementing(other, wrap), retry=never)
+        io_mode.run_transaction(client, make_conflicting_increment(other, wrap), retry=never)
 
 
 def test_error_of_a_later_attempt_is_not_retried(
-    one: Connection, other: Connection, io_mode: IOMode
+    client: Connection, other: Connection, io_mode: IOMode
 ) -> None:
-    increment, runs = incrementing(other, swallow), []
+    increment, runs = make_conflicting_increment(other, swallow), []
 
     def function(connection: Connection) -> None:
         runs.append(1)
@@ -85,5 +87,5 @@ def test_error_of_a_later_attempt_is_not_retried(
         raise KeyError
 
     with pytest.raises(KeyError):
-        io_mode.run_transaction(one, function)
+        io_mode.run_transaction(client, function)
     assert len(runs) == 2

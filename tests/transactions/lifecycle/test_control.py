@@ -15,7 +15,7 @@ from pyrqlite import (
     SerializationError,
 )
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, count_requests, query
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
@@ -51,13 +51,13 @@ ROLLBACKS = ["ROLLBACK", "rollback transaction;", "/**/ROLLBACK", 'ROLLBACK TRAN
 
 
 @pytest.mark.parametrize("begin", BEGINS)
-def test_begin_opens(begin: str, other: Connection, one: Connection) -> None:
-    recorder = counting(other)
+def test_begin_opens(begin: str, other: Connection, client: Connection) -> None:
+    recorder = count_requests(other)
     other.execute(begin)
     assert bool(recorder.requests) is ("IMM" in begin or "EXCL" in begin)  # these take the lock
     insert(other, 1)
-    assert ids(one) == []
-    one.rollback()
+    assert ids(client) == []
+    client.rollback()
     with pytest.raises(OperationalError, match="within a transaction"):
         other.execute("BEGIN")
     other.execute("COMMIT")
@@ -65,21 +65,21 @@ def test_begin_opens(begin: str, other: Connection, one: Connection) -> None:
 
 
 @pytest.mark.parametrize("commit", COMMITS)
-def test_commit_commits(commit: str, one: Connection, other: Connection) -> None:
-    insert(one, 1)
-    one.execute(commit)
-    assert not one.in_transaction
+def test_commit_commits(commit: str, client: Connection, other: Connection) -> None:
+    insert(client, 1)
+    client.execute(commit)
+    assert not client.in_transaction
     assert ids(other) == [1]
     with pytest.raises(OperationalError, match="no transaction is active"):
         other.execute(commit)
 
 
 @pytest.mark.parametrize("rollback", ROLLBACKS)
-def test_rollback_rolls_back(rollback: str, one: Connection, other: Connection) -> None:
-    insert(one, 1)
-    one.execute(rollback)
-    assert not one.in_transaction
-    one.commit()
+def test_rollback_rolls_back(rollback: str, client: Connection, other: Connection) -> None:
+    insert(client, 1)
+    client.execute(rollback)
+    assert not client.in_transaction
+    client.commit()
     assert ids(other) == []
     with pytest.raises(OperationalError, match="no transaction is active"):
         other.execute(rollback)
@@ -90,13 +90,13 @@ def test_rollback_rolls_back(rollback: str, one: Connection, other: Connection) 
     ["BEGIN SOMETHING", "COMMIT 1", "COMMIT TO x", "ROLLBACK TO", "SAVEPOINT", "SAVEPOINT a b",
      "RELEASE", "ROLLBACK TO SAVEPOINT 1", "WITH w AS (SELECT 1) COMMIT", "SAVEPOINT 5"],
 )  # fmt: skip
-def test_malformed_statement_raises_and_changes_nothing(sql: str, one: Connection) -> None:
-    insert(one, 1)
-    one.execute("SAVEPOINT x")
+def test_malformed_statement_raises_and_changes_nothing(sql: str, client: Connection) -> None:
+    insert(client, 1)
+    client.execute("SAVEPOINT x")
     with pytest.raises(ProgrammingError):
-        one.execute(sql)
-    assert one.in_transaction
-    assert ids(one) == [1]
+        client.execute(sql)
+    assert client.in_transaction
+    assert ids(client) == [1]
 
 
 @pytest.mark.parametrize(
@@ -107,106 +107,110 @@ def test_malformed_statement_raises_and_changes_nothing(sql: str, one: Connectio
      ("/*1*/SAVEPOINT/*2*/s", "ROLLBACK TRANSACTION named TO s", "RELEASE--\ns")],
 )  # fmt: skip
 def test_savepoint_spellings(
-    save: str, back: str, release: str, one: Connection, other: Connection
+    save: str, back: str, release: str, client: Connection, other: Connection
 ) -> None:
-    insert(one, 1)
-    one.execute(save)
-    insert(one, 2)
-    one.execute(back)
-    assert ids(one) == [1]
-    insert(one, 3)
-    one.execute(release)
+    insert(client, 1)
+    client.execute(save)
+    insert(client, 2)
+    client.execute(back)
+    assert ids(client) == [1]
+    insert(client, 3)
+    client.execute(release)
     with pytest.raises(ProgrammingError, match="no such savepoint"):
-        one.execute(back)
-    one.commit()
+        client.execute(back)
+    client.commit()
     assert ids(other) == [1, 3]
 
 
 class TestSavepoints:
-    def test_nested(self, one: Connection) -> None:
+    def test_nested(self, client: Connection) -> None:
         for number in (1, 2, 3):
-            one.execute(f"SAVEPOINT s{number}")
-            insert(one, number)
-        one.execute("ROLLBACK TO s2")
-        assert ids(one) == [1]
+            client.execute(f"SAVEPOINT s{number}")
+            insert(client, number)
+        client.execute("ROLLBACK TO s2")
+        assert ids(client) == [1]
         with pytest.raises(ProgrammingError, match="no such savepoint: s3"):
-            one.execute("RELEASE s3")
-        one.execute("ROLLBACK TO s2")
-        one.execute("RELEASE s1")
+            client.execute("RELEASE s3")
+        client.execute("ROLLBACK TO s2")
+        client.execute("RELEASE s1")
         with pytest.raises(ProgrammingError, match="no such savepoint"):
-            one.execute("RELEASE s2")
-        assert ids(one) == [1]
+            client.execute("RELEASE s2")
+        assert ids(client) == [1]
 
-    def test_duplicate_name_shadows_outer_savepoint(self, one: Connection) -> None:
+    def test_duplicate_name_shadows_outer_savepoint(self, client: Connection) -> None:
         for number in (1, 2, 3):
-            one.execute("SAVEPOINT s")
-            insert(one, number)
-        one.execute("ROLLBACK TO s")
-        assert ids(one) == [1, 2]
-        one.execute("RELEASE s")
-        one.execute("ROLLBACK TO s")
-        assert ids(one) == [1]
-        one.execute("RELEASE s")
-        one.execute("ROLLBACK TO s")
-        assert ids(one) == []
+            client.execute("SAVEPOINT s")
+            insert(client, number)
+        client.execute("ROLLBACK TO s")
+        assert ids(client) == [1, 2]
+        client.execute("RELEASE s")
+        client.execute("ROLLBACK TO s")
+        assert ids(client) == [1]
+        client.execute("RELEASE s")
+        client.execute("ROLLBACK TO s")
+        assert ids(client) == []
 
-    def test_savepoint_opens_transaction(self, one: Connection, other: Connection) -> None:
+    def test_savepoint_opens_transaction(self, client: Connection, other: Connection) -> None:
         other.execute("SAVEPOINT s")
         insert(other, 1)
         other.execute("SAVEPOINT s")
         other.execute("RELEASE s")
-        assert ids(one) == []
-        one.rollback()
+        assert ids(client) == []
+        client.rollback()
         other.execute("RELEASE s")
         assert not other.in_transaction
         assert ids(other) == [1]
 
     def test_release_does_not_commit_without_autocommit(
-        self, one: Connection, other: Connection
+        self, client: Connection, other: Connection
     ) -> None:
-        one.execute("SAVEPOINT s")
-        insert(one, 1)
-        one.execute("RELEASE s")
-        assert one.in_transaction
+        client.execute("SAVEPOINT s")
+        insert(client, 1)
+        client.execute("RELEASE s")
+        assert client.in_transaction
         assert ids(other) == []
 
-    def test_reads_after_savepoint_are_validated(self, one: Connection, other: Connection) -> None:
-        one.execute("INSERT INTO plain VALUES (1, 1)")
-        one.execute("SAVEPOINT s")
-        ids(one)
-        one.execute("ROLLBACK TO s")
+    def test_reads_after_savepoint_are_validated(
+        self, client: Connection, other: Connection
+    ) -> None:
+        client.execute("INSERT INTO plain VALUES (1, 1)")
+        client.execute("SAVEPOINT s")
+        ids(client)
+        client.execute("ROLLBACK TO s")
         insert(other, 1)
         with pytest.raises(OperationalError, match="changed data that this transaction has read"):
-            one.commit()
+            client.commit()
 
     @pytest.mark.parametrize("look", ["SELECT count(*) FROM t", "UPDATE t SET a = 2 RETURNING a"])
     def test_rolled_back_read_is_still_validated(
-        self, look: str, one: Connection, other: Connection
+        self, look: str, client: Connection, other: Connection
     ) -> None:
         for change in ("", "INSERT INTO t(a) VALUES (1)"):
-            one.execute("SAVEPOINT s")
-            one.execute("INSERT INTO u(name) VALUES ('a')")
-            query(one, look)
-            one.execute("ROLLBACK TO s")
-            one.execute("INSERT INTO plain VALUES (1, 1)")
+            client.execute("SAVEPOINT s")
+            client.execute("INSERT INTO u(name) VALUES ('a')")
+            query(client, look)
+            client.execute("ROLLBACK TO s")
+            client.execute("INSERT INTO plain VALUES (1, 1)")
             if not change:
-                one.commit()
+                client.commit()
                 continue
             other.execute(change)
             with pytest.raises(SerializationError, match=re.escape(look)):
-                one.commit()
+                client.commit()
         assert query(other, "SELECT name FROM u") == []
 
-    def test_rollback_to_does_not_clear_conflict(self, one: Connection, other: Connection) -> None:
-        assert query(one, "SELECT count(*) FROM k") == [(0,)]
+    def test_rollback_to_does_not_clear_conflict(
+        self, client: Connection, other: Connection
+    ) -> None:
+        assert query(client, "SELECT count(*) FROM k") == [(0,)]
         other.execute("INSERT INTO k VALUES ('a', 1)")
         insert(other, 1)
-        one.execute("SAVEPOINT s")
+        client.execute("SAVEPOINT s")
         with pytest.raises(SerializationError, match="FROM k"):
-            one.execute("UPDATE t SET a = 1")
-        one.execute("ROLLBACK TO s")
+            client.execute("UPDATE t SET a = 1")
+        client.execute("ROLLBACK TO s")
         with pytest.raises(SerializationError, match="FROM k"):
-            one.commit()
+            client.commit()
 
     def test_read_committed_does_not_validate_undone_write(
         self, connect: Connect, other: Connection
@@ -220,8 +224,8 @@ class TestSavepoints:
         one.commit()
         assert query(other, "SELECT * FROM plain") == [(1, 1)]
 
-    def test_unknown_savepoint_raises(self, one: Connection, other: Connection) -> None:
-        for connection in (one, other):
+    def test_unknown_savepoint_raises(self, client: Connection, other: Connection) -> None:
+        for connection in (client, other):
             for sql in ("RELEASE s", "ROLLBACK TO s"):
                 with pytest.raises(ProgrammingError, match="no such savepoint"):
                     connection.execute(sql)
@@ -277,18 +281,18 @@ SMUGGLED = [
 
 
 @pytest.mark.parametrize("after", ["", "CREATE TABLE made (a)"])
-def test_setting_pragma_to_current_value_is_allowed(after: str, one: Connection) -> None:
+def test_setting_pragma_to_current_value_is_allowed(after: str, client: Connection) -> None:
     if after:
-        one.execute(after)
+        client.execute(after)
     for sql in ("PRAGMA journal_mode=WAL", "pragma main.journal_mode = 'wal'"):
-        assert one.execute(sql).fetchall() == [("wal",)]
+        assert client.execute(sql).fetchall() == [("wal",)]
     for sql in (
         "PRAGMA foreign_keys=OFF",
         "PRAGMA Foreign_Keys(0)",
         'PRAGMA foreign_keys = "no"',
         "PRAGMA legacy_alter_table = OFF;",
     ):
-        assert one.execute(sql).description is None
+        assert client.execute(sql).description is None
     for sql in (
         "PRAGMA foreign_keys=ON",
         "PRAGMA foreign_keys=",
@@ -297,41 +301,41 @@ def test_setting_pragma_to_current_value_is_allowed(after: str, one: Connection)
         "PRAGMA writable_schema=ON",
     ):
         with pytest.raises(NotSupportedError, match="cannot be set"):
-            one.execute(sql)
-    assert one.in_transaction is bool(after)
+            client.execute(sql)
+    assert client.in_transaction is bool(after)
 
 
 TUNING = ["synchronous = OFF", "cache_size = -2000", "temp_store(MEMORY)"]
 
 
-def test_tuning_pragmas_have_no_effect(one: Connection) -> None:
+def test_tuning_pragmas_have_no_effect(client: Connection) -> None:
     for setting in TUNING:
-        assert one.execute(f"PRAGMA {setting}").description is None
-    assert one.execute("PRAGMA wal_checkpoint(FULL)").fetchall() == [(0, -1, -1)]
-    assert one.execute("PRAGMA main.journal_mode = DELETE").fetchall() == [("wal",)]
-    assert len(one.execute("PRAGMA busy_timeout = 1").fetchall()) == 1
-    assert not one.in_transaction
+        assert client.execute(f"PRAGMA {setting}").description is None
+    assert client.execute("PRAGMA wal_checkpoint(FULL)").fetchall() == [(0, -1, -1)]
+    assert client.execute("PRAGMA main.journal_mode = DELETE").fetchall() == [("wal",)]
+    assert len(client.execute("PRAGMA busy_timeout = 1").fetchall()) == 1
+    assert not client.in_transaction
 
 
-def test_case_sensitive_like(one: Connection) -> None:
-    one.execute("INSERT INTO t(id, b) VALUES (1, 'Ab'), (2, 'ab')")
+def test_case_sensitive_like(client: Connection) -> None:
+    client.execute("INSERT INTO t(id, b) VALUES (1, 'Ab'), (2, 'ab')")
     query = "SELECT id FROM t WHERE b LIKE ?"
-    assert one.execute(query, ("a%",)).fetchall() == [(1,), (2,)]
-    one.execute("PRAGMA case_sensitive_like = true")
-    assert one.execute(query, ("a%",)).fetchall() == [(2,)]
-    assert one.execute("DELETE FROM t WHERE b LIKE 'A_'").rowcount == 1
-    one.execute("PRAGMA case_sensitive_like = OFF")
-    assert one.execute(query, ("A%",)).fetchall() == [(2,)]
+    assert client.execute(query, ("a%",)).fetchall() == [(1,), (2,)]
+    client.execute("PRAGMA case_sensitive_like = true")
+    assert client.execute(query, ("a%",)).fetchall() == [(2,)]
+    assert client.execute("DELETE FROM t WHERE b LIKE 'A_'").rowcount == 1
+    client.execute("PRAGMA case_sensitive_like = OFF")
+    assert client.execute(query, ("A%",)).fetchall() == [(2,)]
 
 
-def test_query_only(one: Connection) -> None:
-    one.execute("PRAGMA query_only = 1")
+def test_query_only(client: Connection) -> None:
+    client.execute("PRAGMA query_only = 1")
     for sql in ("DELETE FROM t", "CREATE TABLE made (a)"):
         with pytest.raises(OperationalError, match="readonly"):
-            one.execute(sql)
-    assert one.execute("SELECT * FROM t").fetchall() == []
-    one.execute("PRAGMA query_only = 0")
-    one.execute("DELETE FROM t")
+            client.execute(sql)
+    assert client.execute("SELECT * FROM t").fetchall() == []
+    client.execute("PRAGMA query_only = 0")
+    client.execute("DELETE FROM t")
 
 
 FOLDERS = """
@@ -359,34 +363,34 @@ CREATE TRIGGER touch AFTER UPDATE OF name ON folder BEGIN UPDATE folder SET seen
     ],
 )
 def test_statement_is_rejected_if_schema_would_ignore_setting(
-    one: Connection, setting: str, definition: str, sql: str
+    client: Connection, setting: str, definition: str, sql: str
 ) -> None:
-    one.executescript(f"{FOLDERS}; PRAGMA {setting} = ON")
+    client.executescript(f"{FOLDERS}; PRAGMA {setting} = ON")
     refused = pytest.raises(NotSupportedError, match=rf"\bit\b.*{setting} = OFF")
     with refused:
-        one.executescript(f"CREATE {definition}; {sql}")
-    one.execute(f"CREATE {definition}")
+        client.executescript(f"CREATE {definition}; {sql}")
+    client.execute(f"CREATE {definition}")
     for _ in ("before its commit", "after it"):
         with refused:
-            one.execute(sql)
-        assert one.execute("UPDATE folder SET name = 'b' WHERE id = 2").rowcount == 1
-        one.commit()
+            client.execute(sql)
+        assert client.execute("UPDATE folder SET name = 'b' WHERE id = 2").rowcount == 1
+        client.commit()
 
 
-def test_case_sensitive_like_in_a_check(one: Connection) -> None:
-    one.executescript(f"{FOLDERS}; PRAGMA case_sensitive_like = ON")
+def test_case_sensitive_like_in_a_check(client: Connection) -> None:
+    client.executescript(f"{FOLDERS}; PRAGMA case_sensitive_like = ON")
     with pytest.raises(NotSupportedError, match="LIKE in code"):
-        one.execute("INSERT INTO code VALUES ('x')")
-    assert one.execute("SELECT * FROM code").fetchall() == []
+        client.execute("INSERT INTO code VALUES ('x')")
+    assert client.execute("SELECT * FROM code").fetchall() == []
 
 
-def test_settings_in_a_script(one: Connection) -> None:
+def test_settings_in_a_script(client: Connection) -> None:
     settings = [*TUNING, "journal_mode=WAL", "busy_timeout = 1", "foreign_keys = 0", "user_version"]
     script = "; ".join([f"PRAGMA {setting}" for setting in settings])
-    one.executescript(f"{script}; CREATE TABLE made (a); PRAGMA table_info(made)")
-    assert one.execute("SELECT * FROM made").fetchall() == []
+    client.executescript(f"{script}; CREATE TABLE made (a); PRAGMA table_info(made)")
+    assert client.execute("SELECT * FROM made").fetchall() == []
     with pytest.raises(NotSupportedError, match="-fk"):
-        one.executescript("CREATE TABLE other (a); PRAGMA foreign_keys = ON")
+        client.executescript("CREATE TABLE other (a); PRAGMA foreign_keys = ON")
 
 
 def failure(run: Callable[[], object]) -> Exception | None:
@@ -399,40 +403,42 @@ def failure(run: Callable[[], object]) -> Exception | None:
 
 
 @pytest.fixture
-def prepared(one: Connection, other: Connection) -> Connection:
+def prepared_connection(client: Connection, other: Connection) -> Connection:
     other.execute("INSERT INTO u(name) VALUES ('taken')")
     other.execute('CREATE TABLE "trigger" (x)')
-    return one
+    return client
 
 
 @pytest.mark.parametrize("sql", SMUGGLED)
 def test_hidden_transaction_control_cannot_commit_dry_run(
-    sql: str, prepared: Connection, other: Connection
+    sql: str, prepared_connection: Connection, other: Connection
 ) -> None:
     """Whatever the SQL contains, the transaction's earlier writes are not applied."""
-    insert(prepared, 100)
+    insert(prepared_connection, 100)
     for text in (sql, f"{sql} "):
-        error = failure(lambda text=text: prepared.execute(text))  # type: ignore[misc]
+        error = failure(lambda text=text: prepared_connection.execute(text))  # type: ignore[misc]
         assert "may have been applied" not in str(error)
-        assert prepared.in_transaction is (prepared._session.transaction is not None)
+        assert prepared_connection.in_transaction is (
+            prepared_connection._session.transaction is not None
+        )
         assert ids(other) == []
-    prepared.rollback()
+    prepared_connection.rollback()
     assert ids(other) == []
 
 
 @pytest.mark.parametrize("sql", SMUGGLED)
 def test_hidden_transaction_control_cannot_split_commit(
-    sql: str, prepared: Connection, other: Connection
+    sql: str, prepared_connection: Connection, other: Connection
 ) -> None:
     """A pipeline runs nothing before the commit, which applies all of its statements or none."""
 
     def run() -> None:
-        with prepared.pipeline():
-            insert(prepared, 100)
-            prepared.execute(sql)
-            insert(prepared, 101)
-            insert(prepared, 101)
-        prepared.commit()
+        with prepared_connection.pipeline():
+            insert(prepared_connection, 100)
+            prepared_connection.execute(sql)
+            insert(prepared_connection, 101)
+            insert(prepared_connection, 101)
+        prepared_connection.commit()
 
     assert failure(run) is not None
     assert ids(other) == []

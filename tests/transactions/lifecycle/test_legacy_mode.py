@@ -27,7 +27,7 @@ LEVELS = ["", "DEFERRED", "IMMEDIATE", "EXCLUSIVE"]
 
 
 @pytest.fixture
-def one(connect: Connect) -> Connection:
+def client(connect: Connect) -> Connection:
     """A connection in the default transaction mode of `sqlite3`."""
     return connect(isolation_level="")
 
@@ -85,56 +85,56 @@ def test_the_mode_can_be_set_later(connect: Connect) -> None:
     assert connect(autocommit=LEGACY_TRANSACTION_CONTROL).isolation_level == ""
 
 
-def test_a_failed_write_leaves_the_transaction_open(one: Connection) -> None:
-    one.execute("INSERT INTO t(id) VALUES (1)")
-    one.commit()
+def test_a_failed_write_leaves_the_transaction_open(client: Connection) -> None:
+    client.execute("INSERT INTO t(id) VALUES (1)")
+    client.commit()
     with pytest.raises(IntegrityError, match="UNIQUE"):
-        one.execute("INSERT INTO t(id) VALUES (1)")
-    assert one.in_transaction
-    one.rollback()
+        client.execute("INSERT INTO t(id) VALUES (1)")
+    assert client.in_transaction
+    client.rollback()
     for statement in ("COMMIT", "ROLLBACK"):
         with pytest.raises(OperationalError, match="no transaction is active"):
-            one.execute(statement)
+            client.execute(statement)
 
 
-def test_an_invalid_write_opens_no_transaction(one: Connection, other: Connection) -> None:
+def test_an_invalid_write_opens_no_transaction(client: Connection, other: Connection) -> None:
     """The application may then create the table and never commit."""
-    for write in (one.execute, lambda sql: one.executemany(sql, [()])):
+    for write in (client.execute, lambda sql: client.executemany(sql, [()])):
         with pytest.raises(OperationalError, match="no such table"):
             write("INSERT INTO nope VALUES (1)")
-        assert not one.in_transaction
-    one.execute("CREATE TABLE nope (a)")
+        assert not client.in_transaction
+    client.execute("CREATE TABLE nope (a)")
     assert other.execute("SELECT * FROM nope").fetchall() == []
 
 
-def test_a_write_after_with_is_applied_at_once(one: Connection, other: Connection) -> None:
-    one.execute("WITH new(id) AS (VALUES (1)) INSERT INTO t(id) SELECT id FROM new")
-    assert (one.in_transaction, count(other)) == (False, 1)
+def test_a_write_after_with_is_applied_at_once(client: Connection, other: Connection) -> None:
+    client.execute("WITH new(id) AS (VALUES (1)) INSERT INTO t(id) SELECT id FROM new")
+    assert (client.in_transaction, count(other)) == (False, 1)
 
 
-def test_a_transaction_sees_its_user_version(one: Connection) -> None:
-    one.execute("BEGIN")
-    one.execute("PRAGMA user_version = 7")
-    assert one.execute("PRAGMA user_version").fetchone() == (7,)
-    one.rollback()
-    assert one.execute("PRAGMA user_version").fetchone() == (0,)
+def test_a_transaction_sees_its_user_version(client: Connection) -> None:
+    client.execute("BEGIN")
+    client.execute("PRAGMA user_version = 7")
+    assert client.execute("PRAGMA user_version").fetchone() == (7,)
+    client.rollback()
+    assert client.execute("PRAGMA user_version").fetchone() == (0,)
 
 
-def test_a_script_may_open_a_transaction(one: Connection, other: Connection) -> None:
-    one.executescript(
+def test_a_script_may_open_a_transaction(client: Connection, other: Connection) -> None:
+    client.executescript(
         "BEGIN; INSERT INTO t(id) VALUES (1); COMMIT; BEGIN IMMEDIATE; INSERT INTO t(id) VALUES (2);"
     )
-    assert (one.in_transaction, count(one), count(other)) == (True, 2, 1)
-    one.rollback()
-    assert count(one) == 1
+    assert (client.in_transaction, count(client), count(other)) == (True, 2, 1)
+    client.rollback()
+    assert count(client) == 1
 
 
-def test_a_savepoint_opens_a_transaction(one: Connection, other: Connection) -> None:
-    one.execute("SAVEPOINT s")
-    one.execute("INSERT INTO t(id) VALUES (1)")
+def test_a_savepoint_opens_a_transaction(client: Connection, other: Connection) -> None:
+    client.execute("SAVEPOINT s")
+    client.execute("INSERT INTO t(id) VALUES (1)")
     assert count(other) == 0
-    one.execute("RELEASE s")
-    assert (one.in_transaction, count(other)) == (False, 1)
+    client.execute("RELEASE s")
+    assert (client.in_transaction, count(other)) == (False, 1)
 
 
 def test_begin_may_follow_reads(connect: Connect, other: Connection) -> None:
@@ -161,26 +161,26 @@ def test_system_tables_do_not_conflict(server: RunningServer) -> None:
     one.close()
 
 
-def test_writers_wait_until_the_timeout(one: Connection, connect: Connect) -> None:
+def test_writers_wait_until_the_timeout(client: Connection, connect: Connect) -> None:
     impatient = connect(isolation_level="", lock_timeout=0)
-    one.execute("INSERT INTO t(id) VALUES (1)")
+    client.execute("INSERT INTO t(id) VALUES (1)")
     with pytest.raises(OperationalError, match="database is locked") as caught:
         impatient.execute("INSERT INTO t(id) VALUES (2)")
     assert caught.value.sqlite_errorname == "SQLITE_BUSY"
     assert str(caught.value) == "database is locked"  # diskcache retries only on this exact message
     impatient.rollback()
-    one.commit()
+    client.commit()
     impatient.execute("INSERT INTO t(id) VALUES (2)")
     impatient.commit()
-    assert count(one) == 2
+    assert count(client) == 2
 
 
 @pytest.mark.parametrize("level", LEVELS)
 def test_begin_can_be_retried_after_lock_timeout(
-    level: str, one: Connection, connect: Connect
+    level: str, client: Connection, connect: Connect
 ) -> None:
     impatient = connect(isolation_level=level, lock_timeout=0)
-    one.execute("INSERT INTO t(id) VALUES (1)")
+    client.execute("INSERT INTO t(id) VALUES (1)")
     for _ in range(2):
         with pytest.raises(OperationalError, match="database is locked"):
             impatient.execute("BEGIN IMMEDIATE")
@@ -189,7 +189,7 @@ def test_begin_can_be_retried_after_lock_timeout(
         impatient.execute("INSERT INTO t(id) VALUES (2)")
     assert impatient.in_transaction == (level in ("", "DEFERRED"))
     impatient.rollback()
-    one.commit()
+    client.commit()
     impatient.execute("BEGIN IMMEDIATE")
     assert count(impatient) == 1
 
@@ -220,49 +220,51 @@ def test_single_writes_wait_too(call: str, sql: str, connect: Connect) -> None:
 
 
 def test_a_write_after_the_database_was_emptied(
-    server: RunningServer, one: Connection, connect: Connect, other: Connection
+    server: RunningServer, client: Connection, connect: Connect, other: Connection
 ) -> None:
-    one.execute("INSERT INTO t(id) VALUES (1)")
-    one.commit()
-    with PlainClient(server.url) as client:
-        response = client.send("POST", "/db/execute", json.dumps([f"DROP TABLE {QUEUE}"]).encode())
+    client.execute("INSERT INTO t(id) VALUES (1)")
+    client.commit()
+    with PlainClient(server.url) as plain_client:
+        response = plain_client.send(
+            "POST", "/db/execute", json.dumps([f"DROP TABLE {QUEUE}"]).encode()
+        )
         assert "error" not in response.text
     single = connect(isolation_level=None)
     single.execute("INSERT INTO t(id) VALUES (2)")
     assert count(other) == 2
 
 
-def test_busy_timeout(one: Connection, connect: Connect) -> None:
+def test_busy_timeout(client: Connection, connect: Connect) -> None:
     impatient = connect(isolation_level="", lock_timeout=5)
     assert impatient.execute("PRAGMA busy_timeout").fetchone() == (5000,)
     assert impatient.execute("PRAGMA busy_timeout = 1").fetchone() == (1,)
-    one.execute("INSERT INTO t(id) VALUES (1)")
+    client.execute("INSERT INTO t(id) VALUES (1)")
     with pytest.raises(OperationalError, match=r"PRAGMA busy_timeout \(0\.001 s\)"):
         impatient.execute("INSERT INTO t(id) VALUES (2)")
 
 
 @pytest.mark.parametrize("last", ["ROLLBACK", "INSERT OR ROLLBACK INTO t(id) VALUES (1)"])
-def test_every_rollback_ends_the_lock(last: str, one: Connection, connect: Connect) -> None:
+def test_every_rollback_ends_the_lock(last: str, client: Connection, connect: Connect) -> None:
     """This also holds for clients that share no state, as if in separate processes."""
     independent_client = connect(isolation_level="", lock_timeout=0, max_redirects=8)
-    one.execute("INSERT INTO t(id) VALUES (1)")
-    one.commit()
-    one.execute("INSERT INTO t(id) VALUES (2)")
+    client.execute("INSERT INTO t(id) VALUES (1)")
+    client.commit()
+    client.execute("INSERT INTO t(id) VALUES (2)")
     with suppress(IntegrityError):
-        one.execute(last)
-    assert not one.in_transaction
+        client.execute(last)
+    assert not client.in_transaction
     independent_client.execute("INSERT INTO t(id) VALUES (2)")
     independent_client.commit()
 
 
 def test_write_after_stale_read_takes_no_lock(
-    one: Connection, other: Connection, connect: Connect
+    client: Connection, other: Connection, connect: Connect
 ) -> None:
-    one.execute("BEGIN")
-    assert count(one) == 0
+    client.execute("BEGIN")
+    assert count(client) == 0
     other.execute("INSERT INTO t(id) VALUES (1)")
     with pytest.raises(OperationalError, match="database is locked"):
-        one.execute("INSERT INTO t(id) VALUES (1)")
+        client.execute("INSERT INTO t(id) VALUES (1)")
     independent_client = connect(isolation_level="", lock_timeout=0, max_redirects=8)
     independent_client.execute("INSERT INTO t(id) VALUES (2)")
     independent_client.commit()
@@ -374,10 +376,10 @@ def test_two_processes(server: RunningServer) -> None:
     setup.close()
 
 
-def test_no_op_ddl_does_not_wait(one: Connection, connect: Connect) -> None:
+def test_no_op_ddl_does_not_wait(client: Connection, connect: Connect) -> None:
     """Applications run such DDL at every startup, while their other processes are writing."""
     impatient = connect(isolation_level=None, lock_timeout=0)
-    one.execute("INSERT INTO t(id) VALUES (1)")
+    client.execute("INSERT INTO t(id) VALUES (1)")
     impatient.execute("DROP INDEX IF EXISTS missing")
     impatient.execute('CREATE TABLE IF NOT EXISTS "T" (a)')
     for sql in (
@@ -387,4 +389,4 @@ def test_no_op_ddl_does_not_wait(one: Connection, connect: Connect) -> None:
     ):
         with pytest.raises(OperationalError, match="database is locked"):
             impatient.execute(sql)
-    one.commit()
+    client.commit()

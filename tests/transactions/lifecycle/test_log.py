@@ -30,38 +30,38 @@ def transaction_of(connection: Connection) -> Transaction:
     return transaction
 
 
-def test_a_large_result_is_compared(one: Connection, other: Connection) -> None:
+def test_a_large_result_is_compared(client: Connection, other: Connection) -> None:
     fill(other, 21_000)
-    query(one, "SELECT id, stock FROM item")
+    query(client, "SELECT id, stock FROM item")
     other.execute("UPDATE item SET note = 'not read' WHERE id = 1")
-    one.execute("UPDATE item SET stock = 1 WHERE id = 2")
-    one.commit()
+    client.execute("UPDATE item SET stock = 1 WHERE id = 2")
+    client.commit()
 
-    query(one, "SELECT id, stock FROM item")
+    query(client, "SELECT id, stock FROM item")
     other.execute("UPDATE item SET stock = 5 WHERE id = 1")
-    one.execute("UPDATE item SET stock = 1 WHERE id = 1")
+    client.execute("UPDATE item SET stock = 1 WHERE id = 1")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 def test_endless_reads_are_bounded_and_still_validated(
-    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+    client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pyrqlite._transaction.log.statement_log._MAX_READ_ONLY_ENTRIES", 4)
     fill(other, 20)
     for key in range(20):
-        query(one, "SELECT stock FROM item WHERE id = ?", key)
-        log = transaction_of(one).log
+        query(client, "SELECT stock FROM item WHERE id = ?", key)
+        log = transaction_of(client).log
         assert max(len(log.entries), len(log.read_set.entries(Dependency.OBSERVED))) <= 5
-        assert one.in_transaction
+        assert client.in_transaction
     other.execute("UPDATE item SET stock = 5 WHERE id = 0")
-    one.execute("UPDATE item SET stock = 1 WHERE id = 19")
+    client.execute("UPDATE item SET stock = 1 WHERE id = 19")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.usefixtures("without_sandbox")
-def test_statement_log_replays_with_same_results(one: Connection, other: Connection) -> None:
+def test_statement_log_replays_with_same_results(client: Connection, other: Connection) -> None:
     fill(other, 0)
     program = [
         "INSERT INTO item (stock) VALUES (1)",
@@ -76,8 +76,8 @@ def test_statement_log_replays_with_same_results(one: Connection, other: Connect
     ]
     for sql in program:
         with suppress(IntegrityError):
-            one.execute(sql)
-    *entries, failed = transaction_of(one).log.entries
+            client.execute(sql)
+    *entries, failed = transaction_of(client).log.entries
     sqlite = Database(ITEM)
     assert len(entries) == len(program) - 1
     for entry in entries:
@@ -95,25 +95,25 @@ def test_statement_log_replays_with_same_results(one: Connection, other: Connect
 
 
 def test_a_failed_transaction_stays_failed_and_has_no_lock(
-    one: Connection, other: Connection
+    client: Connection, other: Connection
 ) -> None:
     fill(other, 0)
-    one.execute("")
-    transaction = transaction_of(one)
+    client.execute("")
+    transaction = transaction_of(client)
     statuses = [transaction.status]
-    one.lock("stock")
-    one.execute("SAVEPOINT s")
-    one.execute("INSERT INTO item VALUES (1, 1, '')")
+    client.lock("stock")
+    client.execute("SAVEPOINT s")
+    client.execute("INSERT INTO item VALUES (1, 1, '')")
     statuses.append(transaction.status)
     other.execute("INSERT INTO item VALUES (1, 2, '')")
     with pytest.raises(SerializationError):
-        one.execute("SELECT * FROM item")
+        client.execute("SELECT * FROM item")
     assert not transaction.lock.is_taken
-    one.execute("ROLLBACK TO s")
+    client.execute("ROLLBACK TO s")
     with pytest.raises(OperationalError, match="has to be rolled back"):
-        one.execute("SELECT 1")
+        client.execute("SELECT 1")
     statuses.append(transaction.status)
-    one.rollback()
+    client.rollback()
     assert [*statuses, transaction.status] == [
         Status.EMPTY,
         Status.ACTIVE,

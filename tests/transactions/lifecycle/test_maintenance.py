@@ -47,37 +47,37 @@ def outcomes(connection: Any, statements: list[str]) -> list[object]:
     ],
     ids=["first", "after a read", "begun", "savepoint", "after a write", "read only"],
 )
-def test_as_in_sqlite(statements: list[str], one: Connection) -> None:
+def test_as_in_sqlite(statements: list[str], client: Connection) -> None:
     with closing(sqlite3.connect(":memory:")) as plain:
         plain.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)")
         expected = outcomes(plain, statements)
     # SQLite reports a result with no columns for this PRAGMA.
-    assert [outcome or None for outcome in outcomes(one, statements)] == [
+    assert [outcome or None for outcome in outcomes(client, statements)] == [
         outcome or None for outcome in expected
     ]
 
 
-def test_analyze_needs_no_commit(one: Connection, other: Connection) -> None:
+def test_analyze_needs_no_commit(client: Connection, other: Connection) -> None:
     other.execute("INSERT INTO u(name) VALUES ('a')")
-    one.execute("ANALYZE u")
-    assert not one.in_transaction
+    client.execute("ANALYZE u")
+    assert not client.in_transaction
     assert query(other, "SELECT tbl FROM sqlite_stat1") == [("u",)]
 
 
 @pytest.mark.parametrize("is_changed", [False, True])
 def test_earlier_reads_are_still_validated(
-    is_changed: bool, one: Connection, other: Connection
+    is_changed: bool, client: Connection, other: Connection
 ) -> None:
     other.execute("INSERT INTO t(id, a) VALUES (1, 5)")
-    [(read,)] = query(one, "SELECT a FROM t")
-    one.execute("VACUUM")
-    one.execute("UPDATE t SET a = ?", [read + 1])
+    [(read,)] = query(client, "SELECT a FROM t")
+    client.execute("VACUUM")
+    client.execute("UPDATE t SET a = ?", [read + 1])
     if is_changed:
         other.execute("UPDATE t SET a = 7")
         with pytest.raises(SerializationError):
-            one.commit()
+            client.commit()
     else:
-        one.commit()
+        client.commit()
     assert query(other, "SELECT a FROM t") == [(7 if is_changed else 6,)]
 
 

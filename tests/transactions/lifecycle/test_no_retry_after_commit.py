@@ -33,7 +33,7 @@ def with_conflict(
 
 @pytest.mark.parametrize("way", ["autocommit", "script", "commit", "helper", "queue"])
 def test_write_on_another_connection_prevents_retry(
-    way: str, one: Connection, other: Connection, connect: Connect, io_mode: IOMode
+    way: str, client: Connection, other: Connection, connect: Connect, io_mode: IOMode
 ) -> None:
     second = connect()
     writes: dict[str, Callable[[Connection], object]] = {
@@ -46,13 +46,13 @@ def test_write_on_another_connection_prevents_retry(
         "queue": lambda _: write_by_queue(other, INSERT),
     }
     with pytest.raises(SerializationError) as raised:
-        io_mode.run_transaction(one, with_conflict(other, writes[way]))
+        io_mode.run_transaction(client, with_conflict(other, writes[way]))
     assert "not retried" in raised.value.__notes__[0]
     assert query(other, "SELECT count(*) FROM plain") == [(1,)]
 
 
 def test_reads_and_refused_writes_do_not_count(
-    one: Connection, other: Connection, connect: Connect, io_mode: IOMode
+    client: Connection, other: Connection, connect: Connect, io_mode: IOMode
 ) -> None:
     second = connect()
 
@@ -62,7 +62,7 @@ def test_reads_and_refused_writes_do_not_count(
         with suppress(IntegrityError):
             other.execute("INSERT INTO t (id) VALUES (1)")
 
-    io_mode.run_transaction(one, with_conflict(other, first))
+    io_mode.run_transaction(client, with_conflict(other, first))
     assert query(other, "SELECT a FROM t") == [(11,)]
 
 

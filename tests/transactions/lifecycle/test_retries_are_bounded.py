@@ -13,7 +13,7 @@ from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
 from pyrqlite._plan.keys.key_injection import KEY_TAKEN
 from pyrqlite._transport.sans_io import Request
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, count_requests, query
 
 io_mode = sync_only
 
@@ -33,7 +33,7 @@ INSERT = "INSERT OR IGNORE INTO t (a, b) VALUES (1, json_extract('{}', ?)), (2, 
 
 
 def limit_requests(connection: Connection) -> None:
-    recorder = counting(connection)
+    recorder = count_requests(connection)
 
     def check(_: Request) -> None:
         assert len(recorder.requests) < 300
@@ -44,10 +44,10 @@ def limit_requests(connection: Connection) -> None:
 @pytest.mark.parametrize("autocommit", [True, False])
 @pytest.mark.parametrize("marker", MARKERS)
 def test_value_resembling_marker_raises_sqlite_error(
-    connect: Connect, one: Connection, marker: str, autocommit: bool
+    connect: Connect, client: Connection, marker: str, autocommit: bool
 ) -> None:
-    one.execute("INSERT INTO t (a) VALUES (0)")  # from now on keys are reserved
-    one.commit()
+    client.execute("INSERT INTO t (a) VALUES (0)")  # from now on keys are reserved
+    client.commit()
     with closing(sqlite3.connect(":memory:")) as oracle, pytest.raises(sqlite3.OperationalError):
         oracle.execute("SELECT json_extract('{}', ?)", [marker])
     connection = connect(autocommit=autocommit)

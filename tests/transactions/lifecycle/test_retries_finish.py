@@ -17,7 +17,7 @@ from tests.support.io_modes import IOMode
 from tests.transactions.clients import (
     Connect,
     as_another_client,
-    counting,
+    count_requests,
     query,
     write_unless_locked,
 )
@@ -27,7 +27,7 @@ INSERT = "INSERT INTO t (a) VALUES (0)"
 
 @pytest.mark.parametrize("clause", ["", "FOR UPDATE"])
 def test_fourth_attempt_blocks_plain_writers(
-    clause: str, one: Connection, connect: Connect, io_mode: IOMode
+    clause: str, client: Connection, connect: Connect, io_mode: IOMode
 ) -> None:
     rival, bystander, overtaken = connect(autocommit=True, lock_timeout=0), connect(), []
 
@@ -38,9 +38,9 @@ def test_fourth_attempt_blocks_plain_writers(
         overtaken.append(write_unless_locked(rival, INSERT))
         connection.execute("INSERT INTO k VALUES ('pending', ?)", [len(keys)])
 
-    io_mode.run_transaction(one, work)
+    io_mode.run_transaction(client, work)
     assert overtaken == [True, True, True, False]
-    assert query(one, "SELECT value FROM k") == [(3,)]
+    assert query(client, "SELECT value FROM k") == [(3,)]
     assert write_unless_locked(rival, INSERT)
 
 
@@ -56,11 +56,11 @@ def report_overtaken_five_times(rival: Connection) -> Callable[[Connection], int
 
 
 def test_query_only_connection_takes_no_lock(
-    one: Connection, connect: Connect, io_mode: IOMode
+    client: Connection, connect: Connect, io_mode: IOMode
 ) -> None:
-    one.execute("PRAGMA query_only = ON")
+    client.execute("PRAGMA query_only = ON")
     rival = connect(autocommit=True, lock_timeout=0)
-    assert io_mode.run_transaction(one, report_overtaken_five_times(rival)) == 5
+    assert io_mode.run_transaction(client, report_overtaken_five_times(rival)) == 5
 
 
 def test_user_who_may_only_read_keeps_retrying(tmp_path: Path) -> None:
@@ -79,7 +79,7 @@ def test_user_who_may_only_read_keeps_retrying(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("rows", "locks_early"), [(2000, False), (2001, True)])
 def test_large_commit_locks_after_one_conflict(
-    one: Connection, connect: Connect, rows: int, locks_early: bool
+    client: Connection, connect: Connect, rows: int, locks_early: bool
 ) -> None:
     site, runs = connect(autocommit=True, lock_timeout=0), []
     site.execute(
@@ -92,9 +92,9 @@ def test_large_commit_locks_after_one_conflict(
         if request.path != "/db/query" and b"DELETE FROM t " in (request.body or b""):
             runs.append(write_unless_locked(site, INSERT))
 
-    counting(one).before = insert_first
-    assert one.execute("DELETE FROM t WHERE a > 0").rowcount == rows
-    one.commit()
+    count_requests(client).before = insert_first
+    assert client.execute("DELETE FROM t WHERE a > 0").rowcount == rows
+    client.commit()
     assert (len(runs) <= 4) is locks_early
     assert query(site, "SELECT a FROM t") == [(0,)] * sum(runs)
     assert write_unless_locked(site, INSERT)

@@ -33,7 +33,7 @@ POLL = "SELECT * FROM job WHERE state = 'new'"
 Send = Callable[[Connection, list[str]], None]
 
 
-def singly(connection: Connection, statements: list[str]) -> None:
+def execute_each(connection: Connection, statements: list[str]) -> None:
     for statement in statements:
         connection.execute(statement)
 
@@ -44,10 +44,10 @@ def in_script(connection: Connection, statements: list[str]) -> None:
 
 def in_transaction(connection: Connection, statements: list[str]) -> None:
     with connection.transaction():
-        singly(connection, statements)
+        execute_each(connection, statements)
 
 
-every_way = pytest.mark.parametrize("send", [singly, in_script, in_transaction])
+every_way = pytest.mark.parametrize("send", [execute_each, in_script, in_transaction])
 
 
 @pytest.fixture(autouse=True)
@@ -88,11 +88,11 @@ def test_as_in_sqlite(
     assert on_write_connection(server, "PRAGMA analysis_limit") == 0
 
 
-def test_limit_belongs_to_the_connection(one: Connection, other: Connection) -> None:
+def test_limit_belongs_to_the_connection(client: Connection, other: Connection) -> None:
     for argument in ("= 0x40", "= -1", "= none", ""):
-        assert query(one, f"PRAGMA analysis_limit {argument}") == [(64,)]
-    one.execute("ANALYZE")
-    singly(other, [GROW, "ANALYZE"])
+        assert query(client, f"PRAGMA analysis_limit {argument}") == [(64,)]
+    client.execute("ANALYZE")
+    execute_each(other, [GROW, "ANALYZE"])
     assert query(other, STATISTICS) == in_sqlite([GROW, "ANALYZE"])
 
 
@@ -104,8 +104,8 @@ def test_failure_leaves_no_limit(other: Connection, server: RunningServer, send:
 
 
 def test_rollback_leaves_nothing(other: Connection, server: RunningServer) -> None:
-    singly(other, [GROW, "ANALYZE note", "PRAGMA analysis_limit = 9000"])
-    singly(other, ["BEGIN", "ANALYZE", "ROLLBACK"])
+    execute_each(other, [GROW, "ANALYZE note", "PRAGMA analysis_limit = 9000"])
+    execute_each(other, ["BEGIN", "ANALYZE", "ROLLBACK"])
     assert on_write_connection(server, "PRAGMA analysis_limit") == 0
     assert "job" in on_write_connection(
         server, "SELECT group_concat(optimize) FROM pragma_optimize(3)"
@@ -114,7 +114,7 @@ def test_rollback_leaves_nothing(other: Connection, server: RunningServer) -> No
 
 @every_way
 def test_optimize_reaches_tables_that_are_only_read(other: Connection, send: Send) -> None:
-    singly(other, ["PRAGMA optimize", GROW.replace("'done'", "i"), POLL])
+    execute_each(other, ["PRAGMA optimize", GROW.replace("'done'", "i"), POLL])
     assert query(other, f"EXPLAIN QUERY PLAN {POLL}")[0][3] == "SCAN job"
     send(other, ["PRAGMA optimize"])
     query(other, POLL)
@@ -122,13 +122,13 @@ def test_optimize_reaches_tables_that_are_only_read(other: Connection, send: Sen
 
 
 @every_way
-def test_idle_optimize_is_not_a_write(one: Connection, other: Connection, send: Send) -> None:
+def test_idle_optimize_is_not_a_write(client: Connection, other: Connection, send: Send) -> None:
     other.execute("PRAGMA optimize")
-    singly(one, ["BEGIN IMMEDIATE", "DELETE FROM job"])
+    execute_each(client, ["BEGIN IMMEDIATE", "DELETE FROM job"])
     version = query(other, "PRAGMA schema_version")  # a new version makes replicas download
     send(other, ["PRAGMA busy_timeout = 1", "PRAGMA optimize"])
     assert query(other, "PRAGMA schema_version") == version
-    one.commit()
+    client.commit()
 
 
 @every_way
@@ -155,7 +155,7 @@ def test_change_log_is_not_scanned(other: Connection, server: RunningServer) -> 
 
 
 def test_optimize_skips_shadow_tables(other: Connection) -> None:
-    singly(other, ["CREATE VIRTUAL TABLE search USING fts5(body)", "PRAGMA optimize"])
+    execute_each(other, ["CREATE VIRTUAL TABLE search USING fts5(body)", "PRAGMA optimize"])
     assert query(other, "SELECT DISTINCT tbl FROM sqlite_stat1") == [("job",)]
 
 

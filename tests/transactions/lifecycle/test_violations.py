@@ -97,19 +97,19 @@ class TestTriggers:
         assert not other.in_transaction
 
     def test_raise_fail_that_would_keep_rows_is_rejected(
-        self, one: Connection, other: Connection
+        self, client: Connection, other: Connection
     ) -> None:
-        for connection in (other, one):
+        for connection in (other, client):
             for rows in ("(7, 'c'), (8, 'a')", "(9, 'c')"):
                 with pytest.raises(NotSupportedError, match="use ABORT"):
                     connection.execute(f"INSERT INTO seat (id, code) VALUES {rows}")
             assert query(connection, "SELECT count(*) FROM seat") == [(2,)]
 
-    def test_ambiguous_raise_message_fails_the_transaction(self, one: Connection) -> None:
+    def test_ambiguous_raise_message_fails_the_transaction(self, client: Connection) -> None:
         with pytest.raises(IntegrityError):
-            one.execute("UPDATE seat SET price = -4")
+            client.execute("UPDATE seat SET price = -4")
         with pytest.raises(IntegrityError):
-            one.commit()
+            client.commit()
 
     def test_block_that_was_rolled_back_raises(self, other: Connection) -> None:
         with pytest.raises(IntegrityError), other.transaction(), pytest.raises(IntegrityError):
@@ -139,26 +139,26 @@ def test_constraints_of_virtual_tables(other: Connection) -> None:
 
 @pytest.mark.parametrize("first", ["SELECT 1", "BEGIN", "SAVEPOINT s"])
 def test_refused_commit_fails_until_the_next_transaction(
-    one: Connection, other: Connection, first: str
+    client: Connection, other: Connection, first: str
 ) -> None:
-    one.execute("INSERT INTO plain VALUES (?, 0)", query(one, "SELECT count(*) FROM t")[0])
+    client.execute("INSERT INTO plain VALUES (?, 0)", query(client, "SELECT count(*) FROM t")[0])
     other.execute("INSERT INTO t (id) VALUES (1)")
     for _ in range(2):
         with pytest.raises(SerializationError):
-            one.commit()
-    one.execute(first)
-    one.execute("INSERT INTO plain VALUES (7, 0)")
-    transaction = one._session.transaction
+            client.commit()
+    client.execute(first)
+    client.execute("INSERT INTO plain VALUES (7, 0)")
+    transaction = client._session.transaction
     assert transaction is not None
     assert transaction.log.writes[0].is_local  # a conflict does not cause dry runs
-    one.commit()
+    client.commit()
     assert query(other, "SELECT * FROM plain") == [(7, 0)]
 
 
 def test_sqlite3_commit_keeps_failing_until_rollback(
     server: RunningServer, other: Connection, request: pytest.FixtureRequest
 ) -> None:
-    request.getfixturevalue("one")
+    request.getfixturevalue("client")
     one = pyrqlite.sqlite3.connect(server.url, autocommit=False)
     request.addfinalizer(one.close)
     one.execute("INSERT INTO plain VALUES (?, 0)", query(one, "SELECT count(*) FROM t")[0])
@@ -186,11 +186,11 @@ def test_ctrl_c_leaves_no_write_that_is_seen_but_not_committed() -> None:
             connection.execute("SELECT * FROM t")
 
 
-def test_missing_table_of_a_returning_is_validated(one: Connection, other: Connection) -> None:
+def test_missing_table_of_a_returning_is_validated(client: Connection, other: Connection) -> None:
     with pytest.raises(OperationalError, match="no such table"):
-        one.execute("DELETE FROM later RETURNING n")
-    assert one.in_transaction
-    one.execute("INSERT INTO plain VALUES (1, 0)")
+        client.execute("DELETE FROM later RETURNING n")
+    assert client.in_transaction
+    client.execute("INSERT INTO plain VALUES (1, 0)")
     other.execute("CREATE TABLE later (n)")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()

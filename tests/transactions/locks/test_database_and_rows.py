@@ -28,13 +28,13 @@ def double(connection: Connection, key: int) -> None:
 @PROCESSES
 @pytest.mark.parametrize("first", ["rows", "database"])
 def test_second_locker_waits_and_both_commit(
-    first: str, process: int, one: Connection, other: Connection, connect: Connect, clock: Clock
+    first: str, process: int, client: Connection, other: Connection, connect: Connect, clock: Clock
 ) -> None:
     two = connect(max_redirects=process)
     if first == "database":
-        one.execute("BEGIN IMMEDIATE")
-    double(one, 1)
-    clock.each_round = lambda: keep(one) if clock.now < 3 else one.commit()
+        client.execute("BEGIN IMMEDIATE")
+    double(client, 1)
+    clock.each_round = lambda: keep(client) if clock.now < 3 else client.commit()
     if first == "rows":
         two.execute("BEGIN IMMEDIATE")
     double(two, 1)
@@ -46,39 +46,39 @@ def test_second_locker_waits_and_both_commit(
 
 @PROCESSES
 def test_database_lock_does_not_wait_for_row_locks(
-    process: int, one: Connection, connect: Connect, clock: Clock
+    process: int, client: Connection, connect: Connect, clock: Clock
 ) -> None:
-    double(one, 1)
+    double(client, 1)
     two = connect(max_redirects=process)
     two.execute("BEGIN IMMEDIATE")
     double(two, 2)
     two.commit()
-    one.commit()
-    assert (clock.now, query(one, "SELECT a FROM t")) == (0, [(2,), (2,)])
+    client.commit()
+    assert (clock.now, query(client, "SELECT a FROM t")) == (0, [(2,), (2,)])
 
 
 @PROCESSES
 def test_second_row_lock_also_waits_for_database_lock(
-    process: int, one: Connection, connect: Connect, clock: Clock
+    process: int, client: Connection, connect: Connect, clock: Clock
 ) -> None:
-    double(one, 1)
+    double(client, 1)
     two = connect(max_redirects=process)
     two.execute("BEGIN IMMEDIATE")
     double(two, 2)
     clock.each_round = lambda: keep(two) if clock.now < 4 else two.commit()
-    double(one, 2)
-    one.commit()
-    assert (clock.now, query(one, "SELECT a FROM t")) == (4, [(2,), (4,)])
+    double(client, 2)
+    client.commit()
+    assert (clock.now, query(client, "SELECT a FROM t")) == (4, [(2,), (4,)])
 
 
 @PROCESSES
 def test_database_lock_is_reacquired_after_row_wait(
-    process: int, one: Connection, connect: Connect, clock: Clock
+    process: int, client: Connection, connect: Connect, clock: Clock
 ) -> None:
-    double(one, 1)
+    double(client, 1)
     two = connect(max_redirects=process)
     two.execute("BEGIN IMMEDIATE")
-    clock.each_round = one.commit
+    clock.each_round = client.commit
     assert query(two, ROW.format(1)) == [(2,)]
     clock.each_round = lambda: keep(two)
     with pytest.raises(OperationalError, match="database is locked"):
@@ -87,36 +87,36 @@ def test_database_lock_is_reacquired_after_row_wait(
 
 @PROCESSES
 def test_database_lock_holder_that_has_read_overrides_row_lock(
-    process: int, one: Connection, connect: Connect, clock: Clock
+    process: int, client: Connection, connect: Connect, clock: Clock
 ) -> None:
-    double(one, 1)
+    double(client, 1)
     two = connect(max_redirects=process)
     two.execute("BEGIN IMMEDIATE")
     two.execute("SELECT a FROM t")
     double(two, 1)
     two.commit()
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
     assert (clock.now, query(two, "SELECT a FROM t")) == (0, [(2,), (1,)])
 
 
 @PROCESSES
 def test_two_loops_do_not_wait_for_each_other(
-    process: int, one: Connection, connect: Connect, clock: Clock
+    process: int, client: Connection, connect: Connect, clock: Clock
 ) -> None:
     two = connect(max_redirects=process)
     double(two, 2)
     for key in range(3, MAX_TICKETS + 4):
-        one.execute(ROW.format(key))
-    double(one, 1)
-    one.commit()
+        client.execute(ROW.format(key))
+    double(client, 1)
+    client.commit()
     two.commit()
     assert clock.now == 0
 
 
 def test_row_locks_of_dead_process_are_evicted(
-    one: Connection, connect: Connect, clock: Clock
+    client: Connection, connect: Connect, clock: Clock
 ) -> None:
-    double(one, 1)
+    double(client, 1)
     double(connect(max_redirects=8), 1)
     assert clock.now == 3

@@ -11,25 +11,25 @@ from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._transport.sans_io import Request
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, count_requests, query
 from tests.transactions.waiting import Clock, keep
 
 io_mode = sync_only
 
 
 @pytest.fixture
-def holder(one: Connection, clock: Clock) -> Connection:
+def holder(client: Connection, clock: Clock) -> Connection:
     """A connection that commits as soon as another connection waits for its lock."""
     for _ in range(2):
-        one.commit()
-        one.execute("BEGIN IMMEDIATE")
-        one.execute("INSERT INTO t (a) VALUES (1)")
-    clock.each_round = one.commit
-    return one
+        client.commit()
+        client.execute("BEGIN IMMEDIATE")
+        client.execute("INSERT INTO t (a) VALUES (1)")
+    clock.each_round = client.commit
+    return client
 
 
 def test_commit_grants_the_lock(holder: Connection, other: Connection) -> None:
-    sent = counting(other)
+    sent = count_requests(other)
     other.execute("BEGIN IMMEDIATE")
     assert sent.paths == ["/db/execute"]
     assert query(other, "SELECT count(*) FROM t") == [(2,)]
@@ -53,7 +53,7 @@ def test_late_waiter_does_not_trust_the_grant(
         clock.now += 2
 
     clock.each_round = commit_and_block
-    sent = counting(other)
+    sent = count_requests(other)
     other.execute("BEGIN IMMEDIATE")
     assert sent.paths == ["/db/execute", "/db/query"]
 
@@ -65,29 +65,29 @@ def test_waiter_that_gave_up_leaves_no_ticket(holder: Connection, connect: Conne
     def give_up(request: Request) -> None:
         queue.remove(waiter, is_deleted=True)
 
-    counting(holder).before = give_up
+    count_requests(holder).before = give_up
     holder.commit()
     keep(holder)
     assert query(connect(), f"SELECT * FROM {QUEUE}") == []
 
 
 def test_commit_after_a_lapse_grants_the_lock(
-    one: Connection, other: Connection, clock: Clock
+    client: Connection, other: Connection, clock: Clock
 ) -> None:
-    hooks.allow_lock_lapse(one, True)
-    one.execute("BEGIN")
-    hooks.lock_database(one)
-    one.execute("INSERT INTO t (a) VALUES (1)")
+    hooks.allow_lock_lapse(client, True)
+    client.execute("BEGIN")
+    hooks.lock_database(client)
+    client.execute("INSERT INTO t (a) VALUES (1)")
     clock.now += 11
-    queue = one._session.database.locks
+    queue = client._session.database.locks
     waiters: list[Ticket] = []
 
     def join_behind_holder(request: Request) -> None:
         if not waiters:
             waiters.append(queue.join(lock_tickets.WHOLE_DATABASE))
 
-    counting(one).before = join_behind_holder
-    one.commit()
+    count_requests(client).before = join_behind_holder
+    client.commit()
     assert waiters[0].is_handed_over
     queue.remove(waiters[0])
     assert query(other, "SELECT count(*) FROM t") == [(1,)]

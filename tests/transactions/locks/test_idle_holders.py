@@ -11,7 +11,7 @@ import pytest
 from pyrqlite import Connection, OperationalError, SerializationError, hooks
 from pyrqlite._transport.sans_io import Request
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import Connect, counting, query, write_unless_locked
+from tests.transactions.clients import Connect, count_requests, query, write_unless_locked
 from tests.transactions.waiting import PROCESSES, Clock, keep
 
 io_mode = sync_only
@@ -20,14 +20,14 @@ READ = "SELECT a FROM t WHERE id = 1"
 
 
 @pytest.fixture
-def holder(one: Connection, other: Connection, clock: Clock) -> Connection:
+def holder(client: Connection, other: Connection, clock: Clock) -> Connection:
     """A connection that has locked the database as a framework does."""
     other.execute("INSERT INTO t (id, a) VALUES (1, 0), (2, 0), (3, 0)")
-    hooks.allow_lock_lapse(one, True)
-    one.execute("BEGIN")
-    hooks.lock_database(one)
-    clock.each_round = lambda: keep(one)
-    return one
+    hooks.allow_lock_lapse(client, True)
+    client.execute("BEGIN")
+    hooks.lock_database(client)
+    clock.each_round = lambda: keep(client)
+    return client
 
 
 @pytest.fixture
@@ -129,7 +129,7 @@ def test_slow_request_is_not_idle_time(
     def delay(request: Request) -> None:
         clock.now += 30
 
-    sent = counting(holder)
+    sent = count_requests(holder)
     sent.before = delay
     holder.execute(READ)
     sent.before = lambda request: None

@@ -7,7 +7,7 @@ import pytest
 from pyrqlite import Connection, OperationalError
 from pyrqlite._transport.sans_io import Request
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import Connect, counting
+from tests.transactions.clients import Connect, count_requests
 from tests.transactions.waiting import PROCESSES, Clock, keep
 
 io_mode = sync_only
@@ -16,14 +16,14 @@ io_mode = sync_only
 @PROCESSES
 @pytest.mark.parametrize(("outage", "end"), [(0, 5), (10, 14), (33, 35)])
 def test_the_wait_is_extended_by_up_to_30_seconds(
-    outage: int, end: int, process: int, one: Connection, connect: Connect, clock: Clock
+    outage: int, end: int, process: int, client: Connection, connect: Connect, clock: Clock
 ) -> None:
     def each_round() -> None:
         if clock.now == 1:
             clock.now += outage
-        keep(one)
+        keep(client)
 
-    one.lock("report")
+    client.lock("report")
     clock.each_round = each_round
     waiter = connect(max_redirects=process, lock_timeout=5)
     for seconds in (end, 5):  # the outage does not extend the next wait
@@ -34,31 +34,31 @@ def test_the_wait_is_extended_by_up_to_30_seconds(
 
 
 def test_holder_may_answer_heartbeat_request_after_outage(
-    one: Connection, connect: Connect, clock: Clock
+    client: Connection, connect: Connect, clock: Clock
 ) -> None:
     def stall(_: Request) -> None:
         if clock.now == 1.5:
             clock.now = 10
 
-    one.lock("report")
+    client.lock("report")
     waiter = connect(max_redirects=8, lock_timeout=5)
-    counting(waiter).before = stall
-    clock.each_round = lambda: keep(one) if clock.now > 10 else None
+    count_requests(waiter).before = stall
+    clock.each_round = lambda: keep(client) if clock.now > 10 else None
     with pytest.raises(OperationalError, match="database is locked"):
         waiter.lock("report")
 
 
 @PROCESSES
 def test_wait_without_timeout_never_expires(
-    process: int, one: Connection, connect: Connect, clock: Clock
+    process: int, client: Connection, connect: Connect, clock: Clock
 ) -> None:
     def each_round() -> None:
         clock.now += 1000
-        keep(one)
+        keep(client)
         if clock.now > 3000:
-            one.commit()
+            client.commit()
 
-    one.lock("report")
+    client.lock("report")
     clock.each_round = each_round
     connect(max_redirects=process, timeout=None).lock("report")
     assert clock.now > 3000

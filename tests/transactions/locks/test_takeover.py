@@ -16,9 +16,9 @@ pytestmark = pytest.mark.every_case
 
 @pytest.mark.parametrize(("name", "seconds"), [("alembic", 20), ("django migrate", 20), ("job", 2)])
 def test_waiter_takes_over_from_a_silent_holder(
-    one: Connection, connect: Connect, clock: Clock, name: str, seconds: int
+    client: Connection, connect: Connect, clock: Clock, name: str, seconds: int
 ) -> None:
-    one.lock(name)
+    client.lock(name)
 
     assert connect(max_redirects=8).lock(name)
     assert seconds <= clock.now <= seconds + 2
@@ -27,7 +27,7 @@ def test_waiter_takes_over_from_a_silent_holder(
 @pytest.mark.parametrize(("seconds", "is_taken_over"), [(7, False), (21, True)])
 @pytest.mark.usefixtures("clock")
 def test_attempt_without_waiting(
-    one: Connection,
+    client: Connection,
     connect: Connect,
     monkeypatch: pytest.MonkeyPatch,
     seconds: int,
@@ -35,18 +35,18 @@ def test_attempt_without_waiting(
 ) -> None:
     start = lock_tickets.stamp()
     monkeypatch.setattr(lock_tickets, "stamp", lambda: start)
-    one.lock("alembic")
+    client.lock("alembic")
     monkeypatch.setattr(lock_tickets, "stamp", lambda: start + seconds * 1000)
 
     assert connect(max_redirects=8).lock("alembic", wait=False) == is_taken_over
 
 
 def test_new_waiter_counts_the_earlier_silence(
-    one: Connection, connect: Connect, clock: Clock, monkeypatch: pytest.MonkeyPatch
+    client: Connection, connect: Connect, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     start = lock_tickets.stamp()
     monkeypatch.setattr(lock_tickets, "stamp", lambda: start)
-    one.lock("alembic")
+    client.lock("alembic")
     monkeypatch.setattr(lock_tickets, "stamp", lambda: start + 15_000 + int(clock.now) * 1000)
 
     assert connect(max_redirects=8).lock("alembic")
@@ -54,11 +54,11 @@ def test_new_waiter_counts_the_earlier_silence(
 
 
 def test_new_holder_is_not_taken_for_silent_because_it_has_waited(
-    one: Connection, connect: Connect, clock: Clock, monkeypatch: pytest.MonkeyPatch
+    client: Connection, connect: Connect, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     start = lock_tickets.stamp()
     monkeypatch.setattr(lock_tickets, "stamp", lambda: start + int(clock.now) * 1000)
-    one.lock("alembic")
+    client.lock("alembic")
     second = connect(max_redirects=8)
     second.lock("alembic")
     granted_at = clock.now

@@ -14,7 +14,7 @@ from pyrqlite import sqlite3
 from tests.determinism.nodes import contents, replay, wait_for_replication
 from tests.support.rqlited import NodeOptions
 from tests.support.servers import ClusterFactory
-from tests.transactions.clients import counting
+from tests.transactions.clients import count_requests
 
 SCHEMA = """
 CREATE TABLE note (id INTEGER PRIMARY KEY, name TEXT UNIQUE ON CONFLICT REPLACE, text TEXT CHECK (text <> ''));
@@ -44,25 +44,27 @@ QUERIES = [
 Call = Callable[[Any], Any]
 
 
-def executing(sql: str) -> Call:
+def execute_step(sql: str) -> Call:
     return lambda connection: connection.execute(sql)
 
 
 CALLS: list[Call] = [
-    executing("INSERT INTO plain VALUES (1)"),
-    executing(REPLACE),
-    executing("REPLACE INTO note VALUES (3, 'c', 'cat')"),
-    executing("REPLACE INTO note VALUES (1, 'a', 'cow'), (4, 'd', '')"),
-    executing("INSERT INTO note (name, text) VALUES ('a', 'dog') RETURNING name, text"),
+    execute_step("INSERT INTO plain VALUES (1)"),
+    execute_step(REPLACE),
+    execute_step("REPLACE INTO note VALUES (3, 'c', 'cat')"),
+    execute_step("REPLACE INTO note VALUES (1, 'a', 'cow'), (4, 'd', '')"),
+    execute_step("INSERT INTO note (name, text) VALUES ('a', 'dog') RETURNING name, text"),
     lambda database: database.executemany(
         "REPLACE INTO note VALUES (?, ?, 'dog')", [(7, "e"), (7, "f")]
     ),
-    executing("UPDATE OR REPLACE note SET id = 7 WHERE name = 'a'"),
-    executing("REPLACE INTO note VALUES (2, 'c', 'cat')"),
-    executing("UPDATE folder SET size = 5 WHERE id = 'z'"),
-    executing("DELETE FROM folder WHERE id = (SELECT id FROM folder ORDER BY id LIMIT 1, 1)"),
-    executing("REPLACE INTO note SELECT id, name, 'dog' || id FROM note WHERE id > 3 ORDER BY id"),
-    executing("UPDATE plain SET a = (SELECT count(*) FROM bin)"),
+    execute_step("UPDATE OR REPLACE note SET id = 7 WHERE name = 'a'"),
+    execute_step("REPLACE INTO note VALUES (2, 'c', 'cat')"),
+    execute_step("UPDATE folder SET size = 5 WHERE id = 'z'"),
+    execute_step("DELETE FROM folder WHERE id = (SELECT id FROM folder ORDER BY id LIMIT 1, 1)"),
+    execute_step(
+        "REPLACE INTO note SELECT id, name, 'dog' || id FROM note WHERE id > 3 ORDER BY id"
+    ),
+    execute_step("UPDATE plain SET a = (SELECT count(*) FROM bin)"),
 ]
 
 
@@ -112,7 +114,7 @@ def test_writes_are_as_in_sqlite(
     for database in (connection, oracle):
         database.execute(f"PRAGMA foreign_keys = {keys}")
         database.execute(begin)
-    repair = executing("UPDATE bin SET folder = NULL")
+    repair = execute_step("UPDATE bin SET folder = NULL")
     compare(connection, oracle, [*CALLS, repair, lambda database: database.commit()])
     assert not is_on_at_server(fk_server)
 
@@ -145,7 +147,7 @@ def test_setting_applies_to_triggers_created_in_script(
 
 def test_other_writes_cost_no_more(connection: sqlite3.Connection) -> None:
     connection.execute(REPLACE)
-    sent = counting(connection)
+    sent = count_requests(connection)
     connection.execute("REPLACE INTO plain VALUES (1)")
     connection.execute(REPLACE)
     assert [b"recursive" in (request.body or b"") for request in sent.requests] == [False, True]
@@ -182,9 +184,9 @@ def test_nodes_agree_before_and_after_replay(cluster_factory: ClusterFactory, or
     with closing(sqlite3.connect(cluster.leader().url, isolation_level=None)) as connection:
         connection.executescript(SCHEMA)
         connection.admin.track()
-        off = executing("PRAGMA recursive_triggers = OFF")
+        off = execute_step("PRAGMA recursive_triggers = OFF")
         again = [
-            executing("BEGIN"),
+            execute_step("BEGIN"),
             CALLS[5],
             lambda database: database.commit(),
             CALLS[2],

@@ -11,7 +11,7 @@ from pyrqlite import Connection, NotSupportedError
 from tests.support.io_modes import sync_only
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
-from tests.transactions.clients import counting, query
+from tests.transactions.clients import count_requests, query
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
@@ -75,15 +75,17 @@ def test_script_may_avoid_unsupported_combination(
     ],
 )
 def test_like_outside_of_views_and_triggers(
-    connection: Connection, one: Connection, definition: str, sql: str
+    connection: Connection, client: Connection, definition: str, sql: str
 ) -> None:
-    one.executescript(definition)
+    client.executescript(definition)
     with pytest.raises(NotSupportedError, match="case_sensitive_like = OFF"):
         connection.execute(sql)
 
 
-def test_a_like_that_the_statement_does_not_reach(connection: Connection, one: Connection) -> None:
-    one.executescript(
+def test_a_like_that_the_statement_does_not_reach(
+    connection: Connection, client: Connection
+) -> None:
+    client.executescript(
         "ALTER TABLE t ADD COLUMN c AS (b LIKE 'a%'); CREATE UNIQUE INDEX i ON u (n) WHERE name LIKE 'a%'"
     )
     assert query(connection, "SELECT count(*), max(id) FROM t") == [(2, 2)]
@@ -96,7 +98,7 @@ def test_a_like_that_the_statement_does_not_reach(connection: Connection, one: C
 
 def test_only_views_need_a_schema_check(connection: Connection) -> None:
     connection.execute("SELECT b FROM t")
-    sent = counting(connection)
+    sent = count_requests(connection)
     connection.execute(
         "WITH c AS (SELECT b FROM t) SELECT b FROM c, json_each('[1]'), sqlite_master"
     )
@@ -106,7 +108,7 @@ def test_only_views_need_a_schema_check(connection: Connection) -> None:
 def test_schema_check_at_level_none_is_one_local_query(connection: Connection) -> None:
     connection.execute("CREATE VIEW v AS SELECT b FROM t")
     connection.execute("SELECT b FROM v")
-    sent = counting(connection)
+    sent = count_requests(connection)
     connection.execute("SELECT b FROM v", level="none")
     look, _ = sent.requests
     assert len(json.loads(look.body or b"")) == 1
@@ -117,7 +119,7 @@ def test_schema_read_at_level_none_is_cached(connection: Connection) -> None:
     connection.execute("SELECT b FROM t")
     connection.execute("CREATE VIEW v AS SELECT b FROM t")
     connection.execute("SELECT b FROM t", level="none")
-    sent = counting(connection)
+    sent = count_requests(connection)
     connection.execute("SELECT b FROM t", level="none")
     assert len(sent.requests) == 1
     connection.execute("SELECT b FROM v", level="none")
@@ -130,7 +132,7 @@ def test_read_that_may_reach_leader_checks_leader_schema(
 ) -> None:
     connection.execute("SELECT b FROM t")
     connection.execute("CREATE VIEW v AS SELECT b FROM t WHERE b LIKE 'a%'")
-    sent = counting(connection)
+    sent = count_requests(connection)
     with pytest.raises(NotSupportedError, match="= OFF"):
         connection.execute("SELECT b FROM v", **options)
     assert all(request.kind.needs_leader for request in sent.requests)

@@ -34,10 +34,10 @@ def count_pairs(connection: Connection, rows: int) -> None:
     assert found == [(rows * (rows - 1) // 2,)]
 
 
-def test_slow_query_needs_no_dry_run(one: Connection, calls: list[Call]) -> None:
-    one.execute("UPDATE t SET a = 0 WHERE id = 1")
-    count_pairs(one, 1500)
-    one.commit()
+def test_slow_query_needs_no_dry_run(client: Connection, calls: list[Call]) -> None:
+    client.execute("UPDATE t SET a = 0 WHERE id = 1")
+    count_pairs(client, 1500)
+    client.commit()
     assert reasons(calls) == []
 
 
@@ -63,7 +63,7 @@ def test_budget_is_smaller_in_event_loop(
     [("max(t.b)", []), ("max(substr(t.b, 1))", [TOO_LONG]), ("t.b", [TOO_LONG])],
 )
 def test_guarded_calls_and_rows_use_the_budget(
-    one: Connection,
+    client: Connection,
     calls: list[Call],
     monkeypatch: pytest.MonkeyPatch,
     column: str,
@@ -71,8 +71,8 @@ def test_guarded_calls_and_rows_use_the_budget(
 ) -> None:
     monkeypatch.setattr(transaction_sandbox, "_QUERY_BUDGET", 1_000_000)
     monkeypatch.setattr(transaction_sandbox, "_QUERY_BUDGET_IN_LOOP", 1_000_000)
-    one.execute("UPDATE t SET a = 0 WHERE id = 1")
-    one.execute(f"SELECT {column} {PAIRS.format(200)}")
+    client.execute("UPDATE t SET a = 0 WHERE id = 1")
+    client.execute(f"SELECT {column} {PAIRS.format(200)}")
     assert reasons(calls) == expected
 
 
@@ -106,22 +106,22 @@ def test_deadline_stops_statement_and_keeps_transaction(
         ("SELECT last_insert_rowid()", "only the server knows lastrowid"),
     ],
 )
-def test_reason(one: Connection, calls: list[Call], sql: str, reason: str) -> None:
-    one.execute("INSERT INTO plain VALUES (1, 2)")
-    one.execute(sql)
+def test_reason(client: Connection, calls: list[Call], sql: str, reason: str) -> None:
+    client.execute("INSERT INTO plain VALUES (1, 2)")
+    client.execute(sql)
     [found] = calls[-1].dry_runs
     assert reason in found
 
 
 def test_reasons_are_logged(
-    one: Connection, other: Connection, caplog: pytest.LogCaptureFixture
+    client: Connection, other: Connection, caplog: pytest.LogCaptureFixture
 ) -> None:
     other.execute("CREATE VIRTUAL TABLE note USING fts5(body)")
-    one.execute("INSERT INTO note VALUES ('word')")
+    client.execute("INSERT INTO note VALUES ('word')")
     listener = events.log_slow_calls(0)
     try:
-        one.execute("SELECT * FROM note WHERE note MATCH 'word'")
-        one.commit()
+        client.execute("SELECT * FROM note WHERE note MATCH 'word'")
+        client.commit()
     finally:
         events.listeners.remove(listener)
     select, commit = caplog.messages
@@ -130,12 +130,12 @@ def test_reasons_are_logged(
 
 
 def test_reason_omits_values(
-    one: Connection, calls: list[Call], caplog: pytest.LogCaptureFixture
+    client: Connection, calls: list[Call], caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.DEBUG, "pyrqlite")
     with pytest.raises(OperationalError, match="secret"):
-        one.execute("UPDATE t SET a = json_extract(b, ?) WHERE id = 1", ["secret"])
-    one.rollback()
+        client.execute("UPDATE t SET a = json_extract(b, ?) WHERE id = 1", ["secret"])
+    client.rollback()
     assert reasons(calls) == ["it fails in the sandbox"]
     assert "a dry run because it fails in the sandbox" in caplog.text
     assert "secret" not in caplog.text

@@ -12,7 +12,7 @@ from pyrqlite._plan.binding.schema_copy import SchemaCopy, empty_copy
 
 @pytest.mark.parametrize("change", ["a = 1", "a = 1, b = b || b || b"])
 def test_error_names_the_folder(
-    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch, change: str
+    client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
     def on_small_disk(*arguments: Any, **options: Any) -> SchemaCopy:
         copy = empty_copy(*arguments, **options)
@@ -21,9 +21,9 @@ def test_error_names_the_folder(
         return copy
 
     def update_all() -> None:
-        with one.transaction():
+        with client.transaction():
             for key in keys:
-                one.execute(f"UPDATE t SET {change} WHERE id = ?", key)
+                client.execute(f"UPDATE t SET {change} WHERE id = ?", key)
 
     keys = [(key,) for key in range(40)]
     other.executemany("INSERT INTO t VALUES (?, 0, hex(zeroblob(40000)))", keys)

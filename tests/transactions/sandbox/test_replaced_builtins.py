@@ -12,7 +12,7 @@ import pyrqlite
 from pyrqlite import IntegrityError
 from tests.support.extensions import build_extension
 from tests.support.rqlited import NodeOptions, running_node
-from tests.transactions.clients import Connect, connecting, counting, query
+from tests.transactions.clients import Connect, connection_factory, count_requests, query
 
 pytestmark = pytest.mark.rqlited
 
@@ -76,7 +76,7 @@ def connect(url: str) -> Iterator[Connect]:
     with ExitStack() as stack:
 
         def open_connection(**options: object) -> pyrqlite.Connection:
-            connection = connecting(url, [])(**options)
+            connection = connection_factory(url, [])(**options)
             stack.callback(connection.close)
             stack.callback(connection.rollback)
             return connection
@@ -114,7 +114,7 @@ def test_an_index_of_a_new_table_has_the_servers_error(connect: Connect) -> None
 def test_other_functions_stay_in_the_sandbox(connect: Connect) -> None:
     connection = connect()
     connection.execute("INSERT INTO plain VALUES (1, 'A')")
-    sent = counting(connection)
+    sent = count_requests(connection)
     assert query(connection, "SELECT lower(name) FROM plain WHERE id = 1") == [("a",)]
     assert sent.paths == []
 

@@ -20,7 +20,7 @@ CREATE TABLE line (
 
 
 @pytest.fixture
-def sent(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
+def sent_bodies(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     """A list that collects the body of each request with statements."""
     bodies: list[bytes] = []
 
@@ -34,7 +34,7 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
 
 @pytest.mark.parametrize("text", ["short", "\ufffd", "long" * 3000], ids=len)
 def test_partial_row_read_matches_autocommit(
-    one: Connection, other: Connection, sent: list[bytes], text: str
+    client: Connection, other: Connection, sent_bodies: list[bytes], text: str
 ) -> None:
     other.executemany("INSERT INTO t VALUES (?, ?, ?)", [(1, 0.1 + 0.2, text), (2, b"\0", text)])
     for sql in [
@@ -45,49 +45,49 @@ def test_partial_row_read_matches_autocommit(
     ]:
         for key in (1, "2", 3, None, 2):
             expected = other.execute(sql, (key,))
-            sent.clear()
-            found = one.execute(sql, (key,))
+            sent_bodies.clear()
+            found = client.execute(sql, (key,))
             assert (found.description, found.fetchall()) == (
                 expected.description,
                 expected.fetchall(),
             )
-        assert len(sent) == 1 or text == "\ufffd"
+        assert len(sent_bodies) == 1 or text == "\ufffd"
 
 
 def test_partial_row_is_requested_once(
-    one: Connection, other: Connection, sent: list[bytes]
+    client: Connection, other: Connection, sent_bodies: list[bytes]
 ) -> None:
     other.execute("INSERT INTO t VALUES (4711, 5, 'x')")
-    assert query(one, "SELECT a FROM t WHERE id = ?", 4711) == [(5,)]
-    assert sent[-1].count(b",4711]") == 1
+    assert query(client, "SELECT a FROM t WHERE id = ?", 4711) == [(5,)]
+    assert sent_bodies[-1].count(b",4711]") == 1
     other.execute("ALTER TABLE t DROP COLUMN a")
     with pytest.raises(ProgrammingError, match="no such column"):
-        query(one, "SELECT a FROM t WHERE id = ?", 4711)
+        query(client, "SELECT a FROM t WHERE id = ?", 4711)
 
 
 def test_the_children_of_a_new_parent_need_one_fetch(
-    one: Connection, other: Connection, sent: list[bytes]
+    client: Connection, other: Connection, sent_bodies: list[bytes]
 ) -> None:
     other.executescript(BILLS)
-    one.execute("INSERT INTO bill VALUES (1, 7)")
-    sent.clear()
+    client.execute("INSERT INTO bill VALUES (1, 7)")
+    sent_bodies.clear()
     for number in range(10):
-        one.execute("INSERT INTO line VALUES (1, 7, ?)", (number,))
-    assert len(sent) == 1
+        client.execute("INSERT INTO line VALUES (1, 7, ?)", (number,))
+    assert len(sent_bodies) == 1
     with pytest.raises(IntegrityError):
-        one.execute("INSERT INTO line VALUES (1, 7, 3)")
+        client.execute("INSERT INTO line VALUES (1, 7, 3)")
     other.execute("INSERT INTO bill VALUES (1, 7)")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.parametrize("count", [3, 2500])
-def test_a_new_parent_may_have_children(one: Connection, other: Connection, count: int) -> None:
+def test_a_new_parent_may_have_children(client: Connection, other: Connection, count: int) -> None:
     other.executescript(BILLS)  # this server does not enforce foreign keys
     other.executemany("INSERT INTO line VALUES (1, 7, ?)", [(n,) for n in range(count)])
-    one.execute("INSERT INTO bill VALUES (1, 7)")
-    one.execute("INSERT INTO line VALUES (1, 7, -1)")
+    client.execute("INSERT INTO bill VALUES (1, 7)")
+    client.execute("INSERT INTO line VALUES (1, 7, -1)")
     with pytest.raises(IntegrityError):
-        one.execute("INSERT INTO line VALUES (1, 7, 2)")
-    one.commit()
+        client.execute("INSERT INTO line VALUES (1, 7, 2)")
+    client.commit()
     assert query(other, "SELECT count(*) FROM line") == [(count + 1,)]

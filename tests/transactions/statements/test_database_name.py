@@ -15,7 +15,7 @@ from pyrqlite import Connection, ProgrammingError
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.servers import RunningServer
 from tests.support.write_queue import write_by_queue
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, count_requests, query
 
 io_mode = asyncio_is_slow
 INSERT = "INSERT INTO plain VALUES (1, 1)"
@@ -82,7 +82,7 @@ def test_load_forgets_the_name(connect: Connect) -> None:
 
 def test_a_name_costs_no_request_for_each_statement(connect: Connect) -> None:
     app = connect(autocommit=True, name="app")
-    sent = counting(app)
+    sent = count_requests(app)
     for _ in range(3):  # the first rounds load the schema
         sent.requests.clear()
         app.execute(INSERT)

@@ -17,27 +17,27 @@ io_mode = sync_only  # these tests do not depend on the I/O mode
     "row", ["(a) VALUES (?)", "VALUES (NULL, ?, NULL, NULL)", "(a, id, b) VALUES (?, NULL, NULL)"]
 )
 def test_executemany_finds_the_key_at_any_place(
-    one: Connection, other: Connection, row: str
+    client: Connection, other: Connection, row: str
 ) -> None:
     other.execute("CREATE TABLE d (id INTEGER PRIMARY KEY, a, at DEFAULT CURRENT_TIMESTAMP, b)")
-    one.execute("INSERT INTO d (a) VALUES (0)")
+    client.execute("INSERT INTO d (a) VALUES (0)")
     other.executemany(f"INSERT INTO d {row}", [(7,), (8,)])
-    one.commit()
+    client.commit()
     assert query(other, "SELECT a, b FROM d ORDER BY id") == [(0, None), (7, None), (8, None)]
     with pytest.raises(ProgrammingError, match="1 values for 2 columns"):
         other.executemany("INSERT INTO t (a, b) VALUES (?)", [(7,)])
 
 
-def test_executemany_with_two_rows_in_its_statement(one: Connection) -> None:
+def test_executemany_with_two_rows_in_its_statement(client: Connection) -> None:
     sql = "INSERT INTO u (n) VALUES (?), (?)"
-    assert one.executemany(sql, [(1, 2), (3, 4)]).rowcount == 4
+    assert client.executemany(sql, [(1, 2), (3, 4)]).rowcount == 4
     with pytest.raises(IntegrityError):
-        one.executemany(sql, [(1, 2), (3, None)])
+        client.executemany(sql, [(1, 2), (3, None)])
 
 
-def test_executemany_with_returning_counts_its_rows(one: Connection) -> None:
+def test_executemany_with_returning_counts_its_rows(client: Connection) -> None:
     sql = "INSERT INTO plain (x) VALUES (?) RETURNING x, ?"
-    assert one.executemany(sql, [(1, 2), (math.inf, 4)]).rowcount == 2
+    assert client.executemany(sql, [(1, 2), (math.inf, 4)]).rowcount == 2
 
 
 def test_returning_is_exact_with_any_expression(other: Connection) -> None:
@@ -46,11 +46,15 @@ def test_returning_is_exact_with_any_expression(other: Connection) -> None:
     assert query(other, sql, 1, b"\xff", math.inf) == [(1, b"\xff", math.inf, b"\xff")]
 
 
-def test_a_returned_value_from_a_subquery_is_validated(one: Connection, other: Connection) -> None:
-    assert query(one, "INSERT INTO t (a) VALUES ((SELECT count(*) FROM t)) RETURNING a") == [(0,)]
+def test_a_returned_value_from_a_subquery_is_validated(
+    client: Connection, other: Connection
+) -> None:
+    assert query(client, "INSERT INTO t (a) VALUES ((SELECT count(*) FROM t)) RETURNING a") == [
+        (0,)
+    ]
     other.execute("INSERT INTO t (a) VALUES (0)")
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 @pytest.mark.parametrize(
@@ -61,22 +65,22 @@ def test_a_returned_value_from_a_subquery_is_validated(one: Connection, other: C
     ],
 )
 def test_another_client_moves_a_changed_row_into_a_read(
-    one: Connection, other: Connection, read: str
+    client: Connection, other: Connection, read: str
 ) -> None:
     other.executescript("INSERT INTO u VALUES (1, 'old', 0); INSERT INTO t VALUES (1, 0, 'new')")
-    one.execute("UPDATE u SET n = 9 WHERE id = 1")
-    assert query(one, read) == []
+    client.execute("UPDATE u SET n = 9 WHERE id = 1")
+    assert query(client, read) == []
     assert other.execute("UPDATE u SET name = 'new' WHERE id = 1 AND n = 0").rowcount == 1
     with pytest.raises(SerializationError):
-        one.commit()
+        client.commit()
 
 
 def test_nothing_runs_locally_after_a_write_in_unknown_sql(
-    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+    client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     other.execute("INSERT INTO t VALUES (1, 0, '')")
-    assert query(one, "SELECT id FROM t") == [(1,)]
+    assert query(client, "SELECT id FROM t") == [(1,)]
     with monkeypatch.context() as patch:  # as if Python's SQLite were too old for it
         patch.setattr("pyrqlite._plan.conflicts.read_write_sets.used_tables", lambda *_: None)
-        one.execute("UPDATE t SET id = 1000")
-    assert one.execute("DELETE FROM t WHERE id = 1").rowcount == 0
+        client.execute("UPDATE t SET id = 1000")
+    assert client.execute("DELETE FROM t WHERE id = 1").rowcount == 0

@@ -25,12 +25,12 @@ INCOMPLETE = [
 
 
 @pytest.mark.parametrize("autocommit", [False, True])
-def test_incomplete_statement_raises_sqlite_error(autocommit: bool, one: Connection) -> None:
-    one.executescript(
+def test_incomplete_statement_raises_sqlite_error(autocommit: bool, client: Connection) -> None:
+    client.executescript(
         "CREATE TABLE dated (id INTEGER PRIMARY KEY, at NOT NULL DEFAULT CURRENT_TIME)"
     )
-    one.autocommit = autocommit
+    client.autocommit = autocommit
     for sql in INCOMPLETE:
         with pytest.raises(DatabaseError, match=r"incomplete input|syntax error"):
-            one.execute(sql)
-        one.rollback()
+            client.execute(sql)
+        client.rollback()

@@ -43,23 +43,23 @@ def oracle(other: Connection, monkeypatch: pytest.MonkeyPatch) -> Iterator[sqlit
 
 @pytest.mark.own_process
 def test_rows_are_neither_kept_decoded_nor_hashed(
-    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+    client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     other.execute(SERIES.format(25_000) + "INSERT INTO t SELECT i, i, 'name ' || i FROM n")
     monkeypatch.setattr(digest, "_hash", hashed := Mock(wraps=digest._hash))
     before = sys.getallocatedblocks()
-    cursor = one.execute("SELECT * FROM t")
+    cursor = client.execute("SELECT * FROM t")
     assert sum(1 for _ in cursor) == cursor.rowcount == 25_000
     assert sys.getallocatedblocks() - before < 50_000  # a decoded row takes four blocks
-    one.execute("SELECT * FROM t LIMIT 3")
-    one.commit()
+    client.execute("SELECT * FROM t LIMIT 3")
+    client.commit()
     assert all(len(call.args[0]) <= 3 for call in hashed.call_args_list)
 
 
-def test_fetching_and_scrolling(one: Connection, oracle: sqlite3.Connection) -> None:
+def test_fetching_and_scrolling(client: Connection, oracle: sqlite3.Connection) -> None:
     for columns in ("*", "value", "body", "note", "id || char(65533), n"):
         query = f"SELECT {columns} FROM event ORDER BY id"
-        expected, cursor = oracle.execute(query).fetchall(), one.execute(query)
+        expected, cursor = oracle.execute(query).fetchall(), client.execute(query)
         assert cursor.rowcount == len(expected)
         position = 0
         for size in random.Random(columns).sample(range(14), 14):
@@ -78,35 +78,39 @@ def test_fetching_and_scrolling(one: Connection, oracle: sqlite3.Connection) -> 
 
 
 @pytest.mark.usefixtures("oracle")
-def test_invalid_text_fails_the_statement(one: Connection) -> None:
+def test_invalid_text_fails_the_statement(client: Connection) -> None:
     with pytest.raises(OperationalError, match="UTF-8"):
-        one.execute("SELECT iif(n = 299, CAST(x'ff' AS TEXT), id) FROM event")
+        client.execute("SELECT iif(n = 299, CAST(x'ff' AS TEXT), id) FROM event")
 
 
 @pytest.mark.usefixtures("oracle")
 @pytest.mark.parametrize("column", ["value", "body", "note"])
-def test_only_a_changed_result_conflicts(one: Connection, other: Connection, column: str) -> None:
-    one.execute("SELECT id, value FROM event").fetchall()
-    one.execute("SELECT body FROM event WHERE n > 297").fetchall()
-    one.execute("INSERT INTO plain VALUES (1, 2)")
+def test_only_a_changed_result_conflicts(
+    client: Connection, other: Connection, column: str
+) -> None:
+    client.execute("SELECT id, value FROM event").fetchall()
+    client.execute("SELECT body FROM event WHERE n > 297").fetchall()
+    client.execute("INSERT INTO plain VALUES (1, 2)")
     other.execute(f"UPDATE event SET {column} = 'new' WHERE n = 299")
     if column == "note":
-        one.commit()
+        client.commit()
     else:
         with pytest.raises(SerializationError):
-            one.commit()
+            client.commit()
     assert len(other.execute("SELECT * FROM plain").fetchall()) == (column == "note")
 
 
 @pytest.mark.parametrize("values", ["value, random()", "n, random()", "n, n"])
-def test_writing_a_large_result(one: Connection, oracle: sqlite3.Connection, values: str) -> None:
+def test_writing_a_large_result(
+    client: Connection, oracle: sqlite3.Connection, values: str
+) -> None:
     write, query = (
         f"INSERT INTO archive SELECT id, {values} FROM event",
         "SELECT id, value FROM archive ORDER BY id",
     )
-    assert one.execute(write).rowcount == oracle.execute(write).rowcount
-    one.commit()
-    assert one.execute(query).fetchall() == oracle.execute(query).fetchall()
+    assert client.execute(write).rowcount == oracle.execute(write).rowcount
+    client.commit()
+    assert client.execute(query).fetchall() == oracle.execute(query).fetchall()
 
 
 def test_an_interrupted_fetch_loses_no_rows() -> None:

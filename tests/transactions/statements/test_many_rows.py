@@ -52,9 +52,9 @@ CALLS: list[tuple[str, Callable[[], Iterable[Any]]]] = [
 
 
 @pytest.fixture(params=["one", "other"], ids=["transaction", "autocommit"])
-def writer(request: pytest.FixtureRequest, one: Connection, other: Connection) -> Connection:
+def writer(request: pytest.FixtureRequest, client: Connection, other: Connection) -> Connection:
     other.execute(TABLE)
-    return one if request.param == "one" else other
+    return client if request.param == "one" else other
 
 
 def test_reused_parameter_objects_are_copied_per_row(writer: Connection) -> None:
@@ -79,18 +79,18 @@ def test_a_value_is_adapted_once(writer: Connection, monkeypatch: pytest.MonkeyP
     assert query(writer, STORED) == [(2.0, "real"), (4.0, "real"), (6.0, "real")]
 
 
-def test_null_keys_avoid_reserved_ones(one: Connection, other: Connection) -> None:
+def test_null_keys_avoid_reserved_ones(client: Connection, other: Connection) -> None:
     other.execute(TABLE)
-    one.execute(INSERT, ("reserved",))
+    client.execute(INSERT, ("reserved",))
     other.executemany("INSERT INTO many(id, v) VALUES (?, ?)", [(None, "a"), (None, "b")])
-    one.commit()
+    client.commit()
     assert query(other, "SELECT v FROM many ORDER BY id") == [("reserved",), ("a",), ("b",)]
 
 
-def test_queued_rows_are_not_part_of_a_transaction(one: Connection, other: Connection) -> None:
+def test_queued_rows_are_not_part_of_a_transaction(client: Connection, other: Connection) -> None:
     other.execute(TABLE)
     with pytest.raises(NotSupportedError, match="queued"):
-        one.executemany(INSERT, [(1,), (2,)], queue=True, wait=True)
-    one.commit()
+        client.executemany(INSERT, [(1,), (2,)], queue=True, wait=True)
+    client.commit()
     other.executemany(INSERT, [(3,), (4,)], queue=True, wait=True)
     assert query(other, STORED) == [(3, "integer"), (4, "integer")]

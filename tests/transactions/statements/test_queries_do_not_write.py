@@ -35,7 +35,7 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
 
 
 @pytest.fixture
-def extended(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def extension_url(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The URL of a node with a function that runs any SQL."""
     folder = build_extension(SOURCE, tmp_path_factory.mktemp("extensions"))
     options = NodeOptions(extra=("-extensions-path", str(folder)))
@@ -44,8 +44,8 @@ def extended(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> 
 
 
 @pytest.mark.rqlited
-def test_extension_function_that_writes_is_rejected(extended: str) -> None:
-    with closing(pyrqlite.connect(extended)) as connection:
+def test_extension_function_that_writes_is_rejected(extension_url: str) -> None:
+    with closing(pyrqlite.connect(extension_url)) as connection:
         connection.executescript("CREATE TABLE t (a)")
         with pytest.raises(pyrqlite.DatabaseError):
             connection.execute("SELECT eval('INSERT INTO t VALUES (0)')")

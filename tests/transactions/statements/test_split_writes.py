@@ -19,7 +19,7 @@ from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._sql.statement import Statement, parse
 from pyrqlite._transport.sans_io import Flow
 from tests.support.servers import RunningServer
-from tests.transactions.clients import Connect, connecting, query
+from tests.transactions.clients import Connect, connection_factory, query
 
 pytestmark = pytest.mark.filterwarnings("ignore:a write uses the rowid")
 
@@ -44,7 +44,7 @@ MANY = "WITH RECURSIVE n(i) AS (VALUES (100) UNION ALL SELECT i + 1 FROM n WHERE
 @pytest.fixture
 def connect(server: RunningServer) -> Iterator[Connect]:
     opened: list[Connection] = []
-    open_connection = connecting(server.url, opened)
+    open_connection = connection_factory(server.url, opened)
     open_connection(autocommit=True).executescript(SCHEMA)
     yield open_connection
     for connection in opened:

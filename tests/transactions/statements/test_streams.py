@@ -90,7 +90,7 @@ def _small_responses_are_large(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def one(connect: Connect, other: Connection) -> Connection:
+def client(connect: Connect, other: Connection) -> Connection:
     other.executescript(DATA)
     return connect()
 
@@ -100,7 +100,7 @@ def stream(connection: Connection, query: str, parameters: Any = ()) -> pyrqlite
 
 
 @pytest.mark.slow
-def test_rows_and_columns_match_ordinary_query(one: Connection, other: Connection) -> None:
+def test_rows_and_columns_match_ordinary_query(client: Connection, other: Connection) -> None:
     def is_paged(connection: Connection, query: str, parameters: Any = ()) -> bool:
         plain, cursor = connection.execute(query, parameters), connection.cursor()
         rows = cursor.stream(query, parameters, size=5)
@@ -110,7 +110,7 @@ def test_rows_and_columns_match_ordinary_query(one: Connection, other: Connectio
         assert cost.entries == 0
         return bool(cost.requests)
 
-    for connection in (one, other):
+    for connection in (client, other):
         assert [case for case in IN_PAGES.items() if not is_paged(connection, *case)] == []
         assert [select for select in IN_ONE_READ if is_paged(connection, select)] == []
 
@@ -124,7 +124,7 @@ def test_values_are_exact(other: Connection, last: str) -> None:
     assert repr(rows) == repr(list(zip(values, values[::-1], strict=True)))
 
 
-def test_errors_match_ordinary_query(one: Connection) -> None:
+def test_errors_match_ordinary_query(client: Connection) -> None:
     for query in (
         "SELECT a_column_that_the_table_does_not_have FROM t",
         "SELECT a FROM t ORDER BY id, missing",
@@ -133,13 +133,13 @@ def test_errors_match_ordinary_query(one: Connection) -> None:
         "SELECT a FROM t WHERE id > ?",
     ):
         with pytest.raises(sqlite3.Error) as plain:
-            one.execute(query)
+            client.execute(query)
         with pytest.raises(plain.type) as streamed:
-            list(stream(one, query))
+            list(stream(client, query))
         assert str(streamed.value) == str(plain.value)
 
 
-@pytest.mark.usefixtures("one")
+@pytest.mark.usefixtures("client")
 def test_converters_and_row_factories(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(pyrqlite.converters, "INTEGER", lambda value: -int(value))
     connection = connect(detect_types=pyrqlite.PARSE_DECLTYPES, row_factory=pyrqlite.dict_row)
@@ -149,23 +149,23 @@ def test_converters_and_row_factories(connect: Connect, monkeypatch: pytest.Monk
 
 @both_ways
 @pytest.mark.usefixtures("without_sandbox")
-def test_stream_sees_own_earlier_writes(one: Connection, query: str) -> None:
-    one.execute("UPDATE t SET a = 9 WHERE id = 40")
+def test_stream_sees_own_earlier_writes(client: Connection, query: str) -> None:
+    client.execute("UPDATE t SET a = 9 WHERE id = 40")
     rows: list[Any] = []
-    assert measure(lambda: rows.extend(stream(one, query))).entries == 1
+    assert measure(lambda: rows.extend(stream(client, query))).entries == 1
     assert rows == [*ROWS[:-1], (40, 9)]
-    one.commit()
+    client.commit()
 
 
 @pytest.mark.parametrize("autocommit", [False, True])
-def test_stream_does_not_see_own_later_writes(one: Connection, autocommit: bool) -> None:
-    one.autocommit = autocommit
+def test_stream_does_not_see_own_later_writes(client: Connection, autocommit: bool) -> None:
+    client.autocommit = autocommit
     rows = []
-    for row in stream(one, PAGED):
+    for row in stream(client, PAGED):
         rows.append(row)
         if row[0] % 9 == 1:
-            one.execute("UPDATE t SET id = id + 100 WHERE id = ?", (row[0] + 7,))
-            one.commit()
+            client.execute("UPDATE t SET id = id + 100 WHERE id = ?", (row[0] + 7,))
+            client.commit()
     assert rows == ROWS
 
 
@@ -174,22 +174,24 @@ def test_stream_does_not_see_own_later_writes(one: Connection, autocommit: bool)
     "change", ["UPDATE t SET a = 7 WHERE id = 22", "INSERT INTO t (a) VALUES (7)"]
 )
 def test_commit_validates_stream(
-    one: Connection, other: Connection, query: str, change: str
+    client: Connection, other: Connection, query: str, change: str
 ) -> None:
     def commit_beside(write: str) -> None:
-        one.execute("INSERT INTO plain VALUES (?, 0)", (sum(a for _, a in stream(one, query)),))
+        client.execute(
+            "INSERT INTO plain VALUES (?, 0)", (sum(a for _, a in stream(client, query)),)
+        )
         other.execute(write)
-        one.commit()
+        client.commit()
 
     commit_beside("UPDATE t SET b = 'not shown'")
     with pytest.raises(SerializationError):
         commit_beside(change)
 
 
-def test_an_explicit_transaction_sees_one_state(one: Connection, other: Connection) -> None:
+def test_an_explicit_transaction_sees_one_state(client: Connection, other: Connection) -> None:
     def total() -> int:
-        with one.transaction():
-            rows = stream(one, PAGED)
+        with client.transaction():
+            rows = stream(client, PAGED)
             first = next(rows)
             other.execute("UPDATE t SET a = a + iif(id = 1, -5, 5) WHERE id IN (1, 40)")
             return sum(a for _, a in [first, *rows])
@@ -200,48 +202,48 @@ def test_an_explicit_transaction_sees_one_state(one: Connection, other: Connecti
 
 
 def test_pages_of_a_busy_table_are_not_validated_each_time(
-    one: Connection, other: Connection
+    client: Connection, other: Connection
 ) -> None:
-    with one.transaction():
-        rows, asked = stream(one, PAGED), []
+    with client.transaction():
+        rows, asked = stream(client, PAGED), []
         for n in range(8):
             asked.append(bool(measure(lambda: list(islice(rows, 5))).requests))
             other.execute("UPDATE t SET b = ?", (n,))
     assert sum(asked) == 3
 
 
-def test_stream_ends_despite_concurrent_inserts(one: Connection, other: Connection) -> None:
-    for count, _ in enumerate(stream(one, PAGED)):
+def test_stream_ends_despite_concurrent_inserts(client: Connection, other: Connection) -> None:
+    for count, _ in enumerate(stream(client, PAGED)):
         if count % 5 == 0:
             other.execute("INSERT INTO t (a) SELECT a FROM t ORDER BY id LIMIT 5")
         assert count < 100
 
 
-def test_pages_by_rowid_survive_a_vacuum(one: Connection, other: Connection) -> None:
+def test_pages_by_rowid_survive_a_vacuum(client: Connection, other: Connection) -> None:
     other.execute("DELETE FROM document WHERE n = 1")
-    rows = stream(one, "SELECT * FROM document")
+    rows = stream(client, "SELECT * FROM document")
     first = next(rows)
     other.execute("VACUUM")
     assert [first, *rows] == other.execute("SELECT * FROM document").fetchall()
 
 
-def test_a_transaction_updates_what_it_reads_by_rowid(one: Connection) -> None:
-    with one.transaction():
-        for key, body in stream(one, "SELECT id, body FROM document"):
-            one.execute("UPDATE document SET body = ? WHERE id = ?", (-body, key))
-    assert one.execute("SELECT sum(body < 0) FROM document").fetchall() == [(40,)]
+def test_a_transaction_updates_what_it_reads_by_rowid(client: Connection) -> None:
+    with client.transaction():
+        for key, body in stream(client, "SELECT id, body FROM document"):
+            client.execute("UPDATE document SET body = ? WHERE id = ?", (-body, key))
+    assert client.execute("SELECT sum(body < 0) FROM document").fetchall() == [(40,)]
 
 
-def test_an_altered_table_is_an_error(one: Connection, other: Connection) -> None:
-    rows = stream(one, "SELECT * FROM t")
+def test_an_altered_table_is_an_error(client: Connection, other: Connection) -> None:
+    rows = stream(client, "SELECT * FROM t")
     next(rows)
     other.execute("ALTER TABLE t DROP COLUMN a")
     with pytest.raises(OperationalError, match="altered"):
         list(rows)
 
 
-def test_early_close_and_reuse_of_the_cursor(one: Connection) -> None:
-    cursor = one.cursor()
+def test_early_close_and_reuse_of_the_cursor(client: Connection) -> None:
+    cursor = client.cursor()
     with cursor.stream(PAGED, size=5) as rows:
         next(rows)
     assert list(rows) == []
@@ -253,15 +255,15 @@ def test_early_close_and_reuse_of_the_cursor(one: Connection) -> None:
 
 
 def test_unusable_temporary_directory(
-    one: Connection, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    client: Connection, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
     with pytest.raises(OperationalError, match="TMPDIR"):
-        next(stream(one, "SELECT * FROM plain"))
+        next(stream(client, "SELECT * FROM plain"))
 
 
 @both_ways
-def test_truncated_responses_are_retried(one: Connection, query: str) -> None:
+def test_truncated_responses_are_retried(client: Connection, query: str) -> None:
     broken: list[object] = []
 
     class Breaking:
@@ -278,8 +280,8 @@ def test_truncated_responses_are_retried(one: Connection, query: str) -> None:
         def close(self) -> None:
             self.inner.close()
 
-    replace_transport(one, Breaking)
-    assert list(stream(one, query)) == ROWS
+    replace_transport(client, Breaking)
+    assert list(stream(client, query)) == ROWS
     assert broken
 
 
@@ -305,14 +307,14 @@ def test_streams_survive_failover(cluster_factory: ClusterFactory) -> None:
 @pytest.mark.filterwarnings("error::pyrqlite.PerformanceWarning")
 @pytest.mark.parametrize(("limit", "size"), [("_LARGE_ROWS", 40), ("_LARGE_BYTES", 300)])
 def test_large_stream_without_pages_warns_once(
-    one: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch, limit: str, size: int
+    client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch, limit: str, size: int
 ) -> None:
     monkeypatch.setattr(f"pyrqlite._engine.stream.{limit}", size)
     other.execute("CREATE INDEX t_a ON t (a)")
     query = "SELECT * FROM t WHERE a >= 0"
     with pytest.warns(pyrqlite.PerformanceWarning, match="primary key.*WHERE a >= 0") as caught:
-        assert len(list(stream(one, query))) == 40
+        assert len(list(stream(client, query))) == 40
     assert len(caught) == 1
-    assert len(list(stream(one, f"{query} LIMIT 6"))) == 6
-    assert len(list(stream(one, f"{query} ORDER BY id"))) == 40
-    assert len(list(stream(one, "SELECT * FROM t WHERE +a BETWEEN 0 AND 2"))) == 40
+    assert len(list(stream(client, f"{query} LIMIT 6"))) == 6
+    assert len(list(stream(client, f"{query} ORDER BY id"))) == 40
+    assert len(list(stream(client, "SELECT * FROM t WHERE +a BETWEEN 0 AND 2"))) == 40

@@ -49,20 +49,20 @@ def posts(other: Connection) -> None:
     ],
 )
 def test_reading_provisional_value_warns(
-    one: Connection, other: Connection, then: str, read: str
+    client: Connection, other: Connection, then: str, read: str
 ) -> None:
     other.execute("""
         CREATE TRIGGER copy AFTER INSERT ON t BEGIN
             INSERT INTO plain SELECT 1, z FROM (SELECT updated_at AS z FROM post);
         END
     """)
-    one.execute(UPDATE)
-    one.execute(then)
+    client.execute(UPDATE)
+    client.execute(then)
     with pytest.warns(ProvisionalValueWarning, match="after the commit"):
-        one.execute(read)
-    one.commit()
-    assert ("new",) in query(one, "SELECT title FROM post")
-    one.execute(read)
+        client.execute(read)
+    client.commit()
+    assert ("new",) in query(client, "SELECT title FROM post")
+    client.execute(read)
 
 
 @pytest.mark.parametrize(
@@ -77,50 +77,50 @@ def test_reading_provisional_value_warns(
         "ALTER TABLE post RENAME updated_at TO at",
     ],
 )
-def test_any_other_use_is_an_error_and_loses_nothing(one: Connection, use: str) -> None:
-    one.execute(UPDATE)
+def test_any_other_use_is_an_error_and_loses_nothing(client: Connection, use: str) -> None:
+    client.execute(UPDATE)
     with pytest.raises(NotSupportedError, match="after the commit"):
-        one.execute(use)
-    one.commit()
-    assert ("new",) in query(one, "SELECT title FROM post")
-    one.execute(use)
+        client.execute(use)
+    client.commit()
+    assert ("new",) in query(client, "SELECT title FROM post")
+    client.execute(use)
 
 
 @pytest.mark.parametrize("columns", ["*", "p.id, p.title, p.updated_at, p.day"])
-def test_a_whole_row_comes_with_a_warning(one: Connection, columns: str) -> None:
-    one.execute(UPDATE)
+def test_a_whole_row_comes_with_a_warning(client: Connection, columns: str) -> None:
+    client.execute(UPDATE)
     with pytest.warns(ProvisionalValueWarning, match=r"post\.(updated_at|day)"):
-        [row] = query(one, f"SELECT {columns} FROM post AS p WHERE p.id = 1")
+        [row] = query(client, f"SELECT {columns} FROM post AS p WHERE p.id = 1")
     assert row[:2] == (1, "new")
-    one.commit()
+    client.commit()
 
 
-def test_a_view_uses_all_its_columns(one: Connection) -> None:
-    one.execute(UPDATE)
+def test_a_view_uses_all_its_columns(client: Connection) -> None:
+    client.execute(UPDATE)
     with pytest.warns(ProvisionalValueWarning, match=r"post\.updated_at"):
-        assert query(one, "SELECT id FROM recent ORDER BY id") == [(1,), (2,)]
-    one.commit()
+        assert query(client, "SELECT id FROM recent ORDER BY id") == [(1,), (2,)]
+    client.commit()
 
 
-def test_other_columns_and_tables_are_final(one: Connection) -> None:
+def test_other_columns_and_tables_are_final(client: Connection) -> None:
     for key in (1, 2):
-        one.execute("UPDATE post SET title = (SELECT 'new' FROM post) WHERE id = ?", (key,))
-    assert query(one, "SELECT title FROM post") == [("new",), ("new",)]
-    assert query(one, "SELECT audit.updated_at FROM audit, post") == []
-    one.commit()
+        client.execute("UPDATE post SET title = (SELECT 'new' FROM post) WHERE id = ?", (key,))
+    assert query(client, "SELECT title FROM post") == [("new",), ("new",)]
+    assert query(client, "SELECT audit.updated_at FROM audit, post") == []
+    client.commit()
 
 
-def test_value_set_by_statement_is_final(one: Connection) -> None:
-    one.execute("UPDATE post SET updated_at = datetime('now', 'subsec') WHERE id = 1")
-    observed = query(one, READ)
-    one.commit()
-    assert query(one, READ) == observed
+def test_value_set_by_statement_is_final(client: Connection) -> None:
+    client.execute("UPDATE post SET updated_at = datetime('now', 'subsec') WHERE id = 1")
+    observed = query(client, READ)
+    client.commit()
+    assert query(client, READ) == observed
 
 
-def test_rolled_back_writes_are_not_provisional(one: Connection) -> None:
-    one.execute("DELETE FROM post WHERE id = 2")
+def test_rolled_back_writes_are_not_provisional(client: Connection) -> None:
+    client.execute("DELETE FROM post WHERE id = 2")
     for sql in ("SAVEPOINT s", UPDATE, "ROLLBACK TO s"):
-        one.execute(sql)
-    assert query(one, READ) == [("old",)]
+        client.execute(sql)
+    assert query(client, READ) == [("old",)]
     with pytest.warns(ProvisionalValueWarning):
-        one.execute("SELECT token FROM audit")
+        client.execute("SELECT token FROM audit")

@@ -7,7 +7,7 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection
 from tests.support.io_modes import SYNC, IOMode
-from tests.transactions.clients import Connect, counting, query
+from tests.transactions.clients import Connect, count_requests, query
 
 FILL = "INSERT INTO t (id, a) VALUES (1, 1), (2, 1), (3, 2), (4, 2)"
 
@@ -33,7 +33,7 @@ def test_each_row_has_its_own_value(
 ) -> None:
     other.executescript(f"{FILL}; CREATE TABLE token (id PRIMARY KEY DEFAULT (randomblob(9)), n)")
     connection = connect(isolation_level=level)
-    sent = counting(connection)
+    sent = count_requests(connection)
     assert connection.execute(sql).rowcount == count
     observed = set(query(connection, values)) - {(None,)}
     connection.commit()
@@ -49,10 +49,10 @@ def test_each_row_has_its_own_value(
 
 
 def test_executemany_generates_new_values_per_parameter_set(
-    one: Connection, other: Connection
+    client: Connection, other: Connection
 ) -> None:
     other.execute(FILL)
-    for connection in (one, other):
+    for connection in (client, other):
         sql = "UPDATE t SET b = hex(randomblob(?)) WHERE a = ?"
         assert connection.executemany(sql, [(8, 1), (9, 2)]).rowcount == 4
         connection.commit()
@@ -60,20 +60,20 @@ def test_executemany_generates_new_values_per_parameter_set(
         assert query(other, lengths) == [(16, 2), (18, 2)]
 
 
-def test_only_a_change_in_matching_rows_conflicts(one: Connection, other: Connection) -> None:
+def test_only_a_change_in_matching_rows_conflicts(client: Connection, other: Connection) -> None:
     other.execute(FILL)
-    one.execute("UPDATE t SET b = random() WHERE a = 1")
+    client.execute("UPDATE t SET b = random() WHERE a = 1")
     other.execute("UPDATE t SET a = 3 WHERE id = 4")
-    one.commit()
-    one.execute("UPDATE t SET b = random() WHERE a = 1")
+    client.commit()
+    client.execute("UPDATE t SET b = random() WHERE a = 1")
     other.execute("UPDATE t SET a = 1 WHERE id = 4")
     with pytest.raises(pyrqlite.SerializationError):
-        one.commit()
+        client.commit()
 
 
-def test_random_increment_loses_no_update(one: Connection, other: Connection) -> None:
+def test_random_increment_loses_no_update(client: Connection, other: Connection) -> None:
     other.execute(FILL)
-    one.execute("UPDATE t SET a = a + random() % 2")
+    client.execute("UPDATE t SET a = a + random() % 2")
     other.execute("UPDATE t SET a = 100 WHERE id = 4")
     with pytest.raises(pyrqlite.SerializationError):
-        one.commit()
+        client.commit()

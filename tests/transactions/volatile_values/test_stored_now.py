@@ -25,7 +25,7 @@ DAYS = {
 
 
 @pytest.fixture(params=[False, True], ids=["transaction", "autocommit"])
-def filled(connect: Connect, request: pytest.FixtureRequest) -> Connection:
+def filled_connection(connect: Connect, request: pytest.FixtureRequest) -> Connection:
     connection = connect(autocommit=request.param, clock=lambda: 86_400.0)
     connection.execute("CREATE TABLE event (id INTEGER PRIMARY KEY, at, day)")
     connection.executemany("INSERT INTO event (at) VALUES (?)", [(at,) for at in DAYS])
@@ -46,31 +46,35 @@ def filled(connect: Connect, request: pytest.FixtureRequest) -> Connection:
     ],
 )
 def test_stored_now_uses_client_clock(
-    filled: Connection, sql: str, parameters: Any, is_many: bool
+    filled_connection: Connection, sql: str, parameters: Any, is_many: bool
 ) -> None:
     if is_many:
-        filled.executemany(sql, [parameters])
+        filled_connection.executemany(sql, [parameters])
     else:
-        filled.execute(sql, parameters)
-    filled.commit()
-    assert dict(filled.execute("SELECT at, day FROM event")) == DAYS
+        filled_connection.execute(sql, parameters)
+    filled_connection.commit()
+    assert dict(filled_connection.execute("SELECT at, day FROM event")) == DAYS
 
 
-def test_index_expressions_and_column_names_are_not_rewritten(filled: Connection) -> None:
-    filled.executescript("CREATE UNIQUE INDEX one_a_day ON event (date(day))")
-    cursor = filled.execute(
+def test_index_expressions_and_column_names_are_not_rewritten(
+    filled_connection: Connection,
+) -> None:
+    filled_connection.executescript("CREATE UNIQUE INDEX one_a_day ON event (date(day))")
+    cursor = filled_connection.execute(
         "INSERT INTO event (day) VALUES ('2020-05-06') ON CONFLICT (date(day)) DO NOTHING RETURNING time(at)"
     )
     assert cursor.column_names == ("time(at)",)
-    filled.commit()
+    filled_connection.commit()
 
 
-def test_executemany_with_named_parameters_and_clock(filled: Connection) -> None:
-    filled.executemany("UPDATE event SET day = date('now') WHERE id = :id", [{"id": 1}])
-    filled.executemany("INSERT INTO event VALUES (:id, :at, date())", [{"id": 20, "at": 1}])
-    filled.executemany("UPDATE event SET at = :2, day = date() WHERE id = :1", [(2, 3)])
-    filled.commit()
-    assert filled.execute("SELECT id FROM event WHERE day NOTNULL").fetchall() == [
+def test_executemany_with_named_parameters_and_clock(filled_connection: Connection) -> None:
+    filled_connection.executemany("UPDATE event SET day = date('now') WHERE id = :id", [{"id": 1}])
+    filled_connection.executemany(
+        "INSERT INTO event VALUES (:id, :at, date())", [{"id": 20, "at": 1}]
+    )
+    filled_connection.executemany("UPDATE event SET at = :2, day = date() WHERE id = :1", [(2, 3)])
+    filled_connection.commit()
+    assert filled_connection.execute("SELECT id FROM event WHERE day NOTNULL").fetchall() == [
         (1,),
         (2,),
         (20,),

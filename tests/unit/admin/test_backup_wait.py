@@ -11,7 +11,7 @@ from pyrqlite import OperationalError
 from pyrqlite._cluster import backup_wait
 from pyrqlite._transport.sans_io import ResponseLost
 from pyrqlite.admin._backup.backup_and_load import BackupFormat, backup
-from tests.unit.admin.test_flows import PAGE, sending
+from tests.unit.admin.test_flows import PAGE, download_responder
 from tests.unit.nodes import Nodes, Reply, session
 
 CONFLICT = b'CAS conflict: currently held by owner "backup" for 2.3s\n'
@@ -40,7 +40,7 @@ def download(nodes: Nodes, at: str | None, timeout: float | None) -> bytes:
 @pytest.mark.parametrize("at", TARGETS)
 @pytest.mark.parametrize("refusal", REFUSALS)
 def test_backup_waits(refusal: bytes, at: str | None) -> None:
-    nodes = Nodes(*[Reply(500, refusal)] * 6, sending(PAGE))
+    nodes = Nodes(*[Reply(500, refusal)] * 6, download_responder(PAGE))
     assert download(nodes, at, 5) == PAGE
     assert nodes.slept == [0.1, 0.2, 0.4, 0.8, 1, 1]
 
@@ -56,7 +56,9 @@ def test_wait_ends_at_the_timeout(refusal: bytes, at: str | None) -> None:
 
 
 def test_no_timeout() -> None:
-    assert download(Nodes(*[Reply(500, CONFLICT)] * 100, sending(PAGE)), None, None) == PAGE
+    assert (
+        download(Nodes(*[Reply(500, CONFLICT)] * 100, download_responder(PAGE)), None, None) == PAGE
+    )
 
 
 @pytest.mark.parametrize("refusal", FORWARDED)

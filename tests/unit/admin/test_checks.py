@@ -31,7 +31,7 @@ def database(pages: int = 9, page_size: int = 4096) -> bytes:
         return file.read_bytes()
 
 
-def fed(check: SqliteCheck, data: bytes, step: int = 1000) -> SqliteCheck:
+def feed_in_chunks(check: SqliteCheck, data: bytes, step: int = 1000) -> SqliteCheck:
     for start in range(0, len(data), step):
         check.feed(data[start : start + step])
     return check
@@ -48,7 +48,7 @@ class TestEachFormat:
     @pytest.mark.parametrize("step", [1, 7, 4096, 1 << 20])
     def test_complete_backup(self, kind: str, step: int) -> None:
         make, data = KINDS[kind]
-        check_complete(fed(make(), data()[: 1 << 20], step))
+        check_complete(feed_in_chunks(make(), data()[: 1 << 20], step))
 
     def test_truncated_backup(self, kind: str) -> None:
         make, data = KINDS[kind]
@@ -57,14 +57,14 @@ class TestEachFormat:
             range(len(whole))
         ):
             with pytest.raises(OperationalError, match="not complete"):
-                check_complete(fed(make(), whole[:end]))
+                check_complete(feed_in_chunks(make(), whole[:end]))
 
     def test_trailing_error_message(self, kind: str) -> None:
         make, data = KINDS[kind]
         whole = data()
         for end in (0, len(whole) // 2, len(whole) - 10, len(whole)):
             with pytest.raises(OperationalError, match="not complete"):
-                check_complete(fed(make(), whole[:end] + MESSAGE))
+                check_complete(feed_in_chunks(make(), whole[:end] + MESSAGE))
 
 
 def test_total_is_known_from_the_header() -> None:

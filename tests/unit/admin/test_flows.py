@@ -50,7 +50,7 @@ LISTED = {
 }
 
 
-def listed() -> Reply:
+def node_list_reply() -> Reply:
     return Reply(200, json.dumps(LISTED).encode())
 
 
@@ -68,7 +68,7 @@ def failure(flow: Flow[Any], *replies: CannedReply) -> Error:
 
 class TestNodes:
     def test_list(self) -> None:
-        one, two = play(_node_operations.nodes, session(), 5.0, None, replies=[listed()])
+        one, two = play(_node_operations.nodes, session(), 5.0, None, replies=[node_list_reply()])
         assert one == NodeInfo(
             "1", "a:4002", "http://a:4001", True, True, True, version="v10", time=0.5
         )
@@ -222,7 +222,7 @@ class TestStepDown:
 
 class TestRemove:
     def test_listed(self) -> None:
-        nodes = Nodes(listed(), OK)
+        nodes = Nodes(node_list_reply(), OK)
         nodes.play(_node_operations.remove_node(session(), "2", 5.0, None))
         request = nodes.sent[1].request
         assert (request.method, request.target, request.body) == (
@@ -232,7 +232,7 @@ class TestRemove:
         )
 
     def test_unknown(self) -> None:
-        error = failure(_node_operations.remove_node(session(), "7", 5.0, None), listed())
+        error = failure(_node_operations.remove_node(session(), "7", 5.0, None), node_list_reply())
         assert type(error) is ProgrammingError
         assert "valid ids are 1, 2" in str(error)
 
@@ -247,7 +247,7 @@ class TestRemove:
 PAGE = b"SQLite format 3\0" + b"\x02\0" + bytes(10) + b"\0\0\0\x01" + bytes(480)
 
 
-def sending(body: bytes) -> Callable[[Node, Request], Reply]:
+def download_responder(body: bytes) -> Callable[[Node, Request], Reply]:
     """Return a responder that streams `body` into the request's download."""
 
     def reply(node: Node, request: Request) -> Reply:
@@ -261,7 +261,7 @@ def sending(body: bytes) -> Callable[[Node, Request], Reply]:
 
 def cut(body: bytes) -> Callable[[Node, Request], Reply]:
     def reply(node: Node, request: Request) -> Reply:
-        sending(body)(node, request)
+        download_responder(body)(node, request)
         raise ResponseLost("reset")
 
     return reply
@@ -274,20 +274,20 @@ class TestBackup:
         return backup_and_load.backup(made, wanted, file, None, at, None)
 
     def test_backup_from_the_leader(self) -> None:
-        file, nodes = io.BytesIO(), Nodes(redirect("http://b:1/"), sending(PAGE))
+        file, nodes = io.BytesIO(), Nodes(redirect("http://b:1/"), download_responder(PAGE))
         assert nodes.play(self.flow(session(), file)) == 512
         assert file.getvalue() == PAGE
         assert nodes.sent[1].request.target == "/db/backup?fmt=binary&redirect"
         assert nodes.hosts == ["a", "b"]
 
     def test_backup_from_a_given_node(self) -> None:
-        nodes = Nodes(sending(PAGE))
+        nodes = Nodes(download_responder(PAGE))
         form = {"fmt": "sql", "tables": ("a b", "ü&")}
         nodes.play(self.flow(session(), io.BytesIO(), "http://c:1", **form))
         assert nodes.sent[0].request.target == ("/db/backup?fmt=binary&noleader")
 
     def test_interrupted_download_restarts_on_another_node(self) -> None:
-        file, nodes = io.BytesIO(), Nodes(cut(b"x" * 600), sending(PAGE))
+        file, nodes = io.BytesIO(), Nodes(cut(b"x" * 600), download_responder(PAGE))
         nodes.play(self.flow(session(host="a,b"), file))
         assert file.getvalue() == PAGE
 
@@ -299,7 +299,7 @@ class TestBackup:
         assert "reset" in str(error)
 
     def test_truncated_backup_raises(self) -> None:
-        error = failure(self.flow(session(), io.BytesIO()), sending(PAGE[:400]))
+        error = failure(self.flow(session(), io.BytesIO()), download_responder(PAGE[:400]))
         assert "not complete" in str(error)
 
     @pytest.mark.parametrize(
@@ -316,7 +316,7 @@ class TestBackup:
             BackupFormat(**form)
 
 
-def loading(
+def try_load(
     tmp_path: Path, content: bytes, *replies: CannedReply, boot: bool = False
 ) -> Error | None:
     """Load `content`, and return the error or None."""
@@ -367,7 +367,7 @@ class TestLoad:
         assert "sqlite_schema" in nodes.sent[-1].statements[0][0]
 
     def test_permission_is_checked_before_the_upload(self, tmp_path: Path) -> None:
-        error = loading(tmp_path, PAGE, Reply(401))
+        error = try_load(tmp_path, PAGE, Reply(401))
         assert isinstance(error, AccessDeniedError)
         assert error.permission == "load"
 
@@ -390,7 +390,7 @@ class TestLoad:
     def test_lost_responses(
         self, tmp_path: Path, content: bytes, what: str, reply: CannedReply
     ) -> None:
-        error = loading(tmp_path, content, EMPTY_RESULT, reply)
+        error = try_load(tmp_path, content, EMPTY_RESULT, reply)
         assert type(error) is OutcomeUnknownError
         assert what in str(error)
 
@@ -401,7 +401,7 @@ class TestLoad:
     def test_refusals_that_say_nothing_was_applied(
         self, tmp_path: Path, reply: CannedReply
     ) -> None:
-        error = loading(tmp_path, PAGE, EMPTY_RESULT, reply)
+        error = try_load(tmp_path, PAGE, EMPTY_RESULT, reply)
         assert type(error) is OperationalError
 
     @pytest.mark.parametrize(
@@ -409,17 +409,17 @@ class TestLoad:
     )
     def test_statements_that_fail(self, tmp_path: Path, content: bytes, what: str) -> None:
         failed = results({"error": "table t already exists"})
-        error = loading(tmp_path, content, EMPTY_RESULT, failed)
+        error = try_load(tmp_path, content, EMPTY_RESULT, failed)
         assert type(error) is InvalidStatementError
         assert what in str(error)
 
 
 class TestBoot:
     def test_request(self, tmp_path: Path) -> None:
-        assert loading(tmp_path, PAGE, OK, boot=True) is None
+        assert try_load(tmp_path, PAGE, OK, boot=True) is None
 
     def test_sql(self, tmp_path: Path) -> None:
-        error = loading(tmp_path, SCRIPT, boot=True)
+        error = try_load(tmp_path, SCRIPT, boot=True)
         assert isinstance(error, ProgrammingError)
 
     def test_boot_requires_a_single_node(self, tmp_path: Path) -> None:
@@ -444,6 +444,6 @@ class TestBoot:
     def test_refusals(
         self, tmp_path: Path, reply: CannedReply, kind: type[Error], text: str
     ) -> None:
-        error = loading(tmp_path, PAGE, reply, boot=True)
+        error = try_load(tmp_path, PAGE, reply, boot=True)
         assert type(error) is kind
         assert text in str(error)

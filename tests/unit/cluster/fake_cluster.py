@@ -92,7 +92,7 @@ class FakeCluster:
         return found
 
 
-def listed(*hosts: str, **more: Any) -> dict[str, Any]:
+def node_list(*hosts: str, **more: Any) -> dict[str, Any]:
     return {
         "nodes": [{"id": h, "api_addr": f"http://{h}:4001", "voter": True, **more} for h in hosts]
     }
@@ -103,7 +103,7 @@ def play(fake_cluster: FakeCluster, flow: Flow[Any], *replies: CannedReply) -> t
     return nodes.play(flow), nodes
 
 
-def made(host: str = "a,b,c", **options: Any) -> Cluster:
+def make_cluster(host: str = "a,b,c", **options: Any) -> Cluster:
     return cluster(host=host, **{"discovery": True, "retry": attempts(4), **options})
 
 

@@ -13,7 +13,7 @@ import pytest
 from pyrqlite._cluster.failover import send_request
 from pyrqlite._transport.sans_io import Request, RequestKind, SendAll, SendResult
 from pyrqlite.node import Node
-from tests.unit.cluster.fake_cluster import OK, READ, WRITE, FakeCluster, NodeState, made
+from tests.unit.cluster.fake_cluster import OK, READ, WRITE, FakeCluster, NodeState, make_cluster
 from tests.unit.nodes import Nodes, Reply, attempts, failed_request, no_leader, redirect
 
 ROLES = {
@@ -48,7 +48,10 @@ class Balancer:
 @pytest.mark.parametrize("sent", [READ, WRITE], ids=["read", "write"])
 def test_each_order_of_nodes(sent: Request, discovery: bool) -> None:
     for order in ORDERS:
-        known, balancer = made(host="a", discovery=discovery, retry=attempts(20)), Balancer(order)
+        known, balancer = (
+            make_cluster(host="a", discovery=discovery, retry=attempts(20)),
+            Balancer(order),
+        )
         for _ in range(12):
             nodes = Nodes(*[balancer.reply] * 100, together=balancer.together)
             assert nodes.run(send_request(known, sent)).status == 200, order
@@ -56,7 +59,7 @@ def test_each_order_of_nodes(sent: Request, discovery: bool) -> None:
 
 def test_two_balancers() -> None:
     def run(order: Sequence[str]) -> None:
-        known = made(host="a,b", discovery=False, retry=attempts(20))
+        known = make_cluster(host="a,b", discovery=False, retry=attempts(20))
         balancers = {host: Balancer(order) for host in "ab"}
 
         def reply(node: Node, request: Request) -> Reply:
@@ -77,5 +80,5 @@ def test_two_balancers() -> None:
 
 def test_stale_read_is_sent_again_on_a_new_socket() -> None:
     nodes = Nodes(failed_request("stale read"), OK)
-    nodes.play(send_request(made(host="a"), READ._replace(kind=RequestKind.ANY_NODE)))
+    nodes.play(send_request(make_cluster(host="a"), READ._replace(kind=RequestKind.ANY_NODE)))
     assert [sent.request.has_own_socket for sent in nodes.sent] == [False, True]

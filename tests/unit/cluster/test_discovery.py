@@ -18,13 +18,20 @@ from pyrqlite._transport.sans_io import (
     SendResult,
     Sleep,
 )
-from tests.unit.cluster.fake_cluster import FakeCluster, NodeState, listed, made, play, search
+from tests.unit.cluster.fake_cluster import (
+    FakeCluster,
+    NodeState,
+    make_cluster,
+    node_list,
+    play,
+    search,
+)
 from tests.unit.nodes import Nodes
 
 
 class TestLeader:
     def test_leader_is_found(self) -> None:
-        known = made()
+        known = make_cluster()
         probe = search(
             FakeCluster({"a": NodeState(), "b": NodeState(leads=True), "c": NodeState()}), known
         )
@@ -36,11 +43,11 @@ class TestLeader:
         fake_cluster = FakeCluster(
             {"a": NodeState(term=3), "b": NodeState(leads=True, term=2), "c": NodeState(term=3)}
         )
-        assert search(fake_cluster, made()).leader is None
+        assert search(fake_cluster, make_cluster()).leader is None
 
     @pytest.mark.parametrize("busy", ["b", "abc"])
     def test_leader_whose_status_waits_for_a_write_is_kept(self, busy: str) -> None:
-        known = made()
+        known = make_cluster()
         states = {"a": NodeState(), "b": NodeState(leads=True), "c": NodeState()}
         leader = search(FakeCluster(states), known).leader
         timeout = ResponseLost("timed out", timed_out=True)
@@ -57,11 +64,11 @@ class TestLeader:
 
     def test_latest_term_wins(self) -> None:
         old, new = NodeState(leads=True, term=2), NodeState(leads=True, term=3, seconds=0.1)
-        probe = search(FakeCluster({"a": old, "b": NodeState(term=2), "c": new}), made())
+        probe = search(FakeCluster({"a": old, "b": NodeState(term=2), "c": new}), make_cluster())
         # The first two nodes form a majority, and neither has seen the new term.
         assert probe.leader is not None
         fake_cluster = FakeCluster({"a": old, "b": NodeState(term=3), "c": new})
-        probe = search(fake_cluster, made())
+        probe = search(fake_cluster, make_cluster())
         assert probe.leader is not None
         assert probe.leader.host == "c"
 
@@ -80,11 +87,11 @@ class TestLeader:
                     "c": NodeState(term=3, seconds=0.5),
                 }
             )
-            probe = search(fake_cluster, made())
+            probe = search(fake_cluster, make_cluster())
             assert probe.leader is not None
             assert probe.leader.host == "b"
             fake_cluster.states["b"].leads = False
-            probe = search(fake_cluster, made())
+            probe = search(fake_cluster, make_cluster())
             assert probe.leader is None
             assert "a" not in {node.host for node in probe.followers}
 
@@ -93,22 +100,22 @@ class TestLeader:
         fake_cluster = FakeCluster(
             {"a": NodeState(leads=True, term=2, members=("a",)), "b": NodeState(term=5)}
         )
-        assert search(fake_cluster, made()).leader is None
+        assert search(fake_cluster, make_cluster()).leader is None
         fake_cluster = FakeCluster(
             {"a": NodeState(term=5, members=("a", "b", "x")), "b": NodeState(leads=True, term=5)}
         )
-        assert search(fake_cluster, made()).leader is not None
+        assert search(fake_cluster, make_cluster()).leader is not None
 
     def test_does_not_wait_for_a_silent_node(self) -> None:
         fake_cluster = FakeCluster(
             {"a": NodeState(silent=True), "b": NodeState(leads=True), "c": NodeState()}
         )
-        known = made()
+        known = make_cluster()
         assert search(fake_cluster, known).leader is not None
         assert not known.nodes.is_in_backoff(known.nodes.seeds[0])
 
     def test_followers_need_recent_leader_contact(self) -> None:
-        known = made()
+        known = make_cluster()
         known.nodes.set_leader(known.nodes.seeds[0])
         known.nodes.mark_failed(known.nodes.seeds[0])
         fake_cluster = FakeCluster(
@@ -144,7 +151,7 @@ class TestLeader:
                     break
             return found
 
-        probe = Nodes(together=together).play(find_leader(made()))
+        probe = Nodes(together=together).play(find_leader(make_cluster()))
         assert probe.leader is None
         assert (probe.followers, probe.statuses, probe.failed) == ([], {}, {})
 
@@ -156,87 +163,89 @@ class TestNodeDiscovery:
 
     def test_nodes_are_found(self) -> None:
         nodes = {
-            "a": NodeState(leads=True, nodes=listed("a", "b", "c")),
+            "a": NodeState(leads=True, nodes=node_list("a", "b", "c")),
             "b": NodeState(),
             "c": NodeState(),
         }
-        known = made("a")
+        known = make_cluster("a")
         assert self.look(FakeCluster(nodes), known) == ["a", "b", "c"]
         assert known.nodes.leader == known.nodes.seeds[0]
 
     def test_discovery_can_be_disabled(self) -> None:
         nodes = {
-            "a": NodeState(leads=True, nodes=listed("a", "b", "c")),
+            "a": NodeState(leads=True, nodes=node_list("a", "b", "c")),
             "b": NodeState(),
             "c": NodeState(),
         }
-        assert self.look(FakeCluster(nodes), made("a", discovery=False)) == ["a"]
+        assert self.look(FakeCluster(nodes), make_cluster("a", discovery=False)) == ["a"]
 
     def test_unreachable_nodes_are_omitted(self) -> None:
         fake_cluster = FakeCluster(
-            {"a": NodeState(leads=True, nodes=listed("a", "b", "c")), "c": NodeState()}
+            {"a": NodeState(leads=True, nodes=node_list("a", "b", "c")), "c": NodeState()}
         )
-        assert self.look(fake_cluster, made("a")) == ["a", "c"]
+        assert self.look(fake_cluster, make_cluster("a")) == ["a", "c"]
 
     def test_address_with_the_wrong_node_id_is_ignored(self) -> None:
         """Behind NAT, an advertised address may belong to an unrelated machine."""
         nodes = {
-            "a": NodeState(leads=True, nodes=listed("a", "b")),
+            "a": NodeState(leads=True, nodes=node_list("a", "b")),
             "b": NodeState(id="someone else"),
         }
-        assert self.look(FakeCluster(nodes), made("a")) == ["a"]
+        assert self.look(FakeCluster(nodes), make_cluster("a")) == ["a"]
 
     def test_users_address_of_a_node_is_kept(self) -> None:
         nodes = {
-            "nat": NodeState(id="a", leads=True, nodes=listed("a", "b")),
+            "nat": NodeState(id="a", leads=True, nodes=node_list("a", "b")),
             "b": NodeState(),
             "a": NodeState(),
         }
-        known = made("nat")
+        known = make_cluster("nat")
         assert self.look(FakeCluster(nodes), known) == ["nat", "b"]
 
     def test_a_node_that_is_down_is_kept_while_it_is_listed(self) -> None:
-        leader = NodeState(leads=True, nodes=listed("a", "b", "c"))
+        leader = NodeState(leads=True, nodes=node_list("a", "b", "c"))
         fake_cluster = FakeCluster({"a": leader, "b": NodeState(), "c": NodeState()})
-        known = made("a")
+        known = make_cluster("a")
         self.look(fake_cluster, known)
         del fake_cluster.states["c"]
-        leader.nodes = {"nodes": [*listed("a", "b")["nodes"], {"id": "c", "reachable": False}]}
+        leader.nodes = {"nodes": [*node_list("a", "b")["nodes"], {"id": "c", "reachable": False}]}
         assert sorted(self.look(fake_cluster, known)) == ["a", "b", "c"]
 
     def test_cluster_that_changes(self) -> None:
-        leader = NodeState(leads=True, nodes=listed("a", "b", "c"))
+        leader = NodeState(leads=True, nodes=node_list("a", "b", "c"))
         fake_cluster = FakeCluster({"a": leader, "b": NodeState(), "c": NodeState()})
-        known = made("a,b")
+        known = make_cluster("a,b")
         assert self.look(fake_cluster, known) == ["a", "b", "c"]
-        leader.nodes, leader.members = listed("a", "b", "d"), ("a", "b", "d")
+        leader.nodes, leader.members = node_list("a", "b", "d"), ("a", "b", "d")
         fake_cluster.states["d"] = NodeState(members=leader.members)
         assert self.look(fake_cluster, known) == ["a", "b", "d"]
-        leader.nodes, leader.members = listed("a", "d"), ("a", "d")
+        leader.nodes, leader.members = node_list("a", "d"), ("a", "d")
         assert self.look(fake_cluster, known) == ["a", "d", "b"]  # b is probed but gets no requests
         assert [node.host for node in known.nodes.others(())] == ["a", "d"]
-        leader.nodes, leader.members = listed("a", "b"), ("a", "b")
+        leader.nodes, leader.members = node_list("a", "b"), ("a", "b")
         assert self.look(fake_cluster, known) == ["a", "b"]
 
     def test_node_list_is_not_taken_from_a_follower(self) -> None:
-        fake_cluster = FakeCluster({"a": NodeState(nodes=listed("a", "evil")), "evil": NodeState()})
-        assert self.look(fake_cluster, made("a")) == ["a"]
+        fake_cluster = FakeCluster(
+            {"a": NodeState(nodes=node_list("a", "evil")), "evil": NodeState()}
+        )
+        assert self.look(fake_cluster, make_cluster("a")) == ["a"]
         assert fake_cluster.received == ["a /status"]
 
     def test_translator(self) -> None:
         nodes = {
-            "a": NodeState(leads=True, nodes=listed("a", "b", "c")),
+            "a": NodeState(leads=True, nodes=node_list("a", "b", "c")),
             "outside": NodeState(id="c"),
         }
         addresses = {"http://c:4001": "http://outside:1"}
-        known = made("a", translate_address=addresses.get)
+        known = make_cluster("a", translate_address=addresses.get)
         assert self.look(FakeCluster(nodes), known) == ["a", "outside"]
 
     def test_huge_node_list_is_capped(self) -> None:
         hosts = [f"n{number}" for number in range(5000)]
         fake_cluster = FakeCluster({host: NodeState() for host in hosts})
-        fake_cluster.states["a"] = NodeState(leads=True, nodes=listed("a", *hosts))
-        known = made("a")
+        fake_cluster.states["a"] = NodeState(leads=True, nodes=node_list("a", *hosts))
+        known = make_cluster("a")
         assert len(self.look(fake_cluster, known)) <= MAX_KNOWN_NODES + 1
         assert len(fake_cluster.received) <= 2 * MAX_PROBED_NODES + 2
 
@@ -265,14 +274,14 @@ class TestNodeDiscovery:
     )
     def test_invalid_node_list_is_ignored(self, nodes: object) -> None:
         fake_cluster = FakeCluster({"a": NodeState(leads=True, nodes=nodes), "evil": NodeState()})
-        assert self.look(fake_cluster, made("a")) == ["a"]
+        assert self.look(fake_cluster, make_cluster("a")) == ["a"]
         assert not [received for received in fake_cluster.received if "evil" in received]
 
     def test_no_credentials_without_tls(self) -> None:
         fake_cluster = FakeCluster(
-            {"a": NodeState(leads=True, nodes=listed("a", "b")), "b": NodeState()}
+            {"a": NodeState(leads=True, nodes=node_list("a", "b")), "b": NodeState()}
         )
-        known = made("a", scheme="https", user="me", password="secret")
+        known = make_cluster("a", scheme="https", user="me", password="secret")
         assert self.look(fake_cluster, known) == ["a"]
 
     def test_latencies_are_measured(self) -> None:
@@ -281,7 +290,7 @@ class TestNodeDiscovery:
             "b": NodeState(seconds=0.002),
             "c": NodeState(silent=True),
         }
-        known = made(discovery=False)
+        known = make_cluster(discovery=False)
         self.look(FakeCluster(nodes), known)
         assert known.nodes.choose(RequestKind.ANY_NODE).host == "b"
         assert known.nodes.is_in_backoff(known.nodes.seeds[2])
@@ -291,20 +300,20 @@ class TestUpdateSchedule:
     """Short-lived connections do not pay for node discovery."""
 
     def test_update_is_not_due_initially(self) -> None:
-        assert not made().is_update_due(RequestKind.WRITE)
+        assert not make_cluster().is_update_due(RequestKind.WRITE)
 
     def test_only_one_caller_updates(self) -> None:
-        known = made()
+        known = make_cluster()
         known.next_update = 0.0
         assert [known.is_update_due(RequestKind.WRITE) for _ in range(3)] == [True, False, False]
 
     def test_no_update_for_one_node_without_discovery(self) -> None:
-        known = made("a", discovery=False)
+        known = make_cluster("a", discovery=False)
         known.update_soon()
         assert known.next_update == float("inf")
 
     def test_without_discovery_only_reads_trigger_updates(self) -> None:
-        known = made(discovery=False)
+        known = make_cluster(discovery=False)
         known.next_update = 0.0
         assert not known.is_update_due(RequestKind.WRITE)
         assert known.is_update_due(RequestKind.ANY_NODE)

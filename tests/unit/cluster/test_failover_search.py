@@ -32,7 +32,7 @@ from tests.unit.cluster.fake_cluster import (
     WRITE,
     FakeCluster,
     NodeState,
-    made,
+    make_cluster,
     play,
 )
 from tests.unit.nodes import CannedReply, Nodes, Reply, no_leader, redirect
@@ -50,7 +50,7 @@ class TestWrites:
 
     def test_write_is_not_sent_until_a_leader_is_found(self) -> None:
         """A follower of a frozen leader would hold the write for a minute."""
-        known = made()
+        known = make_cluster()
         fake_cluster = FakeCluster(
             {
                 "a": NodeState(silent=True),
@@ -73,21 +73,21 @@ class TestWrites:
         assert "A leader needs a quorum" in str(caught.value)
 
     def test_dead_nodes_are_reported_with_the_reason(self) -> None:
-        known = made()
+        known = make_cluster()
         fake_cluster = FakeCluster({"b": NodeState(contact="5s")})
         self.lost(known, fake_cluster)
         with pytest.raises(NoLeaderError, match="http://a:4001: refused"):
             Nodes(together=fake_cluster.together).play(send_request(known, WRITE))
 
     def test_another_thread_has_found_the_leader_just_now(self) -> None:
-        known = made()
+        known = make_cluster()
         known.nodes.set_leader(known.nodes.seeds[1])
         node, nodes = play(FakeCluster(), _Failover(known, WRITE).first_node())
         assert node.host == "b"
         assert nodes.looks == []
 
     def test_request_goes_to_the_new_leader(self) -> None:
-        known = made()
+        known = make_cluster()
         fake_cluster = FakeCluster(
             {
                 "a": NodeState(silent=True),
@@ -108,7 +108,7 @@ class TestWrites:
         assert len(nodes.slept) == 2
 
     def test_write_follows_redirects_without_status_permission(self) -> None:
-        known = made()
+        known = make_cluster()
         fake_cluster = FakeCluster({"b": NodeState(mute=True), "c": NodeState(mute=True)})
         self.lost(known, fake_cluster)
         responses = [redirect("http://c:4001/"), OK]
@@ -116,7 +116,7 @@ class TestWrites:
         assert nodes.hosts == ["b", "c"]
 
     def test_follower_forwards_to_an_unreachable_leader(self) -> None:
-        known = made(host="b")
+        known = make_cluster(host="b")
         fake_cluster = FakeCluster({"b": NodeState(contact="-")})
         b = known.nodes.seeds[0]
 
@@ -137,7 +137,7 @@ class TestWrites:
 
     def test_nodes_that_share_an_address(self) -> None:
         """All nodes advertise the load balancer's address, so a redirect leads back to it."""
-        known = made(host="a")
+        known = make_cluster(host="a")
         here = redirect("http://a:4001/")
         _, nodes = play(FakeCluster(), send_request(known, WRITE), here, here, OK)
         assert nodes.hosts == ["a", "a", "a"]
@@ -146,14 +146,14 @@ class TestWrites:
         assert not nodes.sent[0].request.wants_redirect
 
     def test_proxy_ends_when_discovery_finds_the_leader(self) -> None:
-        known = made(host="b")
+        known = make_cluster(host="b")
         known.nodes.set_proxy(known.nodes.seeds[0], Node("http", "x", 4001))
         play(FakeCluster({"b": NodeState(), "x": NodeState(leads=True)}), update_nodes(known))
         assert known.nodes.proxy is None
         assert known.nodes.leader == Node("http", "x", 4001)
 
     def test_proxy_ends_when_the_leader_can_be_reached(self) -> None:
-        known = made(host="b")
+        known = make_cluster(host="b")
         [b] = known.nodes.seeds
         x = Node("http", "x", 4001)
         known.nodes.set_proxy(b, x)
@@ -167,7 +167,7 @@ class TestWrites:
         assert known.nodes.proxy is None
 
     def test_proxy_ends_when_its_node_fails(self) -> None:
-        known = made(host="b,c")
+        known = make_cluster(host="b,c")
         b, _ = known.nodes.seeds
         known.nodes.set_proxy(b, Node("http", "x", 4001))
         fake_cluster = FakeCluster({"c": NodeState(leads=True)})
@@ -178,7 +178,7 @@ class TestWrites:
 
     def test_request_leaves_an_isolated_leader_that_another_thread_has_replaced(self) -> None:
         """The search finds `a` just before it loses its quorum. Another thread then finds `b`."""
-        known = made()
+        known = make_cluster()
         fake_cluster = FakeCluster({"a": NodeState(leads=True)})
 
         def respond(node: Node, _: Request) -> Reply:
@@ -193,7 +193,7 @@ class TestWrites:
         assert known.nodes.leader == response.node
 
     def test_proxy_period_doubles(self) -> None:
-        known = made(host="b")
+        known = make_cluster(host="b")
         [b] = known.nodes.seeds
         known.nodes.set_proxy(b, Node("http", "x", 4001))
         assert known.nodes.proxy is not None
@@ -221,13 +221,16 @@ class TestRedirectToNewAddress:
     def test_redirect_is_followed_only_within_the_cluster(
         self, state: NodeState, host: str
     ) -> None:
-        known, fake_cluster = made("a"), FakeCluster({"a": NodeState(), "b": state})
+        known, fake_cluster = make_cluster("a"), FakeCluster({"a": NodeState(), "b": state})
         _, nodes = play(fake_cluster, send_request(known, WRITE), redirect("http://b:4001/"), OK)
         assert nodes.hosts == ["a", host]
         assert {node.host for node in known.nodes.known} == {"a", host}
 
     def test_rejected_redirect_is_retried_later(self) -> None:
-        known, fake_cluster = made("a"), FakeCluster({"a": NodeState(), "b": NodeState(term=3)})
+        known, fake_cluster = (
+            make_cluster("a"),
+            FakeCluster({"a": NodeState(), "b": NodeState(term=3)}),
+        )
         play(fake_cluster, send_request(known, WRITE), redirect("http://b:4001/"), OK)
         assert known.nodes.proxy is not None
         known.nodes.proxy = known.nodes.proxy._replace(until=0)
@@ -237,7 +240,7 @@ class TestRedirectToNewAddress:
 
     def test_finds_a_leader_that_was_named_by_another_address(self) -> None:
         known, fake_cluster = (
-            made("a,b", discovery=False),
+            make_cluster("a,b", discovery=False),
             FakeCluster({"a": NodeState(), "b": NodeState(leads=True)}),
         )
         known.nodes.set_leader(known.nodes.seeds[0])
@@ -252,7 +255,7 @@ class TestFirstRequest:
 
     def test_goes_to_the_leader(self) -> None:
         fake_cluster = FakeCluster({"a": NodeState(), "b": NodeState(leads=True), "c": NodeState()})
-        _, nodes = play(fake_cluster, send_request(made(), WRITE), OK)
+        _, nodes = play(fake_cluster, send_request(make_cluster(), WRITE), OK)
         assert nodes.hosts == ["b"]
 
     def test_write_avoids_followers_of_a_frozen_leader(self) -> None:
@@ -265,7 +268,7 @@ class TestFirstRequest:
             return fake_cluster.together(io_operation)
 
         nodes = Nodes(OK, together=elect)
-        nodes.play(send_request(made(), WRITE))
+        nodes.play(send_request(make_cluster(), WRITE))
         assert nodes.hosts == ["c"]
 
     def test_waits_for_election_despite_recent_leader_contact(self) -> None:
@@ -279,7 +282,7 @@ class TestFirstRequest:
             return fake_cluster.together(io_operation)
 
         nodes = Nodes(OK, together=elect)
-        nodes.play(send_request(made(), READ))
+        nodes.play(send_request(make_cluster(), READ))
         assert nodes.hosts == ["c"]
 
     def test_goes_to_a_follower_of_a_leader_that_cannot_be_reached(self) -> None:
@@ -287,7 +290,7 @@ class TestFirstRequest:
             {"a": NodeState(contact=0, seconds=0), "b": NodeState(contact=0, seconds=0)}
         )
         here = redirect("http://x:4001/")
-        _, nodes = play(fake_cluster, send_request(made("a,b"), READ), here, here, OK)
+        _, nodes = play(fake_cluster, send_request(make_cluster("a,b"), READ), here, here, OK)
         assert nodes.hosts == ["a", "a", "a"]
         assert not nodes.sent[-1].request.wants_redirect
         assert (
@@ -297,17 +300,17 @@ class TestFirstRequest:
     def test_single_seed_finds_the_leader_by_redirect(self) -> None:
         fake_cluster = FakeCluster({"a": NodeState(), "b": NodeState(leads=True)})
         _, nodes = play(
-            fake_cluster, send_request(made("a"), WRITE), redirect("http://b:4001/"), OK
+            fake_cluster, send_request(make_cluster("a"), WRITE), redirect("http://b:4001/"), OK
         )
         assert nodes.hosts == ["a", "b"]
         assert fake_cluster.received == ["a /status", "b /status"]
 
     def test_level_none_needs_no_search(self) -> None:
-        _, nodes = play(FakeCluster(), send_request(made(), LOCAL), OK)
+        _, nodes = play(FakeCluster(), send_request(make_cluster(), LOCAL), OK)
         assert nodes.looks == []
 
 
-def silent(times: int = 3) -> Callable[[Node, Request], Reply]:
+def slow_responder(times: int = 3) -> Callable[[Node, Request], Reply]:
     """Return a responder that replies after `times` watch calls, unless it is abandoned."""
 
     def reply(node: Node, request: Request) -> Reply:
@@ -326,7 +329,7 @@ class TestNoResponse:
     def hosts_tried(
         self, fake_cluster: FakeCluster, request: Request, *replies: CannedReply
     ) -> list[str]:
-        known = made()
+        known = make_cluster()
         known.nodes.set_leader(known.nodes.seeds[0])
         return play(fake_cluster, send_request(known, request), *replies)[1].hosts
 
@@ -338,7 +341,7 @@ class TestNoResponse:
                 "c": NodeState(leads=True, term=3),
             }
         )
-        assert self.hosts_tried(fake_cluster, READ, silent(), OK) == ["a", "c"]
+        assert self.hosts_tried(fake_cluster, READ, slow_responder(), OK) == ["a", "c"]
 
     def test_write_is_abandoned_after_an_election(self) -> None:
         fake_cluster = FakeCluster(
@@ -349,27 +352,27 @@ class TestNoResponse:
             }
         )
         with pytest.raises(OutcomeUnknownError, match="frozen or unreachable"):
-            self.hosts_tried(fake_cluster, WRITE, silent())
+            self.hosts_tried(fake_cluster, WRITE, slow_responder())
 
     def test_keeps_waiting_until_there_is_a_new_leader(self) -> None:
         fake_cluster = FakeCluster(
             {"a": NodeState(silent=True), "b": NodeState(), "c": NodeState()}
         )
         for request in (READ, WRITE):
-            assert self.hosts_tried(fake_cluster, request, silent()) == ["a"]
+            assert self.hosts_tried(fake_cluster, request, slow_responder()) == ["a"]
 
     def test_keeps_waiting_for_a_healthy_leader(self) -> None:
         fake_cluster = FakeCluster({"a": NodeState(leads=True), "b": NodeState(), "c": NodeState()})
         for request in (READ, WRITE):
-            assert self.hosts_tried(fake_cluster, request, silent()) == ["a"]
+            assert self.hosts_tried(fake_cluster, request, slow_responder()) == ["a"]
 
     def test_only_reads_leave_a_healthy_former_leader(self) -> None:
         """The former leader may still finish the write, but a read is faster on the new leader."""
         fake_cluster = FakeCluster(
             {"a": NodeState(term=3), "b": NodeState(term=3), "c": NodeState(leads=True, term=3)}
         )
-        assert self.hosts_tried(fake_cluster, WRITE, silent()) == ["a"]
-        assert self.hosts_tried(fake_cluster, READ, silent(), OK) == ["a", "c"]
+        assert self.hosts_tried(fake_cluster, WRITE, slow_responder()) == ["a"]
+        assert self.hosts_tried(fake_cluster, READ, slow_responder(), OK) == ["a", "c"]
 
     def test_write_to_a_partitioned_former_leader_is_abandoned(
         self, monkeypatch: pytest.MonkeyPatch
@@ -380,7 +383,7 @@ class TestNoResponse:
             {"a": NodeState(term=3), "b": NodeState(term=3), "c": NodeState(leads=True, term=3)}
         )
         with pytest.raises(OutcomeUnknownError, match="frozen or unreachable"):
-            self.hosts_tried(fake_cluster, WRITE, silent(60))
+            self.hosts_tried(fake_cluster, WRITE, slow_responder(60))
 
     def test_read_is_resent_to_a_newly_elected_node(self) -> None:
         """The read went to a follower, which was elected leader while the read was waiting."""
@@ -391,15 +394,15 @@ class TestNoResponse:
                 "c": NodeState(term=3),
             }
         )
-        known = made()
+        known = make_cluster()
         known.nodes.lost_at = None
         known.nodes.mark_failed(known.nodes.seeds[0])
-        _, nodes = play(fake_cluster, send_request(known, READ), silent(), OK)
+        _, nodes = play(fake_cluster, send_request(known, READ), slow_responder(), OK)
         assert nodes.hosts == ["b", "b"]
 
     def test_unsent_write_moves_to_the_new_leader(self) -> None:
         """The write was never sent, so the skipped node is not marked as failed."""
-        known = made()
+        known = make_cluster()
         first, *_, last = known.nodes.seeds
         known.nodes.set_leader(first)
 
@@ -413,19 +416,21 @@ class TestNoResponse:
 
     def test_keeps_waiting_if_no_other_node_is_reachable(self) -> None:
         for request in (READ, WRITE):
-            assert self.hosts_tried(FakeCluster(), request, silent()) == ["a"]
+            assert self.hosts_tried(FakeCluster(), request, slow_responder()) == ["a"]
 
     def test_keeps_waiting_without_status_permission(self) -> None:
         fake_cluster = FakeCluster({host: NodeState(mute=True) for host in "abc"})
         for request in (READ, WRITE):
-            assert self.hosts_tried(fake_cluster, request, silent()) == ["a"]
+            assert self.hosts_tried(fake_cluster, request, slow_responder()) == ["a"]
 
     def test_read_at_the_level_none_goes_to_another_node(self) -> None:
-        assert self.hosts_tried(FakeCluster({"b": NodeState()}), LOCAL, silent(), OK)[1:] == ["b"]
+        assert self.hosts_tried(FakeCluster({"b": NodeState()}), LOCAL, slow_responder(), OK)[
+            1:
+        ] == ["b"]
         assert (
             len(
                 self.hosts_tried(
-                    FakeCluster({host: NodeState() for host in "abc"}), LOCAL, silent()
+                    FakeCluster({host: NodeState() for host in "abc"}), LOCAL, slow_responder()
                 )
             )
             == 1
@@ -436,7 +441,7 @@ class TestReads:
     SILENCE = ResponseLost("silence", timed_out=True)
 
     def test_request_goes_to_the_new_leader(self) -> None:
-        known = made()
+        known = make_cluster()
         known.nodes.set_leader(known.nodes.seeds[0])
         fake_cluster = FakeCluster({"b": NodeState(leads=True, term=3), "c": NodeState(term=3)})
         nodes = Nodes(self.SILENCE, OK, together=fake_cluster.together)
@@ -445,7 +450,7 @@ class TestReads:
 
     def test_timed_out_read_is_not_retried(self) -> None:
         """The leader is healthy, and the query simply exceeds its timeout."""
-        known = made()
+        known = make_cluster()
         fake_cluster = FakeCluster(
             {
                 "a": NodeState(leads=True, seconds=0.5),
@@ -461,7 +466,7 @@ class TestReads:
         nodes.play(send_request(known, READ))  # later reads are not delayed
 
     def test_read_is_retried_after_a_connection_reset(self) -> None:
-        known = made()
+        known = make_cluster()
         fake_cluster = FakeCluster({"a": NodeState(leads=True), "b": NodeState(), "c": NodeState()})
         nodes = Nodes(OK, ResponseLost("reset"), OK, together=fake_cluster.together)
         nodes.run(send_request(known, READ))
@@ -479,7 +484,7 @@ class TestReads:
                 self.set_leader(Node("http", found, 4001))
                 return known
 
-        known = made()
+        known = make_cluster()
         known.nodes = Racing(known.nodes.seeds)
         known.nodes.set_leader(known.nodes.seeds[0])
         _, nodes = play(FakeCluster(), send_request(known, READ), ResponseLost("reset"), OK)
@@ -487,7 +492,7 @@ class TestReads:
 
     @pytest.mark.parametrize("request_", [READ, WRITE], ids=["read", "write"])
     def test_leader_dies_just_after_it_was_found(self, request_: Request) -> None:
-        known = made()
+        known = make_cluster()
         fake_cluster = FakeCluster(
             {"a": NodeState(leads=True), "b": NodeState(contact="5s"), "c": NodeState(contact="5s")}
         )
@@ -506,7 +511,7 @@ class TestReads:
         assert len(nodes.slept) == 1
 
     def test_leader_that_breaks_every_connection(self) -> None:
-        known = made()
+        known = make_cluster()
         fake_cluster = FakeCluster({"a": NodeState(leads=True), "b": NodeState(), "c": NodeState()})
         nodes = Nodes(ResponseLost("reset"), ResponseLost("reset"), together=fake_cluster.together)
         with pytest.raises(UnreachableError, match="reset"):

@@ -27,7 +27,7 @@ from pyrqlite._plan.effects.change_counters import NO_ROWID
 from pyrqlite._transport.sans_io import ResponseLost
 from tests.unit.canned_writes import without_outside_changes  # noqa: F401
 from tests.unit.local_node import LocalNode
-from tests.unit.nodes import CannedReply, Nodes, applied, options_of, results, session
+from tests.unit.nodes import CannedReply, Nodes, options_of, results, session, transaction_reply
 
 LOCAL = LocalNode(
     "CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)",
@@ -36,14 +36,14 @@ LOCAL = LocalNode(
     "CREATE TRIGGER g INSTEAD OF INSERT ON v BEGIN INSERT INTO t(a) VALUES (new.a); END",
 )
 SCHEMA = LOCAL.schema()
-DONE = applied({"last_insert_id": 5, "rows_affected": 1})
+DONE = transaction_reply({"last_insert_id": 5, "rows_affected": 1})
 
 
-def started(**options: Any) -> EngineSession:
+def make_session(**options: Any) -> EngineSession:
     return session(SCHEMA, **options)
 
 
-def wrote(
+def run_write(
     sql: str,
     values: Any = None,
     *replies: CannedReply,
@@ -51,15 +51,15 @@ def wrote(
     **options: Any,
 ) -> tuple[CursorResult, Nodes]:
     """Execute one statement, and return its result and the recorded requests."""
-    made = made or started()
+    made = made or make_session()
     nodes = Nodes(*(replies or (DONE,)))
     return nodes.play(execute(made, sql, values, options_of(made, **options))), nodes
 
 
-def wrote_many(
+def run_write_many(
     sql: str, rows: Any, *replies: CannedReply, made: EngineSession | None = None, **options: Any
 ) -> tuple[CursorResult, Nodes]:
-    made = made or started()
+    made = made or make_session()
     nodes = Nodes(*(replies or (DONE,)))
     return nodes.play(execute_many(made, sql, rows, options_of(made, **options))), nodes
 
@@ -67,7 +67,7 @@ def wrote_many(
 class TestOneStatement:
     def test_is_sent_with_its_values_and_never_forwarded(self) -> None:
         sql = "INSERT INTO t(a, b) VALUES (?, ?);  -- comment"
-        _, nodes = wrote(sql, (1, "x"), timeout=7.5)
+        _, nodes = run_write(sql, (1, "x"), timeout=7.5)
         (sent,) = nodes.sent
         assert sent.own_statements == [["INSERT INTO t(a, b) VALUES (?, ?)", 1, "x"]]
         assert sent.request.method == "POST"
@@ -79,7 +79,7 @@ class TestOneStatement:
         assert sent.request.timeout == 7.5
 
     def test_named_parameters_are_sent_in_placeholder_order(self) -> None:
-        _, nodes = wrote("INSERT INTO t(a, b) VALUES (:b, :a)", {"a": 1, "b": 2})
+        _, nodes = run_write("INSERT INTO t(a, b) VALUES (:b, :a)", {"a": 1, "b": 2})
         assert nodes.sent[0].own_statements[0][1:] == [2, 1]
 
     @pytest.mark.parametrize(
@@ -105,14 +105,14 @@ class TestOneStatement:
     def test_counts(
         self, sql: str, result: dict[str, int], expected: tuple[int, int | None]
     ) -> None:
-        cursor_result, _ = wrote(sql, None, applied(result))
+        cursor_result, _ = run_write(sql, None, transaction_reply(result))
         assert (cursor_result.rowcount, cursor_result.lastrowid) == expected
         assert cursor_result.columns is None
 
     def test_upsert_that_may_have_updated_shows_no_old_rowid(self) -> None:
         sql = "INSERT INTO t(id) VALUES (1) ON CONFLICT(id) DO UPDATE SET a = 2"
-        cursor_result, nodes = wrote(
-            sql, None, applied({"last_insert_id": NO_ROWID, "rows_affected": 1})
+        cursor_result, nodes = run_write(
+            sql, None, transaction_reply({"last_insert_id": NO_ROWID, "rows_affected": 1})
         )
         assert str(NO_ROWID) in str(nodes.sent[-1].request.body)
         assert (cursor_result.lastrowid, cursor_result.pending_rowid) == (None, None)
@@ -120,10 +120,10 @@ class TestOneStatement:
 
     def test_error_of_the_statement(self) -> None:
         with pytest.raises(IntegrityError) as caught:
-            wrote(
+            run_write(
                 "INSERT INTO t(id) VALUES (1)",
                 None,
-                applied({"error": "UNIQUE constraint failed: t.id"}),
+                transaction_reply({"error": "UNIQUE constraint failed: t.id"}),
             )
         assert caught.value.sqlite_errorname == "SQLITE_CONSTRAINT_PRIMARYKEY"
         assert caught.value.sqlite_errorcode == 1555
@@ -131,16 +131,16 @@ class TestOneStatement:
     @pytest.mark.parametrize("count", [0, 2])
     def test_wrong_result_count_is_an_internal_error(self, count: int) -> None:
         with pytest.raises(InternalError):
-            wrote("INSERT INTO t(a) VALUES (1)", None, applied(*[{}] * count))
+            run_write("INSERT INTO t(a) VALUES (1)", None, transaction_reply(*[{}] * count))
 
     def test_constantly_changing_schema(self) -> None:
         newer = results({}, {}, {}, {"error": "bad JSON path: 'pyrqlite:schema'"})
-        wrote("INSERT INTO t(a) VALUES (1)", None, newer, LOCAL, newer, LOCAL, DONE)
+        run_write("INSERT INTO t(a) VALUES (1)", None, newer, LOCAL, newer, LOCAL, DONE)
 
     def test_lost_response_without_exactly_once(self) -> None:
-        made = started(exactly_once=False)
+        made = make_session(exactly_once=False)
         with pytest.raises(OutcomeUnknownError):
-            wrote("INSERT INTO t(a) VALUES (1)", None, ResponseLost("gone"), made=made)
+            run_write("INSERT INTO t(a) VALUES (1)", None, ResponseLost("gone"), made=made)
 
 
 class TestValues:
@@ -165,7 +165,7 @@ class TestValues:
         ],
     )
     def test_plain_values_need_no_sql_rewrite(self, value: object, sent: object) -> None:
-        _, nodes = wrote("INSERT INTO t(a) VALUES (?)", (value,))
+        _, nodes = run_write("INSERT INTO t(a) VALUES (?)", (value,))
         ((sql, found),) = nodes.sent[0].own_statements
         assert sql == "INSERT INTO t(a) VALUES (?)"
         assert (found, type(found)) == (sent, type(sent))
@@ -173,7 +173,7 @@ class TestValues:
     def test_whole_reals_keep_their_decimal_point(self) -> None:
         """A JSON integer would be stored as an INTEGER."""
         for value in (1.0, -2.0, 1e15, 1e22, 0.0, -0.0, 2.0**63):
-            _, nodes = wrote("INSERT INTO t(a) VALUES (?)", (value,))
+            _, nodes = run_write("INSERT INTO t(a) VALUES (?)", (value,))
             text = (nodes.sent[0].request.body or b"").decode()
             number = text[text.index("(?)") :].split(",")[1].partition("]")[0]
             assert not number.lstrip("-").isdigit(), text
@@ -181,7 +181,7 @@ class TestValues:
 
     @pytest.mark.parametrize("text", ["x'6869'", "X''", " x'00' ", "\u2003x'ab'\n", "x'00'\u00a0"])
     def test_strings_resembling_blob_literals(self, text: str) -> None:
-        _, nodes = wrote("INSERT INTO t(a, b) VALUES (?, ?)", (text, "plain"))
+        _, nodes = run_write("INSERT INTO t(a, b) VALUES (?, ?)", (text, "plain"))
         ((sql, first, second),) = nodes.sent[0].own_statements
         assert "substr(?,2)" in sql
         assert sql.count("?") == 2
@@ -190,7 +190,7 @@ class TestValues:
 
     @pytest.mark.parametrize(("value", "factor"), [(math.inf, 1), (-math.inf, -1)])
     def test_infinities(self, value: float, factor: int) -> None:
-        _, nodes = wrote("INSERT INTO t(a) VALUES (?)", (value,))
+        _, nodes = run_write("INSERT INTO t(a) VALUES (?)", (value,))
         ((sql, found),) = nodes.sent[0].own_statements
         assert "9e999" in sql
         assert found == factor
@@ -208,7 +208,7 @@ class TestValues:
     )
     def test_unsupported_values(self, value: object, kind: type[Exception]) -> None:
         nodes = Nodes()
-        made = started()
+        made = make_session()
         with pytest.raises(kind):
             nodes.play(execute(made, "INSERT INTO t(a) VALUES (?)", (value,), options_of(made)))
         flow = execute_many(made, "INSERT INTO t(a) VALUES (?)", [(1,), (value,)], options_of(made))
@@ -221,8 +221,8 @@ class TestManyRows:
     SQL = "INSERT INTO t(a, b) VALUES (?, ?)"
 
     def test_insert_rows_are_packed_into_one_parameter(self) -> None:
-        cursor_result, nodes = wrote_many(
-            self.SQL, [(1, "x"), (2.5, None)], applied({"rows_affected": 2})
+        cursor_result, nodes = run_write_many(
+            self.SQL, [(1, "x"), (2.5, None)], transaction_reply({"rows_affected": 2})
         )
         ((sql, text),) = nodes.sent[0].own_statements
         assert json.loads(text) == [[1, "x"], [2.5, None]]
@@ -232,8 +232,10 @@ class TestManyRows:
         assert cursor_result.rowcount == 2
 
     def test_update_is_sent_once_per_row(self) -> None:
-        cursor_result, nodes = wrote_many(
-            "UPDATE t SET a = ? WHERE id = ?", [(1, 2), (3, 4)], applied({"rows_affected": 1}, {})
+        cursor_result, nodes = run_write_many(
+            "UPDATE t SET a = ? WHERE id = ?",
+            [(1, 2), (3, 4)],
+            transaction_reply({"rows_affected": 1}, {}),
         )
         assert nodes.sent[0].own_statements == [
             ["UPDATE t SET a = ? WHERE id = ?", 1, 2],
@@ -245,7 +247,7 @@ class TestManyRows:
 
     @pytest.mark.parametrize("sql", [SQL, "UPDATE t SET a = ?, b = ?"])
     def test_no_rows(self, sql: str) -> None:
-        made = started()
+        made = make_session()
         nodes = Nodes()
         cursor_result = nodes.play(execute_many(made, sql, [], options_of(made)))
         assert (cursor_result.rowcount, nodes.sent) == (0, [])
@@ -257,7 +259,7 @@ class TestManyRows:
             yield range(3, 5)
             yield UserList((5, "e"))
 
-        _, nodes = wrote_many(self.SQL, rows(), applied({"rows_affected": 4}))
+        _, nodes = run_write_many(self.SQL, rows(), transaction_reply({"rows_affected": 4}))
         assert json.loads(nodes.sent[0].own_statements[0][1]) == [
             [1, "a"],
             [2, "b"],
@@ -267,8 +269,8 @@ class TestManyRows:
 
     def test_named_parameters(self) -> None:
         rows = [{"b": 1, "a": 2, "more": 3}, {"a": 4, "b": 5}]
-        _, nodes = wrote_many(
-            "INSERT INTO t(a, b) VALUES (:a, :b)", rows, applied({"rows_affected": 2})
+        _, nodes = run_write_many(
+            "INSERT INTO t(a, b) VALUES (:a, :b)", rows, transaction_reply({"rows_affected": 2})
         )
         assert json.loads(nodes.sent[0].own_statements[0][1]) == [[2, 1], [4, 5]]
 
@@ -288,7 +290,7 @@ class TestManyRows:
         ],
     )
     def test_mismatched_rows(self, rows: Any) -> None:
-        made = started()
+        made = make_session()
         nodes = Nodes()
         with pytest.raises(ProgrammingError):
             nodes.play(execute_many(made, self.SQL, rows, options_of(made)))
@@ -299,7 +301,7 @@ class TestManyRows:
             yield (1, 2)
             raise KeyError("made")
 
-        made = started()
+        made = make_session()
         nodes = Nodes()
         for sql in (self.SQL, "UPDATE t SET a = ?, b = ?"):
             with pytest.raises(KeyError):
@@ -308,17 +310,19 @@ class TestManyRows:
 
     def test_blobs_go_as_hex(self) -> None:
         rows = [(b"\x00\xff", "x"), (b"", b"y")]
-        _, nodes = wrote_many(self.SQL, rows, applied({"rows_affected": 2}))
+        _, nodes = run_write_many(self.SQL, rows, transaction_reply({"rows_affected": 2}))
         ((sql, text),) = nodes.sent[0].own_statements
         assert "unhex(" in sql
         assert json.loads(text) == [["00ff", "x"], ["", ["79"]]]
 
     def test_rows_with_infinities_are_sent_unpacked(self) -> None:
-        _, nodes = wrote_many(self.SQL, iter([(math.inf, 1), (2, 3)]), applied({}, {}))
+        _, nodes = run_write_many(
+            self.SQL, iter([(math.inf, 1), (2, 3)]), transaction_reply({}, {})
+        )
         assert len(nodes.sent[0].own_statements) == 2
 
     def test_too_large_for_one_request(self) -> None:
-        made = started(max_request_bytes=1000)
+        made = make_session(max_request_bytes=1000)
         nodes = Nodes()
         for sql in (self.SQL, "UPDATE t SET a = ?, b = ?"):
             with pytest.raises(DataError, match="1000"):
@@ -326,16 +330,18 @@ class TestManyRows:
         assert nodes.sent == []
 
     def test_failing_row(self) -> None:
-        failed = applied({"rows_affected": 1}, {"error": "NOT NULL constraint failed: t.a"})
+        failed = transaction_reply(
+            {"rows_affected": 1}, {"error": "NOT NULL constraint failed: t.a"}
+        )
         with pytest.raises(IntegrityError, match=r"t\.a"):
-            wrote_many("UPDATE t SET a = ?", [(1,), (2,), (3,)], failed)
+            run_write_many("UPDATE t SET a = ?", [(1,), (2,), (3,)], failed)
 
     def test_fewer_results_than_statements(self) -> None:
         with pytest.raises(InternalError):
-            wrote_many("UPDATE t SET a = ?", [(1,), (2,)], applied({}))
+            run_write_many("UPDATE t SET a = ?", [(1,), (2,)], transaction_reply({}))
 
     def test_executemany_requires_dml(self) -> None:
-        made = started()
+        made = make_session()
         for sql in (
             "SELECT ?",
             "CREATE TABLE x (a)",
@@ -349,7 +355,7 @@ class TestManyRows:
 
     def test_more_than_a_chunk(self) -> None:
         rows = [(number, "x") for number in range(10_000)]
-        made = started()
+        made = make_session()
         nodes = Nodes(
             lambda node, request: results(
                 *[{"rows_affected": 1}] * len(json.loads(request.body or b""))
@@ -362,10 +368,15 @@ class TestManyRows:
 
 
 class TestQueue:
-    REPLIES = (applied(), applied(sequence_number=5))  # the first creates the driver's tables
+    REPLIES = (
+        transaction_reply(),
+        transaction_reply(sequence_number=5),
+    )  # the first creates the driver's tables
 
     def test_flags(self) -> None:
-        cursor_result, nodes = wrote("INSERT INTO t(a) VALUES (1)", None, *self.REPLIES, queue=True)
+        cursor_result, nodes = run_write(
+            "INSERT INTO t(a) VALUES (1)", None, *self.REPLIES, queue=True
+        )
         assert "&queue" in nodes.sent[-1].request.target
         assert "&wait" not in nodes.sent[-1].request.target
         assert (cursor_result.rowcount, cursor_result.lastrowid, cursor_result.changes) == (
@@ -376,7 +387,7 @@ class TestQueue:
 
     def test_many_rows(self) -> None:
         rows = [(1, 2), (3, 4)]
-        cursor_result, nodes = wrote_many(TestManyRows.SQL, rows, *self.REPLIES, queue=True)
+        cursor_result, nodes = run_write_many(TestManyRows.SQL, rows, *self.REPLIES, queue=True)
         assert nodes.sent[-1].own_statements == [[TestManyRows.SQL, 1, 2], [TestManyRows.SQL, 3, 4]]
         assert "&queue" in nodes.sent[-1].request.target
         assert cursor_result == CursorResult()
@@ -385,7 +396,7 @@ class TestQueue:
         "sql", ["CREATE TABLE x (a)", "SELECT 1", "PRAGMA user_version = 1", "ANALYZE"]
     )
     def test_only_dml_can_be_queued(self, sql: str) -> None:
-        made = started()
+        made = make_session()
         with pytest.raises(ProgrammingError, match="queued"):
             Nodes().play(execute(made, sql, None, options_of(made, queue=True)))
 
@@ -402,8 +413,8 @@ COMMIT;
 
 class TestScripts:
     def test_script_runs_as_one_transaction(self) -> None:
-        made = started()
-        nodes = Nodes(applied({}, {}, {}))
+        made = make_session()
+        nodes = Nodes(transaction_reply({}, {}, {}))
         nodes.play(execute_script(made, SCRIPT, options_of(made)))
         (sent,) = nodes.sent
         assert [text.partition(" ")[0] for text in sent.own_statements] == [
@@ -416,7 +427,7 @@ class TestScripts:
         assert not sent.request.kind.repeatable
 
     def test_nothing_to_do(self) -> None:
-        made = started()
+        made = make_session()
         nodes = Nodes()
         for script in ("", ";;", "-- x", "BEGIN; COMMIT"):
             nodes.play(execute_script(made, script, options_of(made)))
@@ -435,16 +446,16 @@ class TestScripts:
         ],
     )
     def test_statements_not_allowed_in_scripts(self, script: str) -> None:
-        made = started()
+        made = make_session()
         nodes = Nodes()
         with pytest.raises((ProgrammingError, NotSupportedError)):
             nodes.play(execute_script(made, script, options_of(made)))
         assert nodes.sent == []
 
     def test_failure(self) -> None:
-        made = started()
+        made = make_session()
         with pytest.raises(ProgrammingError, match="nope"):
-            Nodes(applied({}, {"error": "no such table: nope"})).play(
+            Nodes(transaction_reply({}, {"error": "no such table: nope"})).play(
                 execute_script(made, "DELETE FROM t; DELETE FROM nope", options_of(made))
             )
 
@@ -457,7 +468,7 @@ class TestScripts:
     ],
 )
 def test_unsupported_statements_are_not_sent(sql: str) -> None:
-    made = started()
+    made = make_session()
     nodes = Nodes()
     with pytest.raises(NotSupportedError):
         nodes.play(execute(made, sql, None, options_of(made)))
@@ -466,7 +477,7 @@ def test_unsupported_statements_are_not_sent(sql: str) -> None:
 
 @pytest.mark.parametrize("sql", ["CREATE TEMP TABLE x (a)", "CREATE TEMPORARY VIEW x AS SELECT 1"])
 def test_client_side_statements_are_not_sent(sql: str) -> None:
-    made, nodes = started(), Nodes()
+    made, nodes = make_session(), Nodes()
     nodes.play(execute(made, sql, None, options_of(made)))
     assert nodes.sent == []
 
@@ -484,7 +495,7 @@ def test_client_side_statements_are_not_sent(sql: str) -> None:
 def test_pragma_settings_are_checked_but_never_changed(
     sql: str, setting: str, now: object, passes: bool
 ) -> None:
-    made = started()
+    made = make_session()
     reloaded = {"columns": ["1"], "types": [""]}
     nodes = Nodes(results(reloaded, {"columns": [setting], "types": [""], "values": [[now]]}))
     with contextlib.nullcontext() if passes else pytest.raises(NotSupportedError):
@@ -502,13 +513,13 @@ def test_pragma_settings_are_checked_but_never_changed(
     ],
 )
 def test_one_statement_at_a_time(sql: str) -> None:
-    made = started()
+    made = make_session()
     with pytest.raises(ProgrammingError, match="one statement"):
         Nodes().play(execute(made, sql, None, options_of(made)))
 
 
 def test_defer_foreign_keys_requires_a_transaction() -> None:
-    made = started()
+    made = make_session()
     nodes = Nodes()
     with pytest.raises(ProgrammingError, match="begin one first"):
         nodes.play(execute(made, "PRAGMA defer_foreign_keys = ON", None, options_of(made)))

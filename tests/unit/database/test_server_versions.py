@@ -20,7 +20,7 @@ from tests.unit.nodes import Nodes, Reply, Sent, failed_request, options_of, ses
 
 
 @pytest.fixture
-def new() -> EngineSession:
+def new_session() -> EngineSession:
     made = session()
     made.database.capabilities = Capabilities()
     return made
@@ -39,14 +39,14 @@ def read(by: EngineSession, version: str, level: str = "weak") -> list[Sent]:
 
 
 @pytest.mark.parametrize("version", ["v10.2.7", "10", ""])
-def test_learned_once_without_a_request(new: EngineSession, version: str) -> None:
-    [first], [second] = read(new, version), read(new, version)
+def test_learned_once_without_a_request(new_session: EngineSession, version: str) -> None:
+    [first], [second] = read(new_session, version), read(new_session, version)
     assert first.statements == [*second.statements, CAPABILITIES_QUERY]
 
 
-def test_one_old_node_among_new_ones(new: EngineSession) -> None:
+def test_one_old_node_among_new_ones(new_session: EngineSession) -> None:
     def forms(version: str) -> list[bool]:
-        return ["printf" in sent.statements[0] for sent in read(new, version)]
+        return ["printf" in sent.statements[0] for sent in read(new_session, version)]
 
     assert forms("v10.2.7") == [False]
     assert forms("v9.4.5") == [False, True]
@@ -54,16 +54,18 @@ def test_one_old_node_among_new_ones(new: EngineSession) -> None:
 
 
 @pytest.mark.parametrize(("version", "level"), [("v8.31.3", "strong"), ("v8.32.0", "linearizable")])
-def test_linearizable_is_never_weak(new: EngineSession, version: str, level: str) -> None:
-    assert f"level={level}" in read(new, version, "linearizable")[-1].request.target
-    assert len(read(new, version, "linearizable")) == 1
+def test_linearizable_is_never_weak(new_session: EngineSession, version: str, level: str) -> None:
+    assert f"level={level}" in read(new_session, version, "linearizable")[-1].request.target
+    assert len(read(new_session, version, "linearizable")) == 1
 
 
-def test_too_old(new: EngineSession) -> None:
+def test_too_old(new_session: EngineSession) -> None:
     with pytest.raises(NotSupportedError, match=r"8\.30\.5 .* 8\.31 or later"):
-        read(new, "v8.30.5")
+        read(new_session, "v8.30.5")
     with pytest.raises(NotSupportedError):
-        Nodes().run(execute(new, "INSERT INTO t VALUES (?)", [b"a"], options_of(new)))
+        Nodes().run(
+            execute(new_session, "INSERT INTO t VALUES (?)", [b"a"], options_of(new_session))
+        )
 
 
 def test_linearizable_read_after_a_node_has_joined() -> None:
@@ -74,7 +76,7 @@ def test_linearizable_read_after_a_node_has_joined() -> None:
     assert (first["linearizable_timeout"], second["level"]) == ("500ms", "strong")
 
 
-def test_old_leader_behind_a_new_node_that_forwards(new: EngineSession) -> None:
+def test_old_leader_behind_a_new_node_that_forwards(new_session: EngineSession) -> None:
     def requests(leader: str, sqlite: str) -> list[str]:
         def tamper(sql: str, result: dict[str, Any]) -> dict[str, Any]:
             return {"values": [[sqlite, "UTF-8", None]]} if sql == CAPABILITIES_QUERY else result
@@ -84,10 +86,10 @@ def test_old_leader_behind_a_new_node_that_forwards(new: EngineSession) -> None:
             return replace(LocalNode(tamper=tamper)(node, request), headers=headers)
 
         nodes = Nodes(*[respond] * 5)
-        nodes.run(execute(new, "SELECT 0.1 + 0.2", (), options_of(new)))
+        nodes.run(execute(new_session, "SELECT 0.1 + 0.2", (), options_of(new_session)))
         return [sent.statements[0] for sent in nodes.sent]
 
-    new.cluster.nodes.set_proxy(new.cluster.nodes.seeds[0], None)
+    new_session.cluster.nodes.set_proxy(new_session.cluster.nodes.seeds[0], None)
     assert len(requests("a", "3.53.2")) == len(requests("a", "3.53.2")) == 1
     fast, probed, slow = requests("b", "3.51.2")
     assert ("printf" in fast, probed, "printf" in slow) == (False, CAPABILITIES_QUERY, True)

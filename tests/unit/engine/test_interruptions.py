@@ -36,7 +36,7 @@ def flow(io_operation: Send | Sleep, sent_flags: list[bool]) -> Flow[None]:
         raise
 
 
-def stopped(error: BaseException) -> Any:
+def make_raiser(error: BaseException) -> Any:
     def stop(*arguments: object) -> Any:
         raise error
 
@@ -50,7 +50,7 @@ def test_flow_learns_whether_the_request_may_have_been_sent(
 ) -> None:
     sent_flags: list[bool] = []
     with pytest.raises(type(error)) as caught:
-        run(flow(io_operation, sent_flags), stopped(error), stopped(error))
+        run(flow(io_operation, sent_flags), make_raiser(error), make_raiser(error))
     assert (caught.value, sent_flags) == (error, [sent])
 
 
@@ -59,7 +59,7 @@ def test_interruption_before_sending() -> None:
     error = KeyboardInterrupt()
     error.__cause__ = NotSent("not yet")
     with pytest.raises(KeyboardInterrupt):
-        run(flow(SEND, sent_flags), stopped(error))
+        run(flow(SEND, sent_flags), make_raiser(error))
     assert sent_flags == [False]
 
 

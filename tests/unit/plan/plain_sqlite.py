@@ -83,7 +83,7 @@ class Database:
             if isinstance(wire_statement, str)
             else (wire_statement[0], wire_statement[1:])
         )
-        return self.connection.execute(text, list(map(_received, values)))
+        return self.connection.execute(text, list(map(_decode_parameter, values)))
 
     @contextmanager
     def rolled_back(self) -> Iterator[None]:
@@ -96,7 +96,7 @@ class Database:
                 self.connection.execute("ROLLBACK")
 
 
-def _received(value: Any) -> Value:
+def _decode_parameter(value: Any) -> Value:
     """Decode a parameter as the server does: a hex literal string becomes a blob."""
     is_blob = isinstance(value, str) and value.startswith("x'") and value.endswith("'")
     return bytes.fromhex(value[2:-1]) if is_blob else value

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 import pyrqlite._protocol.messages as fast
 
 
-def _standard() -> ModuleType:
+def _load_without_orjson() -> ModuleType:
     """Load a copy of the module as if orjson were not installed."""
     spec = importlib.util.find_spec("pyrqlite._protocol.messages")
     assert spec is not None
@@ -34,7 +34,7 @@ def _standard() -> ModuleType:
     return module
 
 
-STANDARD = _standard()
+STANDARD = _load_without_orjson()
 each_way = pytest.mark.parametrize("module", [fast, STANDARD], ids=["orjson", "standard library"])
 
 
@@ -44,9 +44,13 @@ def test_both_codecs_are_under_test() -> None:
     assert vars(fast)["orjson"] is not None
 
 
-def same(one: Any, other: Any) -> bool:
+def is_same_value(one: Any, other: Any) -> bool:
     if isinstance(one, list):
-        return isinstance(other, list) and len(one) == len(other) and all(map(same, one, other))
+        return (
+            isinstance(other, list)
+            and len(one) == len(other)
+            and all(map(is_same_value, one, other))
+        )
     if isinstance(one, float):
         return isinstance(other, float) and (one, math.copysign(1, one)) == (
             other,
@@ -69,8 +73,8 @@ def test_round_trip_between_codecs(values: list[Any]) -> None:
     bodies = [fast.dumps(values), STANDARD.dumps(values)]
     for body in bodies:
         for read in (fast.loads, STANDARD.loads, json.loads):
-            assert same(read(body), values)
-            assert same(read(body.decode()), values)
+            assert is_same_value(read(body), values)
+            assert is_same_value(read(body.decode()), values)
 
 
 @each_way

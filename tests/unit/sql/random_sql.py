@@ -138,12 +138,12 @@ def words_of(rule: str, random: Random, depth: int = 6) -> Iterator[str]:
             yield from words_of(inner[1], random, depth - 1)
 
 
-def joined(words: list[str], random: Random) -> str:
+def join_randomly(words: list[str], random: Random) -> str:
     """Join tokens into SQL with random letter case, whitespace and comments."""
     return "".join(random.choice(_GAPS) + random.choice((word, word.lower())) for word in words)
 
 
-def mutated(words: list[str], random: Random) -> list[str]:
+def mutate_tokens(words: list[str], random: Random) -> list[str]:
     """Randomly delete, insert or replace a token, to find syntax that the diagrams omit."""
     place = random.randrange(len(words))
     added = random.choice(([], [random.choice(words)], [random.choice(_KEYWORDS)]))

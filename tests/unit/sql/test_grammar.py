@@ -22,7 +22,7 @@ from pyrqlite._sql.text_edits import Edit, splice
 from tests.support.known_syntax import has_syntax_error
 from tests.support.project_files import files_under
 from tests.support.properties import SCALE
-from tests.unit.sql.random_sql import joined, mutated, words_of
+from tests.unit.sql.random_sql import join_randomly, mutate_tokens, words_of
 
 COUNT = round(1000 * SCALE)
 
@@ -122,7 +122,7 @@ def test_random_statements(oracle: Syntaqlite) -> None:
     random, seen = Random(1), set[type]()
     for _ in range(COUNT):
         words = list(words_of("statement", random))
-        if compare(sql := joined(words, random), oracle):
+        if compare(sql := join_randomly(words, random), oracle):
             seen.update(map(type, parse_once(sql).tree.walk(tree.AstNode)))
     kinds = {
         node_class
@@ -137,7 +137,7 @@ def test_statements_with_one_token_changed(oracle: Syntaqlite) -> None:
     for _ in range(COUNT):
         words = list(words_of("statement", random, depth=4))
         for _ in range(5):
-            sql = " ".join(mutated(words, random))
+            sql = " ".join(mutate_tokens(words, random))
             for text in split(sql):
                 check_spans(parse_once(text))  # the parser never raises, even on invalid SQL
             valid += compare(sql, oracle)
@@ -149,7 +149,7 @@ def test_client_side_statements_are_parsed_strictly(rule: str) -> None:
     random = Random(3)
     for _ in range(COUNT):
         verb, *words = words_of(rule, random)
-        sql = " ".join([verb, *mutated(words or ["a"], random)])
+        sql = " ".join([verb, *mutate_tokens(words or ["a"], random)])
         if "." not in sql:  # SQLite stops at an unknown schema
             assert isinstance(parse_once(sql).tree, tree.Unknown) == has_syntax_error(sql), sql
 
@@ -162,7 +162,7 @@ def test_the_text_of_a_span_gives_the_same_node() -> None:
 
     random = Random(4)
     for _ in range(COUNT // 5):
-        statement = parse_once(joined(list(words_of("write", random, depth=5)), random))
+        statement = parse_once(join_randomly(list(words_of("write", random, depth=5)), random))
         for query in statement.tree.walk(tree.Query):
             assert form(parse_once(statement.text_of(query)).tree) == form(query)
         for value in statement.tree.walk(tree.Expression):

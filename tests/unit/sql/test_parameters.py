@@ -18,7 +18,7 @@ from pyrqlite._sql.statement import parse
 from pyrqlite.types import adapt
 
 
-def arranged(sql: str, parameters: Any) -> list[Any]:
+def arrange_values(sql: str, parameters: Any) -> list[Any]:
     """Return the values in SQLite's placeholder order."""
     return list(parse(sql).placeholders.arrange(parameters))
 
@@ -76,7 +76,7 @@ class TestSequences:
         ],
     )
     def test_matching_parameters(self, sql: str, parameters: Any, expected: list[Any]) -> None:
-        assert arranged(sql, parameters) == expected
+        assert arrange_values(sql, parameters) == expected
 
     @pytest.mark.parametrize(
         ("sql", "parameters"),
@@ -108,19 +108,19 @@ class TestSequences:
     )
     def test_mismatched_parameters(self, sql: str, parameters: Any) -> None:
         with pytest.raises(ProgrammingError):
-            arranged(sql, parameters)
+            arrange_values(sql, parameters)
 
     def test_message_includes_the_parameter_count(self) -> None:
         with pytest.raises(ProgrammingError, match=r"uses 2, and there are 3"):
-            arranged("SELECT ?, ?", (1, 2, 3))
+            arrange_values("SELECT ?, ?", (1, 2, 3))
 
     @pytest.mark.parametrize("sql", ["SELECT ?0", "SELECT ?32767", "SELECT ?99999999999"])
     def test_placeholder_number_out_of_range(self, sql: str) -> None:
         with pytest.raises(ProgrammingError, match="32766"):
-            arranged(sql, ())
+            arrange_values(sql, ())
 
     def test_highest_number(self) -> None:
-        assert len(arranged("SELECT ?32766", [0] * 32766)) == 32766
+        assert len(arrange_values("SELECT ?32766", [0] * 32766)) == 32766
 
 
 class TestMappings:
@@ -139,7 +139,7 @@ class TestMappings:
     )
     def test_any_mapping_type(self, parameters: Any) -> None:
         for sql in ("SELECT :a, :b, :a", "SELECT @a, @b", "SELECT $a, $b", "SELECT :a, @b"):
-            assert arranged(sql, parameters) == [1, 2]
+            assert arrange_values(sql, parameters) == [1, 2]
 
     @pytest.mark.parametrize(
         ("sql", "parameters", "expected"),
@@ -157,7 +157,7 @@ class TestMappings:
         ],
     )
     def test_names(self, sql: str, parameters: dict[str, Any], expected: list[Any]) -> None:
-        assert arranged(f"SELECT {sql}", parameters) == expected
+        assert arrange_values(f"SELECT {sql}", parameters) == expected
 
     @pytest.mark.parametrize(
         ("sql", "parameters"),
@@ -173,11 +173,11 @@ class TestMappings:
     )
     def test_mismatched_named_parameters(self, sql: str, parameters: dict[str, Any]) -> None:
         with pytest.raises(ProgrammingError):
-            arranged(f"SELECT {sql}", parameters)
+            arrange_values(f"SELECT {sql}", parameters)
 
     def test_message_names_what_is_missing(self) -> None:
         with pytest.raises(ProgrammingError, match=":b"):
-            arranged("SELECT :a, :b", {"a": 1})
+            arrange_values("SELECT :a, :b", {"a": 1})
 
 
 class TestTemplates:

@@ -63,7 +63,7 @@ def result(*rows: list[Any], error: str | None = None) -> WireResult:
     return WireResult(["x"], [""], list(rows), None, 0, error)
 
 
-def opened(*entries: LoggedRead | Write) -> StatementLog:
+def make_log(*entries: LoggedRead | Write) -> StatementLog:
     log = StatementLog(Isolation.SERIALIZABLE)
     for entry in entries:
         log.add_write(entry) if isinstance(entry, Write) else log.add_read(entry)
@@ -77,7 +77,7 @@ def possibly_stale_after(log: StatementLog, time: int, *newer: list[Any]) -> lis
 
 
 def test_all_conflict_ranges_have_the_earliest_time_until_a_probe_moves_it() -> None:
-    log = opened(read("SELECT * FROM t WHERE id = 1", 5), read("SELECT * FROM t WHERE id = 2", 3))
+    log = make_log(read("SELECT * FROM t WHERE id = 1", 5), read("SELECT * FROM t WHERE id = 2", 3))
     assert log.asserted() == {"t!": 3, "t:1": 3, "t:2": 3, WRITES_ALL: 3}
     assert not log.read_set.has_consistent_snapshot
     assert possibly_stale_after(log, 8, ["t:1", 4]) == []  # that write came before the read
@@ -86,7 +86,7 @@ def test_all_conflict_ranges_have_the_earliest_time_until_a_probe_moves_it() -> 
 
 
 def test_probe_does_not_advance_later_reads() -> None:
-    log = opened(read("SELECT * FROM t WHERE id = 1", 5))
+    log = make_log(read("SELECT * FROM t WHERE id = 1", 5))
     probe = log.read_set.probe()
     log.add_read(read("SELECT * FROM u", 6))  # from another task
     log.read_set.advance(probe, result(), 9)
@@ -97,13 +97,13 @@ def test_too_many_conflict_ranges_collapse_to_reads_all(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(read_set_module, "_MAX_ASSERTED", 2)
-    log = opened(read("SELECT * FROM t WHERE id IN (1, 2)", 5))
+    log = make_log(read("SELECT * FROM t WHERE id IN (1, 2)", 5))
     assert log.asserted() == {READS_ALL: 5, WRITES_ALL: 5}
 
 
 def test_entries_in_changed_ranges_are_possibly_stale() -> None:
     one, other = read("SELECT * FROM t WHERE id = 1", 5), read("SELECT * FROM u", 5)
-    log = opened(one, other)
+    log = make_log(one, other)
     assert possibly_stale_after(log, 6, ["t:2", 6]) == []
     assert possibly_stale_after(log, 7, ["t:1", 7]) == [one]
     assert possibly_stale_after(log, 8, [WRITES_ALL, 8]) == [one, other]
@@ -113,12 +113,12 @@ def test_entries_in_changed_ranges_are_possibly_stale() -> None:
 
 def test_all_entries_are_possibly_stale_after_a_restore() -> None:
     entry = read("SELECT * FROM u", 5)
-    assert possibly_stale_after(opened(entry), 4) == [entry]
+    assert possibly_stale_after(make_log(entry), 4) == [entry]
 
 
 def test_compaction_keeps_conflict_ranges(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_module, "_MAX_READ_ONLY_ENTRIES", 0)
-    log = opened(read("SELECT * FROM u", 5, (1,), (2,)))
+    log = make_log(read("SELECT * FROM u", 5, (1,), (2,)))
     assert log.entries == []
     assert log.asserted() == {"u*": 5, WRITES_ALL: 5}
     assert possibly_stale_after(log, 6, ["t*", 6]) == []
@@ -138,7 +138,7 @@ def test_result_comparison() -> None:
 
 
 def test_own_writes_change_what_is_read() -> None:
-    log = opened(write("UPDATE t SET x = 1 WHERE id = 3"))
+    log = make_log(write("UPDATE t SET x = 1 WHERE id = 3"))
     assert [log.has_changed(plan(parse(sql), SCHEMA).rw_sets_for([()]).read_set) for sql in (
         "SELECT * FROM t WHERE id = 3", "SELECT * FROM t", "SELECT * FROM t WHERE id = 4", "SELECT * FROM u"
     )] == [True, True, False, False]  # fmt: skip
@@ -148,12 +148,12 @@ def test_own_writes_change_what_is_read() -> None:
 
 def test_read_inherits_dependencies_of_an_unobserved_write() -> None:
     update = write("UPDATE t SET x = (SELECT max(a) FROM u) WHERE id = 1", has_result=False)
-    log = opened(update, read("SELECT * FROM t WHERE id = 1", 5, follows_writes=True))
+    log = make_log(update, read("SELECT * FROM t WHERE id = 1", 5, follows_writes=True))
     assert log.asserted() == {"t!": 5, "t:1": 5, "t*": 5, "u*": 5, WRITES_ALL: 5}
 
 
 def test_savepoint_rollback_discards_writes_but_keeps_reads() -> None:
-    log = opened(write("INSERT INTO t VALUES (1, 1)"))
+    log = make_log(write("INSERT INTO t VALUES (1, 1)"))
     log.savepoint("Inner")
     log.add_write(write("INSERT INTO u VALUES (1)"))
     log.add_read(read("SELECT * FROM u", 5))

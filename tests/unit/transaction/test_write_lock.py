@@ -16,7 +16,7 @@ import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._sql.statement import parse, split
 from pyrqlite._transport.sans_io import Request
-from tests.transactions.clients import Counting, counting
+from tests.transactions.clients import Counting, count_requests
 
 SCHEMA = """
 CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT UNIQUE);
@@ -55,7 +55,7 @@ STATEMENTS = (
 )
 
 
-def many(connection: Connection) -> None:
+def write_many(connection: Connection) -> None:
     connection.executemany("INSERT INTO numbered(a) VALUES (?)", [(1,), (2,)])
     connection.executemany("UPDATE t SET a = ? WHERE id = ?", [(1, 1), (2, 1)])
 
@@ -121,7 +121,7 @@ def _is_transaction(request: Request) -> bool:
 
 @pytest.mark.parametrize("sql", STATEMENTS)
 def test_statements(connection: Connection, sql: str) -> None:
-    carried = counting(connection)
+    carried = count_requests(connection)
     connection.execute(sql)
     connection.execute("INSERT INTO k VALUES ('x', 1)")
     connection.commit()
@@ -133,14 +133,14 @@ def test_statements(connection: Connection, sql: str) -> None:
 )
 def test_autocommit_statements(connection: Connection, sql: str) -> None:
     connection.autocommit = True
-    carried = counting(connection)
+    carried = count_requests(connection)
     connection.execute(sql)
     expect_writes_first(carried)
 
 
-@pytest.mark.parametrize("run", [many, script, define_and_look, undo, fail, pipeline, lock])
+@pytest.mark.parametrize("run", [write_many, script, define_and_look, undo, fail, pipeline, lock])
 def test_transactions(connection: Connection, run: Callable[[Connection], None]) -> None:
-    carried = counting(connection)
+    carried = count_requests(connection)
     run(connection)
     connection.execute("DROP TABLE IF EXISTS missing")
     connection.commit()

@@ -127,7 +127,7 @@ def _read(number: int, connection: socket.socket) -> Received | None:
     return Received(number, line, headers, body)
 
 
-def raw(data: bytes) -> Act:
+def send_raw(data: bytes) -> Act:
     """Return an action that sends `data` verbatim."""
 
     def act(server: SocketServer, connection: socket.socket, received: Received) -> None:
@@ -139,7 +139,7 @@ def raw(data: bytes) -> Act:
 def respond(body: bytes = b"{}", status: str = "200 OK", *headers: str) -> Act:
     """Return an action that sends a complete HTTP response."""
     lines = [f"HTTP/1.1 {status}", f"Content-Length: {len(body)}", *headers]
-    return raw("\r\n".join([*lines, "", ""]).encode("latin-1") + body)
+    return send_raw("\r\n".join([*lines, "", ""]).encode("latin-1") + body)
 
 
 def echo(server: SocketServer, connection: socket.socket, received: Received) -> None:
@@ -168,7 +168,7 @@ def no_tls(server: SocketServer, connection: socket.socket, received: Received) 
         bare.sendall(b"this is not a record of TLS, and long enough to be taken for one")
 
 
-def together(*acts: Act) -> Act:
+def combine_actions(*acts: Act) -> Act:
     """Combine several actions for a single request."""
 
     def act(server: SocketServer, connection: socket.socket, received: Received) -> None:

@@ -15,7 +15,7 @@ from pyrqlite._transport.sans_io import Request, RequestKind, Response
 from pyrqlite.node import Node
 
 
-def received(*chunks: bytes) -> Response:
+def receive_response(*chunks: bytes) -> Response:
     """Return the response read from a connection that delivers this data and then closes."""
     ours, theirs = socket.socketpair()
     with ours, theirs:
@@ -29,7 +29,9 @@ def received(*chunks: bytes) -> Response:
 
 
 def test_trailing_data_prevents_connection_reuse() -> None:
-    response = received(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nabHTTP/1.1 200 OK\r\n\r\n")
+    response = receive_response(
+        b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nabHTTP/1.1 200 OK\r\n\r\n"
+    )
     assert (response.body, response.reusable) == (b"ab", False)
 
 
@@ -37,16 +39,16 @@ def test_trailing_data_prevents_connection_reuse() -> None:
 def test_a_response_that_ends_early(sent: int) -> None:
     data = b"HTTP/1.1 200 OK\r\nContent-Length: 20\r\n\r\n0123456789"
     with pytest.raises(InvalidResponse):
-        received(data[:sent])
+        receive_response(data[:sent])
 
 
 def test_body_delimited_by_connection_close() -> None:
-    response = received(b"HTTP/1.1 200 OK\r\n\r\n", b"ab", b"cd")
+    response = receive_response(b"HTTP/1.1 200 OK\r\n\r\n", b"ab", b"cd")
     assert (response.body, response.reusable) == (b"abcd", False)
 
 
 def test_a_long_body_in_chunks() -> None:
     body = bytes(range(256)) * 600
     with suppress(BlockingIOError):
-        response = received(b"HTTP/1.1 200 OK\r\nContent-Length: 153600\r\n\r\n" + body)
+        response = receive_response(b"HTTP/1.1 200 OK\r\nContent-Length: 153600\r\n\r\n" + body)
         assert (response.body, response.reusable) == (body, True)

@@ -27,7 +27,7 @@ def run(main: Coroutine[Any, Any, None]) -> None:
     asyncio.run(asyncio.wait_for(main, 30.0))
 
 
-async def waiting(
+async def start_waiters(
     limit: ConnectionLimit, count: int, until: float | None = None
 ) -> list[asyncio.Task[None]]:
     """Start `count` tasks that wait for a slot, and assert that none gets one."""
@@ -42,7 +42,7 @@ def test_slots_are_granted_in_order() -> None:
         limit = ConnectionLimit(2)
         await limit.acquire(None)
         await limit.acquire(None)
-        tasks = await waiting(limit, 3)
+        tasks = await start_waiters(limit, 3)
         for task in tasks:
             limit.release()
             await asyncio.sleep(0)
@@ -51,7 +51,7 @@ def test_slots_are_granted_in_order() -> None:
             limit.release()
         await limit.acquire(None)
         await limit.acquire(None)
-        await waiting(limit, 1)
+        await start_waiters(limit, 1)
 
     run(main())
 
@@ -70,7 +70,7 @@ def test_cancellation_does_not_leak_a_slot(given: bool) -> None:
             assert isinstance(caught.value.__cause__, NotSent)
 
         first = asyncio.create_task(enter())
-        (second,) = await waiting(limit, 1)
+        (second,) = await start_waiters(limit, 1)
         if given:
             limit.release()
         first.cancel()
@@ -98,7 +98,7 @@ def test_fail_waiting_skips_all_waiters() -> None:
     async def main() -> None:
         limit = ConnectionLimit(1)
         await limit.acquire(None)
-        tasks = await waiting(limit, 3)
+        tasks = await start_waiters(limit, 3)
         tasks[1].cancel()
         limit.fail_waiting("elsewhere")
         errors = await asyncio.gather(*tasks, return_exceptions=True)

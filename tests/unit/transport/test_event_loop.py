@@ -20,7 +20,13 @@ from pyrqlite.aio._transports import AsyncEmbeddedTransport
 from pyrqlite.node import Node
 from pyrqlite.options import Options
 from tests.unit.transport.conftest import Certificates
-from tests.unit.transport.socket_server import SocketServer, no_response, raw, respond, together
+from tests.unit.transport.socket_server import (
+    SocketServer,
+    combine_actions,
+    no_response,
+    respond,
+    send_raw,
+)
 
 SECONDS = 10.0
 
@@ -236,9 +242,9 @@ def test_cancelled_download(certificates: Certificates, tls: bool) -> None:
         assert isinstance(caught.value.__cause__, ResponseLost)
         await transport.close()
 
-    half = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab")
+    half = send_raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab")
     with SocketServer(
-        [together(half, no_response)], tls=certificates.server if tls else None
+        [combine_actions(half, no_response)], tls=certificates.server if tls else None
     ) as server:
         run(main())
 

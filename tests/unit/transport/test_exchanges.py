@@ -26,13 +26,13 @@ from tests.unit.transport.socket_server import (
     Act,
     Received,
     SocketServer,
+    combine_actions,
     echo,
     no_response,
     nothing,
-    raw,
     reset,
     respond,
-    together,
+    send_raw,
 )
 
 
@@ -134,19 +134,19 @@ class TestResponses:
         ids=["chunked", "length", "no reason", "http10", "until the end", "interim"],
     )
     def test_framing(self, make: MakeTransport, data: bytes) -> None:
-        with SocketServer([raw(data)]) as server:
+        with SocketServer([send_raw(data)]) as server:
             assert post(make(), server).body == b"abcde"
 
     def test_in_chunks(self, make: MakeTransport) -> None:
         data = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nabcde"
-        with SocketServer([together(*[raw(bytes([byte])) for byte in data])]) as server:
+        with SocketServer([combine_actions(*[send_raw(bytes([byte])) for byte in data])]) as server:
             assert post(make(), server).body == b"abcde"
 
     @pytest.mark.parametrize("status", ["103 Early Hints", "102 Processing"])
     def test_interim_responses_are_not_final(self, make: MakeTransport, status: str) -> None:
         """Some libraries treat a 1xx response as final, and give the real one to the next request."""
-        interim = raw(f"HTTP/1.1 {status}\r\nLink: </x>\r\n\r\n".encode())
-        script = [together(interim, respond(b"first")), respond(b"second")]
+        interim = send_raw(f"HTTP/1.1 {status}\r\nLink: </x>\r\n\r\n".encode())
+        script = [combine_actions(interim, respond(b"first")), respond(b"second")]
         with SocketServer(script, [respond(b"second")]) as server:
             transport = make()
             with contextlib.suppress(ResponseLost):
@@ -157,8 +157,12 @@ class TestResponses:
     @pytest.mark.parametrize("name", ["urllib3", "loop"])
     def test_refusal_that_ends_with_a_reset(self, make: MakeTransport) -> None:
         """An HTTPS port rejects plain HTTP this way. Any other response ended by a reset is lost."""
-        refused, cut = (raw(f"HTTP/1.0 {status} X\r\n\r\nno".encode()) for status in (400, 200))
-        with SocketServer([together(refused, reset)], [together(cut, reset)]) as server:
+        refused, cut = (
+            send_raw(f"HTTP/1.0 {status} X\r\n\r\nno".encode()) for status in (400, 200)
+        )
+        with SocketServer(
+            [combine_actions(refused, reset)], [combine_actions(cut, reset)]
+        ) as server:
             transport = make()
             response = post(transport, server)
             assert (response.status, response.body) == (400, b"no")
@@ -224,7 +228,7 @@ class TestKeptConnections:
 
     def test_garbage_after_a_response(self, make: MakeTransport) -> None:
         both = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nfirst" + b"HTTP/1.1 200 OK\r\n\r\nbad"
-        with SocketServer([raw(both), respond(b"second")], [respond(b"second")]) as server:
+        with SocketServer([send_raw(both), respond(b"second")], [respond(b"second")]) as server:
             transport = make()
             assert post(transport, server).body == b"first"
             assert post(transport, server).body == b"second"
@@ -274,7 +278,7 @@ class TestLostResponses:
     @pytest.mark.parametrize("end", [nothing, reset], ids=["end", "reset"])
     @pytest.mark.parametrize("data", CUT)
     def test_truncated_response(self, make: MakeTransport, data: bytes, end: Act) -> None:
-        with SocketServer([together(raw(data), end)], [respond()]) as server:
+        with SocketServer([combine_actions(send_raw(data), end)], [respond()]) as server:
             with pytest.raises(ResponseLost) as caught:
                 post(make(), server)
             assert caught.value.sent
@@ -286,7 +290,7 @@ class TestLostResponses:
     )
     def test_truncated_headers(self, make: MakeTransport, data: bytes) -> None:
         """Some libraries treat this as a response with an empty body, which rqlite never sends."""
-        with SocketServer([raw(data)]) as server, contextlib.suppress(ResponseLost):
+        with SocketServer([send_raw(data)]) as server, contextlib.suppress(ResponseLost):
             assert post(make(), server).body == b""
         assert len(server.received) == 1
 
@@ -298,7 +302,7 @@ class TestLostResponses:
             assert caught.value.timed_out
 
     def test_broken_connection_is_not_a_timeout(self, make: MakeTransport) -> None:
-        with SocketServer([raw(b"")]) as server, pytest.raises(ResponseLost) as caught:
+        with SocketServer([send_raw(b"")]) as server, pytest.raises(ResponseLost) as caught:
             post(make(), server)
         assert not caught.value.timed_out
 
@@ -311,8 +315,11 @@ class TestLostResponses:
                 make().send(silent, Request("POST", "/", body, RequestKind.WRITE, 0.3))
 
     def test_silence_in_a_response(self, make: MakeTransport) -> None:
-        half = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab")
-        with SocketServer([together(half, no_response)]) as server, pytest.raises(ResponseLost):
+        half = send_raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab")
+        with (
+            SocketServer([combine_actions(half, no_response)]) as server,
+            pytest.raises(ResponseLost),
+        ):
             post(make(), server, timeout=0.15)
 
     @pytest.mark.slow

@@ -19,7 +19,7 @@ Read = tuple[int, bytes, str | None] | type[Exception]
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
 
-def arrived(chunks: Sequence[bytes]) -> Response:
+def parse_chunks(chunks: Sequence[bytes]) -> Response:
     """Parse a response from these chunks, followed by the end of the connection."""
     arriving = ResponseParser(EMBEDDED)
     for chunk in chunks:
@@ -31,7 +31,7 @@ def arrived(chunks: Sequence[bytes]) -> Response:
 
 def by_us(chunks: Sequence[bytes]) -> Read:
     try:
-        response = arrived(chunks)
+        response = parse_chunks(chunks)
     except InvalidResponse:
         return InvalidResponse
     return response.status, response.body, response.headers.get("x-a", "") or None
@@ -126,11 +126,11 @@ def test_chunks(chunks: Sequence[bytes], places: Sequence[int]) -> None:
     chunks = [chunk for chunk in chunks if chunk]
     body = b"".join(b"%x;a=b\r\n%s\r\n" % (len(chunk), chunk) for chunk in chunks)
     data = CHUNKED + body + b"0\r\nTrailer: 1\r\n\r\n"
-    response = arrived(cut(data, places))
+    response = parse_chunks(cut(data, places))
     assert (response.body, response.reusable) == (b"".join(chunks), True)
     for end in range(len(data)):
         with pytest.raises(InvalidResponse):
-            arrived([data[:end]])
+            parse_chunks([data[:end]])
 
 
 def test_one_parser_reads_all_responses_of_a_connection() -> None:
@@ -146,7 +146,7 @@ def test_one_parser_reads_all_responses_of_a_connection() -> None:
 
 @pytest.mark.parametrize("rest", [b"x", b"HT", b"HTTP/1.1 204 No\r\n\r\n"])
 def test_bytes_after_a_response_end_the_connection(rest: bytes) -> None:
-    response = arrived([CHUNKED + b"1\r\na\r\n0\r\n\r\n" + rest])
+    response = parse_chunks([CHUNKED + b"1\r\na\r\n0\r\n\r\n" + rest])
     assert (response.status, response.body, response.reusable) == (200, b"a", False)
 
 
@@ -155,7 +155,7 @@ def test_an_error_that_the_caller_handles_is_not_raised_again() -> None:
         raise LookupError
     except LookupError:
         with pytest.raises(InvalidResponse):
-            arrived([b"HTTP/1.1 101 Switching\r\n\r\n"])
+            parse_chunks([b"HTTP/1.1 101 Switching\r\n\r\n"])
 
 
 @given(PLACES)
@@ -164,7 +164,7 @@ def test_chunk_boundaries_do_not_matter(places: Sequence[int]) -> None:
     data = (
         interim + b"HTTP/1.1 503 No leader\r\nContent-Length: 5\r\nConnection: Close\r\n\r\nabcde"
     )
-    response = arrived(cut(data, places))
+    response = parse_chunks(cut(data, places))
     assert (response.status, response.body, response.reusable) == (503, b"abcde", False)
 
 
@@ -199,7 +199,7 @@ def test_invalid_response_is_rejected_immediately(data: bytes) -> None:
 def test_many_small_chunks_of_a_large_response() -> None:
     chunk = b"8000\r\n" + b"x" * 0x8000 + b"\r\n"
     data = CHUNKED + chunk * 100 + b"0\r\n\r\n"
-    response = arrived([data[start : start + 4096] for start in range(0, len(data), 4096)])
+    response = parse_chunks([data[start : start + 4096] for start in range(0, len(data), 4096)])
     assert len(response.body) == 0x8000 * 100
 
 
@@ -214,7 +214,7 @@ def test_many_small_chunks_of_a_large_response() -> None:
     ],
 )
 def test_connection_reusability(head: bytes, reusable: bool) -> None:
-    assert arrived([head + b"\r\nx"]).reusable is reusable
+    assert parse_chunks([head + b"\r\nx"]).reusable is reusable
 
 
 def test_a_repeated_head_is_parsed_once() -> None:

@@ -22,7 +22,7 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.node import Node
 from tests.unit.transport.conftest import Certificates, MakeTransport
-from tests.unit.transport.socket_server import Act, Received, SocketServer, raw, reset, respond
+from tests.unit.transport.socket_server import Act, Received, SocketServer, reset, respond, send_raw
 
 SIZE = 3_000_000
 
@@ -184,7 +184,9 @@ class TestDownloads:
     )
     def test_without_a_length(self, make: MakeTransport, head: str, body: bytes) -> None:
         sink = Sink()
-        with SocketServer([raw(f"HTTP/1.1 200 OK\r\n{head}\r\n\r\n".encode() + body)]) as server:
+        with SocketServer(
+            [send_raw(f"HTTP/1.1 200 OK\r\n{head}\r\n\r\n".encode() + body)]
+        ) as server:
             fetch(make(), server, sink)
         assert (bytes(sink.taken), sink.lengths) == (b"abcde", [None])
 
@@ -202,7 +204,7 @@ class TestDownloads:
         self, make: MakeTransport, head: str, body: bytes, end: str
     ) -> None:
         data = f"HTTP/1.1 200 OK\r\n{head}\r\n\r\n".encode() + body
-        acts: list[Act] = [raw(data)] if end == "close" else [together_reset(data)]
+        acts: list[Act] = [send_raw(data)] if end == "close" else [send_and_reset(data)]
         with SocketServer(acts) as server, pytest.raises(ResponseLost):
             fetch(make(), server, Sink())
 
@@ -227,7 +229,7 @@ class TestDownloads:
         assert bytes(sink.taken) == b"again"
 
 
-def together_reset(data: bytes) -> Act:
+def send_and_reset(data: bytes) -> Act:
     def act(server: SocketServer, connection: socket.socket, received: Received) -> None:
         connection.sendall(data)
         reset(server, connection, received)

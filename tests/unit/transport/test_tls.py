@@ -21,12 +21,12 @@ from pyrqlite.node import Node
 from tests.unit.transport.conftest import Certificates, MakeTransport
 from tests.unit.transport.socket_server import (
     SocketServer,
+    combine_actions,
     no_tls,
     nothing,
-    raw,
     reset,
     respond,
-    together,
+    send_raw,
 )
 
 
@@ -106,8 +106,8 @@ def test_missing_files_are_named(
 def test_garbage_after_a_response(make: MakeTransport, certificates: Certificates) -> None:
     """If the garbage shares a TLS record with the response, the socket does not appear readable."""
     rest = b"first" + b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nbad"
-    head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n")
-    script = [together(head, raw(rest)), respond(b"second")]
+    head = send_raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n")
+    script = [combine_actions(head, send_raw(rest)), respond(b"second")]
     with SocketServer(script, [respond(b"second")], tls=certificates.server) as server:
         transport = make(ca_cert=str(certificates.ca))
         assert post(transport, server).body == b"first"

@@ -28,10 +28,10 @@ from tests.unit.transport.socket_server import (
     Act,
     Received,
     SocketServer,
+    combine_actions,
     no_response,
-    raw,
     respond,
-    together,
+    send_raw,
 )
 from tests.unit.transport.test_streams import Sink
 
@@ -43,7 +43,7 @@ def name(request: pytest.FixtureRequest) -> str:
 
 
 @pytest.fixture(autouse=True)
-def soon(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_probe_interval(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the delay before the first watch call."""
     monkeypatch.setattr(_transport, "PROBE_INTERVAL", 0.01)
 
@@ -93,7 +93,7 @@ def send_watched(
 
 def test_true_keeps_waiting(make: MakeTransport, name: str) -> None:
     watch = Watch(name, True)
-    assert send_watched(make, watch, together(watch.seen, respond(b"late"))).body == b"late"
+    assert send_watched(make, watch, combine_actions(watch.seen, respond(b"late"))).body == b"late"
     assert watch.calls >= 1
 
 
@@ -126,9 +126,9 @@ def test_a_download_is_watched_too(
 
 
 def test_half_a_response_is_watched_too(make: MakeTransport, name: str) -> None:
-    head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
+    head = send_raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
     with pytest.raises(NodeUnresponsive):
-        send_watched(make, Watch(name, False), together(head, no_response), timeout=SECONDS)
+        send_watched(make, Watch(name, False), combine_actions(head, no_response), timeout=SECONDS)
 
 
 def test_half_a_request_is_watched_too(make: MakeTransport, name: str) -> None:
@@ -185,14 +185,20 @@ def test_watch_does_not_extend_the_timeout(make: MakeTransport, name: str) -> No
 
 
 def test_partial_response_can_finish_after_a_watch_call(make: MakeTransport, name: str) -> None:
-    head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
+    head = send_raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
     watch = Watch(name, True)
-    assert send_watched(make, watch, together(watch.seen, head, raw(b"te"))).body == b"late"
+    assert (
+        send_watched(make, watch, combine_actions(watch.seen, head, send_raw(b"te"))).body
+        == b"late"
+    )
 
 
 def test_response_may_stall_beyond_the_probe_interval(make: MakeTransport, name: str) -> None:
-    head = raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
-    assert send_watched(make, Watch(name, True), together(head, pause, raw(b"te"))).body == b"late"
+    head = send_raw(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nla")
+    assert (
+        send_watched(make, Watch(name, True), combine_actions(head, pause, send_raw(b"te"))).body
+        == b"late"
+    )
 
 
 def test_request_may_stall_beyond_the_probe_interval(make: MakeTransport, name: str) -> None:
@@ -224,7 +230,10 @@ def test_response_during_the_watch_is_accepted(make: MakeTransport, name: str) -
         sent.set()
 
     watch = Watch(name, False, lambda: sent.wait(SECONDS))
-    assert send_watched(make, watch, together(watch.seen, respond(b"late"), record)).body == b"late"
+    assert (
+        send_watched(make, watch, combine_actions(watch.seen, respond(b"late"), record)).body
+        == b"late"
+    )
 
 
 def test_probe_delays() -> None:

@@ -76,7 +76,7 @@ TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT, n INTEGER)"
 ROWS = [(1, "one", 10), (2, "two", 20), (3, "three", None)]
 
 
-def filled(connection: Any) -> Any:
+def filled_cursor(connection: Any) -> Any:
     cursor = connection.cursor()
     cursor.execute(TABLE)
     cursor.executemany("INSERT INTO t VALUES (?, ?, ?)", ROWS)

@@ -10,7 +10,7 @@ from tests.values.calls.model import (
     call,
     differs,
     error_of,
-    filled,
+    filled_cursor,
     names,
 )
 
@@ -24,7 +24,7 @@ NO_RESULT = "PEP 249 wants an error where there is no result; sqlite3 gives noth
 
 @call(differs(f"{COUNTED}; {NO_ROWID}", _1=3, _2=None))
 def select(module: Any, connection: Any) -> Observed:
-    cursor = filled(connection)
+    cursor = filled_cursor(connection)
     cursor.execute("SELECT * FROM t ORDER BY id")
     return [
         names(cursor),
@@ -37,8 +37,8 @@ def select(module: Any, connection: Any) -> Observed:
 
 
 @call()
-def fetching(module: Any, connection: Any) -> Observed:
-    cursor = filled(connection)
+def fetch_methods(module: Any, connection: Any) -> Observed:
+    cursor = filled_cursor(connection)
     cursor.execute("SELECT id FROM t ORDER BY id")
     seen = [
         cursor.arraysize,
@@ -69,7 +69,7 @@ def execute_returns_the_cursor(module: Any, connection: Any) -> Observed:
 
 @call()
 def counts_of_writes(module: Any, connection: Any) -> Observed:
-    cursor = filled(connection)
+    cursor = filled_cursor(connection)
     seen: Observed = [cursor.rowcount]
     for sql in (
         "UPDATE t SET n = 5 WHERE id < 3",
@@ -142,7 +142,7 @@ def last_rowids(module: Any, connection: Any) -> Observed:
 
 @call(differs(NO_ROWID, _0=None))
 def last_rowid_of_many(module: Any, connection: Any) -> Observed:
-    cursor = filled(connection)
+    cursor = filled_cursor(connection)
     cursor.execute("INSERT INTO t(a) VALUES ('x')")
     cursor.executemany("INSERT INTO t(a) VALUES (?)", [("p",), ("q",)])
     return [cursor.lastrowid, cursor.rowcount]
@@ -154,8 +154,8 @@ def last_rowid_of_many(module: Any, connection: Any) -> Observed:
         _7="ProgrammingError",
     )
 )
-def many(module: Any, connection: Any) -> Observed:
-    cursor = filled(connection)
+def executemany_results(module: Any, connection: Any) -> Observed:
+    cursor = filled_cursor(connection)
     seen: Observed = []
     cursor.executemany("UPDATE t SET n = ? WHERE id = ?", [(1, 1), (2, 2), (3, 99)])
     seen += [cursor.rowcount, names(cursor)]
@@ -255,7 +255,7 @@ def returning(module: Any, connection: Any) -> Observed:
 
 @call()
 def several_cursors(module: Any, connection: Any) -> Observed:
-    filled(connection)
+    filled_cursor(connection)
     one, two = connection.cursor(), connection.cursor()
     one.execute("SELECT id FROM t ORDER BY id")
     two.execute("SELECT a FROM t ORDER BY id")
@@ -267,14 +267,14 @@ def several_cursors(module: Any, connection: Any) -> Observed:
 
 @call()
 def a_failure_leaves_nothing(module: Any, connection: Any) -> Observed:
-    cursor = filled(connection)
+    cursor = filled_cursor(connection)
     cursor.execute("SELECT * FROM t")
     error_of(lambda: cursor.execute("SELECT * FROM nope"))
     return [names(cursor), cursor.execute("SELECT 1").fetchall()]
 
 
 @call()
-def explained(module: Any, connection: Any) -> Observed:
+def explain_results(module: Any, connection: Any) -> Observed:
     connection.execute(TABLE)
     plan = connection.execute("EXPLAIN QUERY PLAN SELECT * FROM t WHERE id = ?", (1,))
     return [

@@ -97,7 +97,7 @@ PLAIN_TEXTS = {
 }
 
 
-def queued(body: str | bytes) -> Step:
+def post_queued(body: str | bytes) -> Step:
     return post("/db/execute?queue", body)
 
 
@@ -127,7 +127,7 @@ CASES = (
         case(
             f"bodies/{name}",
             *(post(target, body) for target in TARGETS),
-            queued(body),
+            post_queued(body),
         )
         for name, body in BODIES.items()
     ),

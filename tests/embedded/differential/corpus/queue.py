@@ -7,7 +7,7 @@ from tests.embedded.differential.model import Case, Step, case, execute, get, po
 TABLE = setup("CREATE TABLE t (id INTEGER PRIMARY KEY, a)")
 
 
-def until(count: int) -> Step:
+def poll_until_written(count: int) -> Step:
     """Return a step that polls until the queue has written at least `count` rows."""
     sql = f"SELECT%20count(*)%3E={count}%20AS%20enough,%20count(*)%20AS%20n%20FROM%20t"
     return get(f"/db/query?q={sql}").replace(until="[[1,")
@@ -19,7 +19,7 @@ CASES: tuple[Case, ...] = (
         TABLE,
         execute("INSERT INTO t (a) VALUES (1)", flags="queue"),
         execute("INSERT INTO t (a) VALUES (2)", ["INSERT INTO t (a) VALUES (?)", 3], flags="queue"),
-        until(3),
+        poll_until_written(3),
         get("/db/query?q=SELECT%20*%20FROM%20t"),
     ),
     case(
@@ -71,7 +71,7 @@ CASES: tuple[Case, ...] = (
         "queue/wait time-out",
         TABLE,
         execute("INSERT INTO t (a) VALUES (1)", flags="queue&wait&timeout=1ns"),
-        until(1),
+        poll_until_written(1),
     ),
     case(
         "queue/disallowed pragma",

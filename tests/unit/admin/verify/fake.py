@@ -71,7 +71,7 @@ class FakeNode:
 
     def _result(self, wire_statement: WireStatement) -> dict[str, Any]:
         sql, *values = [wire_statement] if isinstance(wire_statement, str) else wire_statement
-        bound = [_bound(value) for value in values]
+        bound = [_decode_parameter(value) for value in values]
         if not apsw.ext.query_info(self.database, sql).description:
             before = self.database.total_changes()
             self.database.execute(sql, bound).fetchall()
@@ -81,7 +81,7 @@ class FakeNode:
         return {"columns": columns, "types": [""] * len(columns), "values": rows}
 
 
-def _bound(value: Any) -> Any:
+def _decode_parameter(value: Any) -> Any:
     match = _BLOB.fullmatch(value) if isinstance(value, str) else None
     return bytes.fromhex(match.group(1)) if match else value
 
@@ -194,17 +194,17 @@ class FakeCluster:
             return verify(self.leader.address, tables=tables, wait=wait, max_rows=max_rows)
 
 
-def found(report: Report, table: str) -> dict[str, str]:
+def summarize_rows(report: Report, table: str) -> dict[str, str]:
     """Map each differing row's key (or content) to a summary such as "n2 changed a"."""
     [match] = [table_report for table_report in report.tables if table_report.name == table]
     return {
         repr(tuple(row.name.values())): ", ".join(
-            f"{node} {_how(row, node)}" for node in sorted(row.others)
+            f"{node} {_describe_difference(row, node)}" for node in sorted(row.others)
         )
         for row in match.shown
     }
 
 
-def _how(row: ComparedRow, node: str) -> str:
+def _describe_difference(row: ComparedRow, node: str) -> str:
     kind = row.kind(node)
     return f"changed {'+'.join(row.changes(node))}" if kind == "changed" else kind

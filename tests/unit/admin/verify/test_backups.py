@@ -15,7 +15,7 @@ import pytest
 from pyrqlite._cli import main
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.unit.admin.verify.fake import FakeCluster, FakeNode, found
+from tests.unit.admin.verify.fake import FakeCluster, FakeNode, summarize_rows
 
 TABLES = """
 CREATE TABLE t (id INTEGER PRIMARY KEY, a);
@@ -68,13 +68,13 @@ def test_only_suspects_are_read(
     cluster[3].script("UPDATE log SET rowid = rowid + 10")
     report = cluster.verify()
 
-    assert found(report, "t") == {
+    assert summarize_rows(report, "t") == {
         "(0,)": "n3 extra",
         "(7,)": "n2 changed a",
         "(2000,)": "n2 missing",
     }
-    assert found(report, "w") == {"(1,)": "n3 changed a"}
-    assert found(report, "log") == {}
+    assert summarize_rows(report, "w") == {"(1,)": "n3 changed a"}
+    assert summarize_rows(report, "log") == {}
     assert [table.rows for table in report.tables] == [2, 20000, 1]
     assert cluster.backups == ["n1", "n2", "n3", "n1"]
     assert cluster.query_bytes < 50_000  # one copy of the rows takes about 200,000
@@ -95,7 +95,7 @@ def test_a_write_cannot_hide_a_difference(cluster: ClusterWithBackups) -> None:
 
     cluster[3].script("UPDATE t SET a = -1 WHERE id = 1")
     cluster.before_backup = write
-    assert found(cluster.verify(), "t") == {"(1,)": "n3 changed a"}
+    assert summarize_rows(cluster.verify(), "t") == {"(1,)": "n3 changed a"}
 
 
 @pytest.mark.parametrize("fault", ["stale", "denied", "no space", "disk fills"])
@@ -119,7 +119,7 @@ def test_rows_are_read_if_backups_are_unusable(
     if fault == "no space":
         monkeypatch.setattr("shutil.disk_usage", lambda path: SimpleNamespace(free=1000))
 
-    assert found(cluster.verify(), "t") == {"(7,)": "n2 changed a"}
+    assert summarize_rows(cluster.verify(), "t") == {"(7,)": "n2 changed a"}
     assert bool(cluster.backups) == (fault != "no space")
     assert list(tmp_path.iterdir()) == []
 

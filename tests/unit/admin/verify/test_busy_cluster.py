@@ -10,7 +10,7 @@ import pytest
 from pyrqlite import AccessDeniedError, OperationalError, ProgrammingError
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.admin import verify
-from tests.unit.admin.verify.fake import Event, FakeCluster, FakeNode, found
+from tests.unit.admin.verify.fake import Event, FakeCluster, FakeNode, summarize_rows
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a); INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)"
 When = Callable[[FakeNode, Request], bool]
@@ -39,7 +39,7 @@ def each_time(cluster: FakeCluster, when: When, do: Callable[[int], object]) -> 
     return event
 
 
-def once(cluster: FakeCluster, when: When, do: Callable[[], object]) -> None:
+def before_first_request(cluster: FakeCluster, when: When, do: Callable[[], object]) -> None:
     """Call `do` before the first request for which `when` holds."""
 
     def event(node: FakeNode, request: Request) -> None:
@@ -57,7 +57,7 @@ def fall_behind(cluster: FakeCluster, node: FakeNode, *writes: str) -> None:
         node.slow = True
         cluster.write(*writes)
 
-    once(cluster, is_read, write)
+    before_first_request(cluster, is_read, write)
     each_time(
         cluster,
         lambda target, request: target is node and node.slow and is_read_of_copy(target, request),
@@ -79,7 +79,7 @@ class TestLag:
         cluster = FakeCluster(TABLE)
         cluster[2].script("UPDATE t SET a = 5 WHERE id = 1")
         fall_behind(cluster, cluster[2], "UPDATE t SET a = 10 WHERE id = 2")
-        assert found(cluster.verify(), "t") == {"(1,)": "n2 changed a"}
+        assert summarize_rows(cluster.verify(), "t") == {"(1,)": "n2 changed a"}
 
     def test_a_node_that_stays_behind_is_not_compared(self) -> None:
         cluster = FakeCluster(TABLE)
@@ -108,7 +108,7 @@ class TestWriters:
             ),
         )
         report = cluster.verify()
-        assert found(report, "t") == {"(1,)": "n3 changed a"}
+        assert summarize_rows(report, "t") == {"(1,)": "n3 changed a"}
         assert report.complete
 
     def test_replicated_writes_are_not_differences(self) -> None:
@@ -128,7 +128,7 @@ class TestWriters:
         each_time(
             cluster, is_read, lambda number: cluster.write("UPDATE t SET a = a + 1 WHERE id = 2")
         )
-        assert found(cluster.verify(), "t") == {"(2,)": "n2 changed a"}
+        assert summarize_rows(cluster.verify(), "t") == {"(2,)": "n2 changed a"}
 
     def test_nothing_is_left_behind(self) -> None:
         cluster = FakeCluster(TABLE)
@@ -147,10 +147,12 @@ class TestNodeFailures:
         def die() -> None:
             cluster[3].down = True
 
-        once(cluster, lambda node, request: node is cluster[3] and when(node, request), die)
+        before_first_request(
+            cluster, lambda node, request: node is cluster[3] and when(node, request), die
+        )
         report = cluster.verify()
         assert "connection refused" in str(report.nodes[2].problem)
-        assert found(report, "t") == {"(1,)": "n2 changed a"}
+        assert summarize_rows(report, "t") == {"(1,)": "n2 changed a"}
         assert not report.complete
 
     def test_leader_dies_during_verification(self) -> None:
@@ -161,7 +163,7 @@ class TestNodeFailures:
             cluster[1].down = True
             cluster.leader = cluster[2]
 
-        once(cluster, is_read, die)
+        before_first_request(cluster, is_read, die)
         with pytest.raises(OperationalError, match="n1:4001: connection refused"):
             cluster.verify()
 
@@ -250,19 +252,19 @@ class TestSchemaChanges:
     def test_a_column_is_added_meanwhile(self) -> None:
         cluster = FakeCluster(TABLE)
         cluster[2].script("UPDATE t SET a = 5 WHERE id = 1")
-        once(
+        before_first_request(
             cluster,
             lambda node, request: node is cluster[2] and is_read(node, request),
             lambda: cluster.write("ALTER TABLE t ADD COLUMN b DEFAULT 7"),
         )
         report = cluster.verify()
-        assert found(report, "t") == {"(1,)": "n2 changed a"}
+        assert summarize_rows(report, "t") == {"(1,)": "n2 changed a"}
         assert report.complete
         assert len(report.tables) == 1
 
     def test_a_table_is_dropped_meanwhile(self) -> None:
         cluster = FakeCluster(TABLE)
-        once(cluster, is_read, lambda: cluster.write("DROP TABLE t"))
+        before_first_request(cluster, is_read, lambda: cluster.write("DROP TABLE t"))
         report = cluster.verify()
         assert not report.differing_nodes
         assert report.tables[0].problems["n1"] == "no such table: t"

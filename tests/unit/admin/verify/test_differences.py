@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.admin.verify.fake import FakeCluster, found
+from tests.unit.admin.verify.fake import FakeCluster, summarize_rows
 
 NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {}) SELECT "
 
@@ -23,7 +23,7 @@ def test_only_differing_chunks_go_through_the_raft_log() -> None:
         f"CREATE TABLE t (id INTEGER PRIMARY KEY, a); INSERT INTO t {NUMBERS.format(9000)} i, i FROM n"
     )
     cluster[2].script("UPDATE t SET a = 0 WHERE id = 8999")
-    assert found(cluster.verify(), "t") == {"(8999,)": "n2 changed a"}
+    assert summarize_rows(cluster.verify(), "t") == {"(8999,)": "n2 changed a"}
     copies = [items for items in cluster.log if "CREATE TABLE" in str(items)]
     assert len(copies) == 2  # one for the schema, and one for the differing chunk
 
@@ -138,7 +138,7 @@ def test_tables_of_every_kind(schema: str, change: str, expected: dict[str, str]
     report = cluster.verify()
     differing = [table.name for table in report.tables if table.differing]
     assert len(differing) == 1
-    assert found(report, differing[0]) == expected
+    assert summarize_rows(report, differing[0]) == expected
     assert not report.equal
     assert report.complete
 
@@ -150,7 +150,10 @@ def test_rows_that_differ_on_several_nodes() -> None:
     cluster[2].script("UPDATE t SET a = 8; DELETE FROM t WHERE id = 2")
     cluster[3].script("UPDATE t SET a = 9 WHERE id = 2")
     report = cluster.verify()
-    assert found(report, "t") == {"(1,)": "n2 changed a", "(2,)": "n2 missing, n3 changed a"}
+    assert summarize_rows(report, "t") == {
+        "(1,)": "n2 changed a",
+        "(2,)": "n2 missing, n3 changed a",
+    }
     assert report.tables[0].nodes == {"n2": {"changed": 1, "missing": 1}, "n3": {"changed": 1}}
 
 
@@ -172,7 +175,7 @@ def test_keys_that_look_like_blobs() -> None:
         f"INSERT INTO t {NUMBERS.format(5000)} replace(printf('x!%04x!', i), '!', char(39)), i FROM n"
     )
     cluster[2].script("UPDATE t SET b = 0 WHERE b IN (1, 2000, 2001, 5000)")
-    assert len(found(cluster.verify(), "t")) == 4
+    assert len(summarize_rows(cluster.verify(), "t")) == 4
 
 
 def test_large_rows_are_read_a_few_at_a_time() -> None:
@@ -190,7 +193,7 @@ def test_large_rows_are_read_a_few_at_a_time() -> None:
         return response
 
     cluster.send = send  # type: ignore[assignment]
-    assert found(cluster.verify(), "t") == {"(33,)": "n3 changed a"}
+    assert summarize_rows(cluster.verify(), "t") == {"(33,)": "n3 changed a"}
     assert max(sizes) < 3_000_000
 
 
@@ -206,7 +209,7 @@ def test_keyless_rows_are_reported_as_changed() -> None:
     )
     cluster[2].script("UPDATE t SET at = 5 WHERE message = 'a'; UPDATE t SET at = 6 WHERE at = 3")
     report = cluster.verify()
-    assert found(report, "t") == {"('a', 1)": "n2 changed at", "('b', 3)": "n2 changed at"}
+    assert summarize_rows(report, "t") == {"('a', 1)": "n2 changed at", "('b', 3)": "n2 changed at"}
     assert report.tables[0].columns == {"at": 2}
 
 
@@ -268,7 +271,7 @@ class TestSchema:
         cluster[2].script("ALTER TABLE t ADD COLUMN b; UPDATE t SET a = 4")
         cluster[3].script("UPDATE t SET a = 5")
         report = cluster.verify()
-        assert found(report, "t") == {"(1,)": "n2 changed a, n3 changed a"}
+        assert summarize_rows(report, "t") == {"(1,)": "n2 changed a, n3 changed a"}
         assert [row.name["name"] for row in report.schema] == ["t"]
 
     def test_missing_column(self) -> None:
@@ -276,6 +279,6 @@ class TestSchema:
         cluster[2].script("DROP VIEW v; DROP INDEX i; ALTER TABLE t DROP COLUMN a")
         cluster[3].script("UPDATE t SET a = 5")
         report = cluster.verify()
-        assert found(report, "t") == {"(1,)": "n3 changed a"}
+        assert summarize_rows(report, "t") == {"(1,)": "n3 changed a"}
         assert report.tables[0].problems == {"n2": "no such column: t.a"}
         assert not report.complete

@@ -176,7 +176,7 @@ def test_finder_is_garbage_collected() -> None:
 TABLES = ("account", "orders", "item", "counter", "audit", "search")
 
 
-def changed(database: Database, before: Database) -> set[str]:
+def changed_tables(database: Database, before: Database) -> set[str]:
     """Return the tables whose rows have changed."""
     queries = {name: Sql(f"SELECT * FROM {name}") for name in TABLES}
     return {name for name, sql in queries.items() if database.show(sql) != before.show(sql)}
@@ -193,14 +193,14 @@ def check_random(seed: int) -> bool:
             if database.show(sql).error is None:
                 found = find(parse(sql.text))
                 assert found is not None, sql
-                assert changed(database, before) <= found.written, sql
+                assert changed_tables(database, before) <= found.written, sql
     database.connection.execute("PRAGMA foreign_keys = OFF")
     for sql in [made.read() for _ in range(20)]:
         shown, found = database.show(sql), find(parse(sql.text))
         for name in TABLES:
             with database.rolled_back():
                 database.show(Sql(f"DELETE FROM {name} WHERE n % 2"))
-                if changed(database, before) == {name} and database.show(sql) != shown:
+                if changed_tables(database, before) == {name} and database.show(sql) != shown:
                     assert found is not None, sql
                     assert name in found.read, sql
     return True

@@ -49,12 +49,12 @@ def context(now: datetime = NOON, seed: int = 1) -> Context:
     return Context(now, random.Random(seed).randbytes, ConnectionValues(7, 2, 9))
 
 
-def frozen(sql: str, *values: Value) -> Frozen:
+def freeze_sql(sql: str, *values: Value) -> Frozen:
     return freeze(plan_constants(parse(sql), None).statement, [values], context())
 
 
 def run_frozen(sql: str, *values: Value) -> None:
-    result = frozen(sql, *values)
+    result = freeze_sql(sql, *values)
     try:
         database().execute(result.text, tuple(result.rows[0]))
     except apsw.SQLError as error:
@@ -162,7 +162,7 @@ def _call(name: str, arguments: Sequence[Fragment]) -> Fragment:
     )
 
 
-def _plain(sql: str) -> Fragment:
+def _plain_fragment(sql: str) -> Fragment:
     return Fragment(sql, ())
 
 
@@ -184,15 +184,16 @@ def calls(draw: st.DrawFn, modifiers: st.SearchStrategy[str] = MODIFIERS) -> Fra
         )
     )
     times = st.one_of(
-        LITERALS.map(_plain), st.sampled_from(VALUES).map(lambda value: Fragment("?", (value,)))
+        LITERALS.map(_plain_fragment),
+        st.sampled_from(VALUES).map(lambda value: Fragment("?", (value,))),
     )
     if name == "timediff":
         arguments = [draw(times), draw(times)]
     else:
-        arguments = [draw(FORMATS.map(_plain))] if name == "strftime" else []
+        arguments = [draw(FORMATS.map(_plain_fragment))] if name == "strftime" else []
         if draw(st.integers(0, 4)):
             arguments.append(draw(times))
-            arguments += draw(st.lists(modifiers.map(_plain), max_size=2))
+            arguments += draw(st.lists(modifiers.map(_plain_fragment), max_size=2))
     quoted = draw(st.sampled_from(["{}", '"{}"', "[{}]", "`{}`", "{} ", "{}/* ( */"])).format(name)
     return _call(quoted, arguments)
 
@@ -205,7 +206,7 @@ CURRENT = st.sampled_from(
         '"current_timestamp"()',
         "[CURRENT_DATE]()",
     ]
-).map(_plain)
+).map(_plain_fragment)
 STATE = st.sampled_from(["1", "'CURRENT_TIMESTAMP'", "b", "'now'", "?"]).map(
     lambda sql: Fragment(sql, ("now",) if sql == "?" else ())
 )
@@ -303,7 +304,7 @@ def test_freezing_again_changes_nothing(query: Fragment, milliseconds: int) -> N
     assert (again.text, list(again.rows[0])) == (once.text, list(once.rows[0]))
 
 
-def _kept(sql: str) -> list[str]:
+def _preserved_tokens(sql: str) -> list[str]:
     """Return the tokens that freezing must preserve, including comments and strings."""
     return [
         token.text
@@ -320,8 +321,8 @@ def _kept(sql: str) -> list[str]:
 @examples(100)
 def test_all_other_tokens_stay_in_their_order(query: Fragment) -> None:
     statement = parse(query.sql)
-    after = iter(_kept(freeze(statement, [query.values], context()).text))
-    assert all(text in after for text in _kept(statement.text))
+    after = iter(_preserved_tokens(freeze(statement, [query.values], context()).text))
+    assert all(text in after for text in _preserved_tokens(statement.text))
 
 
 # Writes.
@@ -349,13 +350,17 @@ def writes(draw: st.DrawFn) -> Fragment:
     sql = ""
     values: tuple[Value, ...] = ()
     for part in re.split(r"(\{\})", draw(st.sampled_from(WRITES))):
-        chosen = draw(st.one_of(calls(PURE_MODIFIERS), CURRENT)) if part == "{}" else _plain(part)
+        chosen = (
+            draw(st.one_of(calls(PURE_MODIFIERS), CURRENT))
+            if part == "{}"
+            else _plain_fragment(part)
+        )
         sql += chosen.sql
         values += chosen.values
     return Fragment(sql, values)
 
 
-def _after(
+def _run_write_at(
     milliseconds: int, sql: str, values: Sequence[Value]
 ) -> tuple[Evaluation | str, list[tuple[object, Evaluation | str]]]:
     """Run a write at the given time, and return its result and the table contents."""
@@ -376,8 +381,10 @@ def _after(
 @examples(130)
 def test_frozen_writes_match_the_original(write: Fragment, milliseconds: int) -> None:
     result = freeze(parse(write.sql), [write.values], context(time_at(milliseconds)))
-    wanted = _after(milliseconds, write.sql, write.values)
-    assert _after(milliseconds + 86_400_000_000, result.text, result.rows[0]) == wanted, result
+    wanted = _run_write_at(milliseconds, write.sql, write.values)
+    assert _run_write_at(milliseconds + 86_400_000_000, result.text, result.rows[0]) == wanted, (
+        result
+    )
 
 
 SAME = [
@@ -465,14 +472,14 @@ def test_rewritten_sql_and_parameters(
 def test_each_call_of_random_gets_a_number_of_its_own() -> None:
     connection = database()
     sql = 'INSERT INTO t VALUES (random(), abs(random())), ((SELECT random()), -"random"())'
-    result = frozen(sql)
+    result = freeze_sql(sql)
     connection.execute(result.text)
     stored = [
         value for row in connection.execute("SELECT a, b FROM t WHERE rowid > 2") for value in row
     ]
     assert len(set(stored)) == 4
     assert all(isinstance(value, int) for value in stored)
-    assert result.text == frozen(sql).text  # the same random source produces the same numbers
+    assert result.text == freeze_sql(sql).text  # the same random source produces the same numbers
     assert not calls_in(parse(result.text)).all
 
 
@@ -481,7 +488,7 @@ def test_each_call_of_random_gets_a_number_of_its_own() -> None:
 )
 def test_random_blobs_have_their_size(argument: str, size: int) -> None:
     connection = database()
-    connection.execute(frozen(f"INSERT INTO t(a) VALUES (randomblob({argument}))").text)
+    connection.execute(freeze_sql(f"INSERT INTO t(a) VALUES (randomblob({argument}))").text)
     assert connection.execute("SELECT length(a), typeof(a) FROM t WHERE rowid = 3").fetchall() == [
         (size, "blob")
     ]
@@ -525,9 +532,9 @@ RANDOM_OFTEN = [
 
 @pytest.mark.parametrize("sql", RANDOM_ONCE)
 def test_one_random_value_for_one_row_is_replaced(sql: str) -> None:
-    result = frozen(sql)
+    result = freeze_sql(sql)
     assert "random" not in result.text.replace('AS "random()"', "")
-    first, second = _after(0, result.text, ()), _after(0, result.text, ())
+    first, second = _run_write_at(0, result.text, ()), _run_write_at(0, result.text, ())
     assert first == second
     assert isinstance(first[0], Evaluation)
 
@@ -543,7 +550,7 @@ def test_one_random_value_for_many_rows_is_refused(sql: str) -> None:
 )
 def test_queries_stay_random(sql: str) -> None:
     assert calls_in(parse(sql)).is_random
-    assert "random" in frozen(sql).text
+    assert "random" in freeze_sql(sql).text
 
 
 # Refused statements.
@@ -605,24 +612,24 @@ def test_unfreezable_calls_are_rejected(sql: str, values: list[Value], message: 
     ],
 )
 def test_a_computed_time_never_reads_the_clock_of_a_node(sql: str, values: list[Value]) -> None:
-    wanted = _after(1_795_435_200_123, sql, values)
+    wanted = _run_write_at(1_795_435_200_123, sql, values)
     assert isinstance(wanted[0], Evaluation)
-    result = frozen(sql, *values)
-    assert _after(0, result.text, result.rows[0]) == wanted
+    result = freeze_sql(sql, *values)
+    assert _run_write_at(0, result.text, result.rows[0]) == wanted
 
 
 def test_date_prefix_and_numeric_case_need_no_guard() -> None:
     sql = "UPDATE t SET a = date(substr('2020-01-01 x', 1, 10), CASE WHEN b THEN 1 END || ' days')"
-    assert frozen(sql).text == sql
+    assert freeze_sql(sql).text == sql
 
 
 def test_a_write_that_does_not_parse_is_refused_if_it_may_read_a_clock() -> None:
     deep = "UPDATE t SET a = " + "(" * 400 + "{}" + ")" * 400
-    assert frozen(deep.format(1)).text == deep.format(1)
+    assert freeze_sql(deep.format(1)).text == deep.format(1)
     with pytest.raises(NotSupportedError, match="clock"):
-        frozen(deep.format("date()"))
+        freeze_sql(deep.format("date()"))
     with pytest.raises(ProgrammingError, match="syntax error"):
-        frozen("UPDATE t SET a = date() WHER b")
+        freeze_sql("UPDATE t SET a = date() WHER b")
 
 
 def test_double_quoted_now_is_refused_if_it_may_be_a_column() -> None:
@@ -644,10 +651,10 @@ def test_double_quoted_now_is_refused_if_it_may_be_a_column() -> None:
 
 def test_connection_functions_use_driver_state() -> None:
     sql = "SELECT last_insert_rowid(), changes() AS c FROM t ORDER BY total_changes(), a"
-    evaluation = evaluate(DATABASE, 0, frozen(sql).text, ())
+    evaluation = evaluate(DATABASE, 0, freeze_sql(sql).text, ())
     assert evaluation == Evaluation(["last_insert_rowid()", "c"], [(7, 2), (7, 2)])
     assert (
-        frozen("INSERT INTO t VALUES (last_insert_rowid(), 1)").text
+        freeze_sql("INSERT INTO t VALUES (last_insert_rowid(), 1)").text
         == "INSERT INTO t VALUES (7, 1)"
     )
 

@@ -42,7 +42,7 @@ SCHEMA = schema_of(DATABASE)
 SET = "UPDATE sink SET a = ({})"
 
 
-def planned(sql: str) -> tuple[str, list[tuple[str, ...]]]:
+def rewrite_sql(sql: str) -> tuple[str, list[tuple[str, ...]]]:
     """Return the rewritten SQL without quotes, and the causes of any warnings."""
     constants = plan_constants(parse(sql), SCHEMA)
     DATABASE.execute(f"EXPLAIN {constants.statement.text}", [0] * sql.count("?")).fetchall()
@@ -52,7 +52,7 @@ def planned(sql: str) -> tuple[str, list[tuple[str, ...]]]:
 def check(marked: str) -> None:
     """Assert that the driver adds the bracketed part of the SQL and does not warn."""
     parts = marked.replace("]", "[").split("[")
-    assert planned("".join(parts[::2])) == ("".join(parts), [])
+    assert rewrite_sql("".join(parts[::2])) == ("".join(parts), [])
 
 
 @pytest.mark.parametrize(
@@ -146,16 +146,16 @@ def test_forms_of_writes(sql: str) -> None:
     ],
 )
 def test_warning_where_no_key_can_be_added(query: str) -> None:
-    assert planned(SET.format(query)) == (SET.format(query), [("ties", "sink")])
+    assert rewrite_sql(SET.format(query)) == (SET.format(query), [("ties", "sink")])
 
 
 def test_warning_for_triggers_and_views() -> None:
-    assert planned("INSERT INTO tied VALUES (1)")[1] == [("stored ties", "trigger", "takes")]
-    assert planned("DELETE FROM job WHERE id IN next")[1] == [("stored ties", "view", "next")]
+    assert rewrite_sql("INSERT INTO tied VALUES (1)")[1] == [("stored ties", "trigger", "takes")]
+    assert rewrite_sql("DELETE FROM job WHERE id IN next")[1] == [("stored ties", "view", "next")]
 
 
 def test_new_table_keeps_the_names_of_its_columns() -> None:
-    text, _ = planned("CREATE TABLE copy AS SELECT (SELECT p FROM job)")
+    text, _ = rewrite_sql("CREATE TABLE copy AS SELECT (SELECT p FROM job)")
     assert text.endswith("ORDER BY job.id) AS (SELECT p FROM job)")
 
 
@@ -177,7 +177,7 @@ def test_new_table_keeps_the_names_of_its_columns() -> None:
 )
 def test_index_still_serves_and_gives_the_same_rows(query: str) -> None:
     query += " LIMIT 7"
-    text, _ = planned(SET.format(query))
+    text, _ = rewrite_sql(SET.format(query))
     changed = text.removeprefix("UPDATE sink SET a = (").removesuffix(")")
     assert changed != query
     assert DATABASE.execute(changed).fetchall() == DATABASE.execute(query).fetchall()

@@ -17,7 +17,7 @@ from pyrqlite._sql.statement import parse
 LIMIT = 10**9
 
 
-def packed(sql: str, rows: Any) -> list[list[Any]]:
+def pack_rows(sql: str, rows: Any) -> list[list[Any]]:
     statement = parse(sql)
     assert bulk_insert.is_packable(statement)
     return bulk_insert.pack(statement, adapt_rows(statement, rows), limit=LIMIT)
@@ -120,7 +120,7 @@ def test_same_as_row_by_row(sql: str) -> None:
     one, many = _database(), _database()
     for row in rows:
         one.execute(sql, row)
-    for text, parameter in packed(sql, rows):
+    for text, parameter in pack_rows(sql, rows):
         many.execute(text, (parameter,))
     question = "SELECT rowid, a, typeof(a), b, typeof(b) FROM t ORDER BY rowid"
     assert many.execute(question).fetchall() == one.execute(question).fetchall()
@@ -135,7 +135,7 @@ def _database() -> apsw.Connection:
 
 def test_chunks_keep_the_order() -> None:
     rows = [(number, f"row {number}") for number in range(9000)]
-    statements = packed("INSERT INTO t VALUES (?, ?)", iter(rows))
+    statements = pack_rows("INSERT INTO t VALUES (?, ?)", iter(rows))
     assert len(statements) == 9
     database = _database()
     for text, parameter in statements:
@@ -144,13 +144,13 @@ def test_chunks_keep_the_order() -> None:
 
 
 def test_no_rows_no_statements() -> None:
-    assert packed("INSERT INTO t VALUES (?, ?)", []) == []
+    assert pack_rows("INSERT INTO t VALUES (?, ?)", []) == []
 
 
 def test_infinities_cannot_be_packed() -> None:
     for rows in ([(math.inf, 1)], [(1, 2), (-math.inf, 2)]):
         with pytest.raises(bulk_insert.NotPackable):
-            packed("INSERT INTO t VALUES (?, ?)", rows)
+            pack_rows("INSERT INTO t VALUES (?, ?)", rows)
 
 
 def test_limit() -> None:
@@ -161,7 +161,7 @@ def test_limit() -> None:
 
 
 def test_wide_row_is_extracted_once_with_portable_sql() -> None:
-    [[sql, rows]] = packed(f"INSERT INTO t VALUES ({', '.join('?' * 6)})", [("x",) * 6] * 2)
+    [[sql, rows]] = pack_rows(f"INSERT INTO t VALUES ({', '.join('?' * 6)})", [("x",) * 6] * 2)
     assert parse(sql).feature is None
     with closing(apsw.Connection(":memory:")) as database:
         database.execute("CREATE TABLE t (a, b, c, d, e, f)")

@@ -137,10 +137,10 @@ def compare(connection: apsw.Connection, sql: str) -> None:
     assert connection.execute(names_query(statement, width)).fetchall() == []
     for packing in (EXACT, HEX):
         (texts,) = connection.execute(columns_query(statement, (packing,) * width))
-        assert repr(unpacked(texts, width)) == repr(expected)
+        assert repr(unpack_rows(texts, width)) == repr(expected)
 
 
-def unpacked(texts: tuple[Any, ...], width: int) -> list[tuple[Any, ...]]:
+def unpack_rows(texts: tuple[Any, ...], width: int) -> list[tuple[Any, ...]]:
     columns = [("", "")] * width
     try:
         return unpack_columns(texts, columns)
