@@ -72,6 +72,7 @@ def begin_with_copy(connection: Connection) -> None:
 
 
 @pytest.mark.parametrize("name", LOOPS)
+@pytest.mark.costly
 def test_loop_needs_few_reads(url: str, connection: Connection, name: str) -> None:
     catalog.create(url, "document", 1)
     connection.executescript(f"DELETE FROM document; {LINES}")
@@ -168,6 +169,7 @@ def test_large_table_stays_on_the_server(connection: Connection) -> None:
 @pytest.mark.parametrize(
     "kind", ["", "INT", "REAL", "UUID", "TEXT", "TEXT COLLATE NOCASE", "TEXT COLLATE RTRIM"]
 )
+@pytest.mark.costly
 def test_keys_compare_as_in_sqlite(connection: Connection, kind: str) -> None:
     setup = f"""
         CREATE TABLE t (id INTEGER PRIMARY KEY, k {kind} UNIQUE, n);

@@ -81,6 +81,7 @@ def migrate(connection: Connection, ddl: Sequence[str], steps: Sequence[str]) ->
 
 @pytest.mark.parametrize("body", LOOPS)
 @pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.costly
 def test_loop_is_linear(connection: Connection, change: str, body: str) -> None:
     table = "article" if change == "rename_table" else "item"
     steps = loop(*LOOPS[body], table=table)

@@ -138,6 +138,7 @@ def generated_queries(seed: int) -> Iterator[RecordedQuery]:
 @pytest.mark.parametrize(
     "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 20))]
 )
+@pytest.mark.costly
 def test_model_checker_queries(counting_server: CountedServer, seed: int) -> None:
     check(counting_server, list(generated_queries(seed)), share=0.8)
 

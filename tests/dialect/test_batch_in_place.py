@@ -121,6 +121,7 @@ def url_of(server: RunningServer, scheme: str = "rqlite") -> str:
 @pytest.mark.parametrize("level", ["SERIALIZABLE", "AUTOCOMMIT"])
 @pytest.mark.parametrize("is_async", [False, True], ids=["sync", "asyncio"])
 @pytest.mark.parametrize("scheme", ["rqlite", "sqlite+rqlite"])
+@pytest.mark.costly
 def test_result_is_that_of_sqlite(
     request: pytest.FixtureRequest, server: RunningServer, scheme: str, is_async: bool, level: str
 ) -> None:

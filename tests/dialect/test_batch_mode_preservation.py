@@ -44,6 +44,7 @@ def bill(kind: str) -> sa.Table:
 
 
 @pytest.mark.parametrize(("old", "value", "new", "expected"), CHANGES + ONLY_ALEMBIC)
+@pytest.mark.costly
 def test_type_change(engine: sa.Engine, old: str, value: Any, new: str, expected: Any) -> None:
     def migrate() -> None:
         with engine.begin() as connection, batch(connection) as operations:

@@ -223,6 +223,7 @@ def moments_of(key: str) -> list[str]:
 
 
 @pytest.mark.parametrize("letter", sorted({key[:2] for key in ZONES[::STEP]}))
+@pytest.mark.costly
 def test_time_zone_transitions(evaluator: Evaluator, letter: str) -> None:
     for key in ZONES[::STEP]:
         if not key.startswith(letter):

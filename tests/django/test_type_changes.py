@@ -69,6 +69,7 @@ def objects(state: Any, model: str = "Bill") -> Any:
 
 
 @pytest.mark.parametrize(("old", "value", "new", "expected"), CHANGES + ONLY_DJANGO)
+@pytest.mark.costly
 def test_type_change(old: str, value: Any, new: str, expected: Any) -> None:
     state = create_bill(FIELDS[old])
     objects(state).create(value=value)
