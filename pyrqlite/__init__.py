@@ -12,6 +12,7 @@ from pyrqlite._runtime.fork_safety import fork_barrier as _fork_barrier
 # Names are imported lazily, because every pytest run imports this package to load its plugin.
 if TYPE_CHECKING:
     from pyrqlite._cluster.retry_policies import conflict_retry
+    from pyrqlite._database.state.session import StatementOptions
     from pyrqlite._sql.identifiers import quote_name
     from pyrqlite.connection import Connection, connect, run_transaction
     from pyrqlite.cursor import Cursor, Stream
@@ -107,6 +108,7 @@ __all__ = [
     "Row",
     "RowcountWarning",
     "SerializationError",
+    "StatementOptions",
     "Stream",
     "Time",
     "TimeFromTicks",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
-from typing import Any, NamedTuple, assert_type
+from typing import Any, NamedTuple, assert_type, get_type_hints
 
 import pytest
 
@@ -114,6 +114,20 @@ def test_misspelled_statement_option_is_a_type_error() -> None:
             connection.execute(PERSON, levl="none")  # type: ignore[call-arg]
         with pytest.raises(TypeError, match="levl"):
             connection.executemany(PERSON, [], levl="none")  # type: ignore[call-arg]
+
+
+def test_statement_options_can_be_passed_as_a_typed_dict() -> None:
+    options: pyrqlite.StatementOptions = {"level": "none"}
+    assert set(options) <= set(get_type_hints(pyrqlite.StatementOptions))
+
+    with pyrqlite.connect(":memory:") as connection:
+        assert connection.execute(PERSON, (), **options).fetchall() == [(1, "Ann")]
+
+
+@pytest.mark.parametrize("connection_class", [pyrqlite.Connection, aio.AsyncConnection])
+def test_annotations_of_the_shortcuts_can_be_evaluated(connection_class: Any) -> None:
+    assert "options" in get_type_hints(connection_class.execute)
+    assert "options" in get_type_hints(connection_class.executemany)
 
 
 def test_types_of_asyncio() -> None:
