@@ -111,6 +111,7 @@ REMAINDER_OF_INTEGERS = _with_names(
     f"THEN {_refusal('Mod of integer fields takes only integers here')} END",
 ).sql
 # Binary long division: repeatedly subtract the largest b * 2^n that fits. Every step is exact.
+# `r` is the remainder so far, `p` is b * 2^n, and `up` is true while `p` is still being doubled.
 _REMAINDER = (
     "(WITH RECURSIVE _given(a,b) AS (SELECT %(expressions)s),"
     "_mod(r,p,up) AS (SELECT abs(a+0.0),abs(b+0.0),1 FROM _given WHERE b<>0 AND abs(a+0.0)<9e999 UNION ALL "
@@ -146,12 +147,18 @@ def _remainder_without_loop() -> FunctionTemplate:
     )
 
 
-def _rounded(compared: str, step: str) -> FunctionTemplate:
-    """Return a FLOOR or CEILING template that preserves the argument's type, as SQLite does."""
+def _rounded(*, upward: bool) -> FunctionTemplate:
+    """Return a CEILING or FLOOR template that preserves the argument's type, as SQLite does."""
+    # CAST truncates toward zero. The comparison is 1 if that was the wrong direction.
+    if upward:
+        correction = "+(a+0>CAST(a+0 AS INTEGER))"
+    else:
+        correction = "-(a+0<CAST(a+0 AS INTEGER))"
+
     return _with_names(
         "a",
         "CASE WHEN typeof(a+0)='integer' OR abs(a+0)>=9007199254740992 THEN a+0 "
-        f"ELSE CAST(a+0 AS INTEGER){step}(a+0{compared}CAST(a+0 AS INTEGER))+0.0 END",
+        f"ELSE CAST(a+0 AS INTEGER){correction}+0.0 END",
     )
 
 
@@ -219,8 +226,8 @@ _PADDING = "CASE WHEN c IS NULL THEN NULL WHEN b<0 THEN substr(a,1,max(length(a)
 
 TEMPLATES: dict[str, tuple[FunctionTemplate, ...]] = {
     "BITXOR": (_with_names("a,b", "(a|b)-(a&b)"),),
-    "CEILING": (_rounded(">", "+"),),
-    "FLOOR": (_rounded("<", "-"),),
+    "CEILING": (_rounded(upward=True),),
+    "FLOOR": (_rounded(upward=False),),
     "DEGREES": (FunctionTemplate(f"((%(expressions)s)*{180 / math.pi!r})"),),
     "RADIANS": (FunctionTemplate(f"((%(expressions)s)*{math.pi / 180!r})"),),
     "PI": (FunctionTemplate(f"({math.pi!r})"),),
@@ -259,6 +266,7 @@ TEMPLATES: dict[str, tuple[FunctionTemplate, ...]] = {
     "BIT_OR": _bitwise("max({})"),
     "BIT_XOR": _bitwise("(sum({})&1)"),
     "UUIDV4": _uuid("hex(randomblob(6))", 4),
+    # The percent sign is escaped twice: for Django's template, and for the query's parameters.
     "UUIDV7": _uuid(f"printf('%%%%012x',{_MILLISECONDS})", 7),
     # 53 random bits, like Python's random().
     "RAND": (FunctionTemplate("(((random()>>11)&9007199254740991)/9007199254740992.0)"),),

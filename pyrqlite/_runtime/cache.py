@@ -25,7 +25,11 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 MAX_BYTES = 18_000_000  # after a sweep
 _SWEEP_BYTES = 2_000_000
+# Estimated overheads: of an entry, of a container's item, and of a class and each of its members.
 _ENTRY_BYTES = 2000
+_ITEM_BYTES = 64
+_CLASS_BYTES = 4000
+_MEMBER_BYTES = 300
 
 
 class SharedObject:
@@ -97,7 +101,7 @@ def _estimate(values: Any, shared: list[SharedObject]) -> int:
 
     Each `SharedObject` found is appended to `shared`, so that the caller can count it only once.
     """
-    size = 64 * len(values)
+    size = _ITEM_BYTES * len(values)
     for value in values:
         if isinstance(value, str):
             size += value.__sizeof__()
@@ -107,7 +111,7 @@ def _estimate(values: Any, shared: list[SharedObject]) -> int:
             shared.append(value)
             size += value.estimated_bytes // 8  # an allowance for derived data, such as a plan
         elif isinstance(value, type) and issubclass(value, tuple):  # a namedtuple class
-            size += 4000 + 300 * len(vars(value))
+            size += _CLASS_BYTES + _MEMBER_BYTES * len(vars(value))
     return size
 
 

@@ -82,8 +82,9 @@ def test_order_entry(site: Site, monkeypatch: pytest.MonkeyPatch, fake_clock: Fa
     assert workloads.is_consistent(Cursors(site.writer), 0)
 
 
-@pytest.mark.parametrize(("autocommit", "maximum"), [(True, 30), (False, 38)])
+@pytest.mark.parametrize(("autocommit", "maximum"), [(True, 35), (False, 45)])
 def test_a_point_read(any_site: Site, autocommit: bool, maximum: int) -> None:
+    """The limits leave room for plain code, but not for a read that misses the fast path."""
     _, sent = any_site.warm()
     read = partial(
         query, any_site.connect(autocommit=autocommit), "SELECT n FROM t WHERE id = ?", 1

@@ -30,7 +30,7 @@ from pyrqlite.errors import NotSupportedError
 # triggers with a higher format; otherwise two releases would keep replacing each other's triggers.
 # The format is stored as a name suffix on the change log's own triggers.
 FORMAT = 1
-_BEFORE_FORMAT = "_format_"
+_FORMAT_SEPARATOR = "_format_"
 KEPT_ROWS = 1_000_000
 # Timestamp of the driver's last write request. It is equal on all nodes and differs after a
 # restore.
@@ -90,7 +90,7 @@ def has_log(schema: Schema) -> bool:
 
 def has_newer_format(schema: Schema) -> bool:
     """Return whether a newer driver release created the triggers."""
-    numbers = (name.rpartition(_BEFORE_FORMAT)[2] for name in schema.tracked.get(CHANGES, ()))
+    numbers = (name.rpartition(_FORMAT_SEPARATOR)[2] for name in schema.tracked.get(CHANGES, ()))
     return any(number.isdecimal() and int(number) > FORMAT for number in numbers)
 
 
@@ -111,7 +111,9 @@ def is_intact(schema: Schema, name: str) -> bool:
     expected = triggers_of(schema.tables[name])
     if not expected or schema.tracked.get(name, {}).keys() != expected.keys():
         return False
-    return all(trigger.name in expected for trigger in schema.objects[name][-len(expected) :])
+
+    newest = schema.objects[name][-len(expected) :]
+    return all(trigger.name in expected for trigger in newest)
 
 
 def log_triggers() -> Triggers:
@@ -145,8 +147,9 @@ def log_triggers() -> Triggers:
         END
     """)
 
-    suffix = f"{_BEFORE_FORMAT}{FORMAT}"
-    return {name + suffix: sql for name, sql in _named([trim, version_bump], suffix).items()}
+    suffix = f"{_FORMAT_SEPARATOR}{FORMAT}"
+    triggers = _named([trim, version_bump], suffix)
+    return {name + suffix: sql for name, sql in triggers.items()}
 
 
 def add_versions(table: str) -> str:
@@ -245,27 +248,29 @@ class _TriggerWriter:
         new = [f"new.{column}" for column in self._key]
         old = [f"old.{column}" for column in self._key]
 
-        of_key = _update_of([*key, *self._rowid_names])
+        key_update = _update_of([*key, *self._rowid_names])
         bodies = [
             self._trigger("AFTER INSERT", self._log(new)),
             self._trigger("BEFORE UPDATE", self._log(old)),
             self._trigger("BEFORE DELETE", self._log(old)),
-            self._trigger(f"BEFORE {of_key}", self._log(new)),
+            self._trigger(f"BEFORE {key_update}", self._log(new)),
         ]
-        if list(map(self._new, key)) != new:  # a default may replace the new key
-            bodies.append(self._trigger(f"AFTER {of_key}", self._log(new)))
+        stored_key = [self._new(column) for column in key]
+        if stored_key != new:  # a default may replace the new key
+            bodies.append(self._trigger(f"AFTER {key_update}", self._log(new)))
 
         constraints = sorted(self._constraints(), key=repr)
         if constraints:
             bodies += self._lookups(constraints)
 
-        of_indexes: dict[str, str] = {}
+        index_triggers: dict[str, str] = {}
         for index in sorted(table.unique_indexes, key=lambda index: index.name):
             if index.sql:
                 names = lookup_names(index.name)
-                of_indexes.update(zip(names, self._lookups([index]), strict=True))
+                index_triggers.update(zip(names, self._lookups([index]), strict=True))
 
-        return _named(bodies, table.sql, *of_indexes.values()) | of_indexes
+        table_triggers = _named(bodies, table.sql, *index_triggers.values())
+        return table_triggers | index_triggers
 
     def _trigger(self, event: str, *statements: str) -> str:
         return f"{event} ON {self._name} BEGIN {'; '.join(statements)}; END"
@@ -317,10 +322,10 @@ class _TriggerWriter:
         same_key = [f"{column} COLLATE BINARY IS old.{column}" for column in self._key]
         is_own = join_terms(" AND ", same_key)
         other_row_lookups = [f"{lookup} AND NOT ({is_own})" for lookup in lookups]
-        of_indexes = _update_of([*columns, *self._rowid_names])
+        indexed_update = _update_of([*columns, *self._rowid_names])
         return [
             self._trigger("BEFORE INSERT", *lookups),
-            self._trigger(f"BEFORE {of_indexes}", *other_row_lookups),
+            self._trigger(f"BEFORE {indexed_update}", *other_row_lookups),
         ]
 
     def _stale_generated_condition(self, names: Sequence[str]) -> str | None:
@@ -342,7 +347,9 @@ class _TriggerWriter:
         named = ", ".join(values.values())
         if len(values) > MAX_ARGUMENTS:
             named = f"0 IN ({named})"
-        return f"coalesce({join_terms(' OR ', nulls) or 0}, {named})"
+
+        has_null = join_terms(" OR ", nulls) or "0"
+        return f"coalesce({has_null}, {named})"
 
     def _collisions(self, index: Index) -> Iterator[str]:
         """Yield SQL conditions that together find rows colliding with the new row in `index`.
@@ -369,8 +376,9 @@ class _TriggerWriter:
             row = ", ".join(new_values) or "1"
 
             # The expression may raise an error for rows outside a partial index.
-            of_new = f"SELECT {text} FROM (SELECT {row}) AS {self._name} WHERE {where or 1}"
-            yield f"({text}) {collate} = ({of_new})"
+            is_indexed = where or "1"
+            new_value = f"SELECT {text} FROM (SELECT {row}) AS {self._name} WHERE {is_indexed}"
+            yield f"({text}) {collate} = ({new_value})"
 
     def _new(self, name: str) -> str:
         """Return an SQL expression for the value that column `name` will store.

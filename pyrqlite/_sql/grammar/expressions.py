@@ -222,8 +222,10 @@ class ExpressionRules(TokenReader, ABC):
 
         self.expect("(")
         is_distinct = self.accept("DISTINCT", "ALL") == "DISTINCT"
-        is_empty = self.accept("*") or self.peek() in (")", "ORDER")
-        arguments = [] if is_empty else self.list_of(self.expression)
+        arguments = []
+        has_star = self.accept("*")
+        if not has_star and self.peek() not in (")", "ORDER"):
+            arguments = self.list_of(self.expression)
         order = self.order_by()
         self.expect(")")
 
