@@ -26,6 +26,8 @@ CASES: tuple[Case, ...] = (
         case(
             f"levels/{level}",
             setup("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)"),
+            # A new leader upgrades its first linearizable read to a strong read.
+            query("SELECT 1", flags="level=linearizable").replace(setup=True),
             get(f"/db/query?q=SELECT%20a%20FROM%20t&level={level}"),
             query("SELECT a FROM t", "SELECT * FROM nope", "SELECT 2", flags=f"level={level}"),
             query("INSERT INTO t VALUES (2)", flags=f"level={level}"),
