@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from tests.model.program import READ_PRIVATE
+from tests.model.program import READ_PRIVATE, Mode
 from tests.model.search import Checker
 from tests.model.test_mutations import FILL, GET, MINE, MUTATIONS, RAISE, WORD, history
 from tests.model.test_replica import on_replica
@@ -47,6 +47,15 @@ def test_stale_copy_must_not_commit_with_a_cluster_write(checker: Checker) -> No
         difference = checker.difference(program)
     assert difference
     assert difference.kind == "private_rows of execute"
+
+
+@pytest.mark.parametrize("mode", ["serializable", "sqlite3", "autocommit"])
+@pytest.mark.every_case
+def test_reads_may_straddle_an_untracked_write(checker: Checker, mode: Mode) -> None:
+    program = history(mode, "0 begin", "0 SELECT sum(n) FROM t", f"shell {RAISE}", f"0 {GET}")
+    counts: Counter[str] = Counter()
+    assert checker.difference(program._replace(tracks=False), counts) is None
+    assert counts["mixed states"] == 1, counts
 
 
 @pytest.mark.parametrize("author", ["shell", "1"])
