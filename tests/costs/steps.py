@@ -12,9 +12,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
+from unittest import mock
 
 import apsw
 
+from pyrqlite._cluster.watchdog import Watchdog
+from pyrqlite._transport.sans_io import Flow
 from rqlite_embedded import EmbeddedServer, Options
 
 
@@ -64,6 +67,12 @@ class CountedServer(NamedTuple):
     counter: StepCounter
 
 
+def _keep_waiting(watchdog: Watchdog) -> Flow[bool]:
+    """Replace the watchdog, whose probes would add steps to a query that takes over a second."""
+    yield from ()
+    return True
+
+
 @contextmanager
 def counted_server(*, foreign_keys: bool = False) -> Iterator[CountedServer]:
     """Start a server with an empty database."""
@@ -77,7 +86,10 @@ def counted_server(*, foreign_keys: bool = False) -> Iterator[CountedServer]:
 
         apsw.connection_hooks.append(watch)
         try:
-            with EmbeddedServer(f"file:{file}", Options(fk=foreign_keys, fsync="off")) as server:
+            with (
+                mock.patch.object(Watchdog, "is_worth_waiting", _keep_waiting),
+                EmbeddedServer(f"file:{file}", Options(fk=foreign_keys, fsync="off")) as server,
+            ):
                 yield CountedServer(server.url, counter)
         finally:
             apsw.connection_hooks.remove(watch)
