@@ -47,6 +47,13 @@ class Connection(connection.Connection):
         max_redirects: int = UNLIMITED_REDIRECTS,
         **options: Any,
     ) -> None:
+        if isinstance(host, int):
+            # Never quote the arguments: one of them could be a password.
+            raise TypeError(
+                "connect() takes the scheme first, then the host and the port: write "
+                'connect(host="localhost", port=4001)'
+            )
+
         self.timeout = connect_timeout or timeout
         self.connect_timeout = self.timeout
 
