@@ -11,8 +11,9 @@ import re
 import time
 from collections.abc import Callable
 
+from pyrqlite._protocol.error_mapping import with_origin
 from pyrqlite._transport.sans_io import Flow, Response, Sleep
-from pyrqlite.errors import OperationalError
+from pyrqlite.errors import AccessDeniedError, OperationalError
 from pyrqlite.events import record_retry
 from pyrqlite.options import DEFAULT_TIMEOUT
 
@@ -40,10 +41,7 @@ def wait_for_backup(send: Callable[[], Flow[Response]], timeout: float | None) -
         try:
             return (yield from send())
         except OperationalError as error:
-            server_message = ""
-            if error.http_status == 500:
-                server_message = (error.body or "").strip()
-
+            server_message = _server_message(error)
             if _LOCKED.search(server_message):
                 limit = math.inf if timeout is None else timeout
                 cause = f"another backup is running on {error.node}, or it is taking a snapshot"
@@ -63,11 +61,32 @@ def wait_for_backup(send: Callable[[], Flow[Response]], timeout: float | None) -
                     f"{cause} ({server_message}). Gave up after {limit:g} s: try again later, or "
                     "increase `timeout`"
                 )
-                raise _refusal(text, error) from error
+                # `error` may call the outcome unknown, but a backup changes nothing.
+                raise with_origin(error, OperationalError(text)) from error
 
         yield Sleep(min(backoff, remaining))
         record_retry()
         backoff = min(2 * backoff, _MAX_BACKOFF)
+
+
+def may_repeat_backup(error: BaseException) -> bool:
+    """Return whether a failed backup is worth another attempt, because a busy node may truncate it.
+
+    A refusal by a locked node is not: `wait_for_backup` has already retried it until the timeout.
+    """
+    if not isinstance(error, OperationalError) or isinstance(error, AccessDeniedError):
+        return False
+
+    server_message = _server_message(error)
+    was_refused = _LOCKED.search(server_message) or _CLOSED_BY_LEADER.fullmatch(server_message)
+    return not was_refused
+
+
+def _server_message(error: OperationalError) -> str:
+    """Return the body of an HTTP 500 response, or an empty string for any other failure."""
+    if error.http_status != 500:
+        return ""
+    return (error.body or "").strip()
 
 
 def _explain_short_timeout(error: OperationalError, timeout: float | None) -> None:
@@ -76,12 +95,3 @@ def _explain_short_timeout(error: OperationalError, timeout: float | None) -> No
         return
     if "no response within" in str(error):
         error.args = (f"{error}. The node also stays silent while another backup is running",)
-
-
-def _refusal(text: str, origin: OperationalError) -> OperationalError:
-    """Return a plain OperationalError, even if `origin` calls the outcome unknown."""
-    error = OperationalError(text)
-    error.http_status = origin.http_status
-    error.body = origin.body
-    error.node = origin.node
-    return error

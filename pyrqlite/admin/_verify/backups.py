@@ -22,6 +22,7 @@ from typing import NamedTuple
 import apsw
 import tenacity
 
+from pyrqlite._cluster.backup_wait import may_repeat_backup
 from pyrqlite.admin._backup.backup_files import open_database, temporary_file
 from pyrqlite.admin._import.changed_rows import (
     ChangedRows,
@@ -32,7 +33,7 @@ from pyrqlite.admin._import.changed_rows import (
 from pyrqlite.admin._verify.steps import Step
 from pyrqlite.admin._verify.untracked_writes import WriteWatcher
 from pyrqlite.connection import Connection
-from pyrqlite.errors import AccessDeniedError, Error, OperationalError
+from pyrqlite.errors import Error, OperationalError
 
 # Below this size, reading the rows is fast, and spares the nodes the snapshot that a backup causes.
 _MIN_BYTES = 4_000_000
@@ -159,10 +160,8 @@ def _database_size(reader: Connection) -> int:
 @contextmanager
 def _backup(source: BackupSource, marker: Marker | None, step: Step) -> Iterator[str]:
     """Yield the path of a private, temporary backup of one node."""
-    # A busy node may truncate the backup.
     retry = tenacity.Retrying(
-        retry=tenacity.retry_if_exception_type(OperationalError)
-        & tenacity.retry_if_not_exception_type(AccessDeniedError),
+        retry=tenacity.retry_if_exception(may_repeat_backup),
         stop=tenacity.stop_after_attempt(2),
         reraise=True,
     )

@@ -7,6 +7,7 @@ import json
 import os
 import tempfile
 from collections.abc import Callable
+from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -122,6 +123,26 @@ def test_rows_are_read_if_backups_are_unusable(
     assert summarize_rows(cluster.verify(), "t") == {"(7,)": "n2 changed a"}
     assert bool(cluster.backups) == (fault != "no space")
     assert list(tmp_path.iterdir()) == []
+
+
+def test_wait_for_another_backup_is_not_repeated(
+    cluster: ClusterWithBackups, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send = cluster.send
+
+    def refuse_backups(node: Node, request: Request) -> Response:
+        if request.download is None:
+            return send(node, request)
+        cluster.backups.append(node.host)
+        return Response(500, {}, b"failed to acquire backup CAS lock", node)
+
+    # Each wait reaches its timeout with the first refusal.
+    clock = SimpleNamespace(monotonic=count(0, 1_000_000).__next__)
+    monkeypatch.setattr("pyrqlite._cluster.backup_wait.time", clock)
+    monkeypatch.setattr(cluster, "send", refuse_backups)
+
+    assert cluster.verify().equal
+    assert cluster.backups == ["n1"]
 
 
 def test_copies_are_private_and_removed_after_ctrl_c(
