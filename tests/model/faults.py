@@ -53,7 +53,7 @@ class Faults:
 
         self._requests += 1
         rival = self._step.rival
-        if rival and rival.request == self._requests:
+        if rival and rival.request == self._requests and not _only_releases_locks(request):
             if self._is_applied:
                 self.rival_after = self._run_rival(rival.step)
             else:
@@ -71,6 +71,14 @@ class Faults:
 
     def close(self) -> None:
         self._transport.close()
+
+
+def _only_releases_locks(request: Request) -> bool:
+    """Return whether a request releases the locks of a transaction that has already ended.
+
+    The driver no longer renews them, so a rival that delayed this request would take them over.
+    """
+    return (request.body or b"").startswith(b'[["DELETE FROM _pyrqlite_tickets ')
 
 
 def _carries_writes(request: Request) -> bool:

@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from tests.model.program import READ_PRIVATE, Mode
+from tests.model.program import READ_PRIVATE, Mode, Rival, Step
 from tests.model.search import Checker
 from tests.model.test_mutations import FILL, GET, MINE, MUTATIONS, RAISE, WORD, history
 from tests.model.test_replica import on_replica
@@ -56,6 +56,12 @@ def test_reads_may_straddle_an_untracked_write(checker: Checker, mode: Mode) -> 
     counts: Counter[str] = Counter()
     assert checker.difference(program._replace(tracks=False), counts) is None
     assert counts["mixed states"] == 1, counts
+
+
+def test_rival_does_not_race_with_the_release_of_a_lock(checker: Checker) -> None:
+    program = history("serializable", "0 immediate", f"0 {GET}")
+    commit = Step(0, "commit", rival=Rival(1, RAISE))
+    assert checker.difference(program._replace(steps=(*program.steps, commit))) is None
 
 
 @pytest.mark.parametrize("author", ["shell", "1"])
