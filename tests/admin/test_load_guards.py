@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import gzip
 import io
+import itertools
+import math
 import shlex
 import shutil
 import socket
@@ -20,6 +22,7 @@ import pytest
 import pyrqlite
 import pyrqlite.aio
 from pyrqlite._cli import load_steps, main
+from pyrqlite._cluster.leader_probe import NodeStatus
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite._transport.file_transfer import Transfer
 from pyrqlite._transport.sans_io import Flow, Request, Response, ResponseLost
@@ -317,3 +320,52 @@ def test_new_node_gets_a_snapshot_from_any_leader(
         lambda: replaced.send("GET", "/debug/vars").json["store"]["num_restores"] > 0,
         what="a snapshot on the new node",
     )
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("users", [(), (User("app", "secret", ("all",)),)], ids=["open", "locked"])
+@pytest.mark.every_case
+def test_advertised_address_must_belong_to_the_cluster(
+    cluster_factory: ClusterFactory,
+    connect: Connect,
+    monkeypatch: pytest.MonkeyPatch,
+    users: tuple[User, ...],
+) -> None:
+    login: dict[str, Any] = {"user": "app", "password": "secret"} if users else {}
+    extra = ("-join-as", "app") if users else ()
+    options = NodeOptions(raft_timeout="1s", users=users, extra=extra)
+    own = cluster_factory(2, options)
+    foreign = cluster_factory(1, options).leader()
+
+    connection = connect(own.leader().url, **login)
+    [follower] = [node for node in connection.admin.nodes() if not node.leader]
+    [stranger] = connect(foreign.url, **login).admin.nodes()
+
+    address = connection._run(raft_log.find_address(connection._session, follower))
+    assert str(address) == own.followers()[0].url
+
+    monkeypatch.setattr(raft_log, "_CATCH_UP_SECONDS", 0)
+    with pytest.raises(pyrqlite.OperationalError, match="does not respond at an address"):
+        connection._run(raft_log.find_address(connection._session, stranger))
+
+
+@pytest.mark.cluster
+def test_node_that_is_still_applying_the_file_is_found(
+    cluster_factory: ClusterFactory, connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = cluster_factory(2, NodeOptions(raft_timeout="1s"))
+    connection = connect(cluster.leader().url)
+    connection._session.cluster.next_update = math.inf
+    [follower] = [node for node in connection.admin.nodes() if not node.leader]
+
+    comparisons = itertools.count()
+    is_same_cluster = NodeStatus.is_same_cluster
+
+    def lags_at_first(status: NodeStatus, other: NodeStatus) -> bool:
+        if status != other and next(comparisons) < 8:
+            return False
+        return is_same_cluster(status, other)
+
+    monkeypatch.setattr(NodeStatus, "is_same_cluster", lags_at_first)
+    address = connection._run(raft_log.find_address(connection._session, follower))
+    assert str(address) == cluster.followers()[0].url

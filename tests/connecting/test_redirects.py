@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import closing
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -84,6 +85,7 @@ def test_foreign_server_gets_no_write_and_no_password(
     foreign_server: ForeignServer,
     connect: Connect,
     tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
     client: str,
     discovery: bool,
     is_locked: bool,
@@ -101,8 +103,20 @@ def test_foreign_server_gets_no_write_and_no_password(
         assert connection.execute("SELECT a FROM t").fetchall() == [(1,)]
         if io_mode is SYNC:
             connection.admin.backup(tmp_path / "copy")
+
+        expected: set[tuple[str, str | None]] = set()
+        if discovery:
+            expected.add(("/status?key=store", None))
+        assert set(foreign_server.seen) == expected
+
+        if io_mode is SYNC:
+            monkeypatch.setattr("pyrqlite.admin._backup.raft_log._CATCH_UP_SECONDS", 0)
             connection.admin.load(tmp_path / "copy")
-    assert set(foreign_server.seen) == ({("/status?key=store", None)} if discovery else set())
+
+            # A load must reach every node in the leader's list, so it logs in if asked to.
+            if is_locked:
+                expected.add(("/status?key=store", "Basic " + b64encode(b"app:secret").decode()))
+            assert set(foreign_server.seen) == expected
 
 
 def test_own_leader_is_followed(

@@ -6,11 +6,14 @@ therefore refused, and a loaded file is removed from the log.
 
 from __future__ import annotations
 
+import time
+
+from pyrqlite._cluster.discovery import identify
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite._database.state.session import DEFAULT, Session
 from pyrqlite._database.writes.autocommit import invalidate_transactions
 from pyrqlite._runtime.logging import logger
-from pyrqlite._transport.sans_io import Flow
+from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.admin import _node_operations
 from pyrqlite.admin._backup.backup_files import SizeCheck, SourceFile
 from pyrqlite.errors import Error, OperationalError, ProgrammingError
@@ -29,6 +32,7 @@ _MIN_SCRIPT_BYTES = 1_000_000
 _CONTACT_SECONDS = 2.0
 # The time that a follower has to apply the file.
 _CATCH_UP_SECONDS = 30.0
+_POLL_SECONDS = 0.2
 
 
 def size_problem(name: str, size: int) -> str | None:
@@ -83,10 +87,14 @@ def find_address(session: Session, member: NodeInfo) -> Flow[Node]:
     if advertised in listed:
         return advertised
 
+    if not session.options.discovery:
+        advertised = None
+
     candidates = list(listed)
-    if advertised is not None and session.options.discovery:
+    if advertised is not None and session.cluster.nodes.is_trusted(advertised):
         candidates.append(advertised)
 
+    witness = None
     for address in candidates:
         try:
             node_id = yield from _node_operations.status(
@@ -96,10 +104,39 @@ def find_address(session: Session, member: NodeInfo) -> Flow[Node]:
             continue  # the node may be reachable at another address
         if node_id == member.id:
             return address
+        witness = address
+
+    if advertised is not None and advertised not in candidates and witness is not None:
+        node_id = yield from _verified_id(session, advertised, witness)
+        if node_id == member.id:
+            return advertised
 
     raise OperationalError(
         f"node {member.id} does not respond at an address that this connection may use"
     )
+
+
+def _verified_id(session: Session, address: Node, witness: Node) -> Flow[str | None]:
+    """Return the ID of the node at `address`, or None unless it is in the cluster of `witness`.
+
+    An advertised address may reach another cluster that has the same node IDs. A node that is still
+    applying a file looks like a node of another cluster too, so it gets time to catch up.
+    """
+    began = time.monotonic()
+    limit = _CONTACT_SECONDS
+
+    while True:
+        probe = yield from identify(session.cluster, witness, [address], may_log_in=True)
+        if address in probe.statuses:
+            return probe.statuses[address].id
+        if address in probe.denied:
+            return None
+
+        if address in probe.alive:
+            limit = _CATCH_UP_SECONDS
+        if time.monotonic() - began >= limit:
+            return None
+        yield Sleep(_POLL_SECONDS)
 
 
 def drop_loaded_file(
