@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import gzip
 import io
-import itertools
 import math
 import shlex
 import shutil
@@ -328,7 +327,6 @@ def test_new_node_gets_a_snapshot_from_any_leader(
 def test_advertised_address_must_belong_to_the_cluster(
     cluster_factory: ClusterFactory,
     connect: Connect,
-    monkeypatch: pytest.MonkeyPatch,
     users: tuple[User, ...],
 ) -> None:
     login: dict[str, Any] = {"user": "app", "password": "secret"} if users else {}
@@ -344,28 +342,30 @@ def test_advertised_address_must_belong_to_the_cluster(
     address = connection._run(raft_log.find_address(connection._session, follower))
     assert str(address) == own.followers()[0].url
 
-    monkeypatch.setattr(raft_log, "_CATCH_UP_SECONDS", 0)
     with pytest.raises(pyrqlite.OperationalError, match="does not respond at an address"):
         connection._run(raft_log.find_address(connection._session, stranger))
 
 
 @pytest.mark.cluster
-def test_node_that_is_still_applying_the_file_is_found(
-    cluster_factory: ClusterFactory, connect: Connect, monkeypatch: pytest.MonkeyPatch
+def test_log_of_a_node_that_lags_after_the_load_is_truncated(
+    cluster_factory: ClusterFactory,
+    connect: Connect,
+    monkeypatch: pytest.MonkeyPatch,
+    uploads: list[Request],
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
     cluster = cluster_factory(2, NodeOptions(raft_timeout="1s"))
     connection = connect(cluster.leader().url)
     connection._session.cluster.next_update = math.inf
-    [follower] = [node for node in connection.admin.nodes() if not node.leader]
-
-    comparisons = itertools.count()
     is_same_cluster = NodeStatus.is_same_cluster
 
-    def lags_at_first(status: NodeStatus, other: NodeStatus) -> bool:
-        if status != other and next(comparisons) < 8:
+    def lags_after_upload(status: NodeStatus, other: NodeStatus) -> bool:
+        if uploads and status != other:
             return False
         return is_same_cluster(status, other)
 
-    monkeypatch.setattr(NodeStatus, "is_same_cluster", lags_at_first)
-    address = connection._run(raft_log.find_address(connection._session, follower))
-    assert str(address) == cluster.followers()[0].url
+    monkeypatch.setattr(NodeStatus, "is_same_cluster", lags_after_upload)
+    connection.admin.load("app.db")
+
+    assert uploads
+    assert "may remain in the Raft log" not in caplog.text

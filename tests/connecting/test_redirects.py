@@ -85,7 +85,6 @@ def test_foreign_server_gets_no_write_and_no_password(
     foreign_server: ForeignServer,
     connect: Connect,
     tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
     client: str,
     discovery: bool,
     is_locked: bool,
@@ -110,7 +109,6 @@ def test_foreign_server_gets_no_write_and_no_password(
         assert set(foreign_server.seen) == expected
 
         if io_mode is SYNC:
-            monkeypatch.setattr("pyrqlite.admin._backup.raft_log._CATCH_UP_SECONDS", 0)
             connection.admin.load(tmp_path / "copy")
 
             # A load must reach every node in the leader's list, so it logs in if asked to.

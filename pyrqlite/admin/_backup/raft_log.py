@@ -6,14 +6,15 @@ therefore refused, and a loaded file is removed from the log.
 
 from __future__ import annotations
 
-import time
+from collections.abc import Mapping
+from contextlib import suppress
 
 from pyrqlite._cluster.discovery import identify
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite._database.state.session import DEFAULT, Session
 from pyrqlite._database.writes.autocommit import invalidate_transactions
 from pyrqlite._runtime.logging import logger
-from pyrqlite._transport.sans_io import Flow, Sleep
+from pyrqlite._transport.sans_io import Flow
 from pyrqlite.admin import _node_operations
 from pyrqlite.admin._backup.backup_files import SizeCheck, SourceFile
 from pyrqlite.errors import Error, OperationalError, ProgrammingError
@@ -32,7 +33,6 @@ _MIN_SCRIPT_BYTES = 1_000_000
 _CONTACT_SECONDS = 2.0
 # The time that a follower has to apply the file.
 _CATCH_UP_SECONDS = 30.0
-_POLL_SECONDS = 0.2
 
 
 def size_problem(name: str, size: int) -> str | None:
@@ -106,9 +106,11 @@ def find_address(session: Session, member: NodeInfo) -> Flow[Node]:
             return address
         witness = address
 
+    # An address that is not trusted yet may belong to another cluster, with the same node IDs.
     if advertised is not None and advertised not in candidates and witness is not None:
-        node_id = yield from _verified_id(session, advertised, witness)
-        if node_id == member.id:
+        probe = yield from identify(session.cluster, witness, [advertised], may_log_in=True)
+        status = probe.statuses.get(advertised)
+        if status is not None and status.id == member.id:
             return advertised
 
     raise OperationalError(
@@ -116,39 +118,44 @@ def find_address(session: Session, member: NodeInfo) -> Flow[Node]:
     )
 
 
-def _verified_id(session: Session, address: Node, witness: Node) -> Flow[str | None]:
-    """Return the ID of the node at `address`, or None unless it is in the cluster of `witness`.
+def find_voters(session: Session, source: SourceFile) -> Flow[dict[str, Node]]:
+    """Return the addresses for `drop_loaded_file` by node ID. Call this before the load.
 
-    An advertised address may reach another cluster that has the same node IDs. A node that is still
-    applying a file looks like a node of another cluster too, so it gets time to catch up.
+    Afterwards, a node that lags behind cannot be told from a node of another cluster.
     """
-    began = time.monotonic()
-    limit = _CONTACT_SECONDS
+    addresses: dict[str, Node] = {}
+    if not _needs_truncation(session, source):
+        return addresses
 
-    while True:
-        probe = yield from identify(session.cluster, witness, [address], may_log_in=True)
-        if address in probe.statuses:
-            return probe.statuses[address].id
-        if address in probe.denied:
-            return None
+    # `drop_loaded_file` looks for missing nodes again, and reports any failure.
+    try:
+        nodes = yield from members(session)
+    except Error:
+        return addresses
 
-        if address in probe.alive:
-            limit = _CATCH_UP_SECONDS
-        if time.monotonic() - began >= limit:
-            return None
-        yield Sleep(_POLL_SECONDS)
+    for node in nodes:
+        if node.voter and node.reachable:
+            with suppress(Error):
+                addresses[node.id] = yield from find_address(session, node)
+
+    return addresses
+
+
+def _needs_truncation(session: Session, source: SourceFile) -> bool:
+    if session.options.is_embedded:
+        return False
+    return source.is_database or source.size >= _MIN_SCRIPT_BYTES
 
 
 def drop_loaded_file(
-    session: Session, source: SourceFile, timeout: float | None
+    session: Session, source: SourceFile, addresses: Mapping[str, Node], timeout: float | None
 ) -> Flow[str | None]:
     """Truncate each node's Raft log, so that a node that joins later receives a snapshot.
 
-    The load has succeeded even if this fails, so a failure is returned as the text of a warning.
+    `addresses` is the result of `find_voters`. The load has succeeded even if this fails, so a
+    failure is returned as the text of a warning.
     """
-    if session.options.is_embedded:
-        return None
-    if not source.is_database and source.size < _MIN_SCRIPT_BYTES:
+    if not _needs_truncation(session, source):
         return None
 
     problems = []
@@ -165,7 +172,10 @@ def drop_loaded_file(
             problems.append(f"node {voter.id} is down")
             continue
         try:
-            yield from _truncate_log(session, voter, timeout)
+            address = addresses.get(voter.id)
+            if address is None:
+                address = yield from find_address(session, voter)
+            yield from _truncate_log(session, voter, str(address), timeout)
         except Error as error:
             problems.append(str(error))
 
@@ -178,17 +188,15 @@ def drop_loaded_file(
 
 
 def drop_loaded_file_or_warn(
-    session: Session, source: SourceFile, timeout: float | None
+    session: Session, source: SourceFile, addresses: Mapping[str, Node], timeout: float | None
 ) -> Flow[None]:
     """Run `drop_loaded_file`, and log its warning."""
-    warning = yield from drop_loaded_file(session, source, timeout)
+    warning = yield from drop_loaded_file(session, source, addresses, timeout)
     if warning is not None:
         logger.warning("%s", warning)
 
 
-def _truncate_log(session: Session, node: NodeInfo, timeout: float | None) -> Flow[None]:
-    address = yield from find_address(session, node)
-    url = str(address)
+def _truncate_log(session: Session, node: NodeInfo, url: str, timeout: float | None) -> Flow[None]:
     is_taken = yield from _take_snapshot(session, node, url, timeout)
     if is_taken:
         return
