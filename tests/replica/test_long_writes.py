@@ -13,6 +13,7 @@ import pytest
 
 from pyrqlite import Connection, OutcomeUnknownError
 from pyrqlite._database.state import read_your_writes
+from pyrqlite._database.state.read_your_writes import OwnWrites
 from pyrqlite._replica import replica_reads
 from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
@@ -145,12 +146,14 @@ def test_reads_wait_after_a_failed_request(site: Site) -> None:
     connection, _ = site.warm()
     # A process that has written would wait in any case, to see its own writes.
     with (
-        mock.patch.object(connection._session.database, "own_writes", None),
+        mock.patch.object(OwnWrites, "has_any", False),
         long_write(connection) as leader,
     ):
         leader.loses_next_response = True
         assert [in_new_scope(connection), in_new_scope(connection)] == [0, 0]
-    assert leader.levels == ["weak", "linearizable", "strong", "linearizable", "strong"]
+
+    # The first read is confirmed after its failure, and the second replaces a poll.
+    assert leader.levels == ["weak", "linearizable", "weak", "linearizable", "strong"]
 
 
 @pytest.mark.parametrize("has_replica", [True, False])

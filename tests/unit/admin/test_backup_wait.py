@@ -10,6 +10,7 @@ import pytest
 from pyrqlite import OperationalError
 from pyrqlite._cluster import backup_wait
 from pyrqlite._transport.sans_io import ResponseLost
+from pyrqlite.admin._backup import backup_and_load
 from pyrqlite.admin._backup.backup_and_load import BackupFormat, backup
 from tests.unit.admin.test_flows import PAGE, download_responder
 from tests.unit.nodes import Nodes, Reply, session
@@ -33,6 +34,7 @@ def download(nodes: Nodes, at: str | None, timeout: float | None) -> bytes:
     file = io.BytesIO()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(backup_wait, "time", SimpleNamespace(monotonic=lambda: sum(nodes.slept)))
+        patch.setattr(backup_and_load, "send_statements", lambda *_: ())  # skip the first read
         nodes.run(backup(session(), BackupFormat(), file, None, at, timeout))
     return file.getvalue()
 

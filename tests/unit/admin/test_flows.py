@@ -33,6 +33,7 @@ from pyrqlite.node import Node
 from tests.unit.nodes import CannedReply, Nodes, Reply, no_leader, redirect, results, session
 
 OK = Reply(200, b"")
+REPLAYED = results({"values": [[1]]})  # answers the read that precedes a backup
 LISTED = {
     "nodes": [
         {
@@ -274,11 +275,12 @@ class TestBackup:
         return backup_and_load.backup(made, wanted, file, None, at, None)
 
     def test_backup_from_the_leader(self) -> None:
-        file, nodes = io.BytesIO(), Nodes(redirect("http://b:1/"), download_responder(PAGE))
+        file = io.BytesIO()
+        nodes = Nodes(REPLAYED, redirect("http://b:1/"), download_responder(PAGE))
         assert nodes.play(self.flow(session(), file)) == 512
         assert file.getvalue() == PAGE
-        assert nodes.sent[1].request.target == "/db/backup?fmt=binary&redirect"
-        assert nodes.hosts == ["a", "b"]
+        assert nodes.sent[2].request.target == "/db/backup?fmt=binary&redirect"
+        assert nodes.hosts == ["a", "a", "b"]
 
     def test_backup_from_a_given_node(self) -> None:
         nodes = Nodes(download_responder(PAGE))
@@ -287,19 +289,21 @@ class TestBackup:
         assert nodes.sent[0].request.target == ("/db/backup?fmt=binary&noleader")
 
     def test_interrupted_download_restarts_on_another_node(self) -> None:
-        file, nodes = io.BytesIO(), Nodes(cut(b"x" * 600), download_responder(PAGE))
+        file, nodes = io.BytesIO(), Nodes(REPLAYED, cut(b"x" * 600), download_responder(PAGE))
         nodes.play(self.flow(session(host="a,b"), file))
         assert file.getvalue() == PAGE
 
     @pytest.mark.parametrize("at", [None, "http://c:1"])
     def test_interrupted_download_raises(self, at: str | None) -> None:
         tries = 1 if at else 2  # the first attempt may have used a stale connection
-        error = failure(self.flow(session(), io.BytesIO(), at), *[cut(PAGE)] * tries)
+        read = [] if at else [REPLAYED]
+        error = failure(self.flow(session(), io.BytesIO(), at), *read, *[cut(PAGE)] * tries)
         assert isinstance(error, OperationalError)
         assert "reset" in str(error)
 
     def test_truncated_backup_raises(self) -> None:
-        error = failure(self.flow(session(), io.BytesIO()), download_responder(PAGE[:400]))
+        flow = self.flow(session(), io.BytesIO())
+        error = failure(flow, REPLAYED, download_responder(PAGE[:400]))
         assert "not complete" in str(error)
 
     @pytest.mark.parametrize(

@@ -141,7 +141,7 @@ def outcome_of(kind: Sent, *responses: CannedReply, host: str = "a,b") -> Outcom
         nodes = Nodes(*responses, *[results({}, {"rows_affected": 1}, {})] * 8)
         flow = send_write(made, ["INSERT INTO t VALUES (1)"], EXECUTE, 3.0, (), WriteForm(None))
     else:
-        flow = send_statements(made, EXECUTE, ["SELECT"], 3.0, kind)
+        flow = send_statements(made, EXECUTE, ["SELECT"], 3.0, kind, needs_own_writes=False)
     try:
         nodes.run(flow)
     except DatabaseError as error:

@@ -87,7 +87,7 @@ def test_old_leader_behind_a_new_node_that_forwards(new_session: EngineSession) 
 
         nodes = Nodes(*[respond] * 5)
         nodes.run(execute(new_session, "SELECT 0.1 + 0.2", (), options_of(new_session)))
-        return [sent.statements[0] for sent in nodes.sent]
+        return [sent.statements[-1] for sent in nodes.sent]
 
     new_session.cluster.nodes.set_proxy(new_session.cluster.nodes.seeds[0], None)
     assert len(requests("a", "3.53.2")) == len(requests("a", "3.53.2")) == 1
