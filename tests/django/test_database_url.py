@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from contextlib import closing
 from pathlib import Path
+from pprint import pformat
 from typing import Any
 
 import pytest
 from django.db.utils import ConnectionHandler
+from django.views.debug import SafeExceptionReporterFilter
 
 from pyrqlite.node import Node
 from pyrqlite.options import make_options
@@ -42,3 +44,19 @@ def test_several_nodes_with_tls(module: str, tls: str, monkeypatch: pytest.Monke
     options = make_options(**example_connection(module).get_connection_params())
     assert options.nodes() == [Node("https", host, 4011) for host in "abc"]
     assert (options.user, options.password, options.name) == ("bob", "p@ss", "shop")
+
+
+def test_error_reports_hide_the_password(monkeypatch: pytest.MonkeyPatch) -> None:
+    url = "https://bob:canary@a:4001,b:4001/?name=app"
+    databases = {
+        "default": {"ENGINE": "django_rqlite", "NAME": url, "TEST": {"NAME": url}},
+        "unused": {"ENGINE": "django_rqlite", "NAME": url},
+        "open": {"ENGINE": "django_rqlite", "NAME": "http://c:4001"},
+    }
+    connections = ConnectionHandler(databases)
+    monkeypatch.setattr("django_rqlite.base.connections", connections)
+    assert connections["default"].get_connection_params()["target"] == url
+
+    report = pformat(SafeExceptionReporterFilter().cleanse_setting("DATABASES", databases))
+    assert "canary" not in report
+    assert "http://c:4001" in report
