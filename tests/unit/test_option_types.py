@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import ssl
 from typing import Any
 
 import pytest
@@ -31,3 +32,10 @@ def test_replica_rejects_booleans(value: Any) -> None:
         pyrqlite.connect(replica=value)
     with pytest.raises(pyrqlite.InterfaceError, match="must be a file path"):
         pyrqlite.connect(f"http://localhost:4001/?replica={value}")
+
+
+@pytest.mark.parametrize("query", ["ca_cert=ca.pem", "client_cert=client.pem", "insecure=true"])
+def test_ssl_context_does_not_silently_replace_other_options(query: str) -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    with pytest.raises(pyrqlite.InterfaceError, match="replaces the other TLS options"):
+        pyrqlite.connect(f"https://a/?{query}", ssl_context=context)
