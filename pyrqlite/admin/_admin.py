@@ -303,11 +303,10 @@ class Admin:
 
         check_size = raft_log.size_check(self._session, force=force)
         with open_source(file, check=check, check_size=check_size) as source:
-            addresses = self._run(raft_log.find_voters(self._session, source))
             upload = FileUpload(source, progress)
             self._run(backup_and_load.load(self._session, upload, timeout))
 
-        self._run(raft_log.drop_loaded_file_or_warn(self._session, source, addresses, timeout))
+        self._run(raft_log.drop_loaded_file_or_warn(self._session, source, timeout))
 
     def boot(
         self,

@@ -298,13 +298,10 @@ class AsyncAdmin:
 
         check_size = raft_log.size_check(self._session, force=force)
         async with _in_thread(open_source(file, check=check, check_size=check_size)) as source:
-            addresses = await self._run(raft_log.find_voters(self._session, source))
             upload = FileUpload(source, progress)
             await self._run(backup_and_load.load(self._session, upload, timeout))
 
-        await self._run(
-            raft_log.drop_loaded_file_or_warn(self._session, source, addresses, timeout)
-        )
+        await self._run(raft_log.drop_loaded_file_or_warn(self._session, source, timeout))
 
     async def boot(
         self,

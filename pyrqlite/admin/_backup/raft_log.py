@@ -6,11 +6,9 @@ therefore refused, and a loaded file is removed from the log.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from contextlib import suppress
-
-from pyrqlite._cluster.discovery import identify
+from pyrqlite._cluster.discovery import verify_members
 from pyrqlite._cluster.node_info import NodeInfo
+from pyrqlite._cluster.node_pool import ClusterMember
 from pyrqlite._database.state.session import DEFAULT, Session
 from pyrqlite._database.writes.autocommit import invalidate_transactions
 from pyrqlite._runtime.logging import logger
@@ -75,27 +73,20 @@ def find_address(session: Session, member: NodeInfo) -> Flow[Node]:
     """Return an address at which this client can reach `member`, or raise OperationalError.
 
     A node in a container often advertises an address that works only inside the container's
-    network, so the addresses in the connection's URL are tried first.
+    network. It may then be reachable at an address in the connection's URL.
     """
-    listed = session.options.nodes()
+    cluster = session.cluster
     advertised = None
     if member.api_address is not None:
         try:
-            advertised = session.cluster.node_at(member.api_address)
+            advertised = cluster.node_at(member.api_address)
         except ValueError as error:
             raise OperationalError(f"node {member.id} has no usable address: {error}") from error
-    if advertised in listed:
+    if advertised is not None and cluster.nodes.is_trusted(advertised):
         return advertised
 
-    if not session.options.discovery:
-        advertised = None
-
-    candidates = list(listed)
-    if advertised is not None and session.cluster.nodes.is_trusted(advertised):
-        candidates.append(advertised)
-
     witness = None
-    for address in candidates:
+    for address in session.options.nodes():
         try:
             node_id = yield from _node_operations.status(
                 session, str(address), "store.node_id", _CONTACT_SECONDS
@@ -106,11 +97,10 @@ def find_address(session: Session, member: NodeInfo) -> Flow[Node]:
             return address
         witness = address
 
-    # An address that is not trusted yet may belong to another cluster, with the same node IDs.
-    if advertised is not None and advertised not in candidates and witness is not None:
-        probe = yield from identify(session.cluster, witness, [advertised], may_log_in=True)
-        status = probe.statuses.get(advertised)
-        if status is not None and status.id == member.id:
+    # Discovery may not have run, and it skips the node that answers at a load balancer's address.
+    if cluster.discovery and advertised is not None and witness is not None:
+        expected = {advertised: ClusterMember(member.id, member.voter)}
+        if (yield from verify_members(cluster, witness, expected, {})):
             return advertised
 
     raise OperationalError(
@@ -118,44 +108,21 @@ def find_address(session: Session, member: NodeInfo) -> Flow[Node]:
     )
 
 
-def find_voters(session: Session, source: SourceFile) -> Flow[dict[str, Node]]:
-    """Return the addresses for `drop_loaded_file` by node ID. Call this before the load.
-
-    Afterwards, a node that lags behind cannot be told from a node of another cluster.
-    """
-    addresses: dict[str, Node] = {}
-    if not _needs_truncation(session, source):
-        return addresses
-
-    # `drop_loaded_file` looks for missing nodes again, and reports any failure.
-    try:
-        nodes = yield from members(session)
-    except Error:
-        return addresses
-
-    for node in nodes:
-        if node.voter and node.reachable:
-            with suppress(Error):
-                addresses[node.id] = yield from find_address(session, node)
-
-    return addresses
-
-
-def _needs_truncation(session: Session, source: SourceFile) -> bool:
+def needs_truncation(session: Session, source: SourceFile) -> bool:
+    """Return whether a file is to be removed from the Raft log after it has been loaded."""
     if session.options.is_embedded:
         return False
     return source.is_database or source.size >= _MIN_SCRIPT_BYTES
 
 
 def drop_loaded_file(
-    session: Session, source: SourceFile, addresses: Mapping[str, Node], timeout: float | None
+    session: Session, source: SourceFile, timeout: float | None
 ) -> Flow[str | None]:
     """Truncate each node's Raft log, so that a node that joins later receives a snapshot.
 
-    `addresses` is the result of `find_voters`. The load has succeeded even if this fails, so a
-    failure is returned as the text of a warning.
+    The load has succeeded even if this fails, so a failure is returned as the text of a warning.
     """
-    if not _needs_truncation(session, source):
+    if not needs_truncation(session, source):
         return None
 
     problems = []
@@ -172,10 +139,7 @@ def drop_loaded_file(
             problems.append(f"node {voter.id} is down")
             continue
         try:
-            address = addresses.get(voter.id)
-            if address is None:
-                address = yield from find_address(session, voter)
-            yield from _truncate_log(session, voter, str(address), timeout)
+            yield from _truncate_log(session, voter, timeout)
         except Error as error:
             problems.append(str(error))
 
@@ -188,15 +152,17 @@ def drop_loaded_file(
 
 
 def drop_loaded_file_or_warn(
-    session: Session, source: SourceFile, addresses: Mapping[str, Node], timeout: float | None
+    session: Session, source: SourceFile, timeout: float | None
 ) -> Flow[None]:
     """Run `drop_loaded_file`, and log its warning."""
-    warning = yield from drop_loaded_file(session, source, addresses, timeout)
+    warning = yield from drop_loaded_file(session, source, timeout)
     if warning is not None:
         logger.warning("%s", warning)
 
 
-def _truncate_log(session: Session, node: NodeInfo, url: str, timeout: float | None) -> Flow[None]:
+def _truncate_log(session: Session, node: NodeInfo, timeout: float | None) -> Flow[None]:
+    address = yield from find_address(session, node)
+    url = str(address)
     is_taken = yield from _take_snapshot(session, node, url, timeout)
     if is_taken:
         return

@@ -6,6 +6,7 @@ import pytest
 
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.discovery import MAX_KNOWN_NODES, find_leader, update_nodes
+from pyrqlite._cluster.failover import send_request
 from pyrqlite._cluster.leader_probe import MAX_PROBED_NODES
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cluster.single_flight import SingleFlight
@@ -19,6 +20,8 @@ from pyrqlite._transport.sans_io import (
     Sleep,
 )
 from tests.unit.cluster.fake_cluster import (
+    OK,
+    WRITE,
     FakeCluster,
     NodeState,
     make_cluster,
@@ -26,7 +29,7 @@ from tests.unit.cluster.fake_cluster import (
     play,
     search,
 )
-from tests.unit.nodes import Nodes
+from tests.unit.nodes import Nodes, redirect
 
 
 class TestLeader:
@@ -154,6 +157,31 @@ class TestLeader:
         probe = Nodes(together=together).play(find_leader(make_cluster()))
         assert probe.leader is None
         assert (probe.followers, probe.statuses, probe.failed) == ([], {}, {})
+
+
+class TestRedirectWithPassword:
+    def follow(self, follower: NodeState) -> tuple[list[str], list[bool]]:
+        """Return the hosts that get a write, and whether each probe of the leader is anonymous."""
+        leader = NodeState(leads=True)
+        fake_cluster = FakeCluster({"a": follower, "b": leader})
+        probes = []
+
+        def require_password(io_operation: SendAll) -> list[SendResult]:
+            for send in io_operation.sends:
+                if send.node.host == "b":
+                    leader.mute = send.request.is_anonymous
+                    probes.append(send.request.is_anonymous)
+            return fake_cluster.together(io_operation)
+
+        nodes = Nodes(redirect("http://b:4001/"), OK, together=require_password)
+        nodes.play(send_request(make_cluster("a", user="app", password="secret"), WRITE))
+        return nodes.hosts, probes
+
+    def test_leader_gets_the_password_after_an_anonymous_probe(self) -> None:
+        assert self.follow(NodeState()) == (["a", "b"], [True, False])
+
+    def test_redirect_from_an_address_without_a_status_is_not_followed(self) -> None:
+        assert self.follow(NodeState(mute=True)) == (["a", "a"], [True])
 
 
 class TestNodeDiscovery:
