@@ -18,6 +18,7 @@ from pyrqlite._transport.blocking import BlockingTransport
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
 from rqlite_embedded import EmbeddedServer
+from tests.support.io_modes import IOMode
 from tests.support.rqlited import NodeOptions, User
 from tests.support.servers import ClusterFactory
 
@@ -278,3 +279,16 @@ def test_the_new_cluster_has_another_password(dns: Dns, cluster_factory: Cluster
         connection.execute(INSERT, [3])
     assert sales(old, user="admin", password="old") == [1]
     assert sales(new, user="admin", password="new") == [3]
+
+
+def test_a_frozen_first_address_does_not_hide_the_others(
+    dns: Dns, blue_url: str, io_mode: IOMode
+) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as frozen:
+        dns.point_to(f"http://127.0.0.1:{frozen.getsockname()[1]}", blue_url)
+        with closing(io_mode.connect(URL, autocommit=True)) as connection:
+            connection.execute(INSERT, [1])
+            dns.point_to(f"http://127.0.0.1:{frozen.getsockname()[1]}", blue_url)
+            connection.execute(INSERT, [2])
+
+    assert sales(blue_url) == [1, 2]
