@@ -25,7 +25,7 @@ from tests.unit.cluster.fake_cluster import OK, READ
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RestartingServer]:
     with closing(RestartingServer(tmp_path)) as server:
-        monkeypatch.setattr(cluster, "leader_retry", lambda: server.policy)
+        monkeypatch.setattr(cluster, "leader_retry", lambda _: server.policy)
         yield server
 
 

@@ -11,7 +11,6 @@ from contextlib import closing
 from typing import Any
 
 import pytest
-import tenacity
 
 import pyrqlite
 from pyrqlite import OutcomeUnknownError, dbapi2, sqlite3
@@ -67,7 +66,7 @@ class Outage:
 
         with self._monkeypatch.context() as patch:
             patch.setattr(time, "monotonic", lambda: self.now)
-            made = session(retry=None, **options)
+            made = session(**{"retry": None, **options})
             flow = send_write(made, ["DELETE FROM t"], EXECUTE, 60.0, (), WriteForm(None))
             return run(flow, send, self._sleep, Nodes().look)
 
@@ -110,9 +109,13 @@ def test_slow_first_attempt_does_not_count_against_time_limit(outage: Outage) ->
 
 
 def test_policy_may_take_a_minute(outage: Outage) -> None:
-    a_minute = tenacity.Retrying(stop=tenacity.stop_after_delay(60), wait=tenacity.wait_fixed(1))
-
     def script(_: Request) -> tuple[float, CannedReply]:
         return (0.1, LOST) if outage.now < 50 else (20.0, transaction_reply({"rows_affected": 3}))
 
-    assert outage.write(script, exactly_once_retry=a_minute).results[0].rows_affected == 3
+    assert outage.write(script, retry_timeout=90).results[0].rows_affected == 3
+
+
+def test_retry_timeout_extends_the_time_limit(outage: Outage) -> None:
+    with pytest.raises(OutcomeUnknownError):
+        outage.write(lambda _: (0.1, LOST), retry_timeout=60)
+    assert 60 <= outage.now < 62

@@ -23,7 +23,7 @@ class RestartingServer:
         self._server = EmbeddedServer(directory / "node", Options(port=free_port())).start()
         self.url = self._server.url
         self.waits = 0
-        self.policy = leader_retry().copy(before_sleep=self._on_backoff)
+        self.policy = leader_retry(10).copy(before_sleep=self._on_backoff)
 
     def _on_backoff(self, _: tenacity.RetryCallState) -> None:
         self.waits += 1

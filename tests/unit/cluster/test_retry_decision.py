@@ -134,7 +134,8 @@ class Outcome:
 def outcome_of(kind: Sent, *responses: CannedReply, host: str = "a,b") -> Outcome:
     """Send a request of this kind against `responses`, followed by successful responses."""
     nodes = Nodes(*responses, *[OK] * 8)
-    made = session(host=host, retry=attempts(3), exactly_once=True, exactly_once_retry=attempts(3))
+    made = session(host=host, retry=attempts(3), exactly_once=True)
+    made.cluster.once = attempts(3)
     made.database.idempotency_keys.set_generation(1)
     flow: Any
     if kind is None:
