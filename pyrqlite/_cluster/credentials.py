@@ -94,6 +94,22 @@ class Credentials:
             self.version += 1
 
 
+def has_credentials(options: Options) -> bool:
+    """Return whether requests carry credentials, from the options or from a `requests.Session`."""
+    if options.user is not None:
+        return True
+
+    session = options.session
+    if session is None:
+        return False
+    if session.auth or "Authorization" in session.headers:
+        return True
+
+    from requests.utils import get_netrc_auth
+
+    return session.trust_env and any(get_netrc_auth(str(node)) for node in options.nodes())
+
+
 def _basic(pair: str) -> str:
     with suppress(UnicodeEncodeError):  # the exception would expose the password
         encoded = base64.b64encode(pair.encode(errors="surrogateescape"))
