@@ -24,7 +24,13 @@ from sqlalchemy import (
     update,
 )
 from sqlalchemy.dialects.sqlite import insert as upsert
-from sqlalchemy.exc import DBAPIError, IntegrityError, InvalidRequestError, OperationalError
+from sqlalchemy.exc import (
+    DBAPIError,
+    IntegrityError,
+    InvalidRequestError,
+    NotSupportedError,
+    OperationalError,
+)
 from sqlalchemy.orm import Session, aliased, selectinload, sessionmaker, subqueryload
 from sqlalchemy.orm.exc import StaleDataError
 from sqlalchemy.pool import NullPool, SingletonThreadPool, StaticPool
@@ -44,12 +50,13 @@ def engine_with_tables(engine: Engine) -> Engine:
 class TestKeysOfManyRows:
     @pytest.mark.usefixtures("fake_clock")
     def test_largest_key_is_in_use(self, engine_with_tables: Engine) -> None:
-        for level in ("AUTOCOMMIT", "SERIALIZABLE"):
+        errors = {"AUTOCOMMIT": NotSupportedError, "SERIALIZABLE": InvalidRequestError}
+        for level, error in errors.items():
             with Session(engine_with_tables.execution_options(isolation_level=level)) as session:
                 session.merge(Author(id=2**63 - 1, name="last"))
                 session.commit()
                 session.add_all([Author(name=f"{level}{n}") for n in range(10)])
-                with pytest.raises(InvalidRequestError, match="generated random keys"):
+                with pytest.raises(error, match="random key"):
                     session.flush()
                 session.rollback()
 

@@ -1,0 +1,89 @@
+"""After the largest key, SQLite would choose random keys, which differ between nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from tests.support.servers import RunningServer
+
+LARGEST = 2**63 - 1
+SCHEMA = """
+CREATE TABLE "hero's" (id INTEGER PRIMARY KEY, name TEXT UNIQUE);
+CREATE TABLE inbox (name TEXT);
+CREATE TRIGGER enrol AFTER INSERT ON inbox BEGIN INSERT INTO "hero's" (name) VALUES (new.name); END;
+"""
+INSERT = '''INSERT INTO "hero's"'''
+KEYS = """SELECT id FROM "hero's" ORDER BY id"""
+
+
+@pytest.fixture(params=["autocommit", "transaction"])
+def connection(
+    server: RunningServer, request: pytest.FixtureRequest
+) -> Iterator[pyrqlite.Connection]:
+    with closing(pyrqlite.connect(server.url, autocommit=request.param == "autocommit")) as opened:
+        opened.executescript(SCHEMA)
+        write(opened, f"{INSERT} (name) VALUES ('first')")
+        write(opened, f"{INSERT} VALUES (?, 'visitor')", LARGEST)
+        yield opened
+
+
+def write(connection: pyrqlite.Connection, sql: str, *values: Any) -> None:
+    with connection:
+        connection.execute(sql, values)
+
+
+def test_generated_keys_are_refused(connection: pyrqlite.Connection) -> None:
+    writes: list[tuple[str, list[Any]]] = [
+        (f"{INSERT} (name) VALUES (?)", ["ann"]),
+        (f"{INSERT} VALUES (?, ?)", [None, "ann"]),
+        (f"{INSERT} VALUES (5, 'ann'), (NULL, 'bob')", []),
+        (f"{INSERT} (name) VALUES ('ann') RETURNING id", []),
+        (f"{INSERT} (name) VALUES ('ann') RETURNING *", []),
+        (f"{INSERT} (name) VALUES ('ann') RETURNING upper(name)", []),
+        (f"{INSERT} (name) VALUES ('ann') ON CONFLICT DO NOTHING", []),
+        (f"{INSERT} (name) SELECT 'ann'", []),
+        (f"{INSERT} SELECT NULL, 'ann'", []),
+        (f"{INSERT} DEFAULT VALUES", []),
+        ("INSERT INTO inbox VALUES ('ann')", []),
+    ]
+    for sql, values in writes:
+        with pytest.raises(pyrqlite.NotSupportedError, match="hero_s has reached the largest key"):
+            write(connection, sql, *values)
+
+    with pytest.raises(pyrqlite.NotSupportedError, match="largest key"), connection:
+        connection.executemany(f"{INSERT} (name) VALUES (?)", [[str(n)] for n in range(50)])
+    with pytest.raises(pyrqlite.NotSupportedError, match="largest key"):
+        connection.executescript(f"{INSERT} VALUES (5, 'ann'); {INSERT} (name) VALUES ('bob')")
+
+    assert connection.execute(KEYS).fetchall() == [(1,), (LARGEST,)]
+
+
+def test_explicit_keys_work(connection: pyrqlite.Connection) -> None:
+    write(connection, f"{INSERT} VALUES (?, NULL)", "2")
+    write(connection, f"{INSERT} VALUES (? + 1, NULL)", 2)
+    write(connection, f"{INSERT} (rowid, name) VALUES (4, NULL)")
+    write(connection, f"{INSERT} SELECT 5, NULL")
+
+    assert connection.execute(KEYS).fetchall() == [(1,), (2,), (3,), (4,), (5,), (LARGEST,)]
+
+
+def test_renumbering_the_row_cures_the_table(connection: pyrqlite.Connection) -> None:
+    with pytest.raises(pyrqlite.NotSupportedError):
+        write(connection, f"{INSERT} (name) VALUES ('ann')")
+
+    write(connection, """UPDATE "hero's" SET id = 100 WHERE id = ?""", LARGEST)
+    write(connection, f"{INSERT} (name) VALUES ('ann')")
+    connection.executescript(f"{INSERT} (name) VALUES ('bob')")
+
+    *keys, (last,) = connection.execute(KEYS).fetchall()
+    assert keys == [(1,), (100,), (101,)]
+    assert last < 2000  # reserved keys leave a gap
+
+
+def test_table_can_be_dropped_after_an_insert(connection: pyrqlite.Connection) -> None:
+    connection.executescript(f'''{INSERT} DEFAULT VALUES; DROP TABLE "hero's"''')
