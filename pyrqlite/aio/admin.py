@@ -330,7 +330,8 @@ class AsyncAdmin:
             ~pyrqlite.ProgrammingError: A transaction is open, or the file is not a complete SQLite
                 database. Nothing was sent.
             ~pyrqlite.OperationalError: The node is not the leader of a single-node cluster.
-            ~pyrqlite.OutcomeUnknownError: The node may have either the old or the new data.
+            ~pyrqlite.OutcomeUnknownError: The node may have either the old or the new data. Boot it
+                again before another node joins, even if it shows the new data.
         """
         _node_operations.check_no_transaction(self._session, "the database is replaced")
 

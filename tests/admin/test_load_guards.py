@@ -256,6 +256,28 @@ def test_pending_load_is_not_reported_as_failed(
         assert misleading not in output
 
 
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_unconfirmed_boot_fails_although_the_node_has_the_data(
+    server: RunningServer, monkeypatch: pytest.MonkeyPatch, capsys: Output, is_lost: bool
+) -> None:
+    send = Transfer.send
+
+    def fail_afterwards(self: Transfer, node: Node, request: Request) -> Response:
+        response = send(self, node, request)
+        if request.upload is None:
+            return response
+        if is_lost:
+            raise ResponseLost("timed out")
+        return Response(503, {}, b"failed to create snapshot", node)
+
+    monkeypatch.setattr(Transfer, "send", fail_afterwards)
+    assert main(["boot", server.url, "app.db", "--yes"]) == 1
+
+    output = capsys.readouterr().err
+    assert "again before another node joins" in output
+    assert ("can still take effect" in output) is is_lost
+
+
 def test_stalled_writes_name_the_cure(
     server: RunningServer, connect: Connect, monkeypatch: pytest.MonkeyPatch, capsys: Output
 ) -> None:

@@ -64,6 +64,18 @@ def test_text_output(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -
     assert not printed.err
 
 
+@pytest.mark.parametrize("fewer_writes", [["n1"], []])
+def test_warning_precedes_the_advice_to_step_down(
+    cluster: FakeCluster, fewer_writes: list[str]
+) -> None:
+    cluster[3].script(CHANGE)
+    report = cluster.verify()
+    report.fewer_writes = fewer_writes
+
+    text = str(report)
+    assert text.index("can undo the restore") < text.index("step-down")
+
+
 def test_json_output(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["verify", URL, "--json", "--table", "t"]) == 1
     report = json.loads(capsys.readouterr().out)
