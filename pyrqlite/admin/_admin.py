@@ -153,7 +153,8 @@ class Admin:
             timeout: The request timeout in seconds. Defaults to the connection's timeout.
 
         Raises:
-            ~pyrqlite.ProgrammingError: No node has this ID.
+            ~pyrqlite.ProgrammingError: No node has this ID, or the cluster would lose its quorum
+                because other voters are down.
         """
         self._run(_node_operations.remove_node(self._session, id, wait, timeout))
 

@@ -151,7 +151,8 @@ class AsyncAdmin:
             timeout: The request timeout in seconds. Defaults to the connection's timeout.
 
         Raises:
-            ~pyrqlite.ProgrammingError: No node has this ID.
+            ~pyrqlite.ProgrammingError: No node has this ID, or the cluster would lose its quorum
+                because other voters are down.
         """
         await self._run(_node_operations.remove_node(self._session, id, wait, timeout))
 

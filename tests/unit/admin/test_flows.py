@@ -237,6 +237,39 @@ class TestRemove:
         assert type(error) is ProgrammingError
         assert "valid ids are 1, 2" in str(error)
 
+    @pytest.mark.parametrize(
+        ("states", "is_refused"),
+        [
+            ("up up down", True),
+            ("up up down read-only", True),
+            ("up up up down down", True),
+            ("up up", False),
+            ("up up up down", False),
+            ("down up up up down", False),
+            ("read-only up up down", False),
+            ("up down down", False),  # as listed by a node that is cut off from the others
+        ],
+    )
+    def test_quorum_without_the_first_node(self, states: str, is_refused: bool) -> None:
+        members = [
+            {
+                "id": str(n),
+                "addr": f"n{n}:4002",
+                "voter": state != "read-only",
+                "reachable": state != "down",
+            }
+            for n, state in enumerate(states.split())
+        ]
+        listing = Reply(200, json.dumps({"nodes": members}).encode())
+        flow = _node_operations.remove_node(session(), "0", 5.0, None)
+
+        if is_refused:
+            assert "would have no quorum" in str(failure(flow, listing))
+        else:
+            nodes = Nodes(listing, OK)
+            nodes.play(flow)
+            nodes.expect_all_used()
+
     def test_without_permission_to_list(self) -> None:
         nodes = Nodes(Reply(401), OK)
         nodes.play(_node_operations.remove_node(session(), "7", 5.0, None))
