@@ -106,6 +106,13 @@ def _procedure(
         leader_hosts = address.netloc
         all_hosts = [node.netloc for node in dict.fromkeys([address, *listed])]
 
+    # `verify` waits only for the nodes in its URL to join again.
+    for node in nodes:
+        if node.reachable and node is not leader:
+            follower = _address_of(connection, node)
+            if follower is not None and follower.netloc not in all_hosts:
+                all_hosts.append(follower.netloc)
+
     leader_url = _url_with_hosts(options.url, leader_hosts)
     cluster_url = _url_with_hosts(options.url, ",".join(all_hosts))
 
@@ -158,12 +165,12 @@ def _rejoin(removed: str, raft_address: str, url: str) -> list[str]:
     ]
 
 
-def _address_of(connection: Connection, leader: NodeInfo | None) -> Node | None:
-    """Return the address at which this client reaches the leader, or None if there is none."""
-    if leader is None:
+def _address_of(connection: Connection, member: NodeInfo | None) -> Node | None:
+    """Return the address at which this client reaches `member`, or None if there is none."""
+    if member is None:
         return None
     try:
-        return connection._run(raft_log.find_address(connection._session, leader))
+        return connection._run(raft_log.find_address(connection._session, member))
     except OperationalError:
         return None
 

@@ -97,7 +97,6 @@ def test_restore(
                     processes[host].wait()
                     start(host)
                 url = url.replace(addresses, f"{leader}:{http}")
-                wait_until(is_complete, what="the followers", seconds=60)
             elif shlex.split(line, comments=True):
                 operator.follow(Step("", "sh", line))
 

@@ -32,7 +32,7 @@ def add_commands(commands: Commands) -> None:
         "--wait",
         type=float,
         default=30.0,
-        help="seconds to wait for a lagging node (default: 30)",
+        help="seconds to wait for a node to join or catch up (default: 30)",
     )
     compare.add_argument(
         "--watch",

@@ -34,6 +34,7 @@ class FakeNode:
     slow: bool = False
     down: bool = False
     listed: bool = True
+    has_joined: bool = True
     database: apsw.Connection = field(init=False)
 
     def __post_init__(self) -> None:
@@ -148,7 +149,7 @@ class FakeCluster:
     def _respond(self, node: FakeNode, request: Request) -> Any:
         target = request.target
         if target.startswith("/nodes"):
-            return {"nodes": [self._listed(member) for member in self.nodes]}
+            return {"nodes": [self._listed(member) for member in self.nodes if member.has_joined]}
         if target == "/status?key=store":
             return {
                 "node_id": node.name,

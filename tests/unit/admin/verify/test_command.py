@@ -8,7 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from pyrqlite._cli import main
-from tests.unit.admin.verify.fake import FakeCluster
+from pyrqlite._transport.sans_io import Request
+from tests.unit.admin.verify.fake import FakeCluster, FakeNode
 
 URL = "http://n1:4001"
 TABLE = (
@@ -84,6 +85,7 @@ def test_json_output(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -
         "complete": True,
         "untracked": [],
         "fewer_writes": [],
+        "silent_addresses": [],
         "nodes": [
             {
                 "id": f"n{number}",
@@ -150,6 +152,38 @@ def test_given_nodes_only(cluster: FakeCluster, capsys: pytest.CaptureFixture[st
     assert main(["verify", "http://n1:4001,n2:4001,n2:4001?discovery=false"]) == 1
     assert "n3" not in capsys.readouterr().out.rpartition("node n1")[2]
     assert not any(target.startswith("/nodes") for _, target in cluster.sent)
+
+
+def test_running_node_that_has_not_joined(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
+    cluster[2].has_joined = False
+    assert main(["verify", f"{URL},n2:4001", "--wait", "0"]) == 1
+    assert "have not joined the cluster: http://n2:4001" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("is_restarting", [False, True])
+def test_waits_for_a_node_to_join(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str], is_restarting: bool
+) -> None:
+    def join_later(node: FakeNode, request: Request) -> None:
+        if request.path == "/nodes" and cluster.slept >= 2:
+            cluster[2].has_joined = True
+            cluster[2].down = False
+
+    cluster[2].has_joined = False
+    cluster[2].down = is_restarting
+    cluster.events.append(join_later)
+
+    assert main(["verify", f"{URL},n2:4001"]) == 1
+    assert "DIFFER (3 nodes" in capsys.readouterr().out
+
+
+def test_retired_address(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:
+    cluster[2].has_joined = False
+    cluster[2].down = True
+    assert main(["verify", f"{URL},n2:4001", "--wait", "0"]) == 0
+    assert "http://n2:4001 was ignored" in capsys.readouterr().out
 
 
 def test_the_embedded_server(capsys: pytest.CaptureFixture[str]) -> None:
