@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gzip
 import io
+import json
 import math
 import shlex
 import shutil
@@ -28,6 +29,7 @@ from pyrqlite._transport.sans_io import Flow, Request, Response, ResponseLost
 from pyrqlite.admin import _node_operations
 from pyrqlite.admin._backup import backup_and_load, backup_files, raft_log
 from pyrqlite.node import Node
+from rqlite_embedded import EmbeddedServer, Options
 from tests.support.connections import Connect
 from tests.support.rqlited import NodeOptions, User, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer
@@ -204,6 +206,21 @@ def test_dry_run_of_boot_needs_the_permission(rqlited_factory: NodeFactory, caps
     node = rqlited_factory(NodeOptions(users=users))
     assert main(["boot", f"http://app:b@{node.http_address}", "app.db", "--dry-run"]) == 1
     assert "load permission" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("file", ["app.db", "app.sql"])
+def test_dry_run_of_load_needs_the_password_and_permission(capsys: Output, file: str) -> None:
+    users = [
+        {"username": "admin", "password": "a", "perms": ["all"]},
+        {"username": "app", "password": "b", "perms": ["query", "execute", "status"]},
+    ]
+    Path("users.json").write_text(json.dumps(users))
+
+    with EmbeddedServer(None, Options(auth="users.json")) as server:
+        for login, status in [("admin:a", 0), ("admin:wrong", 1), ("app:b", 1)]:
+            url = server.url.replace("//", f"//{login}@")
+            assert main(["load", url, file, "--dry-run"]) == status
+            assert ("HTTP 401" in capsys.readouterr().err) is (status == 1)
 
 
 def test_upload_is_not_abandoned_for_a_pause(
