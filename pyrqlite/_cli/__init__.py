@@ -26,6 +26,7 @@ from pyrqlite._cli.commands import (
     track,
     verify,
 )
+from pyrqlite._cli.termination import interrupt_on_termination
 
 _MODULES = (run, start_cluster, nodes, check, verify, load, backup, track, changes)
 
@@ -49,9 +50,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     command = commands.choices.get(words[0]) if words else None
     if command and command.get_default("takes_url"):
         options = parse_url_command(command, words[1:])
-    else:
-        options = parser.parse_args(words)
+        with interrupt_on_termination():
+            return _run(options)
 
+    # `run` and `cluster` handle signals themselves.
+    return _run(parser.parse_args(words))
+
+
+def _run(options: argparse.Namespace) -> int:
     try:
         return int(options.run(options) or 0)
     except (pyrqlite.Error, OSError) as error:
