@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterator
 
 import pytest
 
 from pyrqlite._cli import main
 from pyrqlite._transport.sans_io import Request
+from pyrqlite.admin import verify
+from pyrqlite.options import Options, resolve
 from tests.unit.admin.verify.fake import FakeCluster, FakeNode
 
 URL = "http://n1:4001"
@@ -54,12 +57,12 @@ def test_text_output(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -
         "        n2: missing",
         "The nodes DIFFER (3 nodes, 2 tables).",
         "Any node may have rows that the others lack. Before any repair, back up every node:",
-        *(f"    pyrqlite backup node-{n}.db --node http://n{n}:4001" for n in (1, 2, 3)),
+        *(f"    pyrqlite backup {URL} node-{n}.db --node http://n{n}:4001" for n in (1, 2, 3)),
         "To give n2 the leader's data, remove it from the cluster and rejoin it:",
-        """    curl -X DELETE http://n1:4001/remove -d '{"id": "n2"}'""",
+        "    pyrqlite remove http://n1:4001 n2 --yes",
         "    curl -X POST http://n1:4001/db/execute -d "
         """'["CREATE TABLE _any_write (a)", "DROP TABLE _any_write"]'""",
-        "    curl -X POST 'http://n1:4001/snapshot?trailing_logs=1'",
+        "    pyrqlite snapshot http://n1:4001 --trailing-logs 1",
         "    on n2: stop rqlited, remove its data directory, start it with the same options and -join n1:4002",
     ]
     assert not printed.err
@@ -75,6 +78,35 @@ def test_warning_precedes_the_advice_to_step_down(
 
     text = str(report)
     assert text.index("can undo the restore") < text.index("step-down")
+
+
+@pytest.mark.parametrize("fewer_writes", [["n1"], []])
+def test_commands_have_the_user_and_certificates(
+    cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, fewer_writes: list[str]
+) -> None:
+    monkeypatch.setattr(FakeNode, "address", property(lambda node: f"https://{node.name}:4001"))
+    report = verify("https://ann%40shop:s3cret@n1:4001?client_cert=ann.pem", ca_cert="R&D ca.pem")
+    report.fewer_writes = fewer_writes
+    assert "s3cret" not in f"{report} {report!r} {report.as_json()}"
+
+    lines = [
+        line for line in str(report).splitlines() if line.startswith(("    pyrqlite", "    curl"))
+    ]
+    assert len(lines) >= 4
+    for program, *words in map(shlex.split, lines):
+        if program == "curl":
+            assert words[1:7] == [
+                "--user",
+                "ann@shop",
+                "--cacert",
+                "R&D ca.pem",
+                "--cert",
+                "ann.pem",
+            ]
+        else:
+            options = resolve(Options(words[1]))
+            assert options.user == "ann@shop"
+            assert (options.ca_cert, options.client_cert) == ("R&D ca.pem", "ann.pem")
 
 
 def test_json_output(cluster: FakeCluster, capsys: pytest.CaptureFixture[str]) -> None:

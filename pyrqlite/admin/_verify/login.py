@@ -1,0 +1,53 @@
+"""Put a connection's user and TLS options into the commands that a report suggests."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass, field
+from urllib.parse import quote, urlencode
+
+from pyrqlite._runtime.shell import shell_quote
+from pyrqlite.options import Options
+
+_CURL_FLAGS = {"ca_cert": "--cacert", "client_cert": "--cert", "client_key": "--key"}
+
+
+@dataclass(frozen=True)
+class Login:
+    """The settings that a command needs to connect. The password is never among them."""
+
+    user: str | None = None
+    files: dict[str, str] = field(default_factory=dict)  # the paths of PEM files, by option name
+    insecure: bool = False
+
+    @classmethod
+    def from_options(cls, options: Options) -> Login:
+        files = {}
+        for name in _CURL_FLAGS:
+            if path := getattr(options, name):
+                files[name] = os.fspath(path)
+        return cls(options.user, files, options.insecure)
+
+    def url(self, address: str) -> str:
+        """Return a `pyrqlite` command's URL for the node at `address`, quoted for the shell."""
+        url = address
+        if self.user is not None:
+            url = url.replace("://", f"://{quote(self.user, safe='')}@", 1)
+
+        query = dict(self.files)
+        if self.insecure:
+            query["insecure"] = "true"
+        if query:
+            url += f"?{urlencode(query, safe='/')}"
+        return shell_quote(url)
+
+    def curl(self) -> str:
+        """Return the start of a curl command, which asks for the password if there is a user."""
+        words = ["curl"]
+        if self.user is not None:
+            words += ["--fail", "--user", self.user]  # a 401 response has no body to print
+        for name, path in self.files.items():
+            words += [_CURL_FLAGS[name], path]
+        if self.insecure:
+            words.append("--insecure")
+        return " ".join(map(shell_quote, words))
