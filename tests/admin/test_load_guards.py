@@ -26,7 +26,7 @@ from pyrqlite._cluster.leader_probe import NodeStatus
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite._transport.file_transfer import Transfer
 from pyrqlite._transport.sans_io import Flow, Request, Response, ResponseLost
-from pyrqlite.admin import _node_operations
+from pyrqlite.admin import _node_operations, check
 from pyrqlite.admin._backup import backup_and_load, backup_files, raft_log
 from pyrqlite.node import Node
 from rqlite_embedded import EmbeddedServer, Options
@@ -221,6 +221,47 @@ def test_dry_run_of_load_needs_the_password_and_permission(capsys: Output, file:
             url = server.url.replace("//", f"//{login}@")
             assert main(["load", url, file, "--dry-run"]) == status
             assert ("HTTP 401" in capsys.readouterr().err) is (status == 1)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_faithful"),
+    [
+        ("NOT NULL", "", False),
+        ("WITHOUT ROWID", "", False),
+        ("INTEGER PRIMARY KEY", "BIGINT PRIMARY KEY", False),
+        ("k0", "k0 TEXT", False),
+        ("INTEGER NOT NULL", "bigint not null", True),
+    ],
+)
+def test_copied_backup(
+    server: RunningServer, connect: Connect, old: str, new: str, is_faithful: bool
+) -> None:
+    connection = connect(server.url)
+    connection.execute("CREATE TABLE stock (shop, item, PRIMARY KEY (shop, item))")
+    connection.admin.track()
+    connection.admin.backup("backup.db")
+    with (
+        closing(sqlite3.connect("backup.db")) as backup,
+        closing(sqlite3.connect("copy.db")) as copy,
+    ):
+        for statement in backup.iterdump():
+            if statement.startswith("CREATE TABLE"):
+                copy.execute(statement.replace(old, new))
+            else:
+                copy.execute(statement)
+
+    if is_faithful:
+        connection.admin.load("copy.db")
+    else:
+        with pytest.raises(pyrqlite.ProgrammingError, match="redefined the driver's tables"):
+            connection.admin.load("copy.db")
+
+        connection.admin.boot("copy.db", check=False)
+        assert [error.kind for error in check(server.url, probes=False).errors] == ["redefined"]
+        assert main(["export", server.url, "clean.db"]) == 0
+        assert main(["load", server.url, "clean.db", "--yes"]) == 0
+
+    assert not check(server.url, probes=False).errors
 
 
 def test_upload_is_not_abandoned_for_a_pause(
