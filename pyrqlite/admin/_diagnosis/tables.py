@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from pyrqlite._plan.keys.key_injection import LAST_KEY
+from pyrqlite._sql.identifiers import quote_name
 from pyrqlite.admin._backup.redefined_tables import SYSTEM_COLUMNS, redefined_tables
 from pyrqlite.admin._diagnosis.findings import Finding, abbreviate
 from pyrqlite.admin._diagnosis.survey import OWN_DATA, Survey, results_of, sql_request
@@ -26,4 +28,39 @@ def find_redefined_tables(survey: Survey) -> Iterator[Finding]:
             "be applied twice.",
             "Stop your application. Run `pyrqlite export URL clean.db` and then `pyrqlite load URL "
             "clean.db`, and enable tracking again if you use it.",
+        )
+
+
+def find_largest_keys(survey: Survey) -> Iterator[Finding]:
+    """Yield advice for the tables in which SQLite would choose the next rowid at random.
+
+    This is not an error, because an application that supplies every key is not affected.
+    """
+    if survey.gateway is None or survey.schema is None:
+        return
+
+    queries = {}
+    for table in survey.schema.tables.values():
+        if table.rowid_name is not None and not table.autoincrement:
+            key = quote_name(table.rowid_name)
+            queries[table.name] = f"SELECT 1 FROM {quote_name(table.name)} WHERE {key} = {LAST_KEY}"
+    if not queries:
+        return
+
+    request = sql_request(OWN_DATA, list(queries.values()))
+    [reply] = survey.ask([(survey.gateway.address, request)])
+    results = results_of(reply)
+    if results is None:
+        return
+
+    names = [name for name, result in zip(queries, results, strict=True) if result.values]
+    if names:
+        yield Finding(
+            "largest-key",
+            f"These tables have a row with the largest possible key, {LAST_KEY}: "
+            f"{', '.join(sorted(names))}. An INSERT without a key either fails, or stores a "
+            "different random key on each node.",
+            'Delete that row or change its key, then run `pyrqlite verify`. See "The largest key" '
+            "in the documentation.",
+            is_error=False,
         )
