@@ -147,7 +147,10 @@ def _procedure(
         steps.append(boot)
         steps += _rejoin(", ".join(node.id for node in others), leader.address, cluster_url)
 
-    lines = ["To replace the whole database, stop your application, and run these one at a time:"]
+    lines = [
+        "To replace the whole database, stop your application, back up the current data, and run "
+        "these one at a time:"
+    ]
     lines += [f"  {step}" for step in steps]
     if len(nodes) != 1:
         lines.append("There is only one copy of the data until the other nodes have joined again.")
