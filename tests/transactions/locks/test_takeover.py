@@ -53,6 +53,23 @@ def test_new_waiter_counts_the_earlier_silence(
     assert 5 <= clock.now <= 6
 
 
+@pytest.mark.parametrize(("ahead", "seconds"), [(30, 2), (-30, 20)])
+def test_waiter_with_a_wrong_clock(
+    client: Connection,
+    connect: Connect,
+    clock: Clock,
+    monkeypatch: pytest.MonkeyPatch,
+    ahead: int,
+    seconds: int,
+) -> None:
+    client.lock("alembic")
+    start = lock_tickets.stamp()
+    monkeypatch.setattr(lock_tickets, "stamp", lambda: start + (ahead + int(clock.now)) * 1000)
+
+    assert connect(max_redirects=8).lock("alembic")
+    assert seconds <= clock.now <= seconds + 2
+
+
 def test_new_holder_is_not_taken_for_silent_because_it_has_waited(
     client: Connection, connect: Connect, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
