@@ -26,6 +26,7 @@ from tests.support.rqlited import (
     running_cluster,
     running_node,
 )
+from tests.support.secured import SecuredCluster, running_secured_cluster, secured_url
 from tests.support.selection import NOT_FOUND, Selection
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, Server, reset_server
 
@@ -39,6 +40,9 @@ settings.register_profile(
 )
 settings.load_profile("tests")
 
+# Tests count requests, so a busy machine must not cause an election.
+_STABLE_RAFT_TIMEOUT = "3s"
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
@@ -46,6 +50,16 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         choices=("all", "one", "others"),
         default="all",
         help="which cases of each parametrized test to run",
+    )
+    parser.addoption(
+        "--only-rqlited",
+        action="store_true",
+        help="run only the tests that cannot run without rqlited",
+    )
+    parser.addoption(
+        "--secured",
+        choices=("all", "follower", "haproxy", "haproxy-only"),
+        help="replace the server fixtures' rqlited with three secured nodes, reached by this route",
     )
 
 
@@ -56,9 +70,16 @@ def pytest_configure(config: pytest.Config) -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     config.pluginmanager.register(own_process)
     try:
-        config.pluginmanager.register(Selection(find_rqlited()))
+        binary = find_rqlited()
     except InterfaceError as error:
         raise pytest.UsageError(str(error)) from None
+
+    if binary is None and (config.getoption("--only-rqlited") or config.getoption("--secured")):
+        raise pytest.UsageError(
+            "these tests need rqlited. Download it from https://github.com/rqlite/rqlite/releases, "
+            "and put it on PATH or set RQLITED_PATH."
+        )
+    config.pluginmanager.register(Selection(binary))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -165,6 +186,30 @@ def cluster_factory(rqlited_binary: Path, tmp_path: Path) -> Iterator[ClusterFac
 
 
 @pytest.fixture(scope="session")
+def secured_cluster(
+    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[SecuredCluster]:
+    """Three secured nodes shared by all tests in this process. Do not inject faults into them."""
+    directory = tmp_path_factory.mktemp("secured")
+    with running_secured_cluster(
+        rqlited_binary, directory, foreign_keys=False, raft_timeout=_STABLE_RAFT_TIMEOUT
+    ) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def secured_fk_cluster(
+    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[SecuredCluster]:
+    """Like `secured_cluster`, but started with `-fk`."""
+    directory = tmp_path_factory.mktemp("secured-fk")
+    with running_secured_cluster(
+        rqlited_binary, directory, raft_timeout=_STABLE_RAFT_TIMEOUT
+    ) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
 def embedded_server() -> Iterator[Server]:
     """An embedded server shared by all tests in this process. Reset it with `reset_server`."""
     from rqlite_embedded import EmbeddedServer
@@ -183,6 +228,9 @@ def io_mode(request: pytest.FixtureRequest) -> IOMode:
 @pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
 def server(request: pytest.FixtureRequest) -> RunningServer:
     """A shared server with an empty database, parametrized over embedded and rqlited."""
+    if url := secured_url(request, "secured_cluster"):
+        return RunningServer(request.param, url)
+
     fixture = {"embedded": "embedded_server", "rqlited": "rqlited_node"}[request.param]
     running: Server = request.getfixturevalue(fixture)
     reset_server(running.url)
@@ -194,7 +242,9 @@ def fk_server(request: pytest.FixtureRequest) -> Iterator[str]:
     """The URL of a new server that enforces foreign keys, parametrized like `server`."""
     from rqlite_embedded import EmbeddedServer, Options
 
-    if request.param == "rqlited":
+    if url := secured_url(request, "secured_fk_cluster"):
+        yield url
+    elif request.param == "rqlited":
         yield request.getfixturevalue("rqlited_factory")(NodeOptions(foreign_keys=True)).url
     else:
         with EmbeddedServer(None, Options(fk=True)) as server:

@@ -28,6 +28,7 @@ jobs:
         include:
           - {os: ubuntu, environment: test-more, python: "3.13"}
           - {os: ubuntu, environment: test-slow, python: "3.13"}
+          - {os: ubuntu, environment: test-cluster, python: "3.13"}
           - {os: ubuntu, environment: lint, python: "3.11"}
           - {os: ubuntu, environment: docs, python: "3.13"}
           - {os: ubuntu, environment: oldest, python: "3.11"}
@@ -43,7 +44,7 @@ jobs:
       - uses: ./.github/install-rqlited
         if: matrix.os == 'ubuntu' && startsWith(matrix.environment, 'test')
       - run: sudo apt-get update && sudo apt-get install --yes haproxy iptables nftables
-        if: matrix.environment == 'test-slow'
+        if: matrix.environment == 'test-slow' || matrix.environment == 'test-cluster'
       - run: python -m pip install --constraint constraints.txt tox-uv
       - run: python -m tox run -e ${{ matrix.environment }}
 

@@ -31,6 +31,8 @@ def make_engine(url: str) -> Iterator[MakeEngine]:
     with ExitStack() as stack:
 
         def make(query: str = "", **options: Any) -> Engine:
+            if "?" in url:
+                query = query.replace("?", "&")
             engine = create_engine(url + query, **options)
             stack.callback(engine.dispose)
             return engine

@@ -12,6 +12,7 @@ from alembic.operations import Operations
 from sqlalchemy import Column, Connection, Engine, Integer, NullPool, create_engine, exc, inspect
 from sqlalchemy.ext.asyncio import create_async_engine
 
+from tests.conformance.sqlalchemy_suite.server import dialect_url
 from tests.support.busy_writer import busy_writer
 
 Run = Callable[[Callable[[Connection], None]], None]
@@ -37,7 +38,7 @@ def options(request: pytest.FixtureRequest) -> dict[str, Any]:
 @pytest.fixture(params=["rqlite", "sqlite+rqlite", "rqlite+aiopyrqlite"])
 def run(request: pytest.FixtureRequest, fk_server: str, options: dict[str, Any]) -> Run:
     """Calls a function with a connection of each dialect."""
-    url = fk_server.replace("http", request.param, 1)
+    url = dialect_url(fk_server).replace("rqlite+pyrqlite", request.param, 1)
 
     async def in_loop(work: Callable[[Connection], None]) -> None:
         async with create_async_engine(url, **options).connect() as connection:

@@ -11,6 +11,7 @@ from django.apps import apps
 from django.db import connections
 
 from tests.support.rqlited import NodeOptions, running_node
+from tests.support.secured import secured_url
 from tests.support.servers import Server, reset_server
 
 
@@ -36,6 +37,9 @@ def rqlited_with_keys(
 @pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
 def url(request: pytest.FixtureRequest) -> str:
     """The URL of an empty database, parametrized over the embedded server and rqlited."""
+    if secured := secured_url(request, "secured_fk_cluster"):
+        return secured
+
     fixture = {"embedded": "embedded_with_everything", "rqlited": "rqlited_with_keys"}
     server: Server = request.getfixturevalue(fixture[request.param])
     reset_server(server.url)

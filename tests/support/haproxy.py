@@ -19,7 +19,9 @@ HAPROXY = shutil.which("haproxy") or shutil.which("/usr/sbin/haproxy")
 needs_haproxy = pytest.mark.skipif(HAPROXY is None, reason="haproxy is not installed")
 
 
-def configuration(address: str, nodes: Sequence[str], ca: Path | None = None) -> str:
+def configuration(
+    address: str, nodes: Sequence[str], ca: Path | None = None, client_cert: Path | None = None
+) -> str:
     """Adapt the guide's configuration to these `host:port` addresses, with TLS if `ca` is given."""
     [text] = [step.text for step in steps(GUIDE) if step.language == "cfg"]
     for number, own in zip((10, 1, 2, 3), (address, *nodes), strict=True):
@@ -27,6 +29,8 @@ def configuration(address: str, nodes: Sequence[str], ca: Path | None = None) ->
     if ca is not None:
         text = text.replace("mode http", "mode tcp")
         text = text.replace("default-server", f"default-server check-ssl ca-file {ca}")
+    if client_cert is not None:
+        text = text.replace("default-server", f"default-server crt {client_cert}")
     return text
 
 
@@ -37,7 +41,14 @@ def running_haproxy(
     """Start HAProxy in front of three nodes and yield its URL."""
     port, tls, file = port or free_port(), nodes[0].options.tls, directory / "haproxy.cfg"
     addresses = [node.http_address for node in nodes]
-    file.write_text(configuration(f"127.0.0.1:{port}", addresses, tls.ca if tls else None))
+
+    client_cert = None
+    if tls and tls.verify_client:
+        client_cert = directory / "haproxy.pem"
+        client_cert.write_text(tls.cert.read_text() + tls.key.read_text())
+
+    ca = tls.ca if tls else None
+    file.write_text(configuration(f"127.0.0.1:{port}", addresses, ca, client_cert))
 
     def listens() -> bool:
         assert process.poll() is None, "haproxy has refused its configuration"

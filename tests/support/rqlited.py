@@ -1,4 +1,4 @@
-"""Real rqlited processes for tests: single nodes and clusters on free ports of 127.0.0.1."""
+"""Real rqlited processes for tests: single nodes and clusters on free loopback ports."""
 
 from __future__ import annotations
 
@@ -173,12 +173,14 @@ class RqlitedNode:
         *,
         join: Sequence[str] = (),
         bootstrap_expect: int = 0,
+        host: str = "127.0.0.1",
     ) -> None:
         self.binary = binary
         self.directory = directory
         self.options = options or NodeOptions()
         self.join = tuple(join)
         self.bootstrap_expect = bootstrap_expect
+        self.host = host
         self.http_port = 0
         self.raft_port = 0
         self.advertised: str | None = None  # overrides the Raft address advertised to other nodes
@@ -195,7 +197,7 @@ class RqlitedNode:
 
     @property
     def http_address(self) -> str:
-        return f"127.0.0.1:{self.http_port}"
+        return f"{self.host}:{self.http_port}"
 
     @property
     def raft_address(self) -> str:
@@ -204,7 +206,7 @@ class RqlitedNode:
 
     @property
     def _raft_listener(self) -> str:
-        return f"127.0.0.1:{self.raft_port}"
+        return f"{self.host}:{self.raft_port}"
 
     @property
     def running(self) -> bool:

@@ -25,6 +25,8 @@ def test_costly(n): ...
 
 def test_on(server): ...
 
+def test_real(rqlited_node): ...
+
 @pytest.mark.skipif(True, reason="no moon")
 def test_moon(): ...
 """
@@ -52,7 +54,7 @@ def test_cases_option_partitions_the_tests(tmp_path: Path) -> None:
     assert (len(one), len(others), len(one | others)) == (5, 4, 9)
     assert (len(costly), len(costly & one), len(costly & others)) == (3, 1, 0)
     assert {"test_whole[0]", "test_whole[1]", "test_on[embedded]"} < one
-    assert "1 (no rqlited on PATH or in RQLITED_PATH), 1 (no moon)" in printed
+    assert "2 (no rqlited on PATH or in RQLITED_PATH), 1 (no moon)" in printed
 
 
 @pytest.mark.parametrize(
@@ -61,3 +63,12 @@ def test_cases_option_partitions_the_tests(tmp_path: Path) -> None:
 def test_only_one_server_variant_is_selected(tmp_path: Path, marks: str, server: str) -> None:
     chosen, _ = collect(tmp_path, "-m", marks, "-k", "test_on", rqlited=sys.executable)
     assert chosen == {f"test_on[{server}]"}
+
+
+def test_only_rqlited_option(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    chosen, _ = collect(tmp_path, "--only-rqlited", rqlited=sys.executable)
+    assert chosen == {"test_real"}
+
+    with pytest.raises(subprocess.CalledProcessError):
+        collect(tmp_path, "--only-rqlited")
+    assert "put it on PATH or set RQLITED_PATH" in capfd.readouterr().err

@@ -1,0 +1,1 @@
+"""Faults and maintenance on the cluster that the guides prescribe."""
