@@ -48,6 +48,7 @@ def test_generated_keys_are_refused(connection: pyrqlite.Connection) -> None:
         (f"{INSERT} (name) VALUES ('ann') ON CONFLICT DO NOTHING", []),
         (f"{INSERT} (name) SELECT 'ann'", []),
         (f"{INSERT} SELECT NULL, 'ann'", []),
+        (f"{INSERT} (rowid, name) VALUES (?, ?)", [None, "ann"]),
         (f"{INSERT} DEFAULT VALUES", []),
         ("INSERT INTO inbox VALUES ('ann')", []),
     ]
@@ -58,7 +59,9 @@ def test_generated_keys_are_refused(connection: pyrqlite.Connection) -> None:
     with pytest.raises(pyrqlite.NotSupportedError, match="largest key"), connection:
         connection.executemany(f"{INSERT} (name) VALUES (?)", [[str(n)] for n in range(50)])
     with pytest.raises(pyrqlite.NotSupportedError, match="largest key"):
-        connection.executescript(f"{INSERT} VALUES (5, 'ann'); {INSERT} (name) VALUES ('bob')")
+        connection.executescript(
+            f"""CREATE TABLE IF NOT EXISTS "hero's" (id); {INSERT} (name) VALUES ('bob')"""
+        )
 
     assert connection.execute(KEYS).fetchall() == [(1,), (LARGEST,)]
 

@@ -51,6 +51,7 @@ def test_error_reports_hide_the_password(monkeypatch: pytest.MonkeyPatch) -> Non
     databases = {
         "default": {"ENGINE": "django_rqlite", "NAME": url, "TEST": {"NAME": url}},
         "unused": {"ENGINE": "django_rqlite", "NAME": url},
+        "mistaken": {"ENGINE": "django_rqlite", "NAME": "rqlite://bob:canary@a"},
         "open": {"ENGINE": "django_rqlite", "NAME": "http://c:4001"},
     }
     connections = ConnectionHandler(databases)

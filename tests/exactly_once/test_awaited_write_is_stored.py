@@ -59,3 +59,19 @@ def test_connection_with_credentials_avoids_the_queue(
 
     has_queued = any("queue" in request.parameters for request in sent.requests)
     assert has_queued == (source == "nowhere")
+
+
+def test_queued_write_with_credentials_ignores_the_lock(server: RunningServer) -> None:
+    options: dict[str, Any] = {"user": "app", "password": "secret", "autocommit": True}
+    with (
+        closing(pyrqlite.connect(server.url, **options)) as holder,
+        closing(pyrqlite.connect(server.url, **options)) as audit,
+    ):
+        holder.execute("CREATE TABLE visit (page TEXT)")
+        holder.execute("BEGIN IMMEDIATE")
+        audit.execute("INSERT INTO visit VALUES ('/')", queue=True)
+        with pytest.raises(pyrqlite.OperationalError, match="locked"):
+            audit.execute("INSERT INTO visit VALUES ('/')", queue=True, wait=True)
+
+        holder.rollback()
+        assert holder.execute("SELECT count(*) FROM visit").fetchone() == (1,)

@@ -218,6 +218,16 @@ def test_retired_address(cluster: FakeCluster, capsys: pytest.CaptureFixture[str
     assert "http://n2:4001 was ignored" in capsys.readouterr().out
 
 
+def test_followers_that_never_return(
+    cluster: FakeCluster, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for number in (2, 3):
+        cluster[number].has_joined = False
+        cluster[number].down = True
+    assert main(["verify", f"{URL},n2:4001,n3:4001", "--wait", "0"]) == 1
+    assert "most nodes in the URL do not respond" in capsys.readouterr().err
+
+
 def test_the_embedded_server(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["verify", ":memory:"]) == 0
     assert "The cluster has only one node: nothing to compare." in capsys.readouterr().out
