@@ -204,8 +204,10 @@ def _is_autocommit(connection: Connection) -> bool:
     driver = connection.connection.dbapi_connection
     if connection._is_autocommit_isolation():
         return True
-    if getattr(driver, "autocommit", False) is True:
-        return True
+
+    autocommit = getattr(driver, "autocommit", None)
+    if isinstance(autocommit, bool):
+        return autocommit
     return connection.dialect.name == "sqlite" and getattr(driver, "isolation_level", "") is None
 
 

@@ -53,7 +53,6 @@ def write_split(
     session.drop_refused()
     split = yield from _split_of(session, statement)
     was_open = session.transaction is not None and session.transaction.is_open
-    locking_policy = session.mode.locking_policy
 
     def attempt(transaction: Transaction) -> Flow[CursorResult]:
         transaction.check_usable()
@@ -75,7 +74,7 @@ def write_split(
         return cursor_result
 
     # `sqlite3` checks only the first keyword, so WITH ... INSERT does not begin a transaction.
-    hides_write = locking_policy.begins_at_first_write and begins_with_cte(statement)
+    hides_write = session.mode.is_legacy and begins_with_cte(statement)
     transaction = session.for_statement(writes=not hides_write)
     if not rows:
         return CursorResult(rowcount=0)
@@ -86,7 +85,7 @@ def write_split(
         return (yield from in_own_transaction(session, attempt))
 
     flow = attempt(transaction)
-    if locking_policy.begins_at_first_write and not was_open:
+    if session.mode.is_legacy and not was_open:
         flow = as_first_statement(session, transaction, flow)
     return (yield from flow)
 

@@ -58,7 +58,7 @@ class TestRefusal:
     def test_engine(
         self, server: RunningServer, create: Any, query: str, options: dict[str, Any]
     ) -> None:
-        cures = r"autocommit=False.*with_for_update.*run_transaction.*BEGIN.*=IMMEDIATE"
+        cures = r"autocommit=False.*with_for_update.*run_transaction"
         with pytest.raises(exc.ArgumentError, match=cures):
             with_engine(create, f"{server.url}/{query}", Engine.connect, connect_args=options)
 

@@ -18,6 +18,7 @@ from pyrqlite import (
 from pyrqlite._database.delivery.exactly_once import send_write
 from pyrqlite._database.delivery.write_request import WriteForm
 from pyrqlite._database.state.session import call_options
+from pyrqlite._database.state.transaction_mode import Mode
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.transaction_control import commit_open
@@ -374,7 +375,7 @@ class TestCommits:
     def written(self, *replies: CannedReply) -> None:
         nodes = Nodes(Reply(401), *replies)  # the first reply is for the schema request
         made = make_keyed_session()
-        made.mode = made.mode.with_autocommit(False)
+        made.mode = Mode()
         made.pipelines = 1
         nodes.run(execute(made, "CREATE TABLE u (a)", None, call_options(made.options)))
         made.pipelines = 0

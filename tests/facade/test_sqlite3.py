@@ -226,3 +226,23 @@ def test_a_copy_gives_each_row_its_random_default(connection: sqlite3.Connection
     connection.execute("INSERT INTO t VALUES (1, 'x'), (2, 'y')")
     connection.execute(copy)
     assert connection.execute("SELECT count(DISTINCT id) FROM made").fetchone() == (2,)
+
+
+def test_autocommit_and_isolation_level_are_independent() -> None:
+    with closing(
+        sqlite3.connect(":memory:", autocommit=False, isolation_level="IMMEDIATE")
+    ) as opened:
+        assert opened.isolation_level == "IMMEDIATE"
+        opened.execute("CREATE TABLE note AS SELECT 1")
+        opened.commit()
+
+        opened.execute("DELETE FROM note")
+        opened.isolation_level = None
+        opened.rollback()
+        assert (opened.autocommit, opened.isolation_level) == (False, None)
+        assert opened.execute("SELECT * FROM note").fetchall() == [(1,)]
+
+        opened.rollback()
+        opened.autocommit = sqlite3.LEGACY_TRANSACTION_CONTROL
+        opened.execute("DELETE FROM note")
+        assert not opened.in_transaction

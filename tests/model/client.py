@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import ExitStack, suppress
 from typing import Any
 
+from pyrqlite import Connection, hooks, sqlite3
 from pyrqlite._client_objects.client_state import state_of
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
 from tests.model.program import READ_PRIVATE, Mode, Outcome, Program, Step, py, rows_as_text
@@ -16,6 +17,7 @@ OPTIONS: dict[Mode, dict[str, Any]] = {
     "read committed": {"isolation_level": "READ COMMITTED"},
     "autocommit": {"autocommit": True},
     "sqlite3": {"isolation_level": "DEFERRED"},
+    "facade": {"autocommit": False},
 }
 
 
@@ -33,9 +35,17 @@ class Client:
         if program.replica:
             # `freshness` lets a transaction begin on a stale replica, which is the harder case.
             options = {"replica": file, "freshness": 1e6, **options}
-        self.connection = io_mode.connect(
-            url, exactly_once=program.exactly_once, **options, **extra
-        )
+        options = {"exactly_once": program.exactly_once, **options, **extra}
+
+        self.connection: Connection
+        if mode != "facade":
+            self.connection = io_mode.connect(url, **options)
+        elif program.asyncio:  # as `sqlite+rqlite://` does
+            self.connection = io_mode.connect(url, foreign_keys=program.fk, **options)
+            hooks.use_sqlite3_interface(self.connection)
+        else:
+            self.connection = sqlite3.connect(url, foreign_keys=program.fk, **options)
+
         if program.calls_python:
             state_of(self.connection._session).define("scalar", "py", 1, py, False)
         self.mode = mode
@@ -52,6 +62,8 @@ class Client:
             return is_open
         if step.call == "queue" and self.mode != "autocommit":
             return False
+        if step.call == "executescript" and self.mode == "facade":
+            return False  # its statements would join the transaction one by one
         # In a transaction a script would be two steps, since it commits first.
         return step.call not in ("begin", "executescript", "pipeline", "queue") or not is_open
 

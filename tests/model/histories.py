@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from itertools import product
 from random import Random
 
-from tests.model.program import Call, Mode, Program, Step
+from tests.model.program import LOCKING_MODES, Call, Mode, Program, Step
 from tests.model.races import race_program
 from tests.model.schemas import COMMON, SEARCH, random_schema
 from tests.model.statements import Statements
@@ -48,7 +48,7 @@ def _general_program(seed: int, length: int) -> Program:
         statements.table = table
         setup += [statements.first_row(number) for number in range(1, 6)]
     # One thread runs all clients, so only one of them may take locks.
-    first: list[Mode] = [*MODES, "sqlite3"]
+    first: list[Mode] = [*MODES, *LOCKING_MODES]
     modes = (random.choice(first), *random.choices(MODES, k=random.choice([0, 1, 1, 2])))
     # At READ COMMITTED nothing validates the rows that went into a TEMP table.
     has_private = random.random() < 0.35

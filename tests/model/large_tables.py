@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from random import Random
 
 from tests.model.histories import MODES, STEPS
-from tests.model.program import Mode, Program, Step
+from tests.model.program import LOCKING_MODES, Mode, Program, Step
 from tests.model.schemas import literal
 
 ROWS = 300
@@ -77,7 +77,7 @@ def large_program(seed: int, length: int = STEPS) -> Program:
         f"INSERT INTO orders VALUES {', '.join(map(str, rows))}",
         *([ANALYZE] if random.random() < 0.8 else []),
     )
-    first: list[Mode] = ["serializable", "read committed", "sqlite3"]
+    first: list[Mode] = ["serializable", "read committed", *LOCKING_MODES]
     modes = (first[seed % 3], *random.choices(MODES, k=random.randrange(2)))
     clients = [_client(random, key) for _ in modes]
     steps, client = list[Step](), 0

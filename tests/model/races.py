@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from random import Random
 
-from tests.model.program import Mode, Program, Rival, Step
+from tests.model.program import LOCKING_MODES, Mode, Program, Rival, Step
 from tests.model.schemas import Schema, random_schema
 from tests.model.statements import GRAMMAR, VALUES, Statements
 
@@ -84,7 +84,7 @@ def race_program(seed: int, length: int, *, tracks: bool) -> Program:
     # READ COMMITTED validates few reads, and the lock of a `sqlite3` transaction stops a rival.
     modes: list[Mode] = ["serializable", "autocommit"]
     if not tracks:
-        modes.append("sqlite3")
+        modes += LOCKING_MODES
     return Program(
         tuple(setup),
         tuple(steps),

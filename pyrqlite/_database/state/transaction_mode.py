@@ -1,17 +1,20 @@
 """Transaction modes: which statements begin a transaction, and at which isolation level.
 
-`autocommit` and `isolation_level` have different meanings in the driver's PEP 249 and `sqlite3`
-interfaces. Each difference is a named flag here, so other modules need not interpret the options.
+A connection stores `autocommit` and `isolation_level` as the application gave them. Only `mode_of`
+interprets them. Other modules read the named flags of the resulting `Mode`.
 """
 
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import lru_cache
+from typing import NamedTuple
 
 from pyrqlite.errors import InterfaceError
-from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, SQLITE3_LEVELS
+from pyrqlite.options import LEGACY_TRANSACTION_CONTROL, SQLITE3_LEVELS, normalize_level
+
+_DRIVER_LEVELS = ("SERIALIZABLE", "READ COMMITTED", "AUTOCOMMIT")
 
 
 class Isolation(enum.Enum):
@@ -23,13 +26,8 @@ class Isolation(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class LockingPolicy:
-    """The rules for when transactions begin and which locks they take.
+    """The rules for concurrent writers. The only instances are OPTIMISTIC and SINGLE_WRITER."""
 
-    The only instances are OPTIMISTIC and LEGACY.
-    """
-
-    # Only a statement starting with INSERT, REPLACE, UPDATE or DELETE begins a transaction.
-    begins_at_first_write: bool = False
     # A writer takes the database lock first, and then reads only from the leader.
     writers_lock: bool = False
     # New rows get SQLite's next key instead of a reserved key.
@@ -43,9 +41,8 @@ class LockingPolicy:
 
 
 OPTIMISTIC = LockingPolicy()
-# The rules of `sqlite3.LEGACY_TRANSACTION_CONTROL`.
-LEGACY = LockingPolicy(
-    begins_at_first_write=True,
+# SQLite's rules.
+SINGLE_WRITER = LockingPolicy(
     writers_lock=True,
     gapless_keys=True,
     waits_for_own_thread=True,
@@ -72,8 +69,6 @@ class CompatibilityFlags:
     allows_attach: bool = False
     # The client computes the mathematical functions that the server lacks.
     emulates_math: bool = False
-    # After a conflict at commit, `rollback()` is required regardless of the `LockingPolicy`.
-    conflict_needs_rollback: bool = False
 
 
 PEP_249 = CompatibilityFlags()
@@ -85,74 +80,119 @@ SQLITE3 = CompatibilityFlags(
     partial_scripts=True,
     allows_attach=True,
     emulates_math=True,
-    conflict_needs_rollback=True,
 )
 
 
 @dataclass(frozen=True, slots=True)
 class Mode:
-    """The transaction behavior selected by `autocommit` and `isolation_level`.
-
-    By default, every statement runs inside a transaction.
-    """
+    """A connection's transaction behavior. By default, every statement is in a transaction."""
 
     # Only BEGIN, SAVEPOINT and a transaction block begin a transaction.
     autocommit: bool = False
+    # `sqlite3.LEGACY_TRANSACTION_CONTROL` applies: of the other statements, only one that starts
+    # with INSERT, REPLACE, UPDATE or DELETE can begin a transaction.
+    is_legacy: bool = False
+    # Beginning a transaction acquires the database lock.
+    begins_with_lock: bool = False
     isolation: Isolation = Isolation.SERIALIZABLE
     locking_policy: LockingPolicy = OPTIMISTIC
-    # The `sqlite3`-style `isolation_level`, which is retained while `autocommit` overrides it.
-    sqlite3_level: str | None = ""
-
-    @classmethod
-    @lru_cache(32)  # many applications connect once per request
-    def of(cls, isolation_level: str | None, autocommit: int = False) -> Mode:
-        """Return the mode for these options. Raises InterfaceError for an unknown level."""
-        name = isolation_level
-        if name:
-            name = name.upper().replace("_", " ")
-        if autocommit == LEGACY_TRANSACTION_CONTROL and name == "SERIALIZABLE":
-            name = ""  # map this driver's default to the `sqlite3` default
-
-        if name is None or name in SQLITE3_LEVELS:
-            return cls(sqlite3_level=name).with_autocommit(autocommit or LEGACY_TRANSACTION_CONTROL)
-        if name == "AUTOCOMMIT":
-            return cls(autocommit=True)
-
-        is_autocommit = bool(autocommit) and autocommit != LEGACY_TRANSACTION_CONTROL
-        try:
-            return cls(is_autocommit, Isolation(name))
-        except ValueError:
-            raise InterfaceError(
-                f"isolation_level {isolation_level!r} is not one of SERIALIZABLE, READ COMMITTED, AUTOCOMMIT, "
-                "or the sqlite3 values None, '', DEFERRED, IMMEDIATE, EXCLUSIVE"
-            ) from None
-
-    def with_autocommit(self, value: int) -> Mode:
-        """Return the mode that results from assigning `value` to `Connection.autocommit`."""
-        if value == LEGACY_TRANSACTION_CONTROL:
-            return replace(self, locking_policy=LEGACY, autocommit=self.sqlite3_level is None)
-        if not self.is_legacy and self.autocommit == value:
-            return self
-        return replace(self, locking_policy=OPTIMISTIC, autocommit=bool(value))
-
-    @property
-    def is_legacy(self) -> bool:
-        """Whether the connection follows `sqlite3`'s legacy transaction control."""
-        return self.locking_policy is LEGACY
-
-    @property
-    def isolation_level(self) -> str | None:
-        """The value of `Connection.isolation_level`."""
-        if self.is_legacy:
-            return self.sqlite3_level
-        return "AUTOCOMMIT" if self.autocommit else self.isolation.value
 
     @property
     def is_always_open(self) -> bool:
         """Whether every statement belongs to a transaction."""
-        return not (self.autocommit or self.locking_policy.begins_at_first_write)
+        return not (self.autocommit or self.is_legacy)
+
+
+class TransactionSettings(NamedTuple):
+    """The values that the application has given to `autocommit` and `isolation_level`."""
+
+    # True, False, LEGACY_TRANSACTION_CONTROL, or None if it is not set.
+    autocommit: int | None
+    isolation_level: str | None
+    # The connection replaces a `sqlite3` connection.
+    is_sqlite3: bool = False
+
+    def with_autocommit(self, value: int) -> TransactionSettings:
+        """Return the settings after an assignment to `autocommit`."""
+        if self.is_sqlite3 and value == LEGACY_TRANSACTION_CONTROL:  # that module's default
+            return self._replace(autocommit=None)
+        return self._replace(autocommit=value)
+
+    def with_isolation_level(self, name: str | None) -> TransactionSettings:
+        """Return the settings after an assignment to `isolation_level`.
+
+        In the PEP 249 interface, as in SQLAlchemy, AUTOCOMMIT is one of the levels, so the latest
+        assignment decides.
+        """
+        if self.is_sqlite3:
+            return self._replace(isolation_level=name)
+        return self._replace(isolation_level=name, autocommit=None)
 
     @property
-    def begins_with_lock(self) -> bool:
-        """Whether beginning a transaction acquires the database lock."""
-        return self.is_legacy and self.sqlite3_level in ("IMMEDIATE", "EXCLUSIVE")
+    def reported_level(self) -> str | None:
+        """The value of `Connection.isolation_level`."""
+        level = normalize_level(self.isolation_level)
+        if self.is_sqlite3:
+            return level
+
+        mode = mode_of(self)
+        if mode.is_legacy:
+            return "" if level in _DRIVER_LEVELS else level
+        return "AUTOCOMMIT" if mode.autocommit else mode.isolation.value
+
+
+@lru_cache(32)  # many applications connect once per request
+def mode_of(settings: TransactionSettings) -> Mode:
+    """Return the mode for these settings. Raises InterfaceError for an unknown level.
+
+    The first row that matches applies:
+
+        autocommit       isolation_level               a transaction begins   is_legacy
+        True             any                           at BEGIN               no
+        False            any                           at any statement       no
+        not set          AUTOCOMMIT                    at BEGIN               no
+        not set          SERIALIZABLE, READ COMMITTED  at any statement       no
+        not set, LEGACY  None                          at BEGIN               yes
+        not set, LEGACY  any other                     at the first write     yes
+
+    Writers wait for each other in the legacy rows, and in every row of the `sqlite3` interface.
+    """
+    level = normalize_level(settings.isolation_level)
+    if level not in (None, *SQLITE3_LEVELS, *_DRIVER_LEVELS):
+        raise InterfaceError(
+            f"isolation_level {settings.isolation_level!r} is not one of SERIALIZABLE, READ "
+            "COMMITTED, AUTOCOMMIT, or the sqlite3 values None, '', DEFERRED, IMMEDIATE, EXCLUSIVE"
+        )
+
+    if settings.autocommit not in (None, LEGACY_TRANSACTION_CONTROL):
+        autocommit = bool(settings.autocommit)
+        is_legacy = False
+    elif settings.autocommit is None and level in _DRIVER_LEVELS:
+        autocommit = level == "AUTOCOMMIT"
+        is_legacy = False
+    else:
+        autocommit = level is None
+        is_legacy = True
+
+    return Mode(
+        autocommit=autocommit,
+        is_legacy=is_legacy,
+        begins_with_lock=is_legacy and level in ("IMMEDIATE", "EXCLUSIVE"),
+        isolation=Isolation.READ_COMMITTED if level == "READ COMMITTED" else Isolation.SERIALIZABLE,
+        locking_policy=SINGLE_WRITER if is_legacy or settings.is_sqlite3 else OPTIMISTIC,
+    )
+
+
+def check_sqlite3_settings(autocommit: int, isolation_level: object) -> None:
+    """Raise ValueError if a replacement for SQLite is given SERIALIZABLE without `autocommit=False`.
+
+    Beginning transactions earlier would disable the application's `PRAGMA foreign_keys = ON`, and
+    ignoring the option would lose updates.
+    """
+    if autocommit and str(isolation_level).upper() == "SERIALIZABLE":
+        raise ValueError(
+            "the connection option isolation_level=SERIALIZABLE requires autocommit=False: "
+            "otherwise, reads before the first write are outside the transaction. To protect those "
+            "reads, you can also remove the option, and use BEGIN IMMEDIATE, SELECT ... FOR UPDATE "
+            "(with_for_update() in SQLAlchemy), or run_transaction() with pyrqlite.connect() or rqlite://"
+        )

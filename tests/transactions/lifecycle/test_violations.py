@@ -19,6 +19,7 @@ from pyrqlite import (
 )
 from pyrqlite._transaction.log.statement_log import StatementLog
 from tests.support.io_modes import asyncio_is_slow
+from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
 from tests.transactions.clients import Connect, query
 
@@ -159,10 +160,12 @@ def test_sqlite3_commit_keeps_failing_until_rollback(
     server: RunningServer, other: Connection, request: pytest.FixtureRequest
 ) -> None:
     request.getfixturevalue("client")
+    other.admin.track("t")
     one = pyrqlite.sqlite3.connect(server.url, autocommit=False)
     request.addfinalizer(one.close)
     one.execute("INSERT INTO plain VALUES (?, 0)", query(one, "SELECT count(*) FROM t")[0])
-    other.execute("INSERT INTO t (id) VALUES (1)")
+    # Only a write from outside the driver gets past the transaction's lock.
+    send_once(server.url, "POST", "/db/execute", b'["INSERT INTO t (id) VALUES (1)"]')
     for _ in range(2):
         with pytest.raises(SerializationError):
             one.commit()

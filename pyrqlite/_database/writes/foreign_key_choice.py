@@ -1,0 +1,43 @@
+"""Tell the application if its connection and the cluster disagree about foreign keys."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cache
+
+from pyrqlite._database.state.session import Session
+from pyrqlite._plan.effects.foreign_key_uses import may_use_foreign_keys
+from pyrqlite._runtime.logging import logger
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement
+from pyrqlite.errors import NotSupportedError
+
+
+def check_foreign_key_choice(
+    session: Session, statements: Sequence[Statement], schema: Schema | None
+) -> None:
+    """Warn if these writes bypass `-fk` by default. Raise if `foreign_keys=True` lacks `-fk`."""
+    if schema is None:
+        return
+
+    state = session.state
+    if session.options.foreign_keys and state.foreign_keys and not schema.enforces_foreign_keys:
+        raise NotSupportedError(
+            "foreign_keys=on needs a server that was started with -fk: restart every node "
+            "with that flag, or remove the option"
+        )
+
+    if state.warns_of_foreign_keys and not session.is_migrating:
+        writes = [statement for statement in statements if statement.is_dml]
+        if may_use_foreign_keys(writes, schema):
+            state.warns_of_foreign_keys = False
+            _warn_once()
+
+
+@cache
+def _warn_once() -> None:
+    logger.warning(
+        "Foreign keys are not enforced and do not cascade, although the cluster runs with -fk: as "
+        "in SQLite, they are off until a connection runs PRAGMA foreign_keys = ON outside a "
+        "transaction. Add foreign_keys=on to the URL, or foreign_keys=off to silence this warning."
+    )
