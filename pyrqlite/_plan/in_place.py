@@ -38,6 +38,7 @@ from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import SchemaObject, affinity_of
 from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite._sql.table_definition import Clause, TableDefinition, normalize, with_renamed_columns
+from pyrqlite._sql.text_edits import Edit, splice
 
 Step = str | Redefinition
 
@@ -368,7 +369,9 @@ class _Change:
         names = [name.folded for name in scratch.node.walk(tree.Name)]
         if scratch.node.name.folded in names[1:]:
             raise _NeedsCopyError("the definition refers to the temporary name")
+
         # SQLite finds the automatic index of a key by the key's position.
+        scratch = _with_key_order(scratch, self._old)
         if _keys(scratch) != _keys(self._old):
             raise _NeedsCopyError("the keys change their order")
         return scratch
@@ -516,6 +519,26 @@ def _has(clauses: list[Clause], kind: type | UnionType) -> bool:
 
 def _keys(table: TableDefinition) -> list[Clause]:
     return [clause for clause in table.clauses if isinstance(clause.node, _KEY)]
+
+
+def _with_key_order(table: TableDefinition, stored: TableDefinition) -> TableDefinition:
+    """Return `table` with its table-level keys in the order that they have in `stored`.
+
+    Alembic keeps constraints in a set, so it writes them in an arbitrary order.
+    """
+    places = [key for key in _keys(table) if key.column is None]
+
+    ordered = []
+    remaining = list(places)
+    for key in _keys(stored):
+        if key in remaining:
+            ordered.append(remaining.pop(remaining.index(key)))
+
+    edits = [
+        Edit(place.start, place.node.stop, table.sql[key.start : key.node.stop])
+        for place, key in zip(places, ordered + remaining, strict=True)
+    ]
+    return _definition(splice(table.sql, edits))
 
 
 def _named(clauses: list[Clause]) -> set[tuple[str, Clause]]:

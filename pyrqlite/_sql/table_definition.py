@@ -65,6 +65,7 @@ class Clause:
     words: tuple[str, ...]
     node: tree.Constraint = field(compare=False)
     name: str | None = field(compare=False)  # from `CONSTRAINT name`
+    start: int = field(compare=False)  # its offset in the SQL, including `CONSTRAINT name`
 
 
 class TableDefinition:
@@ -120,13 +121,18 @@ class TableDefinition:
         return f"CREATE TABLE {quote_name(self.name)}{opening}{separator.join(columns)}{rest}"
 
     def _add_clauses(self, column: str | None, constraints: list[tree.Constraint]) -> None:
-        name = None
+        label = None
         for node in constraints:
             if isinstance(node, tree.ConstraintName):
-                name = node.name.text
+                label = node
+                continue
+
+            words = self._words(node)
+            if label is None:
+                self.clauses.append(Clause(column, words, node, None, node.start))
             else:
-                self.clauses.append(Clause(column, self._words(node), node, name))
-                name = None
+                self.clauses.append(Clause(column, words, node, label.name.text, label.start))
+            label = None
 
     def _words(self, node: tree.Constraint) -> tuple[str, ...]:
         if isinstance(node, tree.Default):

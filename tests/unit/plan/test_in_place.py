@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
+from itertools import permutations
 from typing import Any
 
 import apsw
@@ -255,9 +256,7 @@ COPIED = {
     "new unique key": orders(("NOCASE", "NOCASE UNIQUE")),
     "removed unique key": orders((" UNIQUE", "")),
     "order within a key": Change(LINES, LINES.replace("(id, part)", "(part, id)")),
-    "order of keys": Change(
-        "(a, b, UNIQUE (a), UNIQUE (b))", "(a NOT NULL, b, UNIQUE (b), UNIQUE (a))"
-    ),
+    "order of a column's keys": Change("(a UNIQUE PRIMARY KEY)", "(a NOT NULL PRIMARY KEY UNIQUE)"),
     "collation": orders(("NOCASE", "RTRIM")),
     "changed default": orders(("DEFAULT 0", "DEFAULT 1")),
     "removed default": orders((" DEFAULT 0", "")),
@@ -384,6 +383,22 @@ def test_plan_reports_what_the_caller_must_check() -> None:
         plan = IN_PLACE[case].plan()
         assert plan is not None
         assert (plan.redefines, plan.alters_columns, plan.removes_foreign_key) == flags
+
+
+def test_keys_keep_their_stored_order() -> None:
+    keys = ["UNIQUE (a)", "PRIMARY KEY (b)", "CONSTRAINT again UNIQUE (a)", "UNIQUE (c, a)"]
+
+    def change_to(order: Sequence[str]) -> Change:
+        old = f"(a, b, c, {', '.join(keys)})"
+        return Change(old, f"(a NOT NULL, b, c, {', '.join(order)})", "(1, 2, 3), (2, 1, 3)")
+
+    in_order = change_to(keys)
+    expected = in_order.result(in_order.rebuild())
+    for order in permutations(keys):
+        change = change_to(order)
+        plan = change.plan()
+        assert plan is not None
+        assert change.result(plan.steps) == expected
 
 
 def test_columns_may_keep_their_order() -> None:
