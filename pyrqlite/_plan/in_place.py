@@ -22,7 +22,7 @@ with the wanted one. It knows the changes below, in this order. **Anything else 
 ...     "ALTER TABLE new_t RENAME TO t",
 ... ]
 >>> plan_in_place(stored, rebuild).steps
-['ALTER TABLE "t" RENAME COLUMN "a" TO "name"', 'ALTER TABLE "t" DROP COLUMN "b"']
+['ALTER TABLE "t" RENAME COLUMN "a" TO name', 'ALTER TABLE "t" DROP COLUMN "b"']
 """
 
 from __future__ import annotations
@@ -37,7 +37,13 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import SchemaObject, affinity_of
 from pyrqlite._sql.statement import Statement, parse_once
-from pyrqlite._sql.table_definition import Clause, TableDefinition, normalize, with_renamed_columns
+from pyrqlite._sql.table_definition import (
+    Clause,
+    TableDefinition,
+    count_quoted_uses,
+    normalize,
+    with_renamed_columns,
+)
 from pyrqlite._sql.text_edits import Edit, splice
 
 Step = str | Redefinition
@@ -281,8 +287,9 @@ class _Change:
                 continue
 
             if entry.kind == "index":
-                words = normalize(with_renamed_columns(entry.sql, self._new_names))
-                if words in missing:
+                renamed = with_renamed_columns(entry.sql, self._new_names)
+                words = normalize(renamed)
+                if words in missing and not self._has_unwanted_quotes(renamed, missing[words]):
                     del missing[words]
                     continue
             drops.append(f"DROP {entry.kind.upper()} {quote_name(entry.name)}")
@@ -292,11 +299,20 @@ class _Change:
     def _rename_columns(self) -> list[str]:
         steps = []
         for name, new_name in self._new_names.items():
-            old_name = self._original.columns[name].name.text
-            steps.append(
-                f"{self._alter} RENAME COLUMN {quote_name(old_name)} TO {quote_name(new_name)}"
-            )
+            old_name = quote_name(self._original.columns[name].name.text)
+            steps.append(f"{self._alter} RENAME COLUMN {old_name} TO {self._new.text_of(new_name)}")
         return steps
+
+    def _has_unwanted_quotes(self, renamed: str, wanted: str) -> bool:
+        """Return whether RENAME COLUMN leaves quotes in an expression that `wanted` does not have.
+
+        A later rebuild may rename or drop the column, and forget a CHECK or partial index that uses
+        it. SQLite refuses an unknown name only without quotes, and otherwise takes it for a string.
+        """
+        return any(
+            count_quoted_uses(renamed, name.folded) > count_quoted_uses(wanted, name.folded)
+            for name in self._new_names.values()
+        )
 
     def _fill_nulls(self) -> list[str]:
         if not self._rebuild.fills:
@@ -332,7 +348,8 @@ class _Change:
             if self._old.declared_type(name) != self._new.declared_type(name)
         ]
         has_same_names = _named(self._before) == _named(self._after)
-        if has_same_names and not (retyped or self._lost or self._gained):
+        has_unwanted_quotes = self._has_unwanted_quotes(self._old.sql, self._new.sql)
+        if has_same_names and not (retyped or self._lost or self._gained or has_unwanted_quotes):
             return []
 
         for name in retyped:
@@ -432,7 +449,7 @@ def _definition(sql: str) -> TableDefinition:
     return definition
 
 
-def _new_names(stored: TableDefinition, rebuild: _Rebuild) -> Mapping[str, str]:
+def _new_names(stored: TableDefinition, rebuild: _Rebuild) -> Mapping[str, tree.Name]:
     """Return the new name of each renamed column, by its old folded name."""
     sources = rebuild.sources
     if len(set(sources.values())) < len(sources):
@@ -445,8 +462,8 @@ def _new_names(stored: TableDefinition, rebuild: _Rebuild) -> Mapping[str, str]:
         if name != source and name in stored.columns:
             raise _NeedsCopyError("a column takes the name of another one")
 
-        new_name = rebuild.table.columns[name].name.text
-        if new_name != stored.columns[source].name.text:
+        new_name = rebuild.table.columns[name].name
+        if new_name.text != stored.columns[source].name.text:
             new_names[source] = new_name
     return new_names
 

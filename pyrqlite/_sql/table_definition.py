@@ -31,13 +31,15 @@ def normalize(sql: str) -> tuple[str, ...]:
     return tuple(words)
 
 
-def with_renamed_columns(sql: str, new_names: Mapping[str, str]) -> str:
+def with_renamed_columns(sql: str, new_names: Mapping[str, tree.Name]) -> str:
     """Return the definition of a table or index as it will be after ALTER TABLE RENAME COLUMN.
 
-    `new_names` maps a column's folded name to its new name.
+    `new_names` maps a column's folded name to its new name. SQLite quotes the new name if either
+    name is quoted.
 
-    >>> with_renamed_columns("CREATE INDEX a ON t (a, b)", {"a": "c"})
-    'CREATE INDEX a ON t ("c", b)'
+    >>> new_name = TableDefinition.parse("CREATE TABLE t (c)").columns["c"].name
+    >>> with_renamed_columns('CREATE INDEX a ON t (a, b) WHERE "a" > 0', {"a": new_name})
+    'CREATE INDEX a ON t (c, b) WHERE "c" > 0'
     """
     if not new_names:
         return sql
@@ -49,12 +51,31 @@ def with_renamed_columns(sql: str, new_names: Mapping[str, str]) -> str:
         elif isinstance(node, tree.ForeignKeyClause):
             names += node.columns
 
-    edits = [
-        Edit(name.start, name.stop, quote_name(new_names[name.folded]))
-        for name in names
-        if name.folded in new_names
-    ]
+    edits = []
+    for name in names:
+        new_name = new_names.get(name.folded)
+        if new_name is None:
+            continue
+
+        text = new_name.text
+        if name.quote or new_name.quote:
+            text = quote_name(text)
+        edits.append(Edit(name.start, name.stop, text))
     return splice(sql, edits)
+
+
+def count_quoted_uses(sql: str, column: str) -> int:
+    """Return how often the expressions of a table or index name a column in double quotes.
+
+    `column` is a folded name. The plain columns of a key or index do not count.
+
+    >>> count_quoted_uses('CREATE INDEX a ON t ("a") WHERE "a" > 0 AND a < 9', "a")
+    1
+    """
+    definition = parse_definition(sql, tree.Create)
+    indexed = {term.value for term in definition.walk(tree.OrderingTerm)}
+    names = [use.name for use in definition.walk(tree.Reference) if use not in indexed]
+    return len([name for name in names if name.folded == column and name.quote == '"'])
 
 
 @dataclass(frozen=True)

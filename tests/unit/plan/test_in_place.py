@@ -99,11 +99,15 @@ class Change:
     def result(self, steps: Sequence[Step]) -> dict[str, Any]:
         """Run the steps on a new database, and describe it."""
         with closing(self.connect()) as database:
-            with database:
-                for step in steps:
-                    database.execute(step if isinstance(step, str) else step.sql()).fetchall()
+            run_steps(database, steps)
             assert database.execute("PRAGMA integrity_check").get == "ok"
             return describe(database)
+
+
+def run_steps(database: apsw.Connection, steps: Sequence[Step]) -> None:
+    with database:
+        for step in steps:
+            database.execute(step if isinstance(step, str) else step.sql()).fetchall()
 
 
 def describe(database: apsw.Connection) -> dict[str, Any]:
@@ -383,6 +387,29 @@ def test_plan_reports_what_the_caller_must_check() -> None:
         plan = IN_PLACE[case].plan()
         assert plan is not None
         assert (plan.redefines, plan.alters_columns, plan.removes_foreign_key) == flags
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("old", "new"), [("cost", "price"), ('"order"', "price"), ("cost", '"Price"')]
+)
+def test_rename_adds_no_quotes_to_expressions(old: str, new: str) -> None:
+    """If a later rebuild renamed only the column, SQLite would take "price" for a string."""
+    change = Change(
+        f"({old} int, twice AS ({old} * 2), CHECK ({old} > 0))",
+        f"({new} int, twice AS (price * 2), CHECK (price > 0))",
+        values={"price": old},
+        setup=[f"CREATE UNIQUE INDEX cheap ON t (twice) WHERE {old} < 9"],
+        later=["CREATE UNIQUE INDEX cheap ON t (twice) WHERE price < 9"],
+    )
+    plan = change.plan()
+    assert plan is not None
+
+    with closing(change.connect()) as database:
+        run_steps(database, plan.steps)
+        definitions = database.execute("SELECT group_concat(sql) FROM sqlite_schema").get
+    for expression in "price * 2", "price > 0", "price < 9":
+        assert expression in definitions
 
 
 def test_keys_keep_their_stored_order() -> None:
