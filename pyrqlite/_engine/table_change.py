@@ -18,13 +18,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pyrqlite._database.state.session import CallOptions, send_query
+from pyrqlite._database.system_tables import capture_triggers
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._plan.in_place import InPlacePlan, Step, Tolerance, plan_in_place
 from pyrqlite._plan.redefinition import PROBE, Redefinition
 from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF, WRITABLE_SCHEMA
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
-from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, SchemaObject
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, SchemaObject, Trigger
 from pyrqlite._sql.statement import parse_once
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.log.version_probe import ask_version, follow_schema
@@ -96,6 +97,9 @@ def steps_in_place(
 
     drop = parse_once(f"DROP TABLE {quote_name(table)}")
     yield from turn_foreign_keys_off(session, transaction, drop, schema)
+
+    if plan.changes_table:
+        return [*_stop_logging_rows(transaction.log, table), *plan.steps]
     return plan.steps
 
 
@@ -122,8 +126,36 @@ def copy_warning(session: EngineSession, table: str) -> Flow[str | None]:
 
 def _count_rows(session: EngineSession, table: str) -> Flow[int]:
     """Return a table's number of committed rows, or 0 if it is new. The commit does not check it."""
+    name = _committed_name(_open_transaction(session).log, table)
+    batch_result = yield from send_query(session, [f"SELECT count(*) FROM {quote_name(name)}"])
+    [result] = batch_result.results
+    if result.error is not None:
+        return 0
+    return int(result.values[0][0])
+
+
+def _stop_logging_rows(log: StatementLog, table: str) -> list[str]:
+    """Return the statements that keep a migration's updates of `table` out of the change log.
+
+    A backfill could overflow the log, and its readers must reload the changed table anyway. As after
+    a rebuild, the first schema load after the commit renews the triggers and logs a reset.
+    """
+    if log.schema.base is None:
+        return []
+
+    # The INSERT triggers stay, because a table that is renamed later is tracked only if it has one.
+    triggers = log.schema.base.tracked.get(_committed_name(log, table), {})
+    return [
+        capture_triggers.drop(name)
+        for name, sql in triggers.items()
+        if not Trigger(name, table, sql).fires_on("INSERT")
+    ]
+
+
+def _committed_name(log: StatementLog, table: str) -> str:
+    """Return the folded name that a table had before the transaction."""
     name = fold(table)
-    for write in reversed(_open_transaction(session).log.writes):
+    for write in reversed(log.writes):
         if write.definition is None:
             continue
         match write.definition.tree:
@@ -131,12 +163,7 @@ def _count_rows(session: EngineSession, table: str) -> Flow[int]:
                 name = old.folded
             case tree.Drop("table", name=dropped) if dropped.folded == fold(table):
                 name = dropped.folded  # an earlier rebuild, whose temporary table is new
-
-    batch_result = yield from send_query(session, [f"SELECT count(*) FROM {quote_name(name)}"])
-    [result] = batch_result.results
-    if result.error is not None:
-        return 0
-    return int(result.values[0][0])
+    return name
 
 
 def _open_transaction(session: EngineSession) -> Transaction:

@@ -77,6 +77,8 @@ class InPlacePlan:
     """The steps that replace a rebuild, and what the caller must rule out before it runs them."""
 
     steps: list[Step]
+    # The steps change more than indexes and triggers.
+    changes_table: bool
     # A column is renamed or dropped. SQLite then checks every view and trigger.
     alters_columns: bool
     removes_foreign_key: bool
@@ -230,20 +232,19 @@ class _Change:
     def plan(self) -> InPlacePlan:
         """Return the steps, or raise _NeedsCopyError."""
         drop_dependents, create_indexes = self._replace_indexes()
-        steps = [
-            *drop_dependents,
+        table_steps = [
             *self._rename_columns(),
             *self._fill_nulls(),
             *self._add_columns(),
             *self._redefine(),
             *self._drop_columns(),
-            *create_indexes,
         ]
 
         dropped_clauses = [clause for clause in self._old.clauses if clause.column in self._dropped]
         removed = self._lost + dropped_clauses
         return InPlacePlan(
-            steps,
+            [*drop_dependents, *table_steps, *create_indexes],
+            changes_table=bool(table_steps),
             alters_columns=bool(self._new_names or self._dropped),
             removes_foreign_key=_has(removed, tree.ForeignKeyClause),
             writes_rows=bool(self._dropped or self._rebuild.fills or create_indexes),

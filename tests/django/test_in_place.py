@@ -20,6 +20,7 @@ from django.db.migrations import (
     AddConstraint,
     AddField,
     AlterField,
+    AlterModelTable,
     CreateModel,
     RemoveField,
     RenameField,
@@ -331,6 +332,36 @@ def test_replica_and_feed_follow_a_redefinition(project: Project, tmp_path: Path
     feed = connection.changes(after=last.position, tables=["store_item"], follow=False)
     latest = {change.row["id"]: change.row["size"] for change in feed if change.row}
     assert latest == {1: 7, 900: 4}
+
+
+FILL_SIZE = alter("size", models.PositiveIntegerField(default=7))
+RENAME_TABLE = AlterModelTable("Item", "store_article")
+BACKFILLS = {
+    "default": [FILL_SIZE],
+    "after a rename": [RENAME_TABLE, FILL_SIZE],
+    "before a rename": [FILL_SIZE, RENAME_TABLE],
+    "by hand": [RemoveField("Item", "code"), RunSQL("UPDATE store_item SET size = 7")],
+}
+
+
+@pytest.mark.parametrize("case", BACKFILLS)
+def test_backfill_logs_a_reset_instead_of_rows(project: Project, case: str) -> None:
+    connection = project.database.connection
+    connection.admin.track("store_item")
+    [[before]] = project.http("SELECT max(seq) FROM _pyrqlite_changes")
+
+    project.migrate(*BACKFILLS[case])
+
+    table = project.state.apps.get_model("store", "Item")._meta.db_table
+    entries = f"FROM _pyrqlite_changes WHERE seq > {before}"
+    logged_keys = f"SELECT k0 {entries} AND k0 IS NOT NULL"
+    assert project.http(logged_keys) == []
+
+    # A table that is both rebuilt and renamed is tracked only under its old name.
+    if table == "store_item" or not project.copies:
+        assert [table] in project.http(f"SELECT reset {entries}")
+        assert project.http(f"UPDATE {table} SET size = 4 WHERE id = 900") == []
+        assert project.http(logged_keys) == [[900]]
 
 
 # The schema stays protected
