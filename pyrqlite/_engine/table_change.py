@@ -11,6 +11,9 @@
 
 Foreign keys are turned off wherever the rebuild's DROP TABLE would have turned them off. Otherwise,
 a later statement that replaces a parent's rows would delete their children.
+
+If a new foreign key has no parent table or no unique parent key, every later INSERT would fail. The
+commit checks this, because the migration may still create the parent.
 """
 
 from __future__ import annotations
@@ -97,6 +100,11 @@ def steps_in_place(
 
     drop = parse_once(f"DROP TABLE {quote_name(table)}")
     yield from turn_foreign_keys_off(session, transaction, drop, schema)
+
+    if schema.enforces_foreign_keys and session.state.foreign_keys is not False:
+        # The check reads the whole table, so skip it for the usual kind of key.
+        if not all(_refers_to_primary_key(key, schema) for key in plan.new_foreign_keys):
+            transaction.log.check_parent_keys_at_commit(fold(table))
 
     if plan.changes_table:
         return [*_stop_logging_rows(transaction.log, table), *plan.steps]
@@ -189,6 +197,17 @@ def _suits_transaction(plan: InPlacePlan, table: str, schema: Schema, log: State
             if not write.has_known_tables or not linked.isdisjoint(write.rw_sets.written):
                 return False
     return True
+
+
+def _refers_to_primary_key(key: tree.ForeignKeyClause, schema: Schema) -> bool:
+    parent = schema.table(key.parent.folded)
+    if parent is None or not parent.primary_key:
+        return False
+    if parent.definition.has(tree.Collate):  # the key's collation must be that of its column
+        return False
+
+    primary_key = [fold(column.name) for column in parent.primary_key]
+    return [name.folded for name in key.parent_columns] == primary_key
 
 
 def _allows_redefinition(session: EngineSession) -> Flow[bool]:

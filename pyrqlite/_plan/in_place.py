@@ -82,6 +82,8 @@ class InPlacePlan:
     # A column is renamed or dropped. SQLite then checks every view and trigger.
     alters_columns: bool
     removes_foreign_key: bool
+    # No step checks that their parent keys exist.
+    new_foreign_keys: list[tree.ForeignKeyClause]
     # A step writes rows or builds an index, so its cost depends on the size of the table.
     writes_rows: bool
 
@@ -242,11 +244,13 @@ class _Change:
 
         dropped_clauses = [clause for clause in self._old.clauses if clause.column in self._dropped]
         removed = self._lost + dropped_clauses
+        gained = [clause.node for clause in self._gained]
         return InPlacePlan(
             [*drop_dependents, *table_steps, *create_indexes],
             changes_table=bool(table_steps),
             alters_columns=bool(self._new_names or self._dropped),
             removes_foreign_key=_has(removed, tree.ForeignKeyClause),
+            new_foreign_keys=[node for node in gained if isinstance(node, tree.ForeignKeyClause)],
             writes_rows=bool(self._dropped or self._rebuild.fills or create_indexes),
         )
 
@@ -405,7 +409,7 @@ class _Change:
                 case tree.Check(condition) if _suits_query(condition, self._new):
                     violations.append(f"NOT ({self._new.text_of(condition)})")
                 case tree.ForeignKeyClause(columns) if self._includes_empty_column(columns):
-                    continue  # a key that contains NULL needs no parent
+                    continue  # a key that contains NULL needs no parent row
                 case _:
                     raise _NeedsCopyError("a query cannot check the new constraint")
 

@@ -6,7 +6,7 @@ import asyncio
 import io
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +18,7 @@ from alembic.migration import MigrationContext
 from alembic.operations import Operations
 from sqlalchemy.ext.asyncio import create_async_engine
 
+from pyrqlite._protocol.foreign_keys_off import check_parent_keys
 from tests.support.busy_writer import busy_writer
 from tests.support.servers import RunningServer
 
@@ -240,6 +241,64 @@ def test_batches_in_one_transaction_read_rows_once(
         assert len(describe(connection)[1]) == 2 + traffic.inserts
 
     run(fk_server.replace("http", "rqlite", 1), work)
+
+
+def add_key(connection: sa.Connection, parent: str, column: str = "name") -> None:
+    def change(batch: Any) -> None:
+        batch.add_column(sa.Column("parent", sa.Text))
+        batch.create_foreign_key("has_parent", parent, ["parent"], [column])
+
+    assert not alter(connection, change)
+
+
+@pytest.mark.parametrize(
+    "fk_server", [pytest.param("rqlited", marks=pytest.mark.rqlited)], indirect=True
+)
+class TestNewForeignKey:
+    @pytest.fixture(params=["without children", "with children"])
+    def connection(self, request: pytest.FixtureRequest, fk_server: str) -> Iterator[sa.Connection]:
+        engine = sa.create_engine(fk_server.replace("http", "rqlite", 1), poolclass=sa.NullPool)
+        with engine.connect() as connection:
+            if request.param == "with children":  # a batch then turns foreign keys off
+                connection.exec_driver_sql("CREATE TABLE metric (run INTEGER REFERENCES run)")
+            create(connection)
+            create(connection, "tag")
+            yield connection
+
+    def test_parent_key_must_exist(self, connection: sa.Connection) -> None:
+        before = describe(connection)
+        for parent in "missing", "tag", "run":
+            for later in "SELECT 1", "ALTER TABLE run RENAME TO job":
+                transaction = connection.begin()
+                add_key(connection, parent)
+                connection.exec_driver_sql(later)
+                with pytest.raises(sa.exc.DBAPIError, match=r"no such table: missing|key mismatch"):
+                    transaction.commit()
+
+                connection.rollback()
+                assert describe(connection) == before
+
+    def test_parent_may_be_created_later(self, connection: sa.Connection) -> None:
+        with connection.begin():
+            add_key(connection, "team")
+            connection.exec_driver_sql("CREATE TABLE team (name TEXT)")
+            connection.exec_driver_sql("CREATE UNIQUE INDEX team_names ON team (name)")
+
+        connection.exec_driver_sql("INSERT INTO run (name) VALUES ('c')")
+        connection.commit()
+
+    def test_nothing_is_checked_with_foreign_keys_off(self, connection: sa.Connection) -> None:
+        connection.exec_driver_sql("PRAGMA foreign_keys = OFF")
+        add_key(connection, "missing")
+        connection.commit()
+
+    def test_primary_key_needs_no_check(
+        self, connection: sa.Connection, fk_server: str, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        insert = "INSERT INTO run (name) VALUES (?)"
+        with busy_writer(monkeypatch, fk_server, insert, True) as traffic:
+            add_key(connection, "tag", "id")
+        assert traffic.count(check_parent_keys(["'run'"])) == 0
 
 
 REVISION = """

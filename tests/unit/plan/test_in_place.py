@@ -372,7 +372,12 @@ def test_other_spelling_changes_nothing() -> None:
         later=['CREATE INDEX "by_note" ON "t" ("note")'],
     )
     assert change.plan() == InPlacePlan(
-        [], changes_table=False, alters_columns=False, removes_foreign_key=False, writes_rows=False
+        [],
+        changes_table=False,
+        alters_columns=False,
+        removes_foreign_key=False,
+        new_foreign_keys=[],
+        writes_rows=False,
     )
 
 
