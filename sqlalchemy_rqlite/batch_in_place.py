@@ -93,7 +93,7 @@ def _change_in_place(connection: Connection, rebuild: Any) -> bool:
 
         try:
             with driver.migration():
-                is_changed = _run_steps(connection, rebuild, statements, is_last=commits)
+                is_changed = _run_steps(connection, rebuild, statements)
             if commits and is_changed:
                 dbapi.commit()
         finally:
@@ -104,16 +104,10 @@ def _change_in_place(connection: Connection, rebuild: Any) -> bool:
     return is_changed
 
 
-def _run_steps(
-    connection: Connection, rebuild: Any, statements: list[str], *, is_last: bool
-) -> bool:
+def _run_steps(connection: Connection, rebuild: Any, statements: list[str]) -> bool:
     driver: Any = connection.connection.driver_connection
 
-    # A later statement of the transaction may need dry runs. They skip a copy, but would repeat
-    # a DROP COLUMN or CREATE INDEX on all rows.
-    planning = hooks.steps_in_place(
-        driver, rebuild.table.name, statements, hooks.Tolerance(), may_write_rows=is_last
-    )
+    planning = hooks.steps_in_place(driver, rebuild.table.name, statements, hooks.Tolerance())
     steps = wait_for(connection, planning)
     if steps is None:
         return False

@@ -75,8 +75,6 @@ def steps_in_place(
     table: str,
     rebuild: Sequence[str],
     tolerance: Tolerance,
-    *,
-    may_write_rows: bool,
 ) -> Flow[list[Step] | None]:
     """Return the steps that replace a rebuild of `table`, or None if it must be copied."""
     transaction = _open_transaction(session)
@@ -92,8 +90,6 @@ def steps_in_place(
 
     plan = plan_in_place(stored, rebuild, tolerance)
     if plan is None or not _suits_transaction(plan, fold(table), schema, transaction.log):
-        return None
-    if plan.writes_rows and not may_write_rows:
         return None
     if plan.redefines and not (yield from _allows_redefinition(session)):
         return None

@@ -84,8 +84,6 @@ class InPlacePlan:
     removes_foreign_key: bool
     # No step checks that their parent keys exist.
     new_foreign_keys: list[tree.ForeignKeyClause]
-    # A step writes rows or builds an index, so its cost depends on the size of the table.
-    writes_rows: bool
 
     @property
     def redefines(self) -> bool:
@@ -251,7 +249,6 @@ class _Change:
             alters_columns=bool(self._new_names or self._dropped),
             removes_foreign_key=_has(removed, tree.ForeignKeyClause),
             new_foreign_keys=[node for node in gained if isinstance(node, tree.ForeignKeyClause)],
-            writes_rows=bool(self._dropped or self._rebuild.fills or create_indexes),
         )
 
     def _may_keep_default(self, clause: Clause, tolerance: Tolerance) -> bool:

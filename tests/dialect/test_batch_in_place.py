@@ -37,7 +37,7 @@ INSTANT: dict[str, Change] = {
     "add": lambda batch: batch.add_column(sa.Column("n", sa.Integer, server_default=sa.text("7"))),
     "comment": lambda batch: batch.alter_column("note", comment="free text"),
 }
-# These are in place only if no dry run can repeat them.
+# These are in place, but visit every row.
 REWRITES: dict[str, Change] = {
     "drop": lambda batch: batch.drop_column("note"),
     "index": lambda batch: (INSTANT["comment"](batch), batch.create_index("sizes", ["size"])),
@@ -146,8 +146,6 @@ def test_result_is_that_of_sqlite(
     assert results == expected
     assert copied_by_sqlite == set(changes)
     must_copy = set(COPIES)
-    if level != "AUTOCOMMIT":
-        must_copy.update(REWRITES)
     if request.node.get_closest_marker("rqlited") is None:
         must_copy.update(REDEFINITIONS)
     assert copied == must_copy
@@ -234,9 +232,10 @@ def test_batches_in_one_transaction_read_rows_once(
             alter(connection, REDEFINITIONS["check"])
             alter(connection, COPIES["unique"], "tag")
 
-        assert (
-            traffic.count("_alembic_tmp_run (id") + traffic.count('_alembic_tmp_run" SELECT') == 3
-        )
+        copies = traffic.count("_alembic_tmp_run (id")
+        checks = traffic.count('_alembic_tmp_run" SELECT')
+        assert copies + checks == 2
+        assert traffic.count("DROP COLUMN") <= 2  # the commit and its replay
         assert not traffic.locks
         assert len(describe(connection)[1]) == 2 + traffic.inserts
 

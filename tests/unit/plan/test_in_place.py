@@ -377,7 +377,6 @@ def test_other_spelling_changes_nothing() -> None:
         alters_columns=False,
         removes_foreign_key=False,
         new_foreign_keys=[],
-        writes_rows=False,
     )
 
 
