@@ -17,7 +17,7 @@ from copy import copy
 from functools import cache, wraps
 from typing import TYPE_CHECKING, Any
 
-from sqlalchemy import select
+from sqlalchemy import Column, MetaData, Table, select
 from sqlalchemy.schema import CreateIndex, CreateTable
 
 import pyrqlite
@@ -152,15 +152,17 @@ def _statements(connection: Connection, rebuild: Any) -> list[str] | None:
 
 
 def _index_statements(connection: Connection, rebuild: Any) -> list[str]:
+    # Alembic adds the indexes to `new_table`, along with any dropped column that they still use.
+    # A rebuild may yet create that table, so give Alembic a substitute.
     new = rebuild.new_table
-    temporary_name = new.name
-    new.name = rebuild.table.name
-    try:
-        indexes = rebuild._gather_indexes_from_both_tables()
-        return [str(CreateIndex(index).compile(connection)) for index in indexes]
-    finally:
-        new.name = temporary_name
-        new.indexes.clear()  # or a rebuild would create them together with the table
+    table = Table(rebuild.table.name, MetaData(naming_convention=new.metadata.naming_convention))
+    for key, column in new.columns.items():
+        table.append_column(Column(column.name, key=key))
+
+    substitute = copy(rebuild)
+    substitute.new_table = table
+    indexes = substitute._gather_indexes_from_both_tables()
+    return [str(CreateIndex(index).compile(connection)) for index in indexes]
 
 
 @contextmanager

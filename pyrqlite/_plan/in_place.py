@@ -433,6 +433,12 @@ class _Change:
         if len(self._dropped) > _MAX_DROPPED_COLUMNS:
             raise _NeedsCopyError("too many columns are dropped")
 
+        # A rebuild takes the name for a string and succeeds, whereas DROP COLUMN would fail.
+        for sql in self._rebuild.later:
+            for reference in parse_once(sql).tree.walk(tree.Reference):
+                if reference.name.quote == '"' and reference.name.folded in self._dropped:
+                    raise _NeedsCopyError("an index has a dropped column in double quotes")
+
         steps = []
         for name in self._dropped:
             column = self._old.columns[name]

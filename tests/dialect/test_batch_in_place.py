@@ -169,6 +169,25 @@ def test_violation_changes_nothing(server: RunningServer, is_async: bool, level:
     run(url_of(server), work, is_async=is_async, isolation_level=level)
 
 
+@pytest.mark.every_case
+@pytest.mark.parametrize("other", [INSTANT["add"], COPIES["unique"]], ids=["in place", "copy"])
+def test_dropping_a_column_without_its_index_fails(engine: sa.Engine, other: Change) -> None:
+    def change(batch: Any) -> None:
+        batch.drop_column("note")
+        other(batch)
+
+    with engine.connect() as connection:
+        create(connection)
+        connection.exec_driver_sql("CREATE INDEX notes ON run (note)")
+        connection.commit()
+        before = describe(connection)
+
+        with pytest.raises(sa.exc.DBAPIError, match="no such column: note"):
+            alter(connection, change)
+        connection.rollback()
+        assert describe(connection) == before
+
+
 def test_recreate_always_copies(engine: sa.Engine) -> None:
     with engine.connect() as connection:
         create(connection)

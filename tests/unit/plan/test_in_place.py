@@ -293,6 +293,9 @@ COPIED = {
     "new foreign key with a default": Change(
         "(a)", "(a, b int DEFAULT 9, FOREIGN KEY (b) REFERENCES shop (id))"
     ),
+    "dropped, but quoted in an index": orders(
+        NO_NOTE, setup=[BY_NOTE], later=['CREATE INDEX by_note ON t ("note")']
+    ),
     "three dropped": Change("(a, b, c, d)", "(a)"),
     "dropped key": orders(("code varchar(9) NOT NULL UNIQUE,", "")),
     "dropped with its generated column": Change("(a, b, c AS (b))", "(a)"),
