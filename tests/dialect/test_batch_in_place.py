@@ -254,7 +254,7 @@ def test_batches_in_one_transaction_read_rows_once(
         copies = traffic.count("_alembic_tmp_run (id")
         checks = traffic.count('_alembic_tmp_run" SELECT')
         assert copies + checks == 2
-        assert traffic.count("DROP COLUMN") <= 2  # the commit and its replay
+        assert traffic.count("DROP COLUMN") == 1
         assert not traffic.locks
         assert len(describe(connection)[1]) == 2 + traffic.inserts
 

@@ -37,6 +37,11 @@ STEPS = {
     "one": "op.execute('UPDATE sale SET note = upper(note) WHERE id = 1')",
     "add": "op.add_column('sale', sa.Column('new', sa.Integer))",
     "rebuild": "with op.batch_alter_table('sale') as table: table.alter_column('note', nullable=False)",
+    "drop": "with op.batch_alter_table('sale') as table: table.drop_column('old')",
+    "drop_and_index": (
+        "with op.batch_alter_table('sale') as table:"
+        " table.drop_column('old'); table.create_index('by_note', ['note'])"
+    ),
     "pragma": "op.execute('PRAGMA foreign_keys = OFF')",
     "rollback": "op.get_bind().rollback()",
     "fail": "1 / 0",
@@ -111,6 +116,25 @@ def test_inspection_and_rebuilds_take_no_extra_lock(
     # With the `sqlite3` interface, every write transaction holds the lock.
     locks = connection.engine.url.drivername == "sqlite+rqlite"
     assert (traffic.locks, traffic.count("INSERT INTO _alembic_tmp_")) == (locks, 1)
+
+
+@pytest.mark.parametrize("steps", ["drop_and_index", "drop index", "index drop"])
+def test_ddl_is_sent_once(
+    tmp_path: Path, connection: Connection, writer: Writer, steps: str
+) -> None:
+    # A batch would copy the fixture's table, to declare its key as SQLAlchemy does.
+    connection.exec_driver_sql("DROP TABLE sale")
+    connection.exec_driver_sql(
+        "CREATE TABLE sale (id INTEGER NOT NULL, note TEXT, old TEXT, PRIMARY KEY (id))"
+    )
+    connection.commit()
+    config = project(tmp_path, connection, steps)
+    with writer() as traffic:
+        command.upgrade(config, "b")
+
+    assert traffic.count("_alembic_tmp_") == 0
+    assert traffic.count("DROP COLUMN") == 1
+    assert traffic.count("CREATE INDEX by_note") == 1
 
 
 def test_queries_after_a_failed_revision_take_no_lock(

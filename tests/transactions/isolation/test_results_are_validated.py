@@ -218,6 +218,48 @@ def test_replay_catches_conflict_missed_by_analysis(
         client.commit()
 
 
+@pytest.mark.parametrize(
+    ("write", "runs"),
+    [
+        ("INSERT INTO plain VALUES ('later', 1)", 1),
+        ("CREATE INDEX later ON plain (x)", 1),
+        ("WITH c AS (SELECT 1) INSERT INTO plain VALUES ('later', (SELECT rowid FROM plain))", 2),
+    ],
+)
+@nodes_only  # counts requests
+def test_replay_skips_later_writes_unless_they_are_unusual(
+    client: Connection, write: str, runs: int
+) -> None:
+    query(client, "SELECT * FROM poorest")
+    client.execute(write)
+    sent = count_requests(client)
+    client.commit()
+    assert sum(b"later" in (request.body or b"") for request in sent.requests) == runs
+
+
+@pytest.mark.parametrize(
+    ("write", "rival"),
+    [
+        ("UPDATE u SET n = n + 1 WHERE id = 1", "DELETE FROM u"),
+        ("UPDATE u SET n = n + 1 WHERE id = 1 RETURNING n", "UPDATE u SET n = 5"),
+        ("INSERT INTO u VALUES (2, 'b', 0)", "INSERT INTO u VALUES (3, 'b', 0)"),
+        ("CREATE UNIQUE INDEX by_n ON u (n)", "INSERT INTO u VALUES (3, 'b', 0)"),
+    ],
+)
+def test_write_that_the_replay_skips_still_conflicts(
+    client: Connection, other: Connection, write: str, rival: str
+) -> None:
+    other.execute("INSERT INTO u VALUES (1, 'a', 0)")
+    query(client, "SELECT * FROM poorest")
+    client.execute(WITHDRAW, [1])
+    client.execute(write)
+    other.execute(rival)
+
+    with pytest.raises(SerializationError):
+        client.commit()
+    assert query(other, BALANCE, 1) == [(50,)]
+
+
 def test_observed_rowid_is_replayed(client: Connection, other: Connection) -> None:
     client.execute("INSERT INTO plain VALUES (1, 2)")
     assert (
