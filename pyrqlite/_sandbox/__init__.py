@@ -7,6 +7,7 @@ the caller fetches them.
 - `sandbox`: the SQLite connection; loads rows, and runs and describes statements.
 - `transaction_sandbox`: runs a transaction's statements, DDL and savepoints.
 - `loaded_predicates`: tracks which row sets are loaded and which are missing.
+- `key_sets`: merges the key lookups of a batch into one row set.
 - `constraint_hooks`: triggers that report the rows read by constraints and user triggers.
 - `ddl_effects`: determines which tables a DDL statement creates or makes stale.
 - `run_result`: the result of one attempt to run a statement.

@@ -14,6 +14,7 @@ transaction read has changed.
 - `pending_schema`: the schema including uncommitted DDL.
 - `dry_run_cost`: tracks the cost of dry runs, in which the server runs the buffered writes and
   rolls them back.
+- `independent_batches`: finds the earlier batches that a batch's dry run can leave out.
 - `foreign_key_checks`: checks the foreign keys of several tables in one dry run.
 - `migration_lock`: finds the statements of a migration that would conflict with other writers.
 - `migration_reflection`: answers the schema queries of a migration without a dry run.

@@ -7,10 +7,11 @@ import logging
 import sys
 from argparse import ArgumentParser
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import count
 from pathlib import Path
 
+from tests.model.batches import batch_program
 from tests.model.histories import STEPS, random_program, small_programs, with_replica
 from tests.model.large_tables import large_program
 from tests.model.program import Program
@@ -31,6 +32,7 @@ def main() -> int:
     parser.add_argument("--server", choices=SERVERS, default="embedded")
     parser.add_argument("--small", action="store_true", help="run all small histories instead")
     parser.add_argument("--large", action="store_true", help="hundreds of rows, and statistics")
+    parser.add_argument("--batches", action="store_true", help="imports in chunks")
     parser.add_argument("--replica", action="store_true", help="the clients read a replica")
     parser.add_argument(
         "--shrink", type=int, default=sys.maxsize, help="differences to shrink per kind"
@@ -44,7 +46,11 @@ def main() -> int:
     logging.getLogger("pyrqlite").setLevel(logging.ERROR)
     # Collect rarely, because every full collection scans the large plan caches.
     gc.set_threshold(100_000)
-    generate = large_program if options.large else random_program
+    generate: Callable[[int, int], Program] = random_program
+    if options.large:
+        generate = large_program
+    elif options.batches:
+        generate = batch_program
     generated = (generate(seed, options.steps) for seed in count(options.seed))
     programs: Iterable[Program] = small_programs() if options.small else generated
     if options.replica:

@@ -255,8 +255,22 @@ class Statements:
         head = self.random.choice(
             ["UPDATE <t> SET n = n + $small", "UPDATE <t> SET name = $name", "DELETE FROM <t>"]
         )
+        return self.many_by_key(head)
+
+    def many_by_key(self, head: str) -> Step:
+        """Return an `executemany` of an UPDATE or DELETE, given its text before WHERE."""
         steps = [self.step(f"{head} WHERE <by_key>", "?") for _ in range(3)]
         return Step(0, "executemany", steps[0].sql, [step.parameters for step in steps])
+
+    def append(self, numbers: list[int]) -> Step:
+        """Return an `executemany` of a plain INSERT, whose keys and names follow from `numbers`."""
+        rows = []
+        for number in numbers:
+            key = dict(zip(self.table.key, self.table.key_of(number), strict=True))
+            rows.append(self._row(False) | key | {"name": f"row {number}", "n": 1})
+
+        sql = self._insert("INSERT", rows[:1], "", "?").sql
+        return Step(0, "executemany", sql, [tuple(row.values()) for row in rows])
 
     def insert(self, style: str = "", *, automatic: bool = True, returning: bool = True) -> Step:
         automatic = automatic and self.table.has_automatic_key and self.random.random() < 0.6

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
+from contextlib import ExitStack
 from itertools import islice
 from unittest import mock
 
 import apsw
 import pytest
 
+from pyrqlite._sandbox import key_sets
+from pyrqlite._transaction import independent_batches
+from pyrqlite._transaction.statements import transaction_write
+from pyrqlite._transport.sans_io import Flow
+from tests.model.batches import batch_program
 from tests.model.histories import random_program, small_programs
 from tests.model.large_tables import large_program
 from tests.model.program import Call, Difference, Mode, NewKeys, Program, Step
@@ -51,6 +57,33 @@ def test_random_programs(checker: Checker, programs: int) -> None:
 @pytest.mark.slow
 def test_large_tables(checker: Checker) -> None:
     expect_no_difference(checker, map(large_program, range(round(6 * SCALE))))
+
+
+def test_imports_in_chunks(checker: Checker) -> None:
+    paths = [
+        (key_sets, "merged_predicate"),
+        (transaction_write, "_write_slices"),
+        (independent_batches, "_may_mix_keys"),
+        (independent_batches, "_is_overwrite"),
+    ]
+    with ExitStack() as stack:
+        spies = [
+            stack.enter_context(mock.patch.object(module, name, wraps=getattr(module, name)))
+            for module, name in paths
+        ]
+        expect_no_difference(
+            checker, (batch_program(seed, 50) for seed in range(round(10 * SCALE)))
+        )
+    assert [spy.called for spy in spies] == [True] * len(paths)
+
+
+def test_imports_reveal_unchecked_duplicates_between_chunks(checker: Checker) -> None:
+    def accept(*_: object) -> Flow[bool]:
+        yield from ()
+        return True
+
+    with mock.patch.object(independent_batches.IndependentBatches, "_copy", accept):
+        assert any(checker.difference(batch_program(seed, 50)) for seed in range(30))
 
 
 def test_large_tables_reveal_a_sandbox_without_statistics(checker: Checker) -> None:

@@ -5,11 +5,15 @@ from __future__ import annotations
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from typing import Any
 
 import pytest
 
+import pyrqlite
 from pyrqlite import Connection, DataError, OperationalError, ProgrammingError
+from rqlite_embedded import EmbeddedServer
+from rqlite_embedded.http import MAX_BODY
 from tests.support.connections import Connect
 from tests.support.servers import RunningServer
 
@@ -280,3 +284,18 @@ def test_insert_follows_the_schema(server: RunningServer, connect: Connect) -> N
     mine.execute("INSERT INTO t(a) VALUES (2)")
     mine.executemany("INSERT INTO t(a) VALUES (?)", [(3,), (4,)])
     assert mine.execute("SELECT a FROM t").fetchall() == [(1,), (2,), (3,), (4,)]
+
+
+def test_commit_that_the_server_finds_too_large_stores_nothing() -> None:
+    rows = [("x" * (MAX_BODY // 16),)] * 6
+    with EmbeddedServer(None) as server, closing(pyrqlite.connect(server.url)) as connection:
+        connection.executescript("CREATE TABLE page (id INTEGER PRIMARY KEY, body TEXT)")
+        for _ in range(3):
+            connection.executemany("INSERT INTO page (body) VALUES (?)", rows)
+
+        with pytest.raises(pyrqlite.DatabaseError, match="limits the request size") as caught:
+            connection.commit()
+        assert not isinstance(caught.value, pyrqlite.OutcomeUnknownError)
+
+        connection.rollback()
+        assert connection.execute("SELECT count(*) FROM page").fetchone() == (0,)

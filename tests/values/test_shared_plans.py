@@ -131,7 +131,8 @@ def test_a_long_list_of_keys_in_a_transaction(fk_server: str) -> None:
 def test_the_dry_run_warning_shows_the_original_sql(
     connection: pyrqlite.Connection, monkeypatch: pytest.MonkeyPatch, sql: str
 ) -> None:
-    monkeypatch.setattr("pyrqlite._transaction.dry_run_cost._MAX_DRY_RUNS", 2)
+    monkeypatch.setattr("pyrqlite._transaction.dry_run_cost._MAX_REPEATED", 1)
+    monkeypatch.setattr("pyrqlite._transaction.dry_run_cost._MAX_REPETITIONS", 1)
     connection.execute("CREATE VIRTUAL TABLE search USING fts5(title)")
     connection.execute("BEGIN")
     connection.execute("INSERT INTO search VALUES ('the sea')")
