@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import sys
 
-from benchmarks import change_log, everyday, peers, scale
+from benchmarks import change_log, everyday, imports, peers, scale
 from benchmarks.latency import compare as latency
 from benchmarks.maintenance import compare as maintenance
 from benchmarks.postgres import compare
@@ -16,6 +16,7 @@ BENCHMARKS = {
     "scale": scale,
     "everyday": everyday,
     "postgres": compare,
+    "imports": imports,
     "latency": latency,
     "replica": replica,
     "change_log": change_log,
