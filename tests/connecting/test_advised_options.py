@@ -62,7 +62,6 @@ ADVISED = {
     "timeout": 120,
     "deadline": 150,
     "max_request_bytes": 1 << 30,
-    "max_redirects": 9,
     "discovery": False,
     "level": "none",
 }
@@ -73,8 +72,6 @@ ADVISED = {
 def test_advised_options(server: Server, interface: str) -> None:
     connect = INTERFACES[interface]
     advised = dict(ADVISED)
-    if interface == "version 2":
-        del advised["max_redirects"]  # it has no such limit
     query = "&".join(f"{name}={value}" for name, value in advised.items())
     for options in (connect(server.url, **advised), connect(f"{server.url}/?{query}")):
         assert {name: getattr(options, name) for name in advised} == advised

@@ -63,7 +63,7 @@ def test_file_is_shared_by_the_connections_of_a_process(
         connect("file:kept"),
         connect("file:./kept"),
         connect(f"file:{tmp_path}/kept"),
-        connect("file:kept", log_values=True, timeout=5, max_redirects=3, level="strong"),
+        connect("file:kept", log_values=True, timeout=5, connect_timeout=3, level="strong"),
     ):
         other.execute("INSERT INTO t VALUES (1)")
     assert first.execute("SELECT count(*) FROM t").fetchone() == (4,)

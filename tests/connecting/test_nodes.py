@@ -146,15 +146,6 @@ class TestCluster:
             found = connection.execute("SELECT count(*) FROM t WHERE a = ?", (number,)).fetchone()
             assert found == (3,)
 
-    def test_redirects_may_be_forbidden(
-        self, rqlited_cluster: RqlitedCluster, connect: Connect
-    ) -> None:
-        follower = rqlited_cluster.followers()[0]
-        connection = connect(follower.url, max_redirects=0)
-        with pytest.raises(OperationalError, match="redirected"):
-            connection.execute("CREATE TABLE IF NOT EXISTS u (a)")
-        assert connection.execute("SELECT 1").fetchone() == (1,)
-
     def test_levels_on_a_follower(self, rqlited_cluster: RqlitedCluster, connect: Connect) -> None:
         reset_server(rqlited_cluster.leader().url)
         follower = rqlited_cluster.followers()[0]

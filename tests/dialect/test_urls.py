@@ -65,7 +65,6 @@ def test_schemes(scheme: str) -> None:
                 "port": 4001,
                 "detect_types": 0,
                 "connect_timeout": 3.0,
-                "max_redirects": 5,
                 "timeout": None,
             },
         ),

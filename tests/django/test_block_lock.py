@@ -31,6 +31,7 @@ from tests.django.conftest import make_tables, use
 from tests.django.shop.models import Customer
 from tests.django.test_transactions import in_a_thread, names
 from tests.events.test_log_handlers import Writer
+from tests.support.simulated_processes import as_process
 from tests.transactions.waiting import Clock
 
 customers = Customer.objects
@@ -133,7 +134,7 @@ def test_second_alias_reads_but_cannot_write(url: str) -> None:
 def test_stale_alias_reads_without_a_lock_beside_default(
     url: str, query: str, options: dict[str, str], locks: bool
 ) -> None:
-    use("other", url + query, lock_timeout=0, connect_timeout=101, **options)
+    use("other", url + query, lock_timeout=0, **as_process(1), **options)
     try:
         with transaction.atomic("other"), transaction.atomic():
             customers.using("other").get()

@@ -34,6 +34,7 @@ from tests.exactly_once.proxy import (
 )
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
+from tests.support.simulated_processes import as_process
 
 MONTH = 30 * 86400
 
@@ -46,15 +47,17 @@ class Counter:
         self.run("CREATE TABLE t (n INTEGER CHECK (n >= 0))")
         self.run("INSERT INTO t VALUES (0)")
 
-    def run(self, sql: str, url: str | None = None) -> Any:
-        # With default options, this connection would share keys with connections left by other tests.
-        url = url or f"{self.url}?connect_timeout=7"
-        with closing(pyrqlite.connect(url, autocommit=True, exactly_once=True)) as db:
+    def run(self, sql: str, process: int = 1) -> Any:
+        # In process 0, this connection would share keys with connections left by other tests.
+        options = as_process(process)
+        with closing(
+            pyrqlite.connect(self.url, autocommit=True, exactly_once=True, **options)
+        ) as db:
             cursor = db.execute(sql)
             return cursor.description and cursor.fetchone()[0]
 
-    def add(self, url: str | None = None) -> None:
-        self.run("UPDATE t SET n = n + 1", url)
+    def add(self, process: int = 1) -> None:
+        self.run("UPDATE t SET n = n + 1", process)
 
     def add_in_new_processes(self, count: int, seconds_between: float) -> None:
         for _ in range(count):
@@ -66,7 +69,7 @@ class Counter:
         """Drop the idempotency tables, as restoring a plain file does, then write as a new process."""
         drops = [f"DROP TABLE {table}" for table in (IDEMPOTENCY_KEYS, GENERATION)]
         send_once(self.url, "POST", "/db/execute", json.dumps(drops).encode())
-        self.add(f"{self.url}?connect_timeout=6")
+        self.add(process=2)
 
     def value(self) -> int:
         return int(self.run("SELECT n FROM t"))

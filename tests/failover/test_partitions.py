@@ -241,7 +241,10 @@ def test_reads_from_leader_without_quorum(
     watch = Watch()
     writers = Clients(connection_factory(hosts_of(cluster)), watch.write, count=2)
     alone = connection_factory(
-        [leader.http_address], discovery=False, max_redirects=0, retry=SHORT_TIMEOUTS
+        [leader.http_address],
+        discovery=False,
+        translate_address=lambda url: url if url == leader.url else None,
+        retry=SHORT_TIMEOUTS,
     )
     levels = (*LEVELS, "auto")
     readers = {level: Clients(alone, watch.read(level), count=1) for level in levels}

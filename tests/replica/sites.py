@@ -16,6 +16,7 @@ from pyrqlite._replica.freshness import ReplicaFreshness
 from tests.support.plain_http import send_once
 from tests.support.rqlited import wait_until
 from tests.support.servers import reset_server
+from tests.support.simulated_processes import as_process
 from tests.transactions.clients import Counting, count_requests, query
 
 ROWS = "SELECT * FROM t ORDER BY id"
@@ -41,11 +42,15 @@ class Site:
         )
 
     def connect(
-        self, connect: Callable[..., Connection] = pyrqlite.connect, **options: Any
+        self,
+        connect: Callable[..., Connection] = pyrqlite.connect,
+        *,
+        process: int = 0,
+        **options: Any,
     ) -> Connection:
-        """Return a connection with the replica, in autocommit mode."""
+        """Return a connection with the replica, in autocommit mode. See `as_process` for `process`."""
         options = {"autocommit": True, "replica": str(self.path), "discovery": False, **options}
-        self._opened.append(connect(self.url, **options))
+        self._opened.append(connect(self.url, **as_process(process), **options))
         return self._opened[-1]
 
     def warm(self, **options: Any) -> tuple[Connection, Counting]:

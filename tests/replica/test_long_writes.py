@@ -113,9 +113,9 @@ def test_schema_refresh_does_not_wait(site: Site, fake_clock: FakeClock, autocom
 def test_new_process_does_not_wait(
     site: Site, monkeypatch: pytest.MonkeyPatch, autocommit: bool
 ) -> None:
-    # A new process has written nothing, and has no schema. The unusual option gives it a new cache.
+    # A new process has written nothing, and has no schema.
     monkeypatch.setattr(read_your_writes, "_last_writes", read_your_writes.LastWrites())
-    connection = site.connect(replica=None, autocommit=autocommit, max_redirects=77)
+    connection = site.connect(replica=None, autocommit=autocommit, process=1)
     sent = count_requests(connection)
     leader = BusyLeader(sent.inner)
 

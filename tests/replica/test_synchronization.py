@@ -199,7 +199,7 @@ def test_server_serves_reads_during_download(site: Site) -> None:
     assert query(connection, ROWS) == [(1, 0, None)]
     assert "needs a download" in str(replica_of(connection).problem)  # the read has not waited
     assert has_begun.wait(60)
-    other = site.connect(connect_timeout=7)  # like another process, it finds the lock taken
+    other = site.connect(process=1)  # it finds the lock taken
     other_sent = count_requests(other)
     assert query(connection, ROWS) == query(other, ROWS) == [(1, 0, None)]
     assert replica_of(other).reader.hits == 1  # the hit from `warm`

@@ -62,8 +62,8 @@ class _Replicas:
         self._opened: list[Connection] = []
 
     def connect(self, **options: Any) -> Connection:
-        # Tests use `max_redirects` to simulate another process. Put it on another machine too.
-        path = self._folder / f"replica{options.get('max_redirects', -1)}.db"
+        # Put each simulated process on a machine of its own.
+        path = self._folder / f"replica{options.get('process', 0)}.db"
         connection = self._connect(**{"replica": path, **options})
         self._opened.append(connection)
         if not freshness_of(connection._session).asked_at:

@@ -15,6 +15,7 @@ from pyrqlite._sql import statement
 from pyrqlite._sql.repeated_rows import first_row
 from pyrqlite._sql.tokenizer import Token, significant
 from tests.support.io_modes import IOMode
+from tests.support.simulated_processes import as_process
 
 Rows = Sequence[tuple[Any, Any]]
 
@@ -132,10 +133,9 @@ def test_only_one_row_is_parsed(server: Any, connect: Any, monkeypatch: pytest.M
 
 @pytest.mark.parametrize("begins", [False, True])
 def test_another_client_adds_a_foreign_key(fk_server: str, begins: bool) -> None:
-    other_url = fk_server.replace("127.0.0.1", "localhost")  # it has its own schema cache
     with (
         closing(pyrqlite.connect(fk_server, autocommit=True)) as db,
-        closing(pyrqlite.connect(other_url, autocommit=True)) as other,
+        closing(pyrqlite.connect(fk_server, autocommit=True, **as_process(1))) as other,
     ):
         create(db, "(a INTEGER PRIMARY KEY, b)")
         insert(db, PARENT_LAST)

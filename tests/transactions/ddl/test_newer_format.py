@@ -39,7 +39,7 @@ WRITES: dict[str, Callable[[Connection], object]] = {
 @pytest.mark.parametrize("write", WRITES)
 def test_new_client_only_reads(write: str, other: Connection, connect: Connect) -> None:
     other.execute(UPGRADE)
-    client = connect(autocommit=True, max_redirects=8)
+    client = connect(autocommit=True, process=1)
     with pytest.raises(NotSupportedError, match=r"newer format.*upgrade pyrqlite"):
         WRITES[write](client)
     assert query(client, "SELECT * FROM plain") == []
@@ -47,7 +47,7 @@ def test_new_client_only_reads(write: str, other: Connection, connect: Connect) 
 
 @pytest.mark.parametrize("write", sorted(WRITES.keys() - {"queued", "ddl"}))
 def test_running_client_stops_writing(write: str, other: Connection, connect: Connect) -> None:
-    client = connect(autocommit=True, max_redirects=8)
+    client = connect(autocommit=True, process=1)
     WRITES[write](client)
     client.execute("DELETE FROM plain")
     other.execute(UPGRADE)
@@ -58,7 +58,7 @@ def test_running_client_stops_writing(write: str, other: Connection, connect: Co
 
 def test_open_transaction_cannot_commit(client: Connection, connect: Connect) -> None:
     client.execute(INSERT)
-    connect(autocommit=True, max_redirects=8).execute(UPGRADE)
+    connect(autocommit=True, process=1).execute(UPGRADE)
     with pytest.raises(NotSupportedError, match="newer format"):
         client.commit()
 

@@ -88,7 +88,7 @@ def test_pipeline_uses_new_schema(
     connect: Connect, client: Connection, oracle: sqlite3.Connection, change: str
 ) -> None:
     write = "INSERT INTO line (n) VALUES (1); INSERT INTO line (n) VALUES (5)"
-    connect(max_redirects=8).executescript(change.format("line"))
+    connect(process=1).executescript(change.format("line"))
     oracle.executescript(f"{change.format('line')}; {write}")
     with client.pipeline():
         for sql in write.split(";"):
@@ -108,7 +108,7 @@ def test_new_schema_is_used_after_migration_by_another_process(
     connect: Connect, options: dict[str, Any]
 ) -> None:
     worker = connect(**options)
-    connect(max_redirects=8).executescript("ALTER TABLE doc ADD COLUMN c DEFAULT 7")
+    connect(process=1).executescript("ALTER TABLE doc ADD COLUMN c DEFAULT 7")
     assert query(worker, "SELECT * FROM doc") == [("a", 1, "{}", 7)]
     assert query(worker, "UPDATE doc SET n = 2 WHERE id = 'a' RETURNING c") == [(7,)]
     worker.commit()
@@ -119,7 +119,7 @@ def test_a_table_may_change_until_the_transaction_reads_it(
     connect: Connect, client: Connection
 ) -> None:
     client.execute("UPDATE item SET n = 2 WHERE id = 1")
-    connect(max_redirects=8).executescript("ALTER TABLE doc ADD COLUMN c DEFAULT 7")
+    connect(process=1).executescript("ALTER TABLE doc ADD COLUMN c DEFAULT 7")
     assert query(client, "SELECT * FROM doc") == [("a", 1, "{}", 7)]
     client.commit()
 

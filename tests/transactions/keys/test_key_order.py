@@ -31,7 +31,7 @@ def outbox(request: pytest.FixtureRequest, other: Connection) -> str:
 @pytest.fixture
 def independent_client(connect: Connect) -> Connection:
     """A client that shares no reserved keys with the others, as if in another process."""
-    return connect(connect_timeout=101)
+    return connect(process=1)
 
 
 def add(connection: Connection, n: int) -> int | None:

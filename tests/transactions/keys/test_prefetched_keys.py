@@ -27,7 +27,7 @@ def sell(connection: Connection, lines: int = 3) -> list[int]:
 @pytest.fixture(params=["", "AUTOINCREMENT"], autouse=True)
 def rival(request: pytest.FixtureRequest, connect: Connect, client: Connection) -> Connection:
     """A client that shares no state with `client`, and has taken turns with it."""
-    connection = connect(connect_timeout=101)
+    connection = connect(process=1)
     client.executescript(f"""
         CREATE TABLE sale (id INTEGER PRIMARY KEY {request.param}, total);
         CREATE TABLE line (id INTEGER PRIMARY KEY {request.param}, sale REFERENCES sale);

@@ -206,7 +206,7 @@ def test_begin_can_be_retried_after_lock_timeout(
 def test_single_writes_wait_too(call: str, sql: str, connect: Connect) -> None:
     """Otherwise a transaction that holds the database lock could still fail to commit."""
     one = connect(isolation_level=None)
-    impatient = connect(isolation_level=None, lock_timeout=0, max_redirects=8)
+    impatient = connect(isolation_level=None, lock_timeout=0, process=1)
     one.execute("INSERT INTO t VALUES (1, 5, NULL)")
     one.execute("BEGIN IMMEDIATE")
     assert one.execute("SELECT a FROM t").fetchone() == (5,)
@@ -246,7 +246,7 @@ def test_busy_timeout(client: Connection, connect: Connect) -> None:
 @pytest.mark.parametrize("last", ["ROLLBACK", "INSERT OR ROLLBACK INTO t(id) VALUES (1)"])
 def test_every_rollback_ends_the_lock(last: str, client: Connection, connect: Connect) -> None:
     """This also holds for clients that share no state, as if in separate processes."""
-    independent_client = connect(isolation_level="", lock_timeout=0, max_redirects=8)
+    independent_client = connect(isolation_level="", lock_timeout=0, process=1)
     client.execute("INSERT INTO t(id) VALUES (1)")
     client.commit()
     client.execute("INSERT INTO t(id) VALUES (2)")
@@ -265,15 +265,15 @@ def test_write_after_stale_read_takes_no_lock(
     other.execute("INSERT INTO t(id) VALUES (1)")
     with pytest.raises(OperationalError, match="database is locked"):
         client.execute("INSERT INTO t(id) VALUES (1)")
-    independent_client = connect(isolation_level="", lock_timeout=0, max_redirects=8)
+    independent_client = connect(isolation_level="", lock_timeout=0, process=1)
     independent_client.execute("INSERT INTO t(id) VALUES (2)")
     independent_client.commit()
 
 
 def test_reacquired_lock_is_not_evicted(connect: Connect, clock: Clock) -> None:
     """The new ticket has the same number and counter as the ticket that the waiter was watching."""
-    one = connect(isolation_level="IMMEDIATE", max_redirects=7)
-    two = connect(isolation_level="IMMEDIATE", lock_timeout=0, max_redirects=8)
+    one = connect(isolation_level="IMMEDIATE", process=2)
+    two = connect(isolation_level="IMMEDIATE", lock_timeout=0, process=1)
     clock.each_round = lambda: keep(one)
     for _ in range(5):
         one.execute("INSERT INTO t(a) VALUES (1)")
@@ -343,7 +343,7 @@ def test_eight_threads_lose_nothing_and_do_not_fail(
 @pytest.mark.parametrize("begin", ["BEGIN", "BEGIN IMMEDIATE"])
 def test_keys_ascend_in_the_order_of_the_commits(begin: str, connect: Connect) -> None:
     """This holds even if the clients share no reserved keys, as if in separate processes."""
-    clients = [connect(isolation_level="", max_redirects=limit) for limit in (7, 8)]
+    clients = [connect(isolation_level="", process=process) for process in (1, 2)]
     keys: list[int] = []
     for number in range(12):
         client = clients[number % 2]

@@ -30,7 +30,7 @@ def double(connection: Connection, key: int) -> None:
 def test_second_locker_waits_and_both_commit(
     first: str, process: int, client: Connection, other: Connection, connect: Connect, clock: Clock
 ) -> None:
-    two = connect(max_redirects=process)
+    two = connect(process=process)
     if first == "database":
         client.execute("BEGIN IMMEDIATE")
     double(client, 1)
@@ -49,7 +49,7 @@ def test_database_lock_does_not_wait_for_row_locks(
     process: int, client: Connection, connect: Connect, clock: Clock
 ) -> None:
     double(client, 1)
-    two = connect(max_redirects=process)
+    two = connect(process=process)
     two.execute("BEGIN IMMEDIATE")
     double(two, 2)
     two.commit()
@@ -62,7 +62,7 @@ def test_second_row_lock_also_waits_for_database_lock(
     process: int, client: Connection, connect: Connect, clock: Clock
 ) -> None:
     double(client, 1)
-    two = connect(max_redirects=process)
+    two = connect(process=process)
     two.execute("BEGIN IMMEDIATE")
     double(two, 2)
     clock.each_round = lambda: keep(two) if clock.now < 4 else two.commit()
@@ -76,7 +76,7 @@ def test_database_lock_is_reacquired_after_row_wait(
     process: int, client: Connection, connect: Connect, clock: Clock
 ) -> None:
     double(client, 1)
-    two = connect(max_redirects=process)
+    two = connect(process=process)
     two.execute("BEGIN IMMEDIATE")
     clock.each_round = client.commit
     assert query(two, ROW.format(1)) == [(2,)]
@@ -90,7 +90,7 @@ def test_database_lock_holder_that_has_read_overrides_row_lock(
     process: int, client: Connection, connect: Connect, clock: Clock
 ) -> None:
     double(client, 1)
-    two = connect(max_redirects=process)
+    two = connect(process=process)
     two.execute("BEGIN IMMEDIATE")
     two.execute("SELECT a FROM t")
     double(two, 1)
@@ -104,7 +104,7 @@ def test_database_lock_holder_that_has_read_overrides_row_lock(
 def test_two_loops_do_not_wait_for_each_other(
     process: int, client: Connection, connect: Connect, clock: Clock
 ) -> None:
-    two = connect(max_redirects=process)
+    two = connect(process=process)
     double(two, 2)
     for key in range(3, MAX_TICKETS + 4):
         client.execute(ROW.format(key))
@@ -118,5 +118,5 @@ def test_row_locks_of_dead_process_are_evicted(
     client: Connection, connect: Connect, clock: Clock
 ) -> None:
     double(client, 1)
-    double(connect(max_redirects=8), 1)
+    double(connect(process=1), 1)
     assert clock.now == 3

@@ -42,7 +42,7 @@ def test_waiter_goes_ahead_and_the_holder_commits(
     holder: Connection, connect: Connect, clock: Clock, process: int, is_locked: Callable[[], bool]
 ) -> None:
     holder.execute(ADD)
-    connect(autocommit=True, max_redirects=process).execute(ADD)
+    connect(autocommit=True, process=process).execute(ADD)
     assert 10 <= clock.now <= 15
     assert query(holder, READ) == [(20,)]
     assert is_locked()
@@ -63,7 +63,7 @@ def test_lapsed_lock_delays_no_writer(
     clock.now = 11
     keep(holder)
 
-    other_process = connect(autocommit=True, max_redirects=8)
+    other_process = connect(autocommit=True, process=1)
     other_process.execute("UPDATE t SET a = 5 WHERE id = ?", [changed_row])
     assert clock.now == 11
 
@@ -111,7 +111,7 @@ def test_requested_lock_is_kept(
     ask(holder)
     holder.execute(ADD)
     with pytest.raises(OperationalError, match=f"process {os.getpid()} on {socket.gethostname()}"):
-        connect(autocommit=True, max_redirects=8, lock_timeout=16).execute(ADD)
+        connect(autocommit=True, process=1, lock_timeout=16).execute(ADD)
 
 
 def test_fetches_from_a_stream_are_activity(

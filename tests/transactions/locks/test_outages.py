@@ -25,7 +25,7 @@ def test_the_wait_is_extended_by_up_to_30_seconds(
 
     client.lock("report")
     clock.each_round = each_round
-    waiter = connect(max_redirects=process, lock_timeout=5)
+    waiter = connect(process=process, lock_timeout=5)
     for seconds in (end, 5):  # the outage does not extend the next wait
         began = clock.now
         with pytest.raises(OperationalError, match="database is locked"):
@@ -41,7 +41,7 @@ def test_holder_may_answer_heartbeat_request_after_outage(
             clock.now = 10
 
     client.lock("report")
-    waiter = connect(max_redirects=8, lock_timeout=5)
+    waiter = connect(process=1, lock_timeout=5)
     count_requests(waiter).before = stall
     clock.each_round = lambda: keep(client) if clock.now > 10 else None
     with pytest.raises(OperationalError, match="database is locked"):
@@ -60,5 +60,5 @@ def test_wait_without_timeout_never_expires(
 
     client.lock("report")
     clock.each_round = each_round
-    connect(max_redirects=process, timeout=None).lock("report")
+    connect(process=process, timeout=None).lock("report")
     assert clock.now > 3000

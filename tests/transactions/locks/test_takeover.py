@@ -20,7 +20,7 @@ def test_waiter_takes_over_from_a_silent_holder(
 ) -> None:
     client.lock(name)
 
-    assert connect(max_redirects=8).lock(name)
+    assert connect(process=1).lock(name)
     assert seconds <= clock.now <= seconds + 2
 
 
@@ -38,7 +38,7 @@ def test_attempt_without_waiting(
     client.lock("alembic")
     monkeypatch.setattr(lock_tickets, "stamp", lambda: start + seconds * 1000)
 
-    assert connect(max_redirects=8).lock("alembic", wait=False) == is_taken_over
+    assert connect(process=1).lock("alembic", wait=False) == is_taken_over
 
 
 def test_new_waiter_counts_the_earlier_silence(
@@ -49,7 +49,7 @@ def test_new_waiter_counts_the_earlier_silence(
     client.lock("alembic")
     monkeypatch.setattr(lock_tickets, "stamp", lambda: start + 15_000 + int(clock.now) * 1000)
 
-    assert connect(max_redirects=8).lock("alembic")
+    assert connect(process=1).lock("alembic")
     assert 5 <= clock.now <= 6
 
 
@@ -66,7 +66,7 @@ def test_waiter_with_a_wrong_clock(
     start = lock_tickets.stamp()
     monkeypatch.setattr(lock_tickets, "stamp", lambda: start + (ahead + int(clock.now)) * 1000)
 
-    assert connect(max_redirects=8).lock("alembic")
+    assert connect(process=1).lock("alembic")
     assert seconds <= clock.now <= seconds + 2
 
 
@@ -76,9 +76,9 @@ def test_new_holder_is_not_taken_for_silent_because_it_has_waited(
     start = lock_tickets.stamp()
     monkeypatch.setattr(lock_tickets, "stamp", lambda: start + int(clock.now) * 1000)
     client.lock("alembic")
-    second = connect(max_redirects=8)
+    second = connect(process=1)
     second.lock("alembic")
     granted_at = clock.now
 
-    assert connect(max_redirects=9).lock("alembic")
+    assert connect(process=2).lock("alembic")
     assert clock.now - granted_at >= 19
