@@ -10,6 +10,7 @@ import math
 import re
 import time
 from collections.abc import Callable
+from typing import NamedTuple
 
 from pyrqlite._protocol.error_mapping import with_origin
 from pyrqlite._transport.sans_io import Flow, Response, Sleep
@@ -28,6 +29,11 @@ _FIRST_BACKOFF = 0.1
 _MAX_BACKOFF = 1.0
 
 
+class _Refusal(NamedTuple):
+    cause: str
+    default_timeout: float  # seconds to keep trying if `timeout` is None
+
+
 def wait_for_backup(send: Callable[[], Flow[Response]], timeout: float | None) -> Flow[Response]:
     """Run `send`, which requests a backup, until the node is not locked. Return the response.
 
@@ -41,25 +47,17 @@ def wait_for_backup(send: Callable[[], Flow[Response]], timeout: float | None) -
         try:
             return (yield from send())
         except OperationalError as error:
-            server_message = _server_message(error)
-            if _LOCKED.search(server_message):
-                limit = math.inf if timeout is None else timeout
-                cause = f"another backup is running on {error.node}, or it is taking a snapshot"
-            elif _CLOSED_BY_LEADER.fullmatch(server_message):
-                limit = DEFAULT_TIMEOUT if timeout is None else timeout
-                cause = (
-                    "another backup is running on the leader, or the leader's log shows another "
-                    f"reason why it refused the backup that {error.node} forwarded"
-                )
-            else:
+            refusal = _refusal(error)
+            if refusal is None:
                 _explain_short_timeout(error, timeout)
                 raise
 
+            limit = refusal.default_timeout if timeout is None else timeout
             remaining = began + limit - time.monotonic()
             if remaining <= 0:
                 text = (
-                    f"{cause} ({server_message}). Gave up after {limit:g} s: try again later, or "
-                    "increase `timeout`"
+                    f"{refusal.cause} ({_server_message(error)}). Gave up after {limit:g} s: "
+                    "try again later, or increase `timeout`"
                 )
                 # `error` may call the outcome unknown, but a backup changes nothing.
                 raise with_origin(error, OperationalError(text)) from error
@@ -77,9 +75,23 @@ def may_repeat_backup(error: BaseException) -> bool:
     if not isinstance(error, OperationalError) or isinstance(error, AccessDeniedError):
         return False
 
+    return _refusal(error) is None
+
+
+def _refusal(error: OperationalError) -> _Refusal | None:
+    """Return why a node refused the backup, or None if `error` is another kind of failure."""
     server_message = _server_message(error)
-    was_refused = _LOCKED.search(server_message) or _CLOSED_BY_LEADER.fullmatch(server_message)
-    return not was_refused
+    if _LOCKED.search(server_message):
+        cause = f"another backup is running on {error.node}, or it is taking a snapshot"
+        return _Refusal(cause, math.inf)
+
+    if _CLOSED_BY_LEADER.fullmatch(server_message):
+        cause = (
+            "another backup is running on the leader, or the leader's log shows another "
+            f"reason why it refused the backup that {error.node} forwarded"
+        )
+        return _Refusal(cause, DEFAULT_TIMEOUT)
+    return None
 
 
 def _server_message(error: OperationalError) -> str:

@@ -181,7 +181,7 @@ def _open_transaction(session: EngineSession) -> Transaction:
 def _suits_transaction(plan: InPlacePlan, table: str, schema: Schema, log: StatementLog) -> bool:
     if plan.alters_columns:
         for entry in application_objects(schema):
-            if entry.kind in ("view", "trigger") and fold(entry.table) != table:
+            if entry.may_depend_on(table):
                 return False
 
     enforces_foreign_keys = schema.enforces_foreign_keys and FOREIGN_KEYS_OFF not in log.pragmas
