@@ -158,8 +158,8 @@ def _django_shop(target: str | None) -> Any:
     engine = "django.db.backends.sqlite3" if target is None else "django_rqlite"
     settings.configure(
         DATABASES={"default": {"ENGINE": engine, "NAME": target or ":memory:"}},
-        INSTALLED_APPS=["tests.django.shop"],
+        INSTALLED_APPS=["tests.support.django_project.shop"],
     )
     django.setup()
     call_command("migrate", run_syncdb=True, verbosity=0)
-    return sys.modules["tests.django.shop.models"]
+    return sys.modules["tests.support.django_project.shop.models"]

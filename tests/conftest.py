@@ -17,7 +17,8 @@ from pyrqlite.local_cluster import find_rqlited
 from tests.support import own_process
 from tests.support.fake_clock import FakeClock, installed_clock
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
-from tests.support.isolation import PROXY_VARIABLES, isolate_global_state
+from tests.support.isolation import clean_environment as clean_environment
+from tests.support.isolation import isolate_global_state
 from tests.support.properties import SCALE
 from tests.support.rqlited import (
     NodeOptions,
@@ -29,6 +30,9 @@ from tests.support.rqlited import (
 from tests.support.secured import SecuredCluster, running_secured_cluster, secured_url
 from tests.support.selection import NOT_FOUND, Selection
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, Server, reset_server
+
+# Show the compared values when an assertion in one of these helpers fails.
+pytest.register_assert_rewrite("tests.support.sqlite3_comparison", "tests.support.write_groups")
 
 settings.register_profile(
     "tests",
@@ -91,15 +95,6 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.freeze()
         gc.enable()
-
-
-@pytest.fixture(scope="session", autouse=True)
-def clean_environment() -> Iterator[None]:
-    """Hide the user's proxies and cluster settings from the tests and their child processes."""
-    with pytest.MonkeyPatch.context() as patch:
-        for name in (*PROXY_VARIABLES, "RQLITE_URL", "RQLITE_PASSWORD"):
-            patch.delenv(name, raising=False)
-        yield
 
 
 @pytest.fixture(autouse=True)

@@ -30,10 +30,10 @@ from pyrqlite.admin import _node_operations, check
 from pyrqlite.admin._backup import backup_and_load, backup_files, raft_log
 from pyrqlite.node import Node
 from rqlite_embedded import EmbeddedServer, Options
+from tests.support.clients import count_requests
 from tests.support.connections import Connect
 from tests.support.rqlited import NodeOptions, User, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer
-from tests.transactions.clients import count_requests
 
 Output = pytest.CaptureFixture[str]
 SCRIPT = f"CREATE TABLE photo (data); INSERT INTO photo VALUES ('{'x' * 30_000}');"

@@ -10,7 +10,7 @@ import pytest
 
 from pyrqlite import OperationalError, ProgrammingError, aio
 from pyrqlite.aio import AsyncConnection
-from tests.aio.test_cancellation import stored_rows
+from tests.aio.cancelling import stored_rows
 
 INSERT = "INSERT INTO t VALUES (?, 0)"
 REFUSED = "another task is using"

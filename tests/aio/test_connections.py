@@ -19,7 +19,7 @@ from pyrqlite import InterfaceError, OperationalError, ProgrammingError, Row, ai
 from pyrqlite._transport.embedded import EmbeddedTransport
 from pyrqlite.aio import AsyncConnection, AsyncCursor
 from tests.support.rqlited import wait_until
-from tests.unit.transport.socket_server import SECONDS, SocketServer, no_response, respond
+from tests.support.socket_server import SECONDS, SocketServer, no_response, respond
 
 Main = Callable[[], Coroutine[Any, Any, None]]
 

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from pyrqlite import aio
-from tests.aio.test_cancellation import COUNT, Cancelling, both, previous_outcome, stored_rows
+from tests.aio.cancelling import COUNT, Cancelling, both, previous_outcome, stored_rows
 
 
 @both

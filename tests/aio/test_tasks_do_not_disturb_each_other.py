@@ -19,7 +19,7 @@ import pyrqlite
 from pyrqlite import OutcomeUnknownError, SerializationError, aio
 from pyrqlite._transport.event_loop import MAX_CONNECTIONS
 from pyrqlite.aio import AsyncConnection
-from tests.aio.test_cancellation import stored_rows
+from tests.aio.cancelling import stored_rows
 from tests.support.rqlited import wait_until
 
 pytestmark = pytest.mark.slow

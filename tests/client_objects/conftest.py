@@ -1,7 +1,7 @@
 """Fixtures for PEP 249 connections, and for comparing `pyrqlite.sqlite3` with SQLite."""
 
-from tests.facade.conftest import compare as compare
-from tests.facade.conftest import connection as connection
-from tests.transactions.conftest import client as client
-from tests.transactions.conftest import connect as connect
-from tests.transactions.conftest import other as other
+from tests.support.client_fixtures import client as client
+from tests.support.client_fixtures import connect as connect
+from tests.support.client_fixtures import other as other
+from tests.support.sqlite3_comparison import compare as compare
+from tests.support.sqlite3_comparison import connection as connection

@@ -13,9 +13,9 @@ import pytest
 import pyrqlite
 from pyrqlite import sqlite3
 from pyrqlite.sqlite3 import redirect
-from tests.client_objects.test_temporary_objects import run_all
-from tests.facade.conftest import Compare
+from tests.client_objects.steps import run_all
 from tests.support.servers import RunningServer
+from tests.support.sqlite3_comparison import Compare
 
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.NotReplicatedWarning")
 

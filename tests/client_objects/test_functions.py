@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
-import re
 import time
 from contextlib import closing
 from typing import Any
@@ -13,43 +11,14 @@ import pytest
 import pyrqlite
 from pyrqlite import sqlite3
 from pyrqlite._plan.conflicts.predicate import FetchLimits
-from tests.facade.conftest import Compare
+from tests.client_objects.steps import define
+from tests.support.clients import count_requests
 from tests.support.servers import RunningServer
+from tests.support.sqlite3_comparison import Compare
 from tests.support.write_queue import write_by_queue
-from tests.transactions.clients import count_requests
 
 # A split write finds the rows of a table without a key by their rowids.
 pytestmark = pytest.mark.filterwarnings("ignore:a write uses the rowid")
-
-
-class Sum:
-    def __init__(self) -> None:
-        self.total = 0
-
-    def step(self, value: int) -> None:
-        self.total += value
-
-    def inverse(self, value: int) -> None:
-        self.total -= value
-
-    def value(self) -> int:
-        return self.total
-
-    finalize = value
-
-
-def define(connection: Any) -> None:
-    connection.create_function("shout", 1, lambda text: text and text.upper())
-    connection.create_function("pure", 1, lambda text: text.lower(), deterministic=True)
-    connection.create_function("kinds", -1, lambda *values: repr(values))
-    connection.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
-    connection.create_function("upper", 1, lambda text: f"<{text}>")
-    connection.create_function("fails", 1, lambda value: 1 / 0)
-    connection.create_function("counter", 0, itertools.count().__next__)
-    connection.create_function("unfit", 0, object)
-    connection.create_aggregate("added", 1, Sum)
-    connection.create_window_function("running", 1, Sum)
-    connection.create_collation("backwards", lambda a, b: (a < b) - (a > b))
 
 
 @pytest.fixture(autouse=True)

@@ -15,9 +15,9 @@ import pyrqlite
 from pyrqlite import sqlite3
 from pyrqlite._client_objects.inlined_tables import inline_tables
 from pyrqlite._plan.conflicts.predicate import FetchLimits
-from tests.client_objects.test_functions import define
-from tests.facade.conftest import Compare
+from tests.client_objects.steps import define
 from tests.support.servers import RunningServer
+from tests.support.sqlite3_comparison import Compare
 from tests.support.write_queue import write_by_queue
 
 STOCK = """

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from pyrqlite import sqlite3
 from pyrqlite._plan.conflicts.predicate import FetchLimits
-from tests.facade.conftest import Compare
-from tests.transactions.clients import count_requests
+from tests.client_objects.steps import run_all
+from tests.support.clients import count_requests
+from tests.support.sqlite3_comparison import Compare
 
 # A split write finds the rows of a table without a key by their rowids.
 pytestmark = pytest.mark.filterwarnings("ignore:a write uses the rowid")
@@ -18,19 +17,6 @@ PICKED = """
 CREATE TEMP TABLE picked (id TEXT PRIMARY KEY, n INT CHECK (n > 0), note DEFAULT 'none');
 INSERT INTO picked (id, n) VALUES ('6f1e', 1), ('gone', 2);
 """
-
-
-def run_all(compare: Compare, script: str) -> None:
-    """Compare each statement's rows, counts and error, and whether a transaction is open after it."""
-    for sql in filter(str.strip, script.split("\n")):
-
-        def run(connection: Any, sql: str = sql) -> Any:
-            cursor = connection.execute(sql)
-            names, rows = [column[0] for column in cursor.description or ()], cursor.fetchall()
-            return names, rows, cursor.rowcount if cursor.description is None else None
-
-        compare(run)
-        compare(lambda connection: connection.in_transaction)
 
 
 @pytest.mark.parametrize(

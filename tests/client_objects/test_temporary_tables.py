@@ -10,8 +10,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
+from tests.support.clients import Connect, query
 from tests.support.servers import RunningServer
-from tests.transactions.clients import Connect, query
 
 SEEN = "CREATE TEMP TABLE seen (id INTEGER PRIMARY KEY, a)"
 

@@ -28,7 +28,7 @@ from django.db import connection as django_connection
 from sqlalchemy.ext.asyncio import create_async_engine
 
 import pyrqlite
-import tests.django  # noqa: F401  (it configures Django)
+import tests.support.django_project  # noqa: F401  (it configures Django)
 from django_rqlite.base import DatabaseWrapper
 from pyrqlite import aio, dbapi2, sqlite3
 from pyrqlite.admin import verify

@@ -14,12 +14,12 @@ from pyrqlite._cluster import cluster
 from pyrqlite._cluster.failover import send_request
 from pyrqlite._transport.sans_io import NodeUnresponsive, NotSent
 from pyrqlite.admin import check
-from tests.replica.sites import ROWS, Site, poll_next
+from tests.support import canned_nodes as nodes
+from tests.support import fake_cluster as scripted
+from tests.support.fake_cluster import OK, READ
 from tests.support.io_modes import IOMode
+from tests.support.replica_sites import ROWS, Site, poll_next
 from tests.support.restarts import RestartingServer
-from tests.unit import nodes
-from tests.unit.cluster import fake_cluster as scripted
-from tests.unit.cluster.fake_cluster import OK, READ
 
 
 @pytest.fixture

@@ -18,8 +18,8 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from tests.embedded.processes import free_port, wait_until
 from tests.support.plain_http import send_once
+from tests.support.rqlited import free_port, wait_until
 
 # Writes 0, 1, 2 ... and prints each number after it was acknowledged.
 WRITER = """
@@ -120,7 +120,7 @@ def test_the_workers_of_a_web_server_share_a_file(tmp_path: Path) -> None:
                 seen.add(call_api("GET", "/pid"))
             return len(seen) == count
 
-        wait_until(look)
+        wait_until(look, what="every worker has responded")
         return seen
 
     def add(number: int) -> bool:
@@ -176,7 +176,7 @@ def test_a_read_outlives_the_process_that_serves_it(tmp_path: Path) -> None:
             connection.execute("SELECT 1").fetchall()
             before = count_reads()
             reading = pool.submit(lambda: connection.execute(endless_if_filled).fetchall())
-            wait_until(lambda: count_reads() > before)
+            wait_until(lambda: count_reads() > before, what="another read")
             connection.execute("DELETE FROM t")
             server.stdin.close()
             assert reading.result(60) == [(1,)]

@@ -11,7 +11,7 @@ from django.db import models
 from django.db.models.functions import Now
 
 import pyrqlite
-from tests.django.conftest import use
+from tests.support.django_project.databases import use
 
 # Exceeds the row limit of a fetch.
 ROWS = 2500

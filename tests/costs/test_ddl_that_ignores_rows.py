@@ -14,7 +14,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.costs.meter import measure
+from tests.support.meter import measure
 
 SCHEMA = """
 CREATE TABLE history (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT);

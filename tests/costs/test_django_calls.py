@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.costs import catalog
-from tests.costs.meter import measure
+from tests.support.meter import measure
 
 ROWS = 1000
 

@@ -16,7 +16,7 @@ from django.db.models import F
 
 from pyrqlite._transaction.database_lock import MAX_TICKETS
 from tests.costs import catalog
-from tests.costs.meter import assert_linear, keys_off_is_slow
+from tests.support.meter import assert_linear, keys_off_is_slow
 
 pytestmark = pytest.mark.parametrize(
     ("model", "size", "rows"),

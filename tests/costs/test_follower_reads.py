@@ -20,11 +20,11 @@ from pyrqlite.node import Node
 from rqlite_embedded import EmbeddedServer
 from tests.costs import catalog
 from tests.costs.catalog import Article, Maker
-from tests.costs.meter import Cost, is_logged, measure
+from tests.support.clients import query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import replace_transport
+from tests.support.meter import Cost, is_logged, measure
 from tests.support.plain_http import send_once
-from tests.transactions.clients import query
 
 
 def round_trips(cost: Cost) -> int:

@@ -14,8 +14,8 @@ from django.db import transaction
 import pyrqlite
 from pyrqlite import Connection
 from tests.costs import catalog
-from tests.costs.meter import measure
-from tests.transactions.clients import count_requests
+from tests.support.clients import count_requests
+from tests.support.meter import measure
 
 TABLES = [f"Kind {n}" for n in range(20)]
 SCHEMA = "".join(

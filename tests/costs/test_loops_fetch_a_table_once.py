@@ -13,8 +13,8 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection
 from tests.costs import catalog
-from tests.costs.meter import measure
 from tests.support.fake_clock import FakeClock
+from tests.support.meter import measure
 from tests.support.plain_http import send_once
 
 Writer = Callable[[str], object]

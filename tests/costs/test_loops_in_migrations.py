@@ -15,7 +15,7 @@ from sqlalchemy import NullPool, create_engine
 import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._transaction.statements import table_reload
-from tests.costs.meter import measure
+from tests.support.meter import measure
 
 COLUMNS = "(id INTEGER PRIMARY KEY AUTOINCREMENT, n INT UNIQUE, twice AS (n * 2), body, old)"
 SCHEMA = f"""

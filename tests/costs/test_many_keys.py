@@ -14,7 +14,7 @@ from django.db import transaction
 import pyrqlite
 from pyrqlite import Connection, SerializationError
 from tests.costs import catalog
-from tests.costs.meter import Cost, measure
+from tests.support.meter import Cost, measure
 
 KEYS = 1000
 MAX_BYTES = 200_000

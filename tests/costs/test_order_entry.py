@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from tests.costs.meter import measure
+from tests.support.meter import measure
 
 # `w` is a warehouse, `d` a district, `c` a customer, `o` an order and `i` an item.
 TABLES = {

@@ -10,7 +10,7 @@ import apsw
 import pytest
 
 import pyrqlite
-from tests.costs.meter import measure
+from tests.support.meter import measure
 
 TABLES = {
     "rowid": "(id INTEGER PRIMARY KEY, {})",

@@ -13,8 +13,8 @@ import pytest
 
 from tests.costs.query_steps import SPREADS, compare
 from tests.costs.steps import CountedServer, counted_server
-from tests.model.schemas import random_schema
-from tests.model.statements import Statements
+from tests.support.generators.schemas import random_schema
+from tests.support.generators.statements import Statements
 from tests.support.isolation import PROXY_VARIABLES
 from tests.support.recorded_queries import VARIABLE, RecordedQuery, recorded_queries
 

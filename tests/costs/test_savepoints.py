@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 import pyrqlite
-from tests.costs.meter import measure
+from tests.support.meter import measure
 
 ADD = "INSERT INTO t VALUES (?, ?)"
 

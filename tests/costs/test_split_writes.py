@@ -13,7 +13,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.costs.meter import measure
+from tests.support.meter import measure
 from tests.support.plain_http import send_once
 from tests.support.rqlited import RqlitedCluster, wait_until
 from tests.support.servers import reset_server

@@ -12,7 +12,7 @@ from sqlalchemy.dialects.sqlite import insert
 from sqlalchemy.orm import DeclarativeBase, Session, mapped_column
 
 from tests.costs import catalog
-from tests.costs.meter import assert_linear, keys_off_is_slow
+from tests.support.meter import assert_linear, keys_off_is_slow
 
 
 class Item(DeclarativeBase):

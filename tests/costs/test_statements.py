@@ -12,7 +12,7 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection
 from tests.costs import catalog
-from tests.costs.meter import assert_linear, measure
+from tests.support.meter import assert_linear, measure
 
 
 @pytest.fixture

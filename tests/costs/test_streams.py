@@ -16,7 +16,7 @@ import pyrqlite
 from pyrqlite._engine import stream
 from pyrqlite._protocol import spool
 from tests.costs import catalog
-from tests.costs.meter import measure
+from tests.support.meter import measure
 
 ROWS = 4000
 QUERY = "SELECT name, id, data, created FROM article ORDER BY {}"

@@ -20,7 +20,7 @@ from django.urls import path
 from sqlalchemy import orm
 
 from pyrqlite._replica import freshness, replica_reader, replica_reads
-from tests.costs.meter import measure
+from tests.support.meter import measure
 
 # Machine load must not send reads to the leader.
 freshness.CLOCK_SECONDS = replica_reader._MAX_SECONDS = replica_reads.WAIT_SECONDS = 60

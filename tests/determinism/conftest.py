@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.determinism.nodes import PER_NODE, wait_for_replication
+from tests.support.node_contents import PER_NODE, wait_for_replication
 from tests.support.rqlited import RqlitedCluster, running_cluster
 from tests.support.servers import reset_server
 

@@ -20,7 +20,7 @@ from pyrqlite import (
     OutcomeUnknownError,
     ProgrammingError,
 )
-from tests.determinism.nodes import execute
+from tests.support.node_contents import execute
 from tests.support.rqlited import RqlitedCluster, RqlitedError, wait_until
 
 ACCOUNTS = 40

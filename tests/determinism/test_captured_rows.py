@@ -7,9 +7,15 @@ import pytest
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite._plan.packing.captured_returning import MAX_BYTES
 from pyrqlite.admin import verify
-from tests.determinism.nodes import differing_tables, execute, replay, rows, wait_for_replication
 from tests.determinism.workload import connect_to_cluster
-from tests.exactly_once.test_captured_rows_match_sqlite import CAPTURED, SCHEMA, result_of
+from tests.support.captured_rows import CAPTURED, SCHEMA, result_of
+from tests.support.node_contents import (
+    differing_tables,
+    execute,
+    replay,
+    rows,
+    wait_for_replication,
+)
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = [

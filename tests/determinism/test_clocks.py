@@ -9,8 +9,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.determinism.nodes import differing_tables, execute, wait_for_replication
 from tests.determinism.workload import DONE, Body, connect_to_cluster, run
+from tests.support.node_contents import differing_tables, execute, wait_for_replication
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.cluster

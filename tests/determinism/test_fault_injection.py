@@ -10,7 +10,13 @@ import pytest
 
 from pyrqlite.admin import verify
 from tests.determinism.fault_injection import CLOCKED_TABLES, INVARIANTS, PROVISIONAL, FaultInjector
-from tests.determinism.nodes import contents, differing_tables, replay, rows, wait_for_replication
+from tests.support.node_contents import (
+    contents,
+    differing_tables,
+    replay,
+    rows,
+    wait_for_replication,
+)
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,

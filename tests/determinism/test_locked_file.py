@@ -13,8 +13,8 @@ from contextlib import closing, contextmanager
 import pytest
 
 from pyrqlite import Connection
-from tests.determinism.nodes import differing_tables, execute, wait_for_replication
 from tests.determinism.workload import DONE, connect_to_cluster, stored_transactions
+from tests.support.node_contents import differing_tables, execute, wait_for_replication
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 
 pytestmark = pytest.mark.cluster

@@ -12,8 +12,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.determinism.nodes import execute, replay, rows, snapshot, wait_for_replication
 from tests.determinism.workload import DONE, connect_to_cluster, stored_transactions
+from tests.support.node_contents import execute, replay, rows, snapshot, wait_for_replication
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
 
 pytestmark = [

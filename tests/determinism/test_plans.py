@@ -9,7 +9,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.determinism.nodes import (
+from tests.determinism.workload import DONE, Body, connect_to_cluster, run
+from tests.support.node_contents import (
     differing_tables,
     execute,
     lead_without_statistics,
@@ -17,7 +18,6 @@ from tests.determinism.nodes import (
     trigger_maintenance,
     wait_for_replication,
 )
-from tests.determinism.workload import DONE, Body, connect_to_cluster, run
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.cluster

@@ -8,8 +8,14 @@ import pytest
 
 from pyrqlite import Connection
 from pyrqlite.admin import verify
-from tests.determinism.nodes import differing_tables, execute, replay, rows, wait_for_replication
 from tests.determinism.workload import connect_to_cluster
+from tests.support.node_contents import (
+    differing_tables,
+    execute,
+    replay,
+    rows,
+    wait_for_replication,
+)
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.cluster

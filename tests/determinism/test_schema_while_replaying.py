@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 
 import pyrqlite
-from tests.determinism.nodes import contents, execute, replay, wait_for_replication
+from tests.support.node_contents import contents, execute, replay, wait_for_replication
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 from tests.support.servers import NodeFactory
 

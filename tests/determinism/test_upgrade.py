@@ -18,7 +18,7 @@ import pytest
 import pyrqlite
 from pyrqlite._sql.statement import parse
 from pyrqlite.admin import check, verify
-from tests.determinism.nodes import contents, rows, wait_for_replication
+from tests.support.node_contents import contents, rows, wait_for_replication
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,

@@ -9,7 +9,7 @@ from typing import Any
 
 import pyrqlite
 from pyrqlite import Connection, SerializationError
-from tests.determinism.nodes import replay, rows, wait_for_replication
+from tests.support.node_contents import replay, rows, wait_for_replication
 from tests.support.rqlited import RqlitedCluster
 
 Body = Callable[[Connection], Any]

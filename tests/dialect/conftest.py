@@ -4,19 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import ExitStack
-from typing import Any, Protocol
+from typing import Any
 
 import pytest
 from sqlalchemy import Engine, create_engine
 
-from tests.conformance.sqlalchemy_suite.server import dialect_url
-from tests.support.servers import RunningServer
-
-
-class MakeEngine(Protocol):
-    """The type of the `make_engine` fixture."""
-
-    def __call__(self, query: str = "", **options: Any) -> Engine: ...
+from tests.dialect.engines import MakeEngine
+from tests.support.servers import RunningServer, dialect_url
 
 
 @pytest.fixture

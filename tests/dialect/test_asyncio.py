@@ -25,8 +25,7 @@ from sqlalchemy.schema import ForeignKey
 import pyrqlite
 from pyrqlite import aio
 from sqlalchemy_rqlite.aio import run_transaction
-from tests.conformance.sqlalchemy_suite.server import dialect_url
-from tests.support.servers import RunningServer
+from tests.support.servers import RunningServer, dialect_url
 
 Use = Callable[[AsyncEngine], Coroutine[Any, Any, None]]
 Run = Callable[[Use], None]

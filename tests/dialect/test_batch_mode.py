@@ -12,8 +12,8 @@ from alembic.operations import Operations
 from sqlalchemy import Column, Connection, Engine, Integer, NullPool, create_engine, exc, inspect
 from sqlalchemy.ext.asyncio import create_async_engine
 
-from tests.conformance.sqlalchemy_suite.server import dialect_url
 from tests.support.busy_writer import busy_writer
+from tests.support.servers import dialect_url
 
 Run = Callable[[Callable[[Connection], None]], None]
 # Longer than Alembic's name for the temporary table.

@@ -19,7 +19,7 @@ from sqlalchemy.orm import (
 )
 
 from sqlalchemy_rqlite import aio, run_transaction
-from tests.transactions.clients import as_another_client
+from tests.support.clients import as_another_client
 
 
 class Base(DeclarativeBase):

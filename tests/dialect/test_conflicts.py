@@ -16,8 +16,8 @@ from sqlalchemy.orm import Session, scoped_session, sessionmaker
 import pyrqlite
 from sqlalchemy_rqlite import aio, run_transaction
 from tests.dialect.models import Author, Base
+from tests.support.clients import write_unless_locked
 from tests.support.servers import RunningServer
-from tests.transactions.clients import write_unless_locked
 
 
 @pytest.fixture

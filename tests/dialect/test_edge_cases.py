@@ -37,7 +37,7 @@ from sqlalchemy.pool import NullPool, SingletonThreadPool, StaticPool
 
 import pyrqlite
 from sqlalchemy_rqlite import run_transaction
-from tests.dialect.conftest import MakeEngine
+from tests.dialect.engines import MakeEngine
 from tests.dialect.models import Author, Base, Book
 
 

@@ -15,7 +15,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
 
 from sqlalchemy_rqlite import aio, run_transaction
-from tests.transactions.clients import as_another_client
+from tests.support.clients import as_another_client
 
 LOG = text("INSERT INTO log VALUES (1)")
 

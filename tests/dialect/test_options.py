@@ -11,11 +11,10 @@ from sqlalchemy.exc import DBAPIError, InvalidRequestError, OperationalError
 from sqlalchemy.orm import Session
 
 import pyrqlite
-from tests.conformance.sqlalchemy_suite.server import dialect_url
-from tests.dialect.conftest import MakeEngine
 from tests.dialect.counting import requests
+from tests.dialect.engines import MakeEngine
 from tests.dialect.models import Author, Base
-from tests.support.servers import ClusterFactory, NodeFactory
+from tests.support.servers import ClusterFactory, NodeFactory, dialect_url
 
 
 def level_of(target: str) -> str | None:

@@ -6,7 +6,7 @@ import asyncio
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -14,41 +14,13 @@ from sqlalchemy import Engine, create_engine, exc, text
 from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 
 import pyrqlite
-from pyrqlite._transport.sans_io import Request, RequestKind, Response
-from pyrqlite.node import Node
-from tests.costs.meter import measure
-from tests.dialect.conftest import MakeEngine
-from tests.support.io_modes import IOMode, replace_transport, restore_transports
+from tests.dialect.engines import MakeEngine
+from tests.support.interrupts import time_limit
+from tests.support.io_modes import IOMode
+from tests.support.meter import measure
 from tests.support.servers import RunningServer
 
 READ = text("SELECT n FROM t")
-
-
-class TimeLimit(Exception):
-    """The exception that a task queue raises from its signal handler."""
-
-
-class Limited:
-    """A transport that raises `TimeLimit` after a write has been applied."""
-
-    def __init__(self, inner: Any) -> None:
-        self._inner, self.close = inner, inner.close
-
-    def send(self, node: Node, request: Request) -> Response:
-        response: Response = self._inner.send(node, request)
-        is_update = request.kind is not RequestKind.READ and b"UPDATE t" in (request.body or b"")
-        if is_update and b'"error"' not in response.body:
-            raise TimeLimit
-        return response
-
-
-@contextmanager
-def time_limit(connection: Any) -> Iterator[None]:
-    """Interrupt the next UPDATE that this driver connection sends."""
-    replace_transport(connection, Limited)
-    with pytest.raises(TimeLimit):
-        yield
-    restore_transports()
 
 
 @pytest.fixture(autouse=True)

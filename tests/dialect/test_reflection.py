@@ -11,9 +11,9 @@ from sqlalchemy import Connection, Engine, MetaData, Table, create_engine, inspe
 from sqlalchemy.engine import ObjectKind
 
 from rqlite_embedded import EmbeddedServer
-from tests.conformance.sqlalchemy_suite.server import dialect_url
 from tests.dialect.counting import requests
 from tests.support.restarts import NO_RETRY
+from tests.support.servers import dialect_url
 
 SCHEMA = """
 CREATE TABLE parent (id INTEGER PRIMARY KEY, code TEXT NOT NULL, CONSTRAINT uq_code UNIQUE (code)) STRICT;

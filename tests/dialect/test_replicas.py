@@ -9,9 +9,8 @@ from sqlalchemy import BigInteger, create_engine, func, insert, update
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 import pyrqlite
-from tests.conformance.sqlalchemy_suite.server import dialect_url
 from tests.support.rqlited import RqlitedCluster, wait_until
-from tests.support.servers import reset_server
+from tests.support.servers import dialect_url, reset_server
 
 
 class Base(DeclarativeBase):

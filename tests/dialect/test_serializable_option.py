@@ -2,39 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
 from typing import Any
 
 import pytest
-from sqlalchemy import Engine, create_engine, event, exc
-from sqlalchemy.ext.asyncio import create_async_engine
-from sqlalchemy.util import greenlet_spawn
+from sqlalchemy import Engine, event, exc
 
 import pyrqlite
 from pyrqlite import sqlite3
+from tests.dialect.engines import both_engines, with_engine
 from tests.support.servers import RunningServer
 
 BOOK = "INSERT INTO booking VALUES (7)"
 COUNT = "SELECT count(*) FROM booking"
-both_engines = pytest.mark.parametrize("create", [create_engine, create_async_engine])
-
-
-def with_engine(create: Any, url: str, use: Callable[[Engine], object], **options: Any) -> None:
-    """Call `use` with a synchronous or asyncio `sqlite+rqlite://` engine for an HTTP URL."""
-    engine = create(url.replace("http", "sqlite+rqlite", 1), **options)
-
-    def run(engine: Engine) -> None:
-        try:
-            use(engine)
-        finally:
-            engine.dispose()
-
-    if isinstance(engine, Engine):
-        run(engine)
-    else:
-        asyncio.run(greenlet_spawn(run, engine.sync_engine))
 
 
 @pytest.fixture

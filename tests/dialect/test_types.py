@@ -18,7 +18,7 @@ from sqlalchemy.exc import DBAPIError, OperationalError, StatementError
 from sqlalchemy.orm import Session
 
 from pyrqlite.events import Call
-from tests.dialect.conftest import MakeEngine
+from tests.dialect.engines import MakeEngine
 from tests.dialect.models import Author, Base, Book
 
 

@@ -1,26 +1,3 @@
-"""Tests for the Django backend. Settings are configured here, before any model is imported."""
+"""Tests for the Django backend."""
 
-from __future__ import annotations
-
-import django
-from django.conf import settings
-
-if not settings.configured:
-    settings.configure(
-        DATABASES={
-            "default": {"ENGINE": "django_rqlite", "NAME": ":memory:"},
-            "other": {"ENGINE": "django_rqlite", "NAME": ":memory:"},
-        },
-        INSTALLED_APPS=[
-            "django.contrib.contenttypes",
-            "django.contrib.auth",
-            "django.contrib.sessions",
-            "tests.django.shop",
-        ],
-        DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",
-        SECRET_KEY="for tests",
-        ROOT_URLCONF="tests.django.shop.urls",
-        ALLOWED_HOSTS=["*"],
-        USE_TZ=True,
-    )
-    django.setup()
+import tests.support.django_project  # noqa: F401  (it configures Django)

@@ -7,9 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from django.apps import apps
-from django.db import connections
 
+from tests.support.django_project.databases import make_tables, use
 from tests.support.rqlited import NodeOptions, running_node
 from tests.support.secured import secured_url
 from tests.support.servers import Server, reset_server
@@ -44,24 +43,6 @@ def url(request: pytest.FixtureRequest) -> str:
     server: Server = request.getfixturevalue(fixture[request.param])
     reset_server(server.url)
     return server.url
-
-
-def use(alias: str, name: str, **options: Any) -> Any:
-    """Point `alias` at the database `name` in all threads, and return its connection."""
-    connection = connections[alias]
-    connection.close()
-    connection.settings_dict.update(NAME=name, OPTIONS=options)
-    for cached in ("features", "ops"):
-        for attribute in ("supports_foreign_keys",):
-            getattr(connection, cached).__dict__.pop(attribute, None)
-    return connection
-
-
-def make_tables(connection: Any) -> None:
-    """Create the `shop` app's tables."""
-    with connection.schema_editor() as editor:
-        for model in apps.get_app_config("shop").get_models():
-            editor.create_model(model)
 
 
 @pytest.fixture

@@ -20,6 +20,7 @@ from django.db.models.functions import Now
 from django.test.utils import CaptureQueriesContext
 
 import pyrqlite
+from tests.django.migrating import apply, rows
 from tests.support.replicas import wait_for_download, without_timeouts
 
 DEFAULTS: dict[Any, list[Any]] = {
@@ -61,19 +62,8 @@ def create(**options: Any) -> Any:
     return migrations.CreateModel("Item", fields, options)
 
 
-def apply(editor: Any, state: Any, operations: list[Any]) -> Any:
-    migration = migrations.Migration("step", "store")
-    migration.operations = operations
-    with editor:
-        return migration.apply(state, editor)
-
-
 def one_item(database: Any) -> Any:
     return apply(database.schema_editor(), ProjectState(), [create(), migrations.RunSQL(INSERT)])
-
-
-def rows(database: Any, sql: str) -> list[Any]:
-    return list(database.cursor().execute(sql).fetchall())
 
 
 @pytest.mark.parametrize("option", ["default", "db_default"])

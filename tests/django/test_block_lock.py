@@ -27,12 +27,12 @@ from django_rqlite import SerializationError, retry_on_conflict
 from django_rqlite.base import Cursor, DatabaseWrapper
 from pyrqlite import events
 from rqlite_embedded import EmbeddedServer, Options
-from tests.django.conftest import make_tables, use
-from tests.django.shop.models import Customer
-from tests.django.test_transactions import in_a_thread, names
-from tests.events.test_log_handlers import Writer
+from tests.django.clients import in_a_thread, names
+from tests.support.django_project.databases import make_tables, use
+from tests.support.django_project.shop.models import Customer
+from tests.support.log_handlers import Writer
 from tests.support.simulated_processes import as_process
-from tests.transactions.waiting import Clock
+from tests.support.waiting import Clock
 
 customers = Customer.objects
 

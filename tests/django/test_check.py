@@ -8,8 +8,8 @@ from typing import Any
 from django.core import checks
 from django.core.management import call_command
 
-from tests.admin.check.staged import post
-from tests.django.conftest import use
+from tests.support.django_project.databases import use
+from tests.support.plain_http import post
 from tests.support.rqlited import free_port
 from tests.support.servers import RunningServer
 

@@ -10,8 +10,8 @@ from django.apps.registry import Apps
 from django.db import models, transaction
 
 import pyrqlite
-from tests.django.conftest import use
-from tests.django.test_django_6 import create, model
+from tests.django.temporary_models import create, model
+from tests.support.django_project.databases import use
 
 
 @pytest.fixture

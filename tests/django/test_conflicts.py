@@ -11,9 +11,9 @@ from django.db import IntegrityError, transaction
 
 import pyrqlite
 from django_rqlite import retry_on_conflict
-from tests.django.conftest import use
-from tests.django.shop.models import Customer
-from tests.transactions.clients import write_unless_locked
+from tests.support.clients import write_unless_locked
+from tests.support.django_project.databases import use
+from tests.support.django_project.shop.models import Customer
 
 INSERT = "INSERT INTO shop_customer (name, balance) VALUES ('{}', 0)"
 

@@ -13,9 +13,9 @@ from django import test
 from django.db import DatabaseError, IntegrityError, transaction
 from django.utils.timezone import now
 
-from tests.costs.meter import measure
-from tests.django.conftest import use
-from tests.django.shop.models import Customer, Order
+from tests.support.django_project.databases import use
+from tests.support.django_project.shop.models import Customer, Order
+from tests.support.meter import measure
 from tests.support.servers import Server
 
 DEFERRED = "DEFERRABLE INITIALLY DEFERRED"

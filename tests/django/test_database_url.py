@@ -13,7 +13,7 @@ from django.views.debug import SafeExceptionReporterFilter
 
 from pyrqlite.node import Node
 from pyrqlite.options import make_options
-from tests.docs.pages import steps
+from tests.support.pages import steps
 from tests.support.servers import RunningServer
 
 PAGE = Path(__file__).parents[2] / "docs" / "django.md"

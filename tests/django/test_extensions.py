@@ -11,8 +11,8 @@ from django.db import NotSupportedError, transaction
 from django.db.models import Value
 from django.db.models.functions import MD5, Log, Sign, Sin, Sqrt
 
-from tests.django.conftest import make_tables, use
-from tests.django.shop.models import Customer
+from tests.support.django_project.databases import make_tables, use
+from tests.support.django_project.shop.models import Customer
 from tests.support.extensions import build_extension
 from tests.support.rqlited import NodeOptions, running_node
 

@@ -5,7 +5,6 @@ The embedded server refuses a redefinition, so there the same tests cover the re
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterator
 from contextlib import closing, suppress
@@ -29,87 +28,18 @@ from django.db.migrations import (
     RunSQL,
     SeparateDatabaseAndState,
 )
-from django.db.migrations.state import ProjectState
 from django.db.models import F, Q, Value
 from django.db.models.functions import Now
-from django.test.utils import CaptureQueriesContext
 
 import pyrqlite
-from pyrqlite import hooks, quote_name
-from tests.costs.meter import measure
-from tests.django.conftest import use
-from tests.django.test_add_field import apply, rows
-from tests.support.plain_http import send_once
+from pyrqlite import hooks
+from tests.django.migrating import Project, rows
+from tests.support.django_project.databases import use
+from tests.support.meter import measure
 from tests.support.replicas import wait_for_download, without_timeouts
 from tests.support.servers import reset_server
 
 pytestmark = pytest.mark.every_case
-
-
-class Project:
-    """A database, and the state of the migrations that have been applied to it."""
-
-    def __init__(self, database: Any, *, redefines: bool = False) -> None:
-        self.database = database
-        self.redefines = redefines  # whether the server allows a redefinition
-        self.state = ProjectState()
-        self.copies = 0  # in the last migration
-
-    def migrate(self, *operations: Any, atomic: bool = True) -> None:
-        with CaptureQueriesContext(self.database) as queries:
-            editor = self.database.schema_editor(atomic=atomic)
-            self.state = apply(editor, self.state.clone(), list(operations))
-        self.copies = sum(query["sql"].startswith('ALTER TABLE "new__') for query in queries)
-
-    def outcome(self, *operations: Any) -> str:
-        """Migrate, and return the name of the error's class, or "applied"."""
-        try:
-            self.migrate(*operations)
-        except DatabaseError as error:
-            return type(error).__name__
-        return "applied"
-
-    def sqlmigrate(self, *operations: Any) -> list[str]:
-        editor = self.database.schema_editor(collect_sql=True)
-        apply(editor, self.state.clone(), list(operations))
-        return list(editor.collected_sql)
-
-    def rows(self, sql: str) -> list[Any]:
-        return rows(self.database, sql)
-
-    def http(self, sql: str, path: str = "/db/request") -> Any:
-        """Run a statement without the driver, and return its rows or its error message."""
-        url = self.database.settings_dict["NAME"]
-        body = json.dumps([sql]).encode()
-        response = send_once(url, "POST", path, body, {"Content-Type": "application/json"})
-        [result] = response.json["results"]
-        return result.get("error") or result.get("values", [])
-
-    def describe(self) -> dict[str, Any]:
-        """Return the rows and schema, without column order or a NOT NULL column's DEFAULT."""
-        assert self.rows("PRAGMA integrity_check") == [("ok",)]
-
-        result = {}
-        tables = "SELECT name, sql FROM sqlite_master WHERE type = 'table' AND name GLOB '*store_*'"
-        for table, sql in self.rows(tables):
-            columns = self.rows(
-                """SELECT name, lower(type), "notnull", pk, iif("notnull", NULL, dflt_value)"""
-                f" FROM pragma_table_xinfo('{table}') ORDER BY name"
-            )
-            values = ", ".join(f"quote({quote_name(column[0])})" for column in columns)
-            indexes = (
-                """SELECT iif(origin = 'c', i.name, origin), "unique", c.name, coll"""
-                f" FROM pragma_index_list('{table}') AS i, pragma_index_xinfo(i.name) AS c"
-                ' WHERE c."key"'
-            )
-            keys = f"""SELECT "from", "table", "to" FROM pragma_foreign_key_list('{table}')"""
-
-            result[f"columns of {table}"] = columns
-            result[f"rows of {table}"] = sorted(self.rows(f'SELECT {values} FROM "{table}"'))
-            result[f"indexes of {table}"] = sorted(self.rows(indexes))
-            result[f"keys of {table}"] = sorted(self.rows(keys))
-            result[f"clauses of {table}"] = sorted(re.findall(r"CHECK \([^)]*|COLLATE \w+", sql))
-        return result
 
 
 def start() -> list[Any]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from django.db import connection, transaction
 
-from tests.transactions.lifecycle.test_interrupt_at_each_point import interrupts
+from tests.support.interrupts import interrupts
 
 
 @pytest.mark.usefixtures("shop")

@@ -14,7 +14,7 @@ from django import test
 from django.db import IntegrityError, transaction
 
 from pyrqlite._transaction.transaction import Transaction
-from tests.django.shop.models import Customer
+from tests.support.django_project.shop.models import Customer
 
 
 def create(name: str) -> int:
@@ -73,12 +73,13 @@ INITIAL_DATA = """
 import django
 from django.conf import settings
 settings.configure(
-    DATABASES={"default": {"ENGINE": "django_rqlite", "NAME": ":memory:"}}, INSTALLED_APPS=["tests.django.shop"]
+    DATABASES={"default": {"ENGINE": "django_rqlite", "NAME": ":memory:"}},
+    INSTALLED_APPS=["tests.support.django_project.shop"],
 )
 django.setup()
 from django.db import connection, transaction
 from django.db.models.signals import post_migrate
-from tests.django.shop.models import Customer
+from tests.support.django_project.shop.models import Customer
 
 @transaction.atomic
 def load(**_):

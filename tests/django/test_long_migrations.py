@@ -9,7 +9,7 @@ from django.core.management import call_command
 from django.db import IntegrityError
 
 from django_rqlite.errors import OutcomeUnknownError
-from tests.django.conftest import use
+from tests.support.django_project.databases import use
 from tests.support.slow_statements import lose_responses, record_timeouts
 
 

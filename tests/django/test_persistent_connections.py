@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from django.db import transaction
 
-from tests.dialect.test_pooled_connections import time_limit
+from tests.support.interrupts import time_limit
 
 
 @pytest.mark.parametrize("is_atomic", [False, True])

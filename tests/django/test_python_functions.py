@@ -11,7 +11,7 @@ from django.db.backends.signals import connection_created
 from django.db.models import CharField, Func, Value
 from django.utils import timezone
 
-from tests.django.shop.models import Customer
+from tests.support.django_project.shop.models import Customer
 
 
 class Casefold(Func):

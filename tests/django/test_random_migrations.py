@@ -13,8 +13,8 @@ import pytest
 from django.db import migrations, models
 
 from pyrqlite import hooks, quote_name
-from tests.django.conftest import use
-from tests.django.test_in_place import Project
+from tests.django.migrating import Project
+from tests.support.django_project.databases import use
 from tests.support.servers import reset_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.rqlited]

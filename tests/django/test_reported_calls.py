@@ -13,7 +13,7 @@ from django.test.utils import isolate_apps
 from django.utils import timezone
 
 from pyrqlite import events
-from tests.django.shop.models import Customer
+from tests.support.django_project.shop.models import Customer
 
 # Subclasses come before their bases.
 SAMPLES = {
@@ -57,7 +57,7 @@ def test_field_needs_no_dry_run(shop: Any, calls: list[events.Call], kind: Any) 
     value = next(value for base, value in SAMPLES.items() if issubclass(kind, base))
     options = {"max_digits": 5, "decimal_places": 2} if kind is models.DecimalField else {}
     field = kind(primary_key=issubclass(kind, models.AutoField), **options)
-    with isolate_apps("tests.django.shop"):
+    with isolate_apps("tests.support.django_project.shop"):
         rows = create_model(shop, "Sample", value=field).objects
     calls.clear()
     with transaction.atomic():
@@ -70,7 +70,7 @@ def test_field_needs_no_dry_run(shop: Any, calls: list[events.Call], kind: Any) 
 
 
 def test_derived_fields_need_no_dry_run(shop: Any, calls: list[events.Call]) -> None:
-    with isolate_apps("tests.django.shop"):
+    with isolate_apps("tests.support.django_project.shop"):
         tags = create_model(shop, "Label")
         posts = create_model(
             shop,

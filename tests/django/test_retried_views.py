@@ -25,9 +25,9 @@ from django.utils.functional import SimpleLazyObject
 
 from django_rqlite import SerializationError, retry_on_conflict
 from django_rqlite.base import DatabaseWrapper
-from tests.django.conftest import use
-from tests.django.shop.models import Customer
-from tests.django.test_transactions import in_a_thread
+from tests.django.clients import in_a_thread
+from tests.support.django_project.databases import use
+from tests.support.django_project.shop.models import Customer
 
 MIDDLEWARE = [
     "django.contrib.sessions.middleware.SessionMiddleware",

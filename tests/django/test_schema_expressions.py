@@ -19,8 +19,8 @@ from django.db.models import Count, F, Q, Value, Window
 from django.db.models import functions as f
 from django.utils import timezone
 
-from tests.costs.meter import measure
-from tests.django.conftest import use
+from tests.support.django_project.databases import use
+from tests.support.meter import measure
 from tests.support.servers import reset_server
 
 BERLIN, NEW_YORK = ZoneInfo("Europe/Berlin"), ZoneInfo("America/New_York")

@@ -25,9 +25,9 @@ from django.test import RequestFactory
 from django.utils import timezone
 
 from django_rqlite import retry_on_conflict
-from tests.costs.meter import measure
-from tests.django.shop.models import Customer, Order
-from tests.django.test_transactions import in_a_thread, names
+from tests.django.clients import in_a_thread, names
+from tests.support.django_project.shop.models import Customer, Order
+from tests.support.meter import measure
 
 pytestmark = pytest.mark.usefixtures("site")
 

@@ -14,8 +14,8 @@ from django.db.migrations.state import ProjectState
 from django.db.models.functions import Now
 from django.test import override_settings
 
-from tests.django.conftest import use
 from tests.support.busy_writer import busy_writer
+from tests.support.django_project.databases import use
 from tests.support.type_changes import CHANGES, FAILS, KEY
 
 FIELDS = {

@@ -15,7 +15,7 @@ from unittest import mock
 import pytest
 
 import pyrqlite
-from tests.docs.test_example_programs import EXAMPLES, load
+from tests.support.example_programs import EXAMPLES, load
 from tests.support.servers import RunningServer
 
 SUCCESS = "Nothing was lost or applied twice."

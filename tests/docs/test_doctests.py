@@ -12,7 +12,7 @@ import pytest
 import pyrqlite
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse
-from tests.unit.sql.sqlite_oracle import schema_of
+from tests.support.sqlite_oracle import schema_of
 
 ROOT = Path(__file__).parents[2]
 MODULES = [
@@ -38,7 +38,7 @@ def test_doctests(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
             pytest.importorskip(dependency)
     if name.startswith("django_rqlite"):
         # Configure Django, and replace any server address that an earlier test left behind.
-        import_module("tests.django.conftest").use("default", ":memory:")
+        import_module("tests.support.django_project.databases").use("default", ":memory:")
     module = import_module(name)
     monkeypatch.chdir(tmp_path)
     results = doctest.testmod(

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import http.client
-import importlib.util
 import json
 import socket
-import sys
 import threading
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from itertools import chain
 from pathlib import Path
-from types import ModuleType
 from typing import Any, Literal
 
 import pytest
@@ -21,19 +18,8 @@ import uvicorn
 from starlette.applications import Starlette
 
 import pyrqlite
+from tests.support.example_programs import load
 from tests.support.servers import RunningServer
-
-EXAMPLES = Path(__file__).parents[2] / "examples"
-
-
-def load(name: str) -> ModuleType:
-    spec = importlib.util.spec_from_file_location(f"examples_{name}", EXAMPLES / f"{name}.py")
-    assert spec is not None
-    assert spec.loader is not None
-    module = importlib.util.module_from_spec(spec)
-    sys.modules[spec.name] = module  # SQLAlchemy resolves annotations here
-    spec.loader.exec_module(module)
-    return module
 
 
 def test_load_csv(

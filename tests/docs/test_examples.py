@@ -12,14 +12,8 @@ import pytest
 from pyrqlite.local_cluster import find_rqlited
 from pyrqlite.options import Options
 from tests.docs.examples import blocks, run
-from tests.docs.pages import reader, steps
-
-ROOT = Path(__file__).parents[2]
-NEEDS_NODES = ROOT / "docs" / "local-reads.md"
-PROGRAMS = ROOT / "docs" / "programs.md"  # covered by tests/programs
-PAGES = sorted({ROOT / "README.md", *(ROOT / "docs").glob("*.md")} - {NEEDS_NODES, PROGRAMS})
-TASKS = sorted([NEEDS_NODES, *(ROOT / "docs").glob("*/*.md")])
-CLUSTER_TASKS = [page for page in TASKS if "localhost:4001" in page.read_text()]
+from tests.docs.page_lists import CLUSTER_TASKS, PAGES, ROOT, TASKS
+from tests.support.pages import reader, steps
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.docs.examples import blocks
-from tests.docs.test_examples import ROOT
+from tests.docs.page_lists import ROOT
 
 pytestmark = pytest.mark.slow
 

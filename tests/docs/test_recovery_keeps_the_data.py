@@ -11,8 +11,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite.admin import check
-from tests.docs.pages import Step, reader
-from tests.docs.test_cluster_pages import GUIDES, files, systemd_nodes
+from tests.support.guides import GUIDES, files, systemd_nodes
+from tests.support.pages import Step, reader
 from tests.support.rqlited import free_port, wait_until
 
 DATA = """

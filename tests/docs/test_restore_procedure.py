@@ -15,8 +15,8 @@ import pyrqlite
 from pyrqlite._cli import main
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite.admin._backup import raft_log
-from tests.docs.pages import Step, reader
-from tests.docs.test_cluster_pages import encrypted_nodes, files, systemd_nodes
+from tests.support.guides import encrypted_nodes, files, systemd_nodes
+from tests.support.pages import Step, reader
 from tests.support.rqlited import free_port, wait_until
 
 HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]

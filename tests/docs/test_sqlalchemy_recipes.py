@@ -21,8 +21,8 @@ from sqlalchemy.util import greenlet_spawn
 
 import pyrqlite
 from sqlalchemy_rqlite import aio
-from tests.docs.pages import steps
-from tests.docs.test_examples import ROOT
+from tests.docs.page_lists import ROOT
+from tests.support.pages import steps
 from tests.support.servers import RunningServer
 
 CLIENTS = 4

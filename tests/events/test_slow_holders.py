@@ -13,7 +13,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 import pyrqlite
 from pyrqlite._database.state import lock_queue
-from tests.events.test_log_handlers import Writer
+from tests.support.log_handlers import Writer
 from tests.support.servers import RunningServer
 
 INSERT = "INSERT INTO log VALUES (?)"

@@ -26,8 +26,16 @@ from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._protocol.messages import BatchResult
 from pyrqlite._transport.sans_io import NotSent, ResponseLost
-from tests.unit.canned_writes import without_outside_changes  # noqa: F401
-from tests.unit.nodes import CannedReply, Nodes, Reply, failed_request, no_leader, results, session
+from tests.support.canned_nodes import (
+    CannedReply,
+    Nodes,
+    Reply,
+    failed_request,
+    no_leader,
+    results,
+    session,
+)
+from tests.support.canned_writes import without_outside_changes  # noqa: F401
 
 WRITE = "UPDATE t SET n = n + 1"
 TARGET = "/db/execute?blob_array&norwrandom&norwtime&noparse"

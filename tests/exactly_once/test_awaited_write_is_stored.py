@@ -10,8 +10,8 @@ import pytest
 import requests
 
 import pyrqlite
+from tests.support.clients import count_requests
 from tests.support.servers import RunningServer, Server, reset_server
-from tests.transactions.clients import count_requests
 
 
 def test_conflict_with_a_queued_write_raises(server: RunningServer) -> None:

@@ -10,9 +10,9 @@ from contextlib import closing
 
 import pytest
 
-from tests.exactly_once.conftest import Bank
-from tests.exactly_once.proxy import APPLY, drop_response
+from tests.exactly_once.bank import Bank
 from tests.support.io_modes import asyncio_is_slow
+from tests.support.proxy import APPLY, drop_response
 
 io_mode = asyncio_is_slow
 

@@ -10,8 +10,8 @@ import pytest
 
 from pyrqlite import OperationalError, OutcomeUnknownError, run_transaction
 from pyrqlite.connection import Connection
-from tests.exactly_once.conftest import Bank
-from tests.exactly_once.proxy import (
+from tests.exactly_once.bank import Bank
+from tests.support.proxy import (
     APPLY,
     DRY_RUN,
     INVALIDATE,

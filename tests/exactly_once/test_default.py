@@ -21,8 +21,8 @@ from pyrqlite._protocol.messages import BatchResult
 from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
-from tests.unit.canned_writes import without_outside_changes  # noqa: F401
-from tests.unit.nodes import CannedReply, Nodes, no_leader, session, transaction_reply
+from tests.support.canned_nodes import CannedReply, Nodes, no_leader, session, transaction_reply
+from tests.support.canned_writes import without_outside_changes  # noqa: F401
 
 LOST = ResponseLost("the connection was reset")
 

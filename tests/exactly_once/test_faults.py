@@ -13,8 +13,9 @@ import pytest
 from pyrqlite import OperationalError, OutcomeUnknownError
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite.connection import Connection
-from tests.exactly_once.conftest import Bank
-from tests.exactly_once.proxy import (
+from tests.exactly_once.bank import Bank
+from tests.support.io_modes import asyncio_is_slow
+from tests.support.proxy import (
     APPLY,
     DRY_RUN,
     INVALIDATE,
@@ -30,7 +31,6 @@ from tests.exactly_once.proxy import (
     forward,
     reset,
 )
-from tests.support.io_modes import asyncio_is_slow
 from tests.support.rqlited import wait_until
 
 io_mode = asyncio_is_slow

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.costs.meter import measure
-from tests.exactly_once.conftest import Bank
+from tests.exactly_once.bank import Bank
+from tests.support.meter import measure
 
 NEXT = "(SELECT id FROM t WHERE n = :n AND CURRENT_TIMESTAMP > '2000' ORDER BY id LIMIT 1)"
 

@@ -10,7 +10,7 @@ import pytest
 import pyrqlite
 from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKeys
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
-from tests.determinism.nodes import snapshot
+from tests.support.node_contents import snapshot
 from tests.support.rqlited import RqlitedNode, wait_until
 from tests.support.servers import NodeFactory
 

@@ -7,9 +7,9 @@ from typing import Any
 import apsw
 import pytest
 
-from tests.costs.meter import measure
-from tests.exactly_once.conftest import Bank
-from tests.exactly_once.proxy import APPLY, drop_response
+from tests.exactly_once.bank import Bank
+from tests.support.meter import measure
+from tests.support.proxy import APPLY, drop_response
 
 WIDE = ", ".join(f"c{n} DEFAULT {n}" for n in range(120))
 SCHEMA = f"""

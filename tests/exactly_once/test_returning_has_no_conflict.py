@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from pyrqlite._plan.binding.system_table_names import QUEUE, create
-from tests.exactly_once.conftest import Bank
-from tests.exactly_once.proxy import (
+from tests.exactly_once.bank import Bank
+from tests.support.proxy import (
     APPLY,
     Message,
     Proxy,

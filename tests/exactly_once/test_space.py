@@ -22,8 +22,9 @@ from pyrqlite._database.system_tables.idempotency_keys import (
     REFUSED,
 )
 from pyrqlite._plan.binding.system_table_names import GENERATION, IDEMPOTENCY_KEYS
-from tests.costs.meter import measure
-from tests.exactly_once.proxy import (
+from tests.support.meter import measure
+from tests.support.plain_http import send_once
+from tests.support.proxy import (
     APPLY,
     Act,
     Proxy,
@@ -32,7 +33,6 @@ from tests.exactly_once.proxy import (
     forward,
     wrap_action,
 )
-from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
 from tests.support.simulated_processes import as_process
 

@@ -12,8 +12,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite import sqlite3
-from tests.facade.conftest import Compare
 from tests.support.servers import RunningServer
+from tests.support.sqlite3_comparison import Compare
 
 
 def authorizer_for(verdict: int, action: int, *names: str) -> Any:

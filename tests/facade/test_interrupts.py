@@ -9,9 +9,9 @@ from contextlib import closing
 import pytest
 
 from pyrqlite import sqlite3
-from tests.facade.conftest import Compare
+from tests.support.clients import count_requests
 from tests.support.servers import RunningServer
-from tests.transactions.clients import count_requests
+from tests.support.sqlite3_comparison import Compare
 
 # This query takes about a minute.
 SLOW = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3e8) SELECT {}(max(i)) FROM n"

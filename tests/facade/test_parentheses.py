@@ -9,8 +9,8 @@ import pytest
 
 from pyrqlite import sqlite3
 from pyrqlite._plan.conflicts.predicate import FetchLimits
-from tests.facade.conftest import Compare
-from tests.transactions.clients import count_requests
+from tests.support.clients import count_requests
+from tests.support.sqlite3_comparison import Compare
 
 NARROW = [
     "(customer) WHERE id = '9d'",

@@ -17,34 +17,14 @@ import pytest
 
 import pyrqlite
 from pyrqlite.sqlite3 import redirect
-from tests.docs.pages import steps
+from tests.facade.redirecting import WRITE, command, make_file, on_cluster, run
+from tests.support.pages import steps
 from tests.support.servers import RunningServer
-
-WRITE = "import sqlite3; sqlite3.connect('app.db').executescript('CREATE TABLE t (a); INSERT INTO t VALUES (1)')"
 
 
 @pytest.fixture(autouse=True)
 def _in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-
-
-def command(url: str, *program: str) -> list[str]:
-    return [sys.executable, "-m", "pyrqlite", "run", "--database", f"app.db={url}", "--", *program]
-
-
-def run(url: str, *program: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(command(url, *program), capture_output=True, text=True, timeout=120)
-
-
-def on_cluster(server: RunningServer, sql: str) -> list[Any]:
-    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
-        return connection.execute(sql).fetchall()
-
-
-def make_file(path: str) -> bytes:
-    with closing(sqlite3.connect(path)) as file:
-        file.executescript("PRAGMA journal_mode = WAL; CREATE TABLE old (a)")
-    return Path(path).read_bytes()
 
 
 PROGRAM = """

@@ -11,8 +11,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite import dbapi2, sqlite3
-from tests.facade.conftest import Compare
 from tests.support.servers import RunningServer
+from tests.support.sqlite3_comparison import Compare
 
 TEXTS = ["René".encode("latin-1"), b"a\0b", "\ufffd é".encode(), b"\xed\xa0\x80", b"\0\xff", b""]
 

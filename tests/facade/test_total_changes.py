@@ -12,8 +12,8 @@ import pytest
 import pyrqlite
 from pyrqlite import sqlite3
 from pyrqlite._transaction.transaction import Transaction
-from tests.facade.conftest import Compare
 from tests.support.servers import RunningServer
+from tests.support.sqlite3_comparison import Compare
 from tests.support.write_queue import write_by_queue
 
 AUDIT = "CREATE TRIGGER audit AFTER UPDATE ON sale BEGIN INSERT INTO log VALUES (new.price); END"

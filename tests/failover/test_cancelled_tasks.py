@@ -16,8 +16,7 @@ from pyrqlite import OperationalError, OutcomeUnknownError, SerializationError, 
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
 from tests.failover.clients import SECONDS, Operation, Tally, check, connection_factory
-from tests.failover.conftest import hosts_of
-from tests.failover.test_leader import Fault, kill, step_down, stop
+from tests.failover.clusters import Fault, hosts_of, kill, step_down, stop
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

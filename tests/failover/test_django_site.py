@@ -16,7 +16,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite.local_cluster import LocalCluster
-from tests.docs.pages import Reader, reader, steps
+from tests.support.pages import Reader, reader, steps
 from tests.support.rqlited import wait_until
 
 pytestmark = [

@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 
 from tests.failover.clients import Clients, check, connection_factory, write
-from tests.failover.conftest import Wired, hosts_of
+from tests.failover.clusters import Wired, hosts_of
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import RqlitedCluster
 

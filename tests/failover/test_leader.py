@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable
 from contextlib import closing
-from dataclasses import dataclass
 
 import pytest
 
@@ -16,27 +14,14 @@ from tests.failover.clients import (
     Perform,
     check,
     connection_factory,
-    transact,
     write,
 )
-from tests.failover.conftest import hosts_of
+from tests.failover.clusters import Fault, hosts_of, kill, step_down, stop
+from tests.failover.workloads import TRANSACTIONS, WRITES, Work
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
-Fault = Callable[[RqlitedCluster, RqlitedNode], object]
-
-
-def kill(cluster: RqlitedCluster, leader: RqlitedNode) -> None:
-    leader.kill()
-
-
-def stop(cluster: RqlitedCluster, leader: RqlitedNode) -> None:
-    leader.suspend()
-
-
-def step_down(cluster: RqlitedCluster, leader: RqlitedNode) -> None:
-    leader.send("POST", "/leader?wait")
 
 
 def restart_all(cluster: RqlitedCluster, leader: RqlitedNode) -> None:
@@ -44,18 +29,6 @@ def restart_all(cluster: RqlitedCluster, leader: RqlitedNode) -> None:
         node.kill()
     for node in cluster.nodes:
         node.restart()
-
-
-@dataclass(frozen=True)
-class Work:
-    name: str
-    perform: Perform
-    autocommit: bool
-    parts: int
-
-
-WRITES = Work("writes", write, True, 1)
-TRANSACTIONS = Work("transactions", transact, False, 2)
 
 
 def run_with_fault(

@@ -14,7 +14,7 @@ from pyrqlite import IntegrityError, OutcomeUnknownError
 from pyrqlite._database.state.database import forget_clusters
 from pyrqlite.connection import Connection
 from tests.failover.clients import Clients, check, connection_factory, write
-from tests.failover.conftest import Wired, hosts_of
+from tests.failover.clusters import Wired, hosts_of
 from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

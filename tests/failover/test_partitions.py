@@ -12,10 +12,9 @@ import pytest
 import tenacity
 
 from tests.failover.clients import Clients, check, connection_factory, write
-from tests.failover.conftest import attach_wires, heal, hosts_of
+from tests.failover.clusters import attach_wires, heal, hosts_of
 from tests.failover.partitions import CAN_TELL_NODES_APART, Network
-from tests.failover.test_leader import TRANSACTIONS, WRITES, Work
-from tests.failover.test_reads import LEVELS, Watch
+from tests.failover.workloads import LEVELS, TRANSACTIONS, WRITES, Watch, Work
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, running_cluster, wait_until
 

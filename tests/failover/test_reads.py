@@ -2,47 +2,18 @@
 
 from __future__ import annotations
 
-import threading
-from collections import Counter
 from collections.abc import Callable
 from contextlib import closing
-from dataclasses import dataclass, field
 
 import pytest
 
 from pyrqlite import OperationalError
-from pyrqlite.connection import Connection
-from tests.failover.clients import Clients, Operation, connection_factory, write
-from tests.failover.conftest import hosts_of
-from tests.failover.test_leader import kill, step_down, stop
+from tests.failover.clients import Clients, connection_factory
+from tests.failover.clusters import hosts_of, kill, step_down, stop
+from tests.failover.workloads import LEVELS, Watch
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
-LEVELS = ("none", "weak", "linearizable", "strong")
-
-
-@dataclass
-class Watch:
-    """Counts stale reads by level. A read is stale if it misses a previously acknowledged write."""
-
-    acknowledged: int = 0
-    stale: Counter[str] = field(default_factory=Counter)
-    lock: threading.Lock = field(default_factory=threading.Lock)
-
-    def write(self, connection: Connection, operation: Operation) -> None:
-        """Write, and count the write once it is acknowledged."""
-        write(connection, operation)
-        with self.lock:
-            self.acknowledged += 1
-
-    def read(self, level: str) -> Callable[[Connection, Operation], None]:
-        def perform(connection: Connection, operation: Operation) -> None:
-            before = self.acknowledged
-            query = "SELECT count(*) FROM written"
-            (seen,) = connection.execute(query, level=level).fetchone()
-            self.stale[level] += seen < before
-
-        return perform
 
 
 @pytest.mark.parametrize("fault", [kill, stop, step_down])

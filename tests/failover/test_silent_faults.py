@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.failover.clients import SCHEMA, Clients, check, connection_factory, transact, write
-from tests.failover.conftest import hosts_of
+from tests.failover.clusters import hosts_of
 from tests.failover.silence import FAULTS, cluster_with_users, prepare_fault
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import RqlitedCluster

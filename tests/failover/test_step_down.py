@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from tests.failover.clients import Clients, check, connection_factory, write
-from tests.failover.conftest import hosts_of
+from tests.failover.clusters import hosts_of
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

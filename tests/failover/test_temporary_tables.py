@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 import pyrqlite
-from tests.failover.conftest import hosts_of
+from tests.failover.clusters import hosts_of
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

@@ -30,8 +30,8 @@ from rqlite_embedded import EmbeddedServer, Options
 from tests.feed.consumer import Consumer, download, execute_over_http, open_serialized, tables_in
 from tests.feed.replica import Replica
 from tests.feed.statements import Statements
-from tests.replica.sites import poll_next
 from tests.support.plain_http import send_once
+from tests.support.replica_sites import poll_next
 from tests.support.rqlited import NodeOptions, RqlitedNode
 
 _OBJECTS = (

@@ -12,9 +12,9 @@ import pyrqlite
 from pyrqlite import quote_name
 from pyrqlite._replica.replica_reader import POSITION
 from tests.feed.consumer import open_serialized, user_tables
-from tests.replica.sites import replica_of
+from tests.support.clients import query
+from tests.support.replica_sites import replica_of
 from tests.support.rqlited import wait_until
-from tests.transactions.clients import query
 
 
 class Replica:

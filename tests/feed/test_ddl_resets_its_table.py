@@ -6,7 +6,7 @@ import pytest
 
 from pyrqlite import Connection, NotSupportedError
 from tests.feed.consumer import Consumer, begin, catch_up, execute_over_http, resets_in
-from tests.transactions.clients import query
+from tests.support.clients import query
 
 TABLE = "CREATE TABLE Item (id INTEGER PRIMARY KEY, a)"
 SETUP = (TABLE, "INSERT INTO item VALUES (1, 'x')", "CREATE TABLE other (id INTEGER PRIMARY KEY)")

@@ -17,10 +17,10 @@ from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
 from tests.feed.consumer import Consumer, begin, catch_up, download, execute_over_http, resets_in
 from tests.feed.fuzz import fuzz
+from tests.support.clients import Counting, count_requests, query
 from tests.support.io_modes import replace_transport
 from tests.support.plain_http import send_once
 from tests.support.servers import ClusterFactory
-from tests.transactions.clients import Counting, count_requests, query
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a)"
 ROWS = "INSERT INTO t VALUES (1, 'x'), (2, 'y'), (3, 'z')"

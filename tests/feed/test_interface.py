@@ -20,8 +20,8 @@ from pyrqlite._cli import main
 from pyrqlite._feed import change_stream as feed_module
 from rqlite_embedded import EmbeddedServer, Options
 from tests.feed.consumer import execute_over_http
+from tests.support.clients import count_requests, query
 from tests.support.rqlited import User, write_users
-from tests.transactions.clients import count_requests, query
 
 TABLE = "CREATE TABLE Article (id INTEGER PRIMARY KEY, title, body, size AS (length(body)))"
 ROW = "INSERT INTO article VALUES (1, 'a', 'bc')"

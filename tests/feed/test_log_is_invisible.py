@@ -16,8 +16,8 @@ import pyrqlite
 import pyrqlite.sqlite3
 from pyrqlite import Connection
 from tests.feed.consumer import Consumer, begin, catch_up, execute_over_http
+from tests.support.clients import count_requests, query
 from tests.support.servers import reset_server
-from tests.transactions.clients import count_requests, query
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a UNIQUE, b)"
 WRITES = [

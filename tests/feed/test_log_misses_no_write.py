@@ -22,7 +22,7 @@ from tests.feed.consumer import (
     open_serialized,
     resets_in,
 )
-from tests.transactions.clients import count_requests, query
+from tests.support.clients import count_requests, query
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)"
 ROWS = "INSERT INTO t VALUES (1, 'x', 1), (2, 'y', 2)"

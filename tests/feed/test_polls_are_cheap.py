@@ -14,7 +14,7 @@ from pyrqlite._feed import log_reader
 from pyrqlite._feed.position import FeedPosition
 from pyrqlite._transport.sans_io import Request
 from tests.feed.consumer import Consumer, begin, download, execute_over_http, open_serialized
-from tests.transactions.clients import count_requests
+from tests.support.clients import count_requests
 
 TABLES = [f"CREATE TABLE t{n} (id INTEGER PRIMARY KEY)" for n in range(10)]
 WRITES = [f"INSERT INTO t{n} VALUES (NULL)" for n in range(10)]

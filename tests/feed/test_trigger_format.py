@@ -6,7 +6,7 @@ import pytest
 
 from pyrqlite import Connection, NotSupportedError
 from pyrqlite._database.system_tables import capture_triggers
-from tests.transactions.clients import query
+from tests.support.clients import query
 
 TRIGGERS = "SELECT name FROM sqlite_schema WHERE type = 'trigger' ORDER BY name"
 

@@ -17,9 +17,9 @@ from pyrqlite._database import group_commit
 from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, RequestKind, Response, ResponseLost
 from pyrqlite.node import Node
-from tests.determinism.nodes import differing_tables, replay, rows, wait_for_replication
 from tests.group_commit.failures import CONTENTS, FAILURES, SCHEMA, SUCCESSES, oracle, outcome
 from tests.support.io_modes import IOMode, replace_transport
+from tests.support.node_contents import differing_tables, replay, rows, wait_for_replication
 from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster, wait_until
 from tests.support.servers import reset_server
 

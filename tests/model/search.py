@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
-from importlib.machinery import PathFinder
-from importlib.util import module_from_spec
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from textwrap import indent
-from types import ModuleType
 from typing import TypeVar
 from unittest import mock
 
@@ -20,9 +16,10 @@ import apsw
 from pyrqlite.local_cluster import find_rqlited
 from rqlite_embedded import EmbeddedServer, Options
 from tests.model.oracle import first_state
-from tests.model.program import Difference, Program
 from tests.model.run import check
+from tests.support.generators.program import Difference, Program
 from tests.support.rqlited import NodeOptions, running_cluster
+from tests.support.sqlite_versions import load_apsw
 
 T = TypeVar("T")
 
@@ -40,7 +37,7 @@ class Checker(ExitStack):
     def __init__(self, server: str, oracle: Path | None = None) -> None:
         super().__init__()
         self.server = server
-        self._other_apsw = oracle and _load_apsw(oracle)
+        self._other_apsw = oracle and load_apsw(oracle)
         self._urls: dict[bool, list[str]] = {}
 
     def difference(self, program: Program, counts: Counter[str] | None = None) -> Difference | None:
@@ -95,17 +92,6 @@ class Checker(ExitStack):
         return self.enter_context(
             running_cluster(binary, directory, size, NodeOptions(foreign_keys=fk))
         ).urls
-
-
-def _load_apsw(folder: Path) -> ModuleType:
-    """Load a second apsw. The driver keeps the installed one."""
-    spec = PathFinder.find_spec("apsw", [str(folder)])
-    if spec is None or spec.loader is None:
-        raise SystemExit(f"with this Python, run: pip install --target {folder} apsw==VERSION")
-    with mock.patch.dict(sys.modules):
-        module = module_from_spec(spec)
-        spec.loader.exec_module(module)
-    return module
 
 
 def _shrink(items: tuple[T, ...], keep: Callable[[tuple[T, ...]], bool]) -> None:

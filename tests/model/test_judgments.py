@@ -7,10 +7,9 @@ from unittest import mock
 
 import pytest
 
-from tests.model.program import READ_PRIVATE, Mode, Rival, Step
+from tests.model.mutations import FILL, GET, MINE, MUTATIONS, RAISE, WORD, history, on_replica
 from tests.model.search import Checker
-from tests.model.test_mutations import FILL, GET, MINE, MUTATIONS, RAISE, WORD, history
-from tests.model.test_replica import on_replica
+from tests.support.generators.program import READ_PRIVATE, Mode, Rival, Step
 
 COPIES = {
     "create": ["0 CREATE TEMP TABLE mine AS SELECT id AS k, n AS v FROM t"],

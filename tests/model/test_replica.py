@@ -8,28 +8,12 @@ import pytest
 
 from pyrqlite._feed.log_reader import _short_query
 from tests.model.histories import random_program, with_replica
-from tests.model.program import Mode, Program
+from tests.model.mutations import GET, RAISE, WORD, Mutation, on_replica, returns
 from tests.model.search import Checker
-from tests.model.test_mutations import (
-    GET,
-    RAISE,
-    WORD,
-    Mutation,
-    history,
-    returns,
-)
+from tests.support.generators.program import Program
 from tests.support.properties import SCALE
 
 OTHER = "SELECT n FROM t WHERE id = 2"
-
-
-def on_replica(mode: Mode, *lines: str) -> Program:
-    """Return a program whose `lines` run after the replica is in use."""
-    program = history(mode, f"1 {RAISE}", f"1 {GET}", f"1 {GET}", *lines)
-    counter = "CREATE TABLE counter (id INTEGER PRIMARY KEY AUTOINCREMENT, tag INT)"
-    untrackable = "CREATE TABLE search (n, rowid, oid, _rowid_)"
-    setup = (*program.setup, untrackable, counter, "INSERT INTO counter (id) VALUES (7)")
-    return program._replace(setup=setup, replica=True)
 
 
 def restored_after(write: str, *lines: str) -> Program:

@@ -8,8 +8,8 @@ import pytest
 
 from pyrqlite._transaction.validation.commit import Committer
 from tests.model.histories import random_program
-from tests.model.program import Program, Step
 from tests.model.search import Checker
+from tests.support.generators.program import Program, Step
 
 
 @pytest.mark.parametrize(("pause", "rechecks"), [(0.0, False), (0.05, True)])

@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 import pyrqlite
-from tests.programs.conftest import TIMEOUT, Process
+from tests.programs.running import TIMEOUT, Process
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 
 WORKERS = 8

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
+from tests.programs.running import SCENARIOS, ScenarioComparison, ScenarioSite
 from tests.support.rqlited import free_port, wait_until
 from tests.support.servers import ClusterFactory
 

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, TIMEOUT, ScenarioComparison, ScenarioSite
+from tests.programs.running import SCENARIOS, TIMEOUT, ScenarioComparison, ScenarioSite
 from tests.support.rqlited import free_port
 
 pytest.importorskip("datasette")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.programs.conftest import Program
+from tests.programs.running import Program
 
 pytest.importorskip("dbos")
 PROGRAM = "DBOS"

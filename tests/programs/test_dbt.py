@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
+from tests.programs.running import SCENARIOS, ScenarioComparison, ScenarioSite
 
 pytest.importorskip("dbt.adapters.sqlite")
 pytestmark = pytest.mark.cluster

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 import pyrqlite
-from tests.programs.conftest import TIMEOUT, Program, ScenarioSite
 from tests.programs.faults import (
     WORKERS,
     hosts,
@@ -18,6 +17,7 @@ from tests.programs.faults import (
     wait_for_count,
     work_through_faults,
 )
+from tests.programs.running import TIMEOUT, Program, ScenarioSite
 from tests.support.rqlited import RqlitedCluster, wait_until
 
 # If the whole module were skipped, pytest would find no tests and `make programs` would fail.

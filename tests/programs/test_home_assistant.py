@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
+from tests.programs.running import SCENARIOS, ScenarioComparison, ScenarioSite
 from tests.support.servers import ClusterFactory
 
 pytest.importorskip("homeassistant")

@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
+from tests.programs.running import SCENARIOS, ScenarioComparison, ScenarioSite
 
 pytest.importorskip("ibis")
 pytestmark = pytest.mark.cluster

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.programs.conftest import TIMEOUT, ScenarioComparison, ScenarioSite
+from tests.programs.running import TIMEOUT, ScenarioComparison, ScenarioSite
 from tests.support.rqlited import free_port, wait_until
 
 pytest.importorskip("isso")

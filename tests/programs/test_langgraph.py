@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pyrqlite.sqlite3 import redirect
-from tests.programs.conftest import Program
+from tests.programs.running import Program
 
 pytest.importorskip("langgraph.checkpoint.sqlite")
 PROGRAM = "LangGraph"

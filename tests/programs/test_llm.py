@@ -8,7 +8,7 @@ import shutil
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
+from tests.programs.running import SCENARIOS, ScenarioComparison, ScenarioSite
 
 pytest.importorskip("llm")
 pytestmark = pytest.mark.cluster

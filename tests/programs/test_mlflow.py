@@ -8,8 +8,8 @@ import urllib.request
 import pytest
 
 import pyrqlite
-from tests.docs.pages import steps
-from tests.programs.conftest import PAGE, TIMEOUT, Program
+from tests.programs.running import PAGE, TIMEOUT, Program
+from tests.support.pages import steps
 from tests.support.rqlited import free_port
 
 pytest.importorskip("mlflow")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, ScenarioComparison, ScenarioSite
+from tests.programs.running import SCENARIOS, ScenarioComparison, ScenarioSite
 
 pytest.importorskip("agents")
 pytestmark = pytest.mark.cluster

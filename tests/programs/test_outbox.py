@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.programs.conftest import SCENARIOS, Process, ScenarioSite
 from tests.programs.faults import WORKERS, hosts, rows_of_all_nodes, work_through_faults
+from tests.programs.running import SCENARIOS, Process, ScenarioSite
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.cluster]

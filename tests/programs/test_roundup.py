@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.programs.conftest import ScenarioComparison, ScenarioSite
+from tests.programs.running import ScenarioComparison, ScenarioSite
 
 pytest.importorskip("roundup")
 pytestmark = pytest.mark.cluster

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 import pyrqlite
-from tests.programs.conftest import SCENARIOS, Program
+from tests.programs.running import SCENARIOS, Program
 
 pytest.importorskip("sqlite_utils")
 PROGRAM = "Without a change"

@@ -15,8 +15,8 @@ from contextlib import suppress
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.replica.sites import replica_of
-from tests.transactions.clients import query
+from tests.support.clients import query
+from tests.support.replica_sites import replica_of
 
 SCHEMA = """
 CREATE TABLE account (id INTEGER PRIMARY KEY, n INTEGER NOT NULL);

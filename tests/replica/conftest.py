@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from pyrqlite._replica import freshness, log_applier, replica_reader, replica_reads
-from tests.replica.sites import Site
+from tests.support.clients import Connect, Counting
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import IOMode
+from tests.support.replica_sites import Site
 from tests.support.servers import RunningServer, Server
-from tests.transactions.clients import Connect, Counting
 
 TABLES = """
 DROP TABLE t;

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from pyrqlite import aio
-from tests.replica.sites import Site
+from tests.support.replica_sites import Site
 
 
 def test_a_loop_of_reads_can_be_cancelled(site: Site) -> None:

@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import pyrqlite
-from tests.replica.sites import from_replica, replica_of, without_polls
+from tests.support.clients import Connect, count_requests, query
+from tests.support.replica_sites import from_replica, replica_of, without_polls
 from tests.support.servers import RunningServer
-from tests.transactions.clients import Connect, count_requests, query
 
 AT_NODE = "SELECT count(*) FROM t WHERE sqlite_version() IS NOT NULL"
 BY_KEY = "SELECT id, name, size, data, day, flag FROM t WHERE id = ?"

@@ -10,9 +10,9 @@ from sqlalchemy import create_engine, text
 from sqlalchemy.ext.asyncio import create_async_engine
 
 import pyrqlite.sqlite3
-from tests.replica.sites import ROWS, Site, replica_of, without_polls
+from tests.support.clients import query
 from tests.support.io_modes import IOMode
-from tests.transactions.clients import query
+from tests.support.replica_sites import ROWS, Site, replica_of, without_polls
 
 N = text("SELECT n FROM t")
 POOLS = [

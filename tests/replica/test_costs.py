@@ -14,10 +14,10 @@ import pytest
 from benchmarks.clients import Cursors
 from benchmarks.postgres import workloads
 from pyrqlite import Connection, SerializationError, aio
-from tests.costs.meter import calls_of
-from tests.replica.sites import ROWS, Site
+from tests.support.clients import count_requests, query
 from tests.support.fake_clock import FakeClock
-from tests.transactions.clients import count_requests, query
+from tests.support.meter import calls_of
+from tests.support.replica_sites import ROWS, Site
 
 ROOT = Path(__file__).parents[2]
 # Runs in a subprocess, because Django's settings are process-wide.
@@ -28,7 +28,7 @@ from django.conf import settings
 from pyrqlite._replica import freshness, replica_reader
 from pyrqlite._replica import log_applier, replica_reads
 from tests.support.rqlited import wait_until
-from tests.transactions.clients import Counting, count_requests
+from tests.support.clients import Counting, count_requests
 
 _, url, path = sys.argv
 replica_reads.WAIT_SECONDS = replica_reader._MAX_SECONDS = 60

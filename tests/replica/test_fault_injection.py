@@ -19,11 +19,11 @@ import pytest
 
 import pyrqlite
 from pyrqlite._replica.lock_file import LockFile
-from tests.replica.sites import from_replica
 from tests.replica.worker import ACCOUNTS, SCHEMA
+from tests.support.clients import query
+from tests.support.replica_sites import from_replica
 from tests.support.rqlited import NodeOptions, wait_until
 from tests.support.servers import ClusterFactory
-from tests.transactions.clients import query
 
 pytestmark = pytest.mark.slow
 

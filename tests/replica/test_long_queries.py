@@ -11,10 +11,17 @@ import pytest
 from pyrqlite import OperationalError, aio
 from pyrqlite._replica import replica_reader
 from rqlite_embedded import EmbeddedServer, Options
-from tests.replica.sites import ROWS, Site, from_replica, poll_next, replica_of, without_polls
+from tests.support.clients import count_requests, query
 from tests.support.io_modes import IOMode
+from tests.support.replica_sites import (
+    ROWS,
+    Site,
+    from_replica,
+    poll_next,
+    replica_of,
+    without_polls,
+)
 from tests.support.rqlited import wait_until
-from tests.transactions.clients import count_requests, query
 
 LONG = (
     "WITH RECURSIVE c (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c WHERE i < ?) "

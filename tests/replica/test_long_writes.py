@@ -18,11 +18,11 @@ from pyrqlite._replica import replica_reads
 from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
-from tests.replica.sites import Site, from_replica
+from tests.support.clients import count_requests, query
 from tests.support.fake_clock import FakeClock
+from tests.support.replica_sites import Site, from_replica
 from tests.support.rqlited import NodeOptions, wait_until
 from tests.support.servers import ClusterFactory
-from tests.transactions.clients import count_requests, query
 
 READ = "SELECT n FROM t WHERE id = 1"
 AT_NODE = "SELECT n FROM t WHERE sqlite_version() > ''"

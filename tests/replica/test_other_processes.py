@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.replica.sites import ROWS, Site
-from tests.transactions.clients import query
+from tests.support.clients import query
+from tests.support.replica_sites import ROWS, Site
 
 ROOT = Path(__file__).parents[2]
 DJANGO = """

@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.replica.sites import Site, from_replica
+from tests.support.replica_sites import Site, from_replica
 
 SCHEMA = """
 CREATE TABLE page (site TEXT COLLATE NOCASE, path TEXT, body, PRIMARY KEY (site, path));

@@ -9,7 +9,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.replica.sites import Site, from_replica, replica_of
+from tests.support.replica_sites import Site, from_replica, replica_of
 
 TABLES = """
 CREATE TABLE item (

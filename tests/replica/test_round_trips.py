@@ -6,8 +6,8 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite._replica import freshness
-from tests.replica.sites import Site, without_polls
-from tests.transactions.clients import count_requests, query
+from tests.support.clients import count_requests, query
+from tests.support.replica_sites import Site, without_polls
 
 READ = "SELECT n FROM account WHERE id = 1"
 ADD = "UPDATE account SET n = n + 1 WHERE id = ?"

@@ -19,12 +19,12 @@ import pytest
 
 import pyrqlite
 from tests.replica import bank
-from tests.replica.sites import ROWS, Site, from_replica
+from tests.support.clients import query
 from tests.support.fake_clock import FakeClock
 from tests.support.plain_http import send_once
+from tests.support.replica_sites import ROWS, Site, from_replica
 from tests.support.rqlited import NodeOptions, wait_until
 from tests.support.servers import ClusterFactory
-from tests.transactions.clients import query
 
 ROOT = Path(__file__).parents[2]
 WRITES = int(os.environ.get("REPLICA_WRITES", "40"))

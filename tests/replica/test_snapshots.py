@@ -17,9 +17,9 @@ from sqlalchemy.orm import sessionmaker
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite._replica import replica_snapshot
-from tests.replica.sites import Site, from_replica, replica_of, without_polls
+from tests.support.clients import count_requests, query
 from tests.support.io_modes import IOMode
-from tests.transactions.clients import count_requests, query
+from tests.support.replica_sites import Site, from_replica, replica_of, without_polls
 
 N = "SELECT n FROM t WHERE id = 1"
 Change = Callable[[], None]
@@ -197,7 +197,7 @@ from django.conf import settings
 from django.db import models
 from django_rqlite import retry_on_conflict
 from pyrqlite._replica import replica_reads
-from tests.replica.sites import from_replica
+from tests.support.replica_sites import from_replica
 
 _, url, path = sys.argv
 replica_reads.WAIT_SECONDS = 60

@@ -11,10 +11,10 @@ from pyrqlite import Connection, ProgrammingError
 from pyrqlite._replica import freshness
 from pyrqlite.replica import ReplicaStatus
 from rqlite_embedded import EmbeddedServer, Options
-from tests.replica.sites import ROWS, Site, without_polls
+from tests.support.clients import count_requests, query
 from tests.support.io_modes import IOMode
+from tests.support.replica_sites import ROWS, Site, without_polls
 from tests.support.rqlited import wait_until
-from tests.transactions.clients import count_requests, query
 
 
 def status_of(connection: Connection) -> ReplicaStatus:

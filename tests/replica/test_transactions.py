@@ -6,8 +6,8 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite._replica import optimistic_reads
-from tests.replica.sites import poll_next, without_polls
-from tests.transactions.clients import Connect, count_requests, query
+from tests.support.clients import Connect, count_requests, query
+from tests.support.replica_sites import poll_next, without_polls
 
 BY_KEY = "SELECT name FROM t WHERE id = ?"
 

@@ -16,7 +16,7 @@ from collections.abc import Callable
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.replica.sites import replica_of
+from tests.support.replica_sites import replica_of
 
 SCHEMA = """
 CREATE TABLE counter (id INTEGER PRIMARY KEY, n INTEGER NOT NULL);

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 import pyrqlite
-from tests.determinism.nodes import snapshot, wait_for_replication
 from tests.support.haproxy import needs_haproxy
+from tests.support.node_contents import snapshot, wait_for_replication
 from tests.support.rqlited import wait_until
 from tests.support.secured import SecuredCluster
 

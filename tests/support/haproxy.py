@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.pages import steps
+from tests.support.pages import steps
 from tests.support.rqlited import RqlitedNode, free_port, wait_until
 
 GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "load-balancers.md"

@@ -142,3 +142,9 @@ def send_once(
     """Send one request on a new connection. See `PlainClient.send`."""
     with PlainClient(url, timeout, context) as client:
         return client.send(method, target, body, headers)
+
+
+def post(url: str, target: str, statements: list[str]) -> Any:
+    """Send statements over plain HTTP and return the decoded JSON response."""
+    body = json.dumps(statements).encode()
+    return send_once(url, "POST", target, body, {"Content-Type": "application/json"}).json

@@ -30,8 +30,8 @@ from urllib.parse import urlencode
 import pytest
 
 from pyrqlite._database.state.database import forget_clusters
-from tests.docs.pages import steps
 from tests.support.haproxy import HAPROXY, running_haproxy
+from tests.support.pages import steps
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,

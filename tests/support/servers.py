@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
 import tempfile
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from typing import Protocol
+from urllib.parse import urlsplit
 
 from pyrqlite._database.state.database import forget_clusters
 from tests.support.plain_http import send_once
@@ -73,3 +75,14 @@ class ClusterFactory(Protocol):
     def __call__(
         self, size: int = 3, options: NodeOptions | None = None, *, bootstrap_expect: bool = False
     ) -> RqlitedCluster: ...
+
+
+def dialect_url(url: str, driver: str = "pyrqlite") -> str:
+    """Convert a server's HTTP URL to a SQLAlchemy URL."""
+    parts = urlsplit(url)
+    if parts.scheme == "http":
+        return url.replace("http://", f"rqlite+{driver}://", 1) + "/"
+
+    # A SQLAlchemy URL has only one port, which applies to every host.
+    nodes = re.sub(r":\d+,", ",", parts.netloc)
+    return f"rqlite+{driver}://{nodes}/?scheme=https&{parts.query}"

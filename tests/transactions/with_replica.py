@@ -12,8 +12,8 @@ import pytest
 from pyrqlite import Connection
 from pyrqlite._replica.freshness import freshness_of
 from tests.support import io_modes
+from tests.support.clients import Connect
 from tests.support.replicas import without_timeouts
-from tests.transactions.clients import Connect
 
 _DDL = re.compile(r"\b(CREATE|ALTER|DROP) ")
 

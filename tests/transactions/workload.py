@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator, Sequence
 from random import Random
 
 from pyrqlite import Connection, SerializationError
-from tests.transactions.clients import query
-from tests.transactions.histories import Elements, Transaction
+from tests.support.clients import query
+from tests.support.histories import Elements, Transaction
 
 KEYS = 4
 TABLE = "CREATE TABLE lists (key INTEGER PRIMARY KEY, elements TEXT NOT NULL)"

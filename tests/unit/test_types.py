@@ -18,8 +18,8 @@ import pyrqlite
 from pyrqlite import types
 from pyrqlite._transport.sans_io import Response
 from pyrqlite.types import adapt, column_name, convert, converter_for
-from tests.unit.local_node import LocalNode
-from tests.unit.nodes import attempts
+from tests.support.canned_nodes import attempts
+from tests.support.local_node import LocalNode
 
 
 @pytest.fixture(autouse=True)

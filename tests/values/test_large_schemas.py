@@ -12,7 +12,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite.admin import check, verify
-from tests.replica.sites import Site, from_replica
+from tests.support.replica_sites import Site, from_replica
 from tests.support.servers import ClusterFactory, RunningServer
 
 pytestmark = pytest.mark.slow

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.embedded.differential.differences import STORED_ANEW
 from tests.support.properties import examples
+from tests.support.sqlite_versions import STORED_ANEW
 from tests.values.choices import Chooser, choosers
 from tests.values.reference import Reference
 from tests.values.values import DECLARED, POOLS, Value, sortable_row, value

@@ -8,7 +8,7 @@ import pytest
 
 import pyrqlite
 from tests.support.servers import RunningServer
-from tests.unit.sql.test_template import Interpolation, name, t
+from tests.support.templates import Interpolation, name, t
 
 
 @pytest.mark.parametrize("autocommit", [True, False])

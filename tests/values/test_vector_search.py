@@ -14,12 +14,13 @@ from sqlalchemy import create_engine
 import pyrqlite
 from pyrqlite.admin._verify import verify
 from rqlite_embedded import EmbeddedServer, Options
-from tests.docs.examples import blocks, run
+from tests.support.pages import steps
 from tests.support.rqlited import NodeOptions, running_cluster
 
 sqlite_vec = pytest.importorskip("sqlite_vec")
 LIBRARY = str(next(Path(sqlite_vec.__file__).parent.glob("vec0.*")))
 GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "vector-search.md"
+EXAMPLES = [step.text for step in steps(GUIDE) if step.language == "python"]
 
 CREATE = "CREATE VIRTUAL TABLE v USING vec0(e float[2], shelf INTEGER PARTITION KEY, year INTEGER, +note TEXT)"
 INSERT = "INSERT INTO v(rowid, e, shelf, year, note) VALUES"
@@ -90,7 +91,7 @@ def outcome(connection: Any, statement: str) -> object:
 
 def test_the_guide_in_this_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    run(GUIDE)
+    exec("\n".join(EXAMPLES), {"__name__": "__example__"})
 
 
 @pytest.mark.parametrize("scheme", ["rqlite", "sqlite+rqlite"])
@@ -99,7 +100,7 @@ def test_the_guide(scheme: str, url: str) -> None:
         "connection": pyrqlite.connect(url),
         "engine": create_engine(url.replace("http", scheme)),
     }
-    for block in blocks(GUIDE)[1:]:
+    for block in EXAMPLES[1:]:
         exec(block, names)
 
 

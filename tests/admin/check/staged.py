@@ -19,7 +19,6 @@ from rqlite_embedded import EmbeddedServer, Options
 from rqlite_embedded._api import status
 from rqlite_embedded._api.service import Service
 from rqlite_embedded._wire.exchange import JSON, ServerRequest, ServerResponse
-from tests.support.plain_http import send_once
 
 
 @dataclass
@@ -104,9 +103,3 @@ def _json(document: object) -> ServerResponse:
 def kinds(diagnosis: Diagnosis) -> dict[str, bool]:
     """Map each kind of finding to whether it is an error."""
     return {finding.kind: finding.is_error for finding in diagnosis.findings}
-
-
-def post(url: str, target: str, statements: list[str]) -> Any:
-    """Send statements over plain HTTP and return the decoded JSON response."""
-    body = json.dumps(statements).encode()
-    return send_once(url, "POST", target, body, {"Content-Type": "application/json"}).json

@@ -16,7 +16,8 @@ from rqlite_embedded._store import execution, writer
 from rqlite_embedded._store.session import SqliteSession
 from rqlite_embedded._wire.body import RequestStatement
 from rqlite_embedded._wire.results import ExecuteResult
-from tests.admin.check.staged import Stage, kinds, post
+from tests.admin.check.staged import Stage, kinds
+from tests.support.plain_http import post
 from tests.support.servers import NodeFactory
 
 Fault = Callable[[pytest.MonkeyPatch], None]

@@ -13,7 +13,7 @@ import pyrqlite
 from pyrqlite.admin import check
 from pyrqlite.admin._diagnosis import long_lock
 from tests.support.servers import RunningServer
-from tests.transactions.waiting import Clock, keep
+from tests.support.waiting import Clock, keep
 
 
 @pytest.mark.every_case

@@ -10,7 +10,8 @@ from pyrqlite._cli import main
 from pyrqlite.admin import check
 from pyrqlite.admin._diagnosis.server_assumptions import BEHAVIOURS
 from pyrqlite.local_cluster import LocalCluster
-from tests.admin.check.staged import kinds, post
+from tests.admin.check.staged import kinds
+from tests.support.plain_http import post
 from tests.support.rqlited import running_cluster, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.cluster]

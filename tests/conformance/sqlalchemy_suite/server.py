@@ -10,14 +10,13 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from urllib.parse import urlsplit
 
 from pyrqlite.local_cluster import find_rqlited
 from tests.support.rqlited import running_node
+from tests.support.servers import dialect_url
 
 
 @contextlib.contextmanager
@@ -43,17 +42,6 @@ def running_server() -> Iterator[str]:
             yield dialect_url(node.url, driver)
     else:
         raise ValueError(f"RQLITE_SUITE_SERVER={kind} is none of embedded, rqlited, a URL")
-
-
-def dialect_url(url: str, driver: str = "pyrqlite") -> str:
-    """Convert a server's HTTP URL to a SQLAlchemy URL."""
-    parts = urlsplit(url)
-    if parts.scheme == "http":
-        return url.replace("http://", f"rqlite+{driver}://", 1) + "/"
-
-    # A SQLAlchemy URL has only one port, which applies to every host.
-    nodes = re.sub(r":\d+,", ",", parts.netloc)
-    return f"rqlite+{driver}://{nodes}/?scheme=https&{parts.query}"
 
 
 def _fast_directory() -> str | None:

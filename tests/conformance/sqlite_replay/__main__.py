@@ -18,9 +18,9 @@ from pyrqlite.local_cluster import find_rqlited
 from tests.conformance.sqlite_replay.record import Event, find_files, fixed_half, other_half, record
 from tests.conformance.sqlite_replay.replay import MODES, Replay
 from tests.conformance.sqlite_replay.report import check
-from tests.model.search import _load_apsw
 from tests.support.isolation import isolate_global_state
 from tests.support.rqlited import NodeOptions, RqlitedNode, running_node
+from tests.support.sqlite_versions import load_apsw
 
 _FILES_PER_NODE = 40  # each loaded database stays in the node's Raft log
 
@@ -67,7 +67,7 @@ def main() -> int:
     if not paths or args.files - paths.keys():
         sys.exit(f"No such test files in {args.source}.")
     logging.disable()
-    apsw, has_failed = _load_apsw(args.oracle), False
+    apsw, has_failed = load_apsw(args.oracle), False
     cache = Path(".cache/sqlite-replay", (args.source / "VERSION").read_text().strip())
     known = tomllib.loads(Path(__file__).with_name("known.toml").read_text()).get("difference", [])
     half = other_half if args.other_half else fixed_half

@@ -29,8 +29,6 @@ class SQLiteChange:
         return (major, minor) >= self.since
 
 
-# Values affected by `STORAGE_CLASSES`. Tests omit them when comparing across SQLite versions.
-STORED_ANEW = (-0.0, -(2.0**63))
 STORAGE_CLASSES = SQLiteChange(
     (3, 55),
     "a numeric column keeps -0.0 as a REAL and stores -(2.0**63) as an INTEGER; earlier, the reverse",

@@ -18,9 +18,9 @@ from contextlib import closing
 from pathlib import Path
 
 import pyrqlite
-from tests.determinism.nodes import differing_tables, rows, wait_for_replication
 from tests.failover.endurance import network
 from tests.failover.firewall.workload import SCHEMA
+from tests.support.node_contents import differing_tables, rows, wait_for_replication
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
 
 NODES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")

@@ -8,7 +8,7 @@ from math import inf
 from typing import Any
 
 from tests.failover.firewall.workload import ACCOUNTS, BALANCE, KEYS, Call
-from tests.transactions.histories import Anomaly, Elements, Transaction, check
+from tests.support.histories import Anomaly, Elements, Transaction, check
 
 Tables = Mapping[str, Sequence[Sequence[Any]]]
 

@@ -9,9 +9,9 @@ import pytest
 
 import pyrqlite
 from pyrqlite import SerializationError
+from tests.support.clients import Connect, query
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
-from tests.transactions.clients import Connect, query
 
 COUNT = "SELECT count(*) FROM sqlite_master"
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from pyrqlite import Connection, NotSupportedError
-from tests.transactions.clients import Connect, count_requests, query
+from tests.support.clients import Connect, count_requests, query
 
 INSERT = "INSERT INTO plain VALUES (1, 2)"
 UPGRADE = "CREATE TABLE _pyrqlite_format_2 (unused)"

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, DeterminismWarning, ProgrammingError, SerializationError
+from tests.support.clients import count_requests, query
 from tests.support.io_modes import sync_only
 from tests.support.servers import RunningServer, reset_server
-from tests.transactions.clients import count_requests, query
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 

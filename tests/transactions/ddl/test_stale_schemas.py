@@ -13,10 +13,10 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection, OperationalError
 from pyrqlite._transport.sans_io import Request
+from tests.support.clients import Connect, count_requests, query
 from tests.support.io_modes import sync_only
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
-from tests.transactions.clients import Connect, count_requests, query
 
 io_mode = sync_only
 

@@ -8,8 +8,8 @@ from urllib.request import Request, urlopen
 import pytest
 
 from pyrqlite import Connection, SerializationError
+from tests.support.clients import Connect, query
 from tests.support.servers import RunningServer
-from tests.transactions.clients import Connect, query
 
 CREATE = (
     "CREATE TABLE Stock (id INTEGER PRIMARY KEY, code TEXT UNIQUE, amount INT CHECK (amount >= 0))"

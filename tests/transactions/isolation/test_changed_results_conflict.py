@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, SerializationError
+from tests.support.clients import count_requests, query, without_validation
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import count_requests, query, without_validation
 from tests.transactions.with_replica import nodes_only
 
 io_mode = sync_only  # these tests do not depend on the I/O mode

@@ -6,9 +6,9 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite.types import Value
+from tests.support.clients import Connect, count_requests, query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import asyncio_is_slow
-from tests.transactions.clients import Connect, count_requests, query
 
 io_mode = asyncio_is_slow
 TABLES = """

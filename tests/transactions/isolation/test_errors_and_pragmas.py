@@ -8,11 +8,11 @@ from contextlib import suppress
 import pytest
 
 from pyrqlite import Connection, DatabaseError, SerializationError
+from tests.support.clients import count_requests, query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
-from tests.transactions.clients import count_requests, query
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, SerializationError
+from tests.support.clients import Connect
 from tests.support.io_modes import asyncio_is_slow
-from tests.transactions.clients import Connect
 from tests.transactions.with_replica import replica_is_quick
 
 has_replica = replica_is_quick

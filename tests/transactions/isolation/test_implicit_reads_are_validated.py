@@ -8,9 +8,9 @@ import pytest
 
 from pyrqlite import Connection, NotSupportedError, SerializationError
 from pyrqlite._database.prepare import prepare
+from tests.support.clients import query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import query
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")

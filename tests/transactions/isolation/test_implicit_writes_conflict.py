@@ -8,12 +8,12 @@ import json
 import pytest
 
 from pyrqlite import Connection, SerializationError
+from tests.support.clients import query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer, empty_database, reset_server
 from tests.support.write_queue import write_by_queue
-from tests.transactions.clients import query
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 

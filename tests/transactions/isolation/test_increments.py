@@ -8,11 +8,11 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, IntegrityError, SerializationError
+from tests.support.clients import query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.rqlited import NodeOptions
 from tests.support.servers import ClusterFactory, reset_server
-from tests.transactions.clients import query
 
 io_mode = asyncio_is_slow
 

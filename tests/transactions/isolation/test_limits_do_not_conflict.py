@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, SerializationError
+from tests.support.clients import Connect, count_requests, query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import Connect, count_requests, query
 
 io_mode = sync_only
 

@@ -9,8 +9,8 @@ import pytest
 
 import pyrqlite.types
 from pyrqlite import Connection, SerializationError
+from tests.support.clients import query
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import query
 
 pytestmark = pytest.mark.usefixtures("each_age")
 io_mode = sync_only  # these tests do not depend on the I/O mode

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from pyrqlite import Connection
-from tests.transactions.clients import Connect, count_requests, query
+from tests.support.clients import Connect, count_requests, query
 
 SCHEMA = """
 CREATE TABLE author (id INTEGER NOT NULL PRIMARY KEY AUTOINCREMENT, name VARCHAR(50) NOT NULL UNIQUE,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pyrqlite import Connection
-from tests.transactions.clients import count_requests, query
+from tests.support.clients import count_requests, query
 from tests.transactions.with_replica import replica_is_quick
 
 has_replica = replica_is_quick

@@ -12,11 +12,11 @@ from pyrqlite import Connection, IntegrityError, SerializationError
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.workspace.prefetch import FetchedPredicates
+from tests.support.clients import Connect, count_requests, query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
-from tests.transactions.clients import Connect, count_requests, query
 from tests.transactions.with_replica import nodes_only
 
 io_mode = sync_only  # these tests do not depend on the I/O mode

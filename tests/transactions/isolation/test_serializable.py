@@ -12,11 +12,11 @@ import pytest
 from pyrqlite import Connection
 from pyrqlite._database import lock_waits
 from pyrqlite.connection import run_transaction
+from tests.support.clients import Connect, connection_factory, query, without_validation
+from tests.support.histories import Anomaly, Transaction, check
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.rqlited import RqlitedCluster
 from tests.transactions import workload
-from tests.transactions.clients import Connect, connection_factory, query, without_validation
-from tests.transactions.histories import Anomaly, Transaction, check
 from tests.transactions.workload import OPERATIONS, clients, history_of, interleave
 
 io_mode = asyncio_is_slow

@@ -10,10 +10,10 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, SerializationError
+from tests.support.clients import query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
 from tests.support.plain_http import PlainClient
-from tests.transactions.clients import query
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 pytestmark = [

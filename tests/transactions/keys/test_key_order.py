@@ -10,10 +10,10 @@ import pytest
 
 import pyrqlite.sqlite3
 from pyrqlite import Connection, NotSupportedError
+from tests.support.clients import Connect, count_requests, query
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.servers import RunningServer
 from tests.support.write_queue import write_by_queue
-from tests.transactions.clients import Connect, count_requests, query
 from tests.transactions.with_replica import replica_is_quick
 
 has_replica = replica_is_quick

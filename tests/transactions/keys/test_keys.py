@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError
+from tests.support.clients import Connect, count_requests, query
 from tests.support.io_modes import asyncio_is_slow
-from tests.transactions.clients import Connect, count_requests, query
 
 io_mode = asyncio_is_slow
 INSERTS = ["INSERT INTO t(a) VALUES (1)", "INSERT INTO t VALUES (NULL, 1, 'x')", "INSERT INTO t DEFAULT VALUES",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError
-from tests.transactions.clients import query
+from tests.support.clients import query
 
 INSERT = "INSERT INTO t(a, b) VALUES (?, ?) RETURNING id"
 

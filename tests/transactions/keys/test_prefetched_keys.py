@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection
-from tests.replica.sites import without_polls
+from tests.support.clients import Connect, count_requests, query
 from tests.support.io_modes import asyncio_is_slow
-from tests.transactions.clients import Connect, count_requests, query
+from tests.support.replica_sites import without_polls
 from tests.transactions.with_replica import nodes_only
 
 io_mode = asyncio_is_slow

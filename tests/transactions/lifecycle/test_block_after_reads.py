@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from pyrqlite import Connection, SerializationError
-from tests.transactions.clients import query
+from tests.support.clients import query
 
 INSERT = "INSERT INTO k VALUES (?, 1)"
 

@@ -9,9 +9,9 @@ import pytest
 import tenacity
 
 from pyrqlite import Connection, SerializationError, conflict_retry, connect, run_transaction
+from tests.support.clients import as_another_client, query
 from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer
-from tests.transactions.clients import as_another_client, query
 
 Handler = Callable[[SerializationError], object]
 

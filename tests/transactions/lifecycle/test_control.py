@@ -14,8 +14,8 @@ from pyrqlite import (
     ProgrammingError,
     SerializationError,
 )
+from tests.support.clients import Connect, count_requests, query
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import Connect, count_requests, query
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 

@@ -10,9 +10,9 @@ from pyrqlite import Connection, IntegrityError, OperationalError, Serialization
 from pyrqlite._transaction.log.log_entries import LoggedSavepoint, LoggedStatement, Write
 from pyrqlite._transaction.log.read_set import Dependency
 from pyrqlite._transaction.transaction import Status, Transaction
+from tests.support.clients import query
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import query
-from tests.unit.plan.plain_sqlite import Database
+from tests.support.plain_sqlite import Database
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 

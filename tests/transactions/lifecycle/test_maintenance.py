@@ -11,8 +11,8 @@ from sqlalchemy import create_engine
 
 import pyrqlite.sqlite3
 from pyrqlite import Connection, NotSupportedError, OperationalError, SerializationError
+from tests.support.clients import query
 from tests.support.servers import RunningServer
-from tests.transactions.clients import query
 
 MAINTENANCE = [
     "ANALYZE",

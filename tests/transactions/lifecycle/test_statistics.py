@@ -14,8 +14,8 @@ from sqlalchemy import create_engine
 
 import pyrqlite.sqlite3
 from pyrqlite import Connection, DatabaseError
+from tests.support.clients import query
 from tests.support.servers import RunningServer
-from tests.transactions.clients import query
 
 JOBS = """
 CREATE TABLE job (id INTEGER PRIMARY KEY, state TEXT, body TEXT);

@@ -18,10 +18,10 @@ from pyrqlite import (
     SerializationError,
 )
 from pyrqlite._transaction.log.statement_log import StatementLog
+from tests.support.clients import Connect, query
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
-from tests.transactions.clients import Connect, query
 
 io_mode = asyncio_is_slow
 SCHEMA = [

@@ -7,9 +7,9 @@ import pytest
 from pyrqlite import Connection, OperationalError, SerializationError
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._transaction.database_lock import MAX_TICKETS
+from tests.support.clients import Connect, query
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import Connect, query
-from tests.transactions.waiting import PROCESSES, Clock, keep
+from tests.support.waiting import PROCESSES, Clock, keep
 
 io_mode = sync_only
 ROW = "SELECT a FROM t WHERE id = {} FOR UPDATE"

@@ -10,9 +10,9 @@ import pytest
 
 from pyrqlite import Connection, OperationalError, SerializationError, hooks
 from pyrqlite._transport.sans_io import Request
+from tests.support.clients import Connect, count_requests, query, write_unless_locked
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import Connect, count_requests, query, write_unless_locked
-from tests.transactions.waiting import PROCESSES, Clock, keep
+from tests.support.waiting import PROCESSES, Clock, keep
 
 io_mode = sync_only
 ADD = "UPDATE t SET a = a + 10 WHERE id = 1"

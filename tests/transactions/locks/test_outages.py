@@ -6,9 +6,9 @@ import pytest
 
 from pyrqlite import Connection, OperationalError
 from pyrqlite._transport.sans_io import Request
+from tests.support.clients import Connect, count_requests
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import Connect, count_requests
-from tests.transactions.waiting import PROCESSES, Clock, keep
+from tests.support.waiting import PROCESSES, Clock, keep
 
 io_mode = sync_only
 

@@ -6,9 +6,9 @@ import pytest
 
 from pyrqlite import Connection
 from pyrqlite._database.system_tables import lock_tickets
+from tests.support.clients import Connect
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import Connect
-from tests.transactions.waiting import Clock
+from tests.support.waiting import Clock
 
 io_mode = sync_only
 pytestmark = pytest.mark.every_case

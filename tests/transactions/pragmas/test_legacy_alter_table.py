@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import sqlite3
-from tests.determinism.nodes import contents, replay, rows, wait_for_replication
+from tests.support.node_contents import contents, replay, rows, wait_for_replication
 from tests.support.rqlited import NodeOptions
 from tests.support.servers import ClusterFactory
 

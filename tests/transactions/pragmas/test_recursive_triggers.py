@@ -11,10 +11,10 @@ import pytest
 
 import pyrqlite
 from pyrqlite import sqlite3
-from tests.determinism.nodes import contents, replay, wait_for_replication
+from tests.support.clients import count_requests
+from tests.support.node_contents import contents, replay, wait_for_replication
 from tests.support.rqlited import NodeOptions
 from tests.support.servers import ClusterFactory
-from tests.transactions.clients import count_requests
 
 SCHEMA = """
 CREATE TABLE note (id INTEGER PRIMARY KEY, name TEXT UNIQUE ON CONFLICT REPLACE, text TEXT CHECK (text <> ''));

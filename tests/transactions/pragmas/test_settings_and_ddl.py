@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, NotSupportedError
+from tests.support.clients import count_requests, query
 from tests.support.io_modes import sync_only
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
-from tests.transactions.clients import count_requests, query
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 

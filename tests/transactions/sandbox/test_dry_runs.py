@@ -13,8 +13,8 @@ import pyrqlite
 from pyrqlite import Connection, OperationalError, aio, events
 from pyrqlite._sandbox import transaction_sandbox
 from pyrqlite.events import Call
+from tests.support.clients import Connect
 from tests.support.servers import RunningServer
-from tests.transactions.clients import Connect
 
 PAIRS = "FROM t, t AS rival WHERE t.id <= {0} AND rival.id <= {0} AND rival.a > t.a"
 TOO_LONG = "it takes too long to run locally"

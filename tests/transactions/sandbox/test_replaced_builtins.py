@@ -10,9 +10,9 @@ import pytest
 
 import pyrqlite
 from pyrqlite import IntegrityError
+from tests.support.clients import Connect, connection_factory, count_requests, query
 from tests.support.extensions import build_extension
 from tests.support.rqlited import NodeOptions, running_node
-from tests.transactions.clients import Connect, connection_factory, count_requests, query
 
 pytestmark = pytest.mark.rqlited
 

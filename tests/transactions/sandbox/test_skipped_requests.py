@@ -6,8 +6,8 @@ import pytest
 
 from pyrqlite import Connection, IntegrityError, ProgrammingError, SerializationError
 from pyrqlite._protocol.messages import dumps
+from tests.support.clients import query
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import query
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 

@@ -7,8 +7,8 @@ import math
 import pytest
 
 from pyrqlite import Connection, IntegrityError, ProgrammingError, SerializationError
+from tests.support.clients import query
 from tests.support.io_modes import sync_only
-from tests.transactions.clients import query
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 

@@ -11,7 +11,7 @@ import pytest
 
 import pyrqlite.types
 from pyrqlite import Connection, NotSupportedError
-from tests.transactions.clients import query
+from tests.support.clients import query
 
 TABLE = "CREATE TABLE many(id INTEGER PRIMARY KEY, v, at DEFAULT CURRENT_TIMESTAMP)"
 INSERT = "INSERT INTO many(v) VALUES (?)"

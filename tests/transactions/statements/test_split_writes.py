@@ -18,8 +18,8 @@ from pyrqlite._engine.execute import execute_with_state
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._sql.statement import Statement, parse
 from pyrqlite._transport.sans_io import Flow
+from tests.support.clients import Connect, connection_factory, query
 from tests.support.servers import RunningServer
-from tests.transactions.clients import Connect, connection_factory, query
 
 pytestmark = pytest.mark.filterwarnings("ignore:a write uses the rowid")
 

@@ -17,11 +17,11 @@ from pyrqlite._protocol import spool
 from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
-from tests.costs.meter import measure
+from tests.support.client_fixtures import TABLES
+from tests.support.clients import Connect
 from tests.support.io_modes import ASYNCIO, SYNC, asyncio_is_slow, replace_transport
+from tests.support.meter import measure
 from tests.support.servers import ClusterFactory
-from tests.transactions.clients import Connect
-from tests.transactions.conftest import TABLES
 
 io_mode = asyncio_is_slow
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, NotSupportedError, ProvisionalValueWarning
+from tests.support.clients import query
 from tests.support.io_modes import asyncio_is_slow
-from tests.transactions.clients import query
 
 io_mode = asyncio_is_slow
 

@@ -12,8 +12,8 @@ from pyrqlite._cluster import backup_wait
 from pyrqlite._transport.sans_io import ResponseLost
 from pyrqlite.admin._backup import backup_and_load
 from pyrqlite.admin._backup.backup_and_load import BackupFormat, backup
-from tests.unit.admin.test_flows import PAGE, download_responder
-from tests.unit.nodes import Nodes, Reply, session
+from tests.support.canned_nodes import Nodes, Reply, session
+from tests.unit.admin.downloads import PAGE, download_responder
 
 CONFLICT = b'CAS conflict: currently held by owner "backup" for 2.3s\n'
 FORWARDED = [

@@ -30,7 +30,16 @@ from pyrqlite.admin._backup import backup_and_load
 from pyrqlite.admin._backup.backup_and_load import BackupFormat
 from pyrqlite.admin._backup.backup_files import FileUpload, open_source
 from pyrqlite.node import Node
-from tests.unit.nodes import CannedReply, Nodes, Reply, no_leader, redirect, results, session
+from tests.support.canned_nodes import (
+    CannedReply,
+    Nodes,
+    Reply,
+    no_leader,
+    redirect,
+    results,
+    session,
+)
+from tests.unit.admin.downloads import PAGE, download_responder
 
 OK = Reply(200, b"")
 REPLAYED = results({"values": [[1]]})  # answers the read that precedes a backup
@@ -276,21 +285,6 @@ class TestRemove:
         error = failure(_node_operations.remove_node(session(), "7", 5.0, None), *[Reply(401)] * 2)
         assert isinstance(error, AccessDeniedError)
         assert error.permission == "remove"
-
-
-PAGE = b"SQLite format 3\0" + b"\x02\0" + bytes(10) + b"\0\0\0\x01" + bytes(480)
-
-
-def download_responder(body: bytes) -> Callable[[Node, Request], Reply]:
-    """Return a responder that streams `body` into the request's download."""
-
-    def reply(node: Node, request: Request) -> Reply:
-        assert request.download is not None
-        request.download.begin(None)
-        request.download.write(body)
-        return Reply(200, b"")
-
-    return reply
 
 
 def cut(body: bytes) -> Callable[[Node, Request], Reply]:

@@ -20,7 +20,7 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.aio._runner import run
 from pyrqlite.node import Node
-from tests.unit.nodes import cluster
+from tests.support.canned_nodes import cluster
 
 NODES = [Node("http", name, 4001) for name in "abc"]
 GET = Request("GET", "/status", None, RequestKind.ADMIN, 0.9)

@@ -13,8 +13,8 @@ import pytest
 from pyrqlite._cluster.failover import send_request
 from pyrqlite._transport.sans_io import Request, RequestKind, SendAll, SendResult
 from pyrqlite.node import Node
-from tests.unit.cluster.fake_cluster import OK, READ, WRITE, FakeCluster, NodeState, make_cluster
-from tests.unit.nodes import Nodes, Reply, attempts, failed_request, no_leader, redirect
+from tests.support.canned_nodes import Nodes, Reply, attempts, failed_request, no_leader, redirect
+from tests.support.fake_cluster import OK, READ, WRITE, FakeCluster, NodeState, make_cluster
 
 ROLES = {
     "leader": NodeState("x", leads=True),

@@ -19,7 +19,8 @@ from pyrqlite._transport.sans_io import (
     SendResult,
     Sleep,
 )
-from tests.unit.cluster.fake_cluster import (
+from tests.support.canned_nodes import Nodes, redirect
+from tests.support.fake_cluster import (
     OK,
     WRITE,
     FakeCluster,
@@ -29,7 +30,6 @@ from tests.unit.cluster.fake_cluster import (
     play,
     search,
 )
-from tests.unit.nodes import Nodes, redirect
 
 
 class TestLeader:

@@ -25,7 +25,8 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.errors import NoLeaderError, OperationalError, UnreachableError
 from pyrqlite.node import Node
-from tests.unit.cluster.fake_cluster import (
+from tests.support.canned_nodes import CannedReply, Nodes, Reply, no_leader, redirect
+from tests.support.fake_cluster import (
     LOCAL,
     OK,
     READ,
@@ -35,7 +36,6 @@ from tests.unit.cluster.fake_cluster import (
     make_cluster,
     play,
 )
-from tests.unit.nodes import CannedReply, Nodes, Reply, no_leader, redirect
 
 
 class TestWrites:

@@ -18,8 +18,7 @@ from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._transport.sans_io import NotSent, RequestKind, ResponseLost
 from pyrqlite.errors import DatabaseError, NoLeaderError, UnreachableError
-from tests.unit.canned_writes import without_outside_changes  # noqa: F401
-from tests.unit.nodes import (
+from tests.support.canned_nodes import (
     CannedReply,
     Nodes,
     Reply,
@@ -30,6 +29,7 @@ from tests.unit.nodes import (
     results,
     session,
 )
+from tests.support.canned_writes import without_outside_changes  # noqa: F401
 
 # Sample responses for each kind of failure.
 FAILURES: dict[Failure, list[CannedReply]] = {

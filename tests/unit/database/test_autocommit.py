@@ -25,9 +25,16 @@ from pyrqlite._engine.execute import execute, execute_many
 from pyrqlite._engine.script import execute_script
 from pyrqlite._plan.effects.change_counters import NO_ROWID
 from pyrqlite._transport.sans_io import ResponseLost
-from tests.unit.canned_writes import without_outside_changes  # noqa: F401
-from tests.unit.local_node import LocalNode
-from tests.unit.nodes import CannedReply, Nodes, options_of, results, session, transaction_reply
+from tests.support.canned_nodes import (
+    CannedReply,
+    Nodes,
+    options_of,
+    results,
+    session,
+    transaction_reply,
+)
+from tests.support.canned_writes import without_outside_changes  # noqa: F401
+from tests.support.local_node import LocalNode
 
 LOCAL = LocalNode(
     "CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)",

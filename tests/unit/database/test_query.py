@@ -13,9 +13,9 @@ from pyrqlite._database.state.session import CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
 from pyrqlite._plan.binding.system_table_names import VERSIONS, create
-from tests.unit.canned_writes import without_outside_changes  # noqa: F401
-from tests.unit.local_node import LocalNode
-from tests.unit.nodes import Nodes, options_of, results, session
+from tests.support.canned_nodes import Nodes, options_of, results, session
+from tests.support.canned_writes import without_outside_changes  # noqa: F401
+from tests.support.local_node import LocalNode
 
 
 class QueryRunner:

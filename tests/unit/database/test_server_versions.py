@@ -14,9 +14,9 @@ from pyrqlite._engine.execute import execute
 from pyrqlite._protocol.capabilities import CAPABILITIES_QUERY, Capabilities
 from pyrqlite._transport.sans_io import NotSent, Request, Response, SendAll, SendResult
 from pyrqlite.node import Node
-from tests.unit.canned_writes import without_outside_changes  # noqa: F401
-from tests.unit.local_node import LocalNode
-from tests.unit.nodes import Nodes, Reply, Sent, failed_request, options_of, session
+from tests.support.canned_nodes import Nodes, Reply, Sent, failed_request, options_of, session
+from tests.support.canned_writes import without_outside_changes  # noqa: F401
+from tests.support.local_node import LocalNode
 
 
 @pytest.fixture

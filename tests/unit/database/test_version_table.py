@@ -17,7 +17,7 @@ from pyrqlite._database.system_tables.version_table import (
 )
 from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL, ConflictRange
 from pyrqlite._protocol.messages import WireResult, WireStatement
-from tests.unit.plan.plain_sqlite import Database, Sql
+from tests.support.plain_sqlite import Database, Sql
 
 
 @pytest.fixture

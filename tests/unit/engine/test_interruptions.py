@@ -23,7 +23,7 @@ from pyrqlite._transport.sans_io import (
     interrupt,
 )
 from pyrqlite.node import Node
-from tests.unit.nodes import Reply, attempts, results
+from tests.support.canned_nodes import Reply, attempts, results
 
 SEND = Send(Node("http", "a", 1), Request("POST", "/", b"", RequestKind.WRITE, None))
 

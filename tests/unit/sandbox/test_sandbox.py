@@ -12,7 +12,7 @@ from pyrqlite._sandbox.sandbox import Sandbox
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse
-from tests.unit.sql.sqlite_oracle import schema_of
+from tests.support.sqlite_oracle import schema_of
 
 
 def copy_schema(schema: Schema) -> SchemaCopy:

@@ -13,7 +13,7 @@ import pytest
 from pyrqlite._sql.schema import ForeignKey, Schema, Table, Trigger
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.volatile_functions import Volatility
-from tests.unit.sql.sqlite_oracle import schema_of
+from tests.support.sqlite_oracle import schema_of
 
 DEFINITIONS = """
 CREATE TABLE plain(id INTEGER PRIMARY KEY, name TEXT NOT NULL DEFAULT 'it''s', "odd ""name"" x" VARCHAR(10));

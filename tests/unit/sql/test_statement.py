@@ -12,7 +12,7 @@ from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.statement import StatementKind, parse, split
 from pyrqlite.errors import ProgrammingError
 from tests.support.properties import examples
-from tests.unit.sql.sqlite_oracle import query_details
+from tests.support.sqlite_oracle import query_details
 
 DATABASE = apsw.Connection(":memory:")
 DATABASE.execute("CREATE TABLE t(a, b); CREATE VIEW v AS SELECT a FROM t")

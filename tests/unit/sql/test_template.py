@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from dataclasses import dataclass
 from typing import Any
 
 import pytest
@@ -14,30 +13,7 @@ import pyrqlite
 from pyrqlite import ProgrammingError
 from pyrqlite._sql.template import bind_template
 from tests.support.io_modes import IOMode
-
-
-@dataclass(frozen=True)
-class Interpolation:
-    value: object
-    expression: str = "x"
-    conversion: str | None = None
-    format_spec: str = ""
-
-
-@dataclass(frozen=True)
-class Template:
-    strings: tuple[str, ...]
-    interpolations: tuple[Any, ...]
-
-
-def t(*parts: str | Interpolation) -> Template:
-    """Build a template from alternating strings and interpolations, with a string at each end."""
-    strings = tuple(part for part in parts if isinstance(part, str))
-    return Template(strings, tuple(part for part in parts if isinstance(part, Interpolation)))
-
-
-def name(value: object) -> Interpolation:
-    return Interpolation(value, format_spec="i")
+from tests.support.templates import Interpolation, Template, name, t
 
 
 def part(value: object) -> Interpolation:

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack
-from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -18,8 +16,7 @@ from pyrqlite._transport.blocking import BlockingTransport
 from pyrqlite._transport.event_loop import AsyncioTransport
 from pyrqlite._transport.requests_session import RequestsTransport
 from tests.support.io_modes import BlockingTransportAdapter
-
-MakeTransport = Callable[..., Transport]
+from tests.unit.transport.helpers import Certificates, MakeTransport
 
 
 @pytest.fixture(params=["urllib3", "requests", "loop"])
@@ -47,20 +44,6 @@ def make(name: str) -> Iterator[MakeTransport]:
             return transport
 
         yield make_one
-
-
-@dataclass(frozen=True)
-class Certificates:
-    """PEM files for two certificate authorities and a client, and server-side TLS contexts."""
-
-    ca: Path
-    other_ca: Path
-    client: Path
-    client_cert: Path
-    client_key: Path
-    server: ssl.SSLContext
-    wrong_name: ssl.SSLContext
-    mutual_tls: ssl.SSLContext
 
 
 @pytest.fixture(scope="session")

@@ -20,7 +20,7 @@ from pyrqlite._transport.sans_io import (
     RequestKind,
 )
 from pyrqlite.node import Node
-from tests.unit.transport.socket_server import SocketServer, no_response
+from tests.support.socket_server import SocketServer, no_response
 
 
 def run(main: Coroutine[Any, Any, None]) -> None:

@@ -19,14 +19,14 @@ from pyrqlite.aio import _transports
 from pyrqlite.aio._transports import AsyncEmbeddedTransport
 from pyrqlite.node import Node
 from pyrqlite.options import Options
-from tests.unit.transport.conftest import Certificates
-from tests.unit.transport.socket_server import (
+from tests.support.socket_server import (
     SocketServer,
     combine_actions,
     no_response,
     respond,
     send_raw,
 )
+from tests.unit.transport.helpers import Certificates
 
 SECONDS = 10.0
 

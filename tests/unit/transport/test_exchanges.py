@@ -21,8 +21,7 @@ from pyrqlite._transport.sans_io import NotSent, Request, RequestKind, Response,
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node
 from tests.support.rqlited import wait_until
-from tests.unit.transport.conftest import MakeTransport
-from tests.unit.transport.socket_server import (
+from tests.support.socket_server import (
     Act,
     Received,
     SocketServer,
@@ -34,6 +33,7 @@ from tests.unit.transport.socket_server import (
     respond,
     send_raw,
 )
+from tests.unit.transport.helpers import MakeTransport
 
 
 def node(server: SocketServer, scheme: str = "http") -> Node:

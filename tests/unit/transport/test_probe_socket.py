@@ -16,8 +16,8 @@ from pyrqlite._transport.sans_io import Request, RequestKind, Send, SendAll
 from pyrqlite._transport.wakeup import Wakeup
 from pyrqlite.node import Node
 from tests.support.rqlited import wait_until
-from tests.unit.transport.conftest import Certificates
-from tests.unit.transport.socket_server import SECONDS, SocketServer, respond
+from tests.support.socket_server import SECONDS, SocketServer, respond
+from tests.unit.transport.helpers import Certificates
 
 STATUS = Request("GET", "/status")  # it never times out
 

@@ -21,8 +21,8 @@ from pyrqlite._transport.sans_io import (
     ResponseLost,
 )
 from pyrqlite.node import Node
-from tests.unit.transport.conftest import Certificates, MakeTransport
-from tests.unit.transport.socket_server import Act, Received, SocketServer, reset, respond, send_raw
+from tests.support.socket_server import Act, Received, SocketServer, reset, respond, send_raw
+from tests.unit.transport.helpers import Certificates, MakeTransport, Sink
 
 SIZE = 3_000_000
 
@@ -45,24 +45,6 @@ class Source:
         chunk = self._data[start : start + maximum]
         self.left -= len(chunk)
         return chunk
-
-
-class Sink:
-    """A download that raises `fail` at the first chunk."""
-
-    def __init__(self, fail: BaseException | None = None) -> None:
-        self.taken = bytearray()
-        self.lengths: list[int | None] = []
-        self._fail = fail
-
-    def begin(self, length: int | None) -> None:
-        self.lengths.append(length)
-        self.taken.clear()
-
-    def write(self, chunk: bytes) -> None:
-        if self._fail is not None:
-            raise self._fail
-        self.taken += chunk
 
 
 def node(server: SocketServer, scheme: str = "http") -> Node:

@@ -18,8 +18,7 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite.errors import Error
 from pyrqlite.node import Node
-from tests.unit.transport.conftest import Certificates, MakeTransport
-from tests.unit.transport.socket_server import (
+from tests.support.socket_server import (
     SocketServer,
     combine_actions,
     no_tls,
@@ -28,6 +27,7 @@ from tests.unit.transport.socket_server import (
     respond,
     send_raw,
 )
+from tests.unit.transport.helpers import Certificates, MakeTransport
 
 
 def post(transport: Transport, server: SocketServer) -> Response:

@@ -22,8 +22,7 @@ from pyrqlite._transport.sans_io import (
     ResponseLost,
 )
 from pyrqlite.node import Node
-from tests.unit.transport.conftest import Certificates, MakeTransport
-from tests.unit.transport.socket_server import (
+from tests.support.socket_server import (
     SECONDS,
     Act,
     Received,
@@ -33,7 +32,7 @@ from tests.unit.transport.socket_server import (
     respond,
     send_raw,
 )
-from tests.unit.transport.test_streams import Sink
+from tests.unit.transport.helpers import Certificates, MakeTransport, Sink
 
 
 @pytest.fixture(params=["urllib3", "loop"])

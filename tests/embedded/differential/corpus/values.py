@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.embedded.differential.differences import STORED_ANEW
 from tests.embedded.differential.model import Case, case, execute, query, request, setup
+from tests.support.sqlite_versions import STORED_ANEW
 
 DECLARED_TYPES = (
     *("", "INTEGER", "INT", "BIGINT", "UNSIGNED BIG INT", "BOOLEAN", "Boolean", "BOOL"),

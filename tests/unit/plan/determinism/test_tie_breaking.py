@@ -7,7 +7,7 @@ import pytest
 
 from pyrqlite._plan.determinism.static_rewrites import plan_constants
 from pyrqlite._sql.statement import parse
-from tests.unit.sql.sqlite_oracle import schema_of
+from tests.support.sqlite_oracle import schema_of
 
 DATABASE = apsw.Connection(":memory:")
 DATABASE.execute("""

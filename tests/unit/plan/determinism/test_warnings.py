@@ -9,7 +9,7 @@ from pyrqlite._plan.determinism.static_rewrites import plan_constants
 from pyrqlite._plan.determinism.warnings import write_causes
 from pyrqlite._sql.statement import parse
 from pyrqlite.errors import DeterminismWarning
-from tests.unit.sql.sqlite_oracle import schema_of
+from tests.support.sqlite_oracle import schema_of
 
 DATABASE = apsw.Connection(":memory:")
 DATABASE.execute("""

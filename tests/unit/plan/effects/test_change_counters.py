@@ -7,7 +7,7 @@ import pytest
 
 from pyrqlite._plan.effects.change_counters import plan_counts
 from pyrqlite._sql.statement import parse
-from tests.unit.sql.sqlite_oracle import schema_of
+from tests.support.sqlite_oracle import schema_of
 
 
 @pytest.mark.parametrize(

@@ -138,7 +138,7 @@ class Program(NamedTuple):
     def source(self, server: str) -> str:
         """Return a Python file that runs the program, and fails if there is a difference."""
         lines = [
-            "from tests.model.program import NewKeys, Program, Rival, Step",
+            "from tests.support.generators.program import NewKeys, Program, Rival, Step",
             "from tests.model.search import reproduce",
             f"reproduce({server!r}, Program(",
         ]

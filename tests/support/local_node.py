@@ -17,7 +17,7 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._transport.sans_io import Request
 from pyrqlite.node import Node
-from tests.unit.nodes import Reply
+from tests.support.canned_nodes import Reply
 
 _DATES = ("date", "datetime", "timestamp")
 Tamper = Callable[[str, dict[str, Any]], dict[str, Any]]

@@ -20,7 +20,7 @@ from pyrqlite._transport.sans_io import (
     SendResult,
 )
 from pyrqlite.node import Node
-from tests.unit.nodes import CannedReply, Nodes, attempts, cluster, results
+from tests.support.canned_nodes import CannedReply, Nodes, attempts, cluster, results
 
 WRITE = Request("POST", "/db/execute", b"[]", RequestKind.WRITE, 3.0, wants_redirect=True)
 READ = Request("POST", "/db/query", b"[]", RequestKind.READ, 3.0, wants_redirect=True)

@@ -13,11 +13,11 @@ from pyrqlite import Connection
 from pyrqlite._database.state.database import forget_clusters
 from pyrqlite._replica import FileReplica
 from pyrqlite._replica.freshness import ReplicaFreshness
+from tests.support.clients import Counting, count_requests, query
 from tests.support.plain_http import send_once
 from tests.support.rqlited import wait_until
 from tests.support.servers import reset_server
 from tests.support.simulated_processes import as_process
-from tests.transactions.clients import Counting, count_requests, query
 
 ROWS = "SELECT * FROM t ORDER BY id"
 

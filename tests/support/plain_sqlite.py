@@ -14,8 +14,8 @@ from pyrqlite._protocol.messages import WireResult
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite.types import Value
-from tests.model.schemas import random_schema
-from tests.model.statements import Statements
+from tests.support.generators.schemas import random_schema
+from tests.support.generators.statements import Statements
 
 
 class Sql(NamedTuple):

@@ -1,0 +1,26 @@
+"""Point Django at a database, and create the project's tables."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from django.apps import apps
+from django.db import connections
+
+
+def use(alias: str, name: str, **options: Any) -> Any:
+    """Point `alias` at the database `name` in all threads, and return its connection."""
+    connection = connections[alias]
+    connection.close()
+    connection.settings_dict.update(NAME=name, OPTIONS=options)
+    for cached in ("features", "ops"):
+        for attribute in ("supports_foreign_keys",):
+            getattr(connection, cached).__dict__.pop(attribute, None)
+    return connection
+
+
+def make_tables(connection: Any) -> None:
+    """Create the `shop` app's tables."""
+    with connection.schema_editor() as editor:
+        for model in apps.get_app_config("shop").get_models():
+            editor.create_model(model)

@@ -1,0 +1,1 @@
+"""Random schemas and statements, for the model checker and for tests of plans and costs."""

@@ -1,0 +1,36 @@
+"""Read configuration files and rqlited command lines from the guides."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+from configparser import RawConfigParser
+from pathlib import Path
+
+from tests.support.pages import steps
+
+GUIDES = Path(__file__).parents[2] / "docs" / "guides"
+
+
+def files(page: str, language: str) -> list[str]:
+    return [step.text for step in steps(GUIDES / page) if step.language == language]
+
+
+def systemd_nodes() -> list[str]:
+    [text] = files("three-nodes.md", "ini")
+    unit = RawConfigParser()
+    unit.optionxform = str  # type: ignore[assignment, method-assign]
+    unit.read_string(text.replace("\\\n", ""))
+    program, *arguments = shlex.split(unit["Service"]["ExecStart"])
+    assert program.endswith("/rqlited")
+    return [" ".join(arguments).replace("${ADDRESS}", f"10.0.0.{n}") for n in (1, 2, 3)]
+
+
+def encrypted_nodes() -> list[str]:
+    """The node commands with the certificate, users and options from the TLS guide."""
+    make_certificate, start = files("tls-and-users.md", "sh")
+    subprocess.run(["bash", "-ec", make_certificate.replace("10.0.0.", "127.0.0.")], check=True)
+    [users] = files("tls-and-users.md", "json")
+    Path("users.json").write_text(users)
+    options = " ".join(start.replace("\\\n", "").partition("-auth")[1:]).removesuffix(" data\n")
+    return [f"{options} {arguments}" for arguments in systemd_nodes()]

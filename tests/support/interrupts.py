@@ -1,0 +1,94 @@
+"""Interrupt the driver with an exception, as a signal handler does."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from traceback import format_exception
+from types import FrameType
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite._transport.sans_io import Request, RequestKind, Response
+from pyrqlite.node import Node
+from tests.support.io_modes import replace_transport, restore_transports
+
+DRIVER = (str(Path(pyrqlite.__file__).parent), inspect.getfile(closing))
+
+
+class TimeLimitError(Exception):
+    """The exception that a task queue raises from its signal handler."""
+
+
+class Limited:
+    """A transport that raises `TimeLimitError` after a write has been applied."""
+
+    def __init__(self, inner: Any) -> None:
+        self._inner, self.close = inner, inner.close
+
+    def send(self, node: Node, request: Request) -> Response:
+        response: Response = self._inner.send(node, request)
+        is_update = request.kind is not RequestKind.READ and b"UPDATE t" in (request.body or b"")
+        if is_update and b'"error"' not in response.body:
+            raise TimeLimitError
+        return response
+
+
+@contextmanager
+def time_limit(connection: Any) -> Iterator[None]:
+    """Interrupt the next UPDATE that this driver connection sends."""
+    replace_transport(connection, Limited)
+    with pytest.raises(TimeLimitError):
+        yield
+    restore_transports()
+
+
+def interrupts(
+    task: Callable[[], object],
+    stride: int,
+    prepare: Callable[[], object] = bool,
+    kinds: tuple[type[BaseException], ...] = (KeyboardInterrupt, TimeLimitError),
+) -> Iterator[BaseException]:
+    """Interrupt `task` once at every `stride`-th point, and yield each exception, which keeps its frames alive."""
+    seen: set[object] = set()
+    raised: list[BaseException] = []
+
+    def hook(frame: FrameType, event: str, function: object) -> None:
+        if event not in ("call", "c_return"):
+            return
+        # Python 3.14 reports this point in `with lock:`, where no Python code can release the lock.
+        if getattr(function, "__name__", "") == "__enter__":
+            return
+        code, caller = frame.f_code, frame.f_back or frame
+        point = id(code), frame.f_lasti, id(caller.f_code), caller.f_lasti
+        if point in seen or (event == "call" and code.co_flags & inspect.CO_GENERATOR):
+            return
+        if code.co_filename.startswith(DRIVER) or (
+            event == "call" and caller.f_code.co_filename.startswith(DRIVER)
+        ):
+            seen.add(point)
+            if len(seen) % stride == 0:
+                raised.append(kinds[len(seen) % len(kinds)]())
+                raise raised[0]  # this also removes the hook
+
+    while True:
+        prepare()
+        try:
+            sys.setprofile(hook)
+            task()
+        except (TimeLimitError, KeyboardInterrupt) as error:
+            if error not in raised:
+                raise
+        finally:
+            sys.setprofile(None)
+        if not raised:
+            break
+        print(*format_exception(raised[0], limit=-6))  # the last one explains a failure
+        yield raised[0]
+        raised.clear()
+    assert len(seen) > 15
