@@ -27,7 +27,7 @@ from pyrqlite import (
     aio,
 )
 from pyrqlite.admin._backup.integrity import SqliteCheck, check_complete, database_size
-from tests.support.connections import Connect
+from tests.support.connections import ConnectTo
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.restarts import NO_RETRY
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
@@ -70,25 +70,27 @@ def names(folder: Path) -> list[str]:
 
 
 @pytest.fixture(params=["urllib3", "requests", "asyncio", "in process", "in a thread"])
-def any_transport(request: pytest.FixtureRequest, connect: Connect) -> Iterator[Connection]:
+def any_transport(
+    request: pytest.FixtureRequest, connect_autocommit: ConnectTo
+) -> Iterator[Connection]:
     """A connection to rqlited through each transport, or to an in-process embedded server."""
     io_mode = ASYNCIO if request.param in ("asyncio", "in a thread") else SYNC
     if request.param.startswith("in "):
-        yield connect(":memory:", io_mode=io_mode)
+        yield connect_autocommit(":memory:", io_mode=io_mode)
         return
     node: RqlitedNode = request.getfixturevalue("rqlited_node")
     reset_server(node.url)
     with requests.Session() as session:
         options = {"session": session} if request.param == "requests" else {}
-        yield connect(node.url, io_mode=io_mode, **options)
+        yield connect_autocommit(node.url, io_mode=io_mode, **options)
 
 
 class TestNodes:
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_single_node_status(
-        self, server: RunningServer, connect: Connect, io_mode: IOMode
+        self, server: RunningServer, connect_autocommit: ConnectTo, io_mode: IOMode
     ) -> None:
-        admin = connect(server.url, io_mode=io_mode).admin
+        admin = connect_autocommit(server.url, io_mode=io_mode).admin
         (node,) = admin.nodes()
         assert (node.api_address, node.leader, node.voter, node.reachable) == (
             server.url,
@@ -105,8 +107,10 @@ class TestNodes:
         assert admin.ready(sync=True, node=server.url).checks[0] == "[+]node ok"
 
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
-    def test_step_down_without_another_voter(self, server: RunningServer, connect: Connect) -> None:
-        admin = connect(server.url).admin
+    def test_step_down_without_another_voter(
+        self, server: RunningServer, connect_autocommit: ConnectTo
+    ) -> None:
+        admin = connect_autocommit(server.url).admin
         with pytest.raises(OperationalError, match="no other voter"):
             admin.step_down()
         with pytest.raises(ProgrammingError, match="already"):
@@ -115,21 +119,25 @@ class TestNodes:
             admin.step_down("nobody")
 
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
-    def test_remove_unknown_node(self, server: RunningServer, connect: Connect) -> None:
-        admin = connect(server.url).admin
+    def test_remove_unknown_node(
+        self, server: RunningServer, connect_autocommit: ConnectTo
+    ) -> None:
+        admin = connect_autocommit(server.url).admin
         with pytest.raises(ProgrammingError, match=f"valid ids are {admin.leader().id}"):
             admin.remove_node("nobody")
 
     @pytest.mark.since(10, reason="older servers do not tell that there was nothing new")
-    def test_snapshot(self, server: RunningServer, connect: Connect) -> None:
-        connection = connect(server.url)
+    def test_snapshot(self, server: RunningServer, connect_autocommit: ConnectTo) -> None:
+        connection = connect_autocommit(server.url)
         connection.execute("CREATE TABLE t (a)")
         assert connection.admin.snapshot() in (True, False)
         assert connection.admin.snapshot(node=server.url) is False
 
-    def test_unreachable_node(self, rqlited_factory: NodeFactory, connect: Connect) -> None:
+    def test_unreachable_node(
+        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo
+    ) -> None:
         node = rqlited_factory()
-        admin = connect(node.url).admin
+        admin = connect_autocommit(node.url).admin
         node.kill()
         calls: list[Callable[[], object]] = [
             *(admin.nodes, admin.leader, admin.status, admin.ready, admin.step_down),
@@ -155,9 +163,13 @@ FORMS: tuple[dict[str, Any], ...] = (
 @pytest.mark.parametrize("form", FORMS, ids=str)
 class TestRoundTrips:
     def test_each_backup_format(
-        self, server: RunningServer, connect: Connect, tmp_path: Path, form: dict[str, Any]
+        self,
+        server: RunningServer,
+        connect_autocommit: ConnectTo,
+        tmp_path: Path,
+        form: dict[str, Any],
     ) -> None:
-        connection = connect(server.url)
+        connection = connect_autocommit(server.url)
         before = fill(connection)
         file = tmp_path / "copy"
         reports: list[tuple[int, int | None]] = []
@@ -205,8 +217,10 @@ class TestBackups:
         any_transport.admin.load(tmp_path / "copy")
         assert summary(any_transport) == before
 
-    def test_backup_of_selected_tables(self, server: RunningServer, connect: Connect) -> None:
-        connection = connect(server.url)
+    def test_backup_of_selected_tables(
+        self, server: RunningServer, connect_autocommit: ConnectTo
+    ) -> None:
+        connection = connect_autocommit(server.url)
         connection.execute('CREATE TABLE "a b" (x)')
         connection.execute("CREATE TABLE other (x)")
         file = io.BytesIO()
@@ -214,8 +228,8 @@ class TestBackups:
         assert b'"a b"' in file.getvalue()
         assert b"other" not in file.getvalue()
 
-    def test_empty_database(self, server: RunningServer, connect: Connect) -> None:
-        connection = connect(server.url)
+    def test_empty_database(self, server: RunningServer, connect_autocommit: ConnectTo) -> None:
+        connection = connect_autocommit(server.url)
         for form in FORMS:
             file = io.BytesIO()
             connection.admin.backup(file, **form)
@@ -246,13 +260,13 @@ class TestBackups:
     def test_node_dies_during_a_backup(
         self,
         rqlited_factory: NodeFactory,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         io_mode: IOMode,
         tmp_path: Path,
         compress: bool,
     ) -> None:
         node = rqlited_factory()
-        connection = connect(node.url, io_mode=io_mode, retry=NO_RETRY)
+        connection = connect_autocommit(node.url, io_mode=io_mode, retry=NO_RETRY)
         connection.admin.load(create_large_file(tmp_path / "given", 20))
 
         def kill(done: int, total: int | None) -> None:
@@ -307,9 +321,9 @@ class TestLoads:
         assert summary(any_transport) == before
 
     def test_the_driver_sees_the_new_tables(
-        self, server: RunningServer, connect: Connect, tmp_path: Path
+        self, server: RunningServer, connect_autocommit: ConnectTo, tmp_path: Path
     ) -> None:
-        connection = connect(server.url, exactly_once=True)
+        connection = connect_autocommit(server.url, exactly_once=True)
         connection.execute("CREATE TABLE t (a, b DEFAULT (datetime('now')))")
         connection.execute("INSERT INTO t (a) VALUES (1)")
         connection.admin.load(io.BytesIO(b"DROP TABLE t; CREATE TABLE t (c, a)"))
@@ -323,8 +337,10 @@ class TestLoads:
         connection.execute("INSERT INTO u (a) VALUES (1)")
         assert connection.execute("SELECT a FROM u").fetchall() == [(1,)]
 
-    def test_statements_that_fail(self, server: RunningServer, connect: Connect) -> None:
-        connection = connect(server.url)
+    def test_statements_that_fail(
+        self, server: RunningServer, connect_autocommit: ConnectTo
+    ) -> None:
+        connection = connect_autocommit(server.url)
         connection.execute("CREATE TABLE t (a)")
         whole = b"BEGIN; INSERT INTO t VALUES (1); INSERT INTO nope VALUES (1); COMMIT;"
         with pytest.raises(ProgrammingError, match=r"no such table: nope.*nothing was applied"):
@@ -339,8 +355,8 @@ class TestLoads:
             connection.execute("INSERT INTO t VALUES (2)")
         assert connection.execute("SELECT * FROM t").fetchall() == [(1,), (2,)]
 
-    def test_refused_inside_a_transaction(self, connect: Connect) -> None:
-        connection = connect(":memory:", autocommit=False)
+    def test_refused_inside_a_transaction(self, connect_autocommit: ConnectTo) -> None:
+        connection = connect_autocommit(":memory:", autocommit=False)
         connection.execute("CREATE TABLE t (a)")
         for load in (connection.admin.load, connection.admin.boot):
             with pytest.raises(ProgrammingError, match="in a transaction"):
@@ -350,13 +366,13 @@ class TestLoads:
     def test_node_stops_responding(
         self,
         rqlited_factory: NodeFactory,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         transport: dict[str, Any],
         tmp_path: Path,
     ) -> None:
         """The node freezes before it responds, so the load's outcome is unknown."""
         node = rqlited_factory()
-        connection = connect(node.url, **transport)
+        connection = connect_autocommit(node.url, **transport)
         connection.admin.load(create_large_file(tmp_path / "copy", 2))
         before = summary(connection)
         connection.execute("DELETE FROM t WHERE id > 1")
@@ -380,12 +396,12 @@ class TestLoads:
     def test_boot(
         self,
         rqlited_factory: NodeFactory,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         transport: dict[str, Any],
         tmp_path: Path,
     ) -> None:
         new = rqlited_factory()
-        connection = connect(new.url, **transport)
+        connection = connect_autocommit(new.url, **transport)
         reports: list[tuple[int, int | None]] = []
         connection.admin.boot(
             create_large_file(tmp_path / "copy"), progress=lambda *seen: reports.append(seen)
@@ -408,9 +424,9 @@ def empty_follower(rqlited_cluster: RqlitedCluster) -> RqlitedNode:
 
 class TestClusters:
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
-    def test_nodes(self, rqlited_cluster: RqlitedCluster, connect: Connect) -> None:
+    def test_nodes(self, rqlited_cluster: RqlitedCluster, connect_autocommit: ConnectTo) -> None:
         for node in rqlited_cluster.nodes:
-            admin = connect(node.url).admin
+            admin = connect_autocommit(node.url).admin
             found = admin.nodes()
             assert {member.api_address for member in found} == set(rqlited_cluster.urls)
             (leader,) = (member for member in found if member.leader)
@@ -423,11 +439,11 @@ class TestClusters:
     def test_backup_and_load_through_a_follower(
         self,
         empty_follower: RqlitedNode,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         transport: dict[str, Any],
         tmp_path: Path,
     ) -> None:
-        connection = connect(empty_follower.url, **transport)
+        connection = connect_autocommit(empty_follower.url, **transport)
         before = fill(connection)
         connection.admin.backup(tmp_path / "copy")
         connection.execute("DELETE FROM t")
@@ -442,13 +458,13 @@ class TestClusters:
     def test_boot_of_a_leader_with_followers(
         self,
         rqlited_cluster: RqlitedCluster,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         transport: dict[str, Any],
         tmp_path: Path,
     ) -> None:
         leader = rqlited_cluster.leader()
         reset_server(leader.url)
-        connection = connect(leader.url, **transport)
+        connection = connect_autocommit(leader.url, **transport)
         before = fill(connection)
         with pytest.raises(OperationalError) as caught:
             connection.admin.boot(create_large_file(tmp_path / "given"))
@@ -456,9 +472,9 @@ class TestClusters:
         assert summary(connection) == before
 
     def test_backup_from_a_specific_node(
-        self, empty_follower: RqlitedNode, connect: Connect, tmp_path: Path
+        self, empty_follower: RqlitedNode, connect_autocommit: ConnectTo, tmp_path: Path
     ) -> None:
-        connection = connect(empty_follower.url)
+        connection = connect_autocommit(empty_follower.url)
         connection.execute("CREATE TABLE t (a)")
 
         def arrived() -> bool:
@@ -469,11 +485,13 @@ class TestClusters:
         wait_until(arrived, what="the follower has the table")
 
     @pytest.mark.slow
-    def test_step_down_and_remove(self, cluster_factory: ClusterFactory, connect: Connect) -> None:
+    def test_step_down_and_remove(
+        self, cluster_factory: ClusterFactory, connect_autocommit: ConnectTo
+    ) -> None:
         cluster = cluster_factory(3)
         first = cluster.leader()
         other = cluster.followers()[0]
-        connection = connect(other.url)
+        connection = connect_autocommit(other.url)
         admin = connection.admin
         connection.execute("CREATE TABLE t (a)")
         admin.step_down(other.raft_address)
@@ -493,10 +511,10 @@ class TestClusters:
 
     @pytest.mark.slow
     def test_leader_dies_during_a_backup(
-        self, cluster_factory: ClusterFactory, connect: Connect, tmp_path: Path
+        self, cluster_factory: ClusterFactory, connect_autocommit: ConnectTo, tmp_path: Path
     ) -> None:
         cluster = cluster_factory(3)
-        connection = connect(host=",".join(node.http_address for node in cluster.nodes))
+        connection = connect_autocommit(host=",".join(node.http_address for node in cluster.nodes))
         connection.admin.load(create_large_file(tmp_path / "given", 20))
         before = summary(connection)
         leader = cluster.leader()
@@ -607,8 +625,10 @@ def test_cancelled_backups_leave_no_partial_file(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.own_process
-def test_in_process_backup_and_load_use_bounded_memory(connect: Connect, tmp_path: Path) -> None:
-    connection = connect(f"file:{tmp_path / 'app.db'}")
+def test_in_process_backup_and_load_use_bounded_memory(
+    connect_autocommit: ConnectTo, tmp_path: Path
+) -> None:
+    connection = connect_autocommit(f"file:{tmp_path / 'app.db'}")
     given = create_large_file(tmp_path / "given", 30)
     tracemalloc.start()
     try:
@@ -622,8 +642,8 @@ def test_in_process_backup_and_load_use_bounded_memory(connect: Connect, tmp_pat
     assert peak < 8 * MEGABYTE
 
 
-def test_threads_back_up_at_once(connect: Connect) -> None:
-    connection = connect(":memory:")
+def test_threads_back_up_at_once(connect_autocommit: ConnectTo) -> None:
+    connection = connect_autocommit(":memory:")
     before = fill(connection)
     files = [io.BytesIO() for _ in range(4)]
     threads = [threading.Thread(target=connection.admin.backup, args=(file,)) for file in files]

@@ -16,7 +16,7 @@ import pytest
 
 import pyrqlite.sqlite3
 from pyrqlite import Connection, IntegrityError, NotSupportedError, ProgrammingError, aio
-from tests.support.connections import Connect
+from tests.support.connections import ConnectTo
 from tests.support.io_modes import IOMode
 from tests.support.rqlited import NodeOptions, version_of, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, reset_server
@@ -82,9 +82,9 @@ def load(connection: Connection, script: str) -> None:
 
 @pytest.mark.parametrize("page_size", [512, 4096])
 def test_restores_equal_data(
-    server: RunningServer, connect: Connect, io_mode: IOMode, page_size: int
+    server: RunningServer, connect_autocommit: ConnectTo, io_mode: IOMode, page_size: int
 ) -> None:
-    connection = connect(server.url, io_mode=io_mode)
+    connection = connect_autocommit(server.url, io_mode=io_mode)
     oracle = load_script(connection, f"PRAGMA page_size = {page_size}; {SCHEMA}")
     script = dump_sql(connection)
     reset_server(server.url)
@@ -109,13 +109,15 @@ def test_iterdump() -> None:
         ]
 
 
-def test_reals_are_exact(server: RunningServer, connect: Connect, tmp_path: Path) -> None:
+def test_reals_are_exact(
+    server: RunningServer, connect_autocommit: ConnectTo, tmp_path: Path
+) -> None:
     chance = random.Random(1)
     values = [0.0, -0.0, 1.0, 5e-324, 1.7976931348623157e308, float("inf"), float("-inf")]
     for _ in range(1000):
         values += struct.unpack("d", struct.pack("Q", chance.randrange(0x7FF << 52)))
         values += [chance.random(), round(chance.uniform(-180, 180), 6)]
-    connection, source = connect(server.url), apsw.Connection(":memory:")
+    connection, source = connect_autocommit(server.url), apsw.Connection(":memory:")
     source.execute("CREATE TABLE t (a)").executemany("INSERT INTO t VALUES (?)", zip(values))
     connection.admin.load(io.BytesIO(source.serialize("main")))
     script = dump_sql(connection)
@@ -126,8 +128,8 @@ def test_reals_are_exact(server: RunningServer, connect: Connect, tmp_path: Path
         assert list(map(repr, copy.execute("SELECT a FROM t").get)) == list(map(repr, values))
 
 
-def test_dump_of_selected_tables(connect: Connect) -> None:
-    connection, copy = connect(":memory:"), apsw.Connection(":memory:")
+def test_dump_of_selected_tables(connect_autocommit: ConnectTo) -> None:
+    connection, copy = connect_autocommit(":memory:"), apsw.Connection(":memory:")
     load_script(connection, SCHEMA)
     connection.admin.track("posts")
     copy.execute(dump_sql(connection, "POSTS", "bare", 'a,"b'))
@@ -139,9 +141,9 @@ def test_dump_of_selected_tables(connect: Connect) -> None:
 
 
 def test_dump_that_cannot_be_restored_is_refused(
-    rqlited_factory: NodeFactory, connect: Connect, tmp_path: Path
+    rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, tmp_path: Path
 ) -> None:
-    connection = connect(rqlited_factory().url)
+    connection = connect_autocommit(rqlited_factory().url)
     load_script(
         connection,
         "PRAGMA ignore_check_constraints=1; CREATE TABLE t (a CHECK (a)); INSERT INTO t VALUES (0)",
@@ -151,8 +153,8 @@ def test_dump_that_cannot_be_restored_is_refused(
     assert not list(tmp_path.glob("*copy*"))
 
 
-def test_syntax_that_is_newer_than_pythons_sqlite(connect: Connect) -> None:
-    connection = connect(":memory:")
+def test_syntax_that_is_newer_than_pythons_sqlite(connect_autocommit: ConnectTo) -> None:
+    connection = connect_autocommit(":memory:")
     load_script(
         connection, "CREATE TABLE t (a); CREATE VIEW v AS SELECT group_concat(a ORDER BY a) FROM t"
     )
@@ -193,8 +195,10 @@ def load_twice(connection: Connection) -> None:
 
 
 @pytest.mark.parametrize("fk", [False, True])
-def test_foreign_keys_stay_as_they_were(connect: Connect, io_mode: IOMode, fk: bool) -> None:
-    connection = connect(":memory:", embedded={"fk": fk}, io_mode=io_mode)
+def test_foreign_keys_stay_as_they_were(
+    connect_autocommit: ConnectTo, io_mode: IOMode, fk: bool
+) -> None:
+    connection = connect_autocommit(":memory:", embedded={"fk": fk}, io_mode=io_mode)
     load_twice(connection)
     assert connection.execute("SELECT count(*) FROM child").fetchone() == (1 if fk else 3,)
 
@@ -202,12 +206,12 @@ def test_foreign_keys_stay_as_they_were(connect: Connect, io_mode: IOMode, fk: b
 @pytest.mark.slow
 @pytest.mark.parametrize("fk", [False, True])
 def test_nodes_agree_after_a_load_and_a_restart(
-    cluster_factory: ClusterFactory, connect: Connect, fk: bool
+    cluster_factory: ClusterFactory, connect_autocommit: ConnectTo, fk: bool
 ) -> None:
     cluster = cluster_factory(3, NodeOptions(foreign_keys=fk))
     reset_server(cluster.leader().url)
     restarted = cluster.followers()[0]
-    connection = connect(restarted.url)
+    connection = connect_autocommit(restarted.url)
     load_twice(connection)
     restarted.kill()
     restarted.restart()
@@ -226,8 +230,10 @@ def test_nodes_agree_after_a_load_and_a_restart(
     wait_until(agree, what="all nodes have the same children")
 
 
-def test_other_settings_stay_as_they_were(rqlited_factory: NodeFactory, connect: Connect) -> None:
-    connection = connect(rqlited_factory().url)
+def test_other_settings_stay_as_they_were(
+    rqlited_factory: NodeFactory, connect_autocommit: ConnectTo
+) -> None:
+    connection = connect_autocommit(rqlited_factory().url)
     connection.execute("CREATE TABLE t (a CHECK (a))")
     with pytest.raises(ProgrammingError, match="nope"):
         load(connection, "PRAGMA cache_size=77; PRAGMA ignore_check_constraints=1; DROP TABLE nope")
@@ -240,8 +246,10 @@ def test_other_settings_stay_as_they_were(rqlited_factory: NodeFactory, connect:
 @pytest.mark.parametrize(
     "sql", ["PRAGMA trusted_schema=0", "ATTACH ':memory:' AS a", "CREATE TEMP TABLE u (a)"]
 )
-def test_statements_that_would_leave_server_state_are_refused(connect: Connect, sql: str) -> None:
-    connection = connect(":memory:")
+def test_statements_that_would_leave_server_state_are_refused(
+    connect_autocommit: ConnectTo, sql: str
+) -> None:
+    connection = connect_autocommit(":memory:")
     with pytest.raises(NotSupportedError):
         load(connection, f"CREATE TABLE t (a); {sql};")
     assert connection.execute("PRAGMA table_info(t)").fetchall() == []
@@ -249,9 +257,9 @@ def test_statements_that_would_leave_server_state_are_refused(connect: Connect, 
 
 @pytest.mark.parametrize(("begin", "end"), [("BEGIN", "COMMIT"), ("SAVEPOINT a", "RELEASE a")])
 def test_a_failed_load_leaves_no_transaction_open(
-    server: RunningServer, connect: Connect, begin: str, end: str
+    server: RunningServer, connect_autocommit: ConnectTo, begin: str, end: str
 ) -> None:
-    connection = connect(server.url)
+    connection = connect_autocommit(server.url)
     connection.execute("CREATE TABLE t (a UNIQUE)")
     with pytest.raises(IntegrityError, match="nothing was applied"):
         load(connection, f"{begin}; INSERT INTO t VALUES (1); INSERT INTO t VALUES (1); {end};")
@@ -259,8 +267,8 @@ def test_a_failed_load_leaves_no_transaction_open(
     assert connection.execute("SELECT a FROM t").fetchall() == [(2,)]
 
 
-def test_external_content_table_backed_by_a_virtual_table(connect: Connect) -> None:
-    connection, copy = connect(":memory:"), apsw.Connection(":memory:")
+def test_external_content_table_backed_by_a_virtual_table(connect_autocommit: ConnectTo) -> None:
+    connection, copy = connect_autocommit(":memory:"), apsw.Connection(":memory:")
     load_script(
         connection,
         """CREATE VIRTUAL TABLE texts USING fts4(body); INSERT INTO texts VALUES ('foxes');
@@ -273,8 +281,8 @@ def test_external_content_table_backed_by_a_virtual_table(connect: Connect) -> N
         dump_sql(connection, "stems")
 
 
-def test_content_with_the_name_of_a_shadow_table(connect: Connect) -> None:
-    connection = connect(":memory:")
+def test_content_with_the_name_of_a_shadow_table(connect_autocommit: ConnectTo) -> None:
+    connection = connect_autocommit(":memory:")
     load_script(
         connection,
         "CREATE TABLE docs_content (body); CREATE VIRTUAL TABLE docs USING fts4(content=docs_content)",
@@ -284,9 +292,9 @@ def test_content_with_the_name_of_a_shadow_table(connect: Connect) -> None:
 
 
 def test_a_backup_loads_if_its_full_text_index_lags(
-    server: RunningServer, connect: Connect
+    server: RunningServer, connect_autocommit: ConnectTo
 ) -> None:
-    connection = connect(server.url)
+    connection = connect_autocommit(server.url)
     load(
         connection,
         "CREATE TABLE t (a); CREATE VIRTUAL TABLE f USING fts4(content=t); INSERT INTO t VALUES ('fox')",
@@ -299,10 +307,10 @@ def test_a_backup_loads_if_its_full_text_index_lags(
 
 @pytest.mark.slow
 def test_through_a_follower_that_forwards(
-    cluster_factory: ClusterFactory, connect: Connect
+    cluster_factory: ClusterFactory, connect_autocommit: ConnectTo
 ) -> None:
     follower = cluster_factory(3).followers()[0]
-    connection = connect(follower.url, discovery=False, timeout=10)
+    connection = connect_autocommit(follower.url, discovery=False, timeout=10)
     connection.execute("CREATE TABLE stars (a)")
     size = connection.admin.backup(file := io.BytesIO(), compress=True)
     assert size == len(file.getvalue())

@@ -31,7 +31,7 @@ from pyrqlite.admin._backup import backup_and_load, backup_files, raft_log
 from pyrqlite.node import Node
 from rqlite_embedded import EmbeddedServer, Options
 from tests.support.clients import count_requests
-from tests.support.connections import Connect
+from tests.support.connections import ConnectTo
 from tests.support.rqlited import NodeOptions, User, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer
 
@@ -96,9 +96,13 @@ class TestSizeLimit:
 
     @pytest.mark.parametrize("file", ["app.db", "app.db.gz", "app.sql"])
     def test_method(
-        self, server: RunningServer, connect: Connect, uploads: list[Request], file: str
+        self,
+        server: RunningServer,
+        connect_autocommit: ConnectTo,
+        uploads: list[Request],
+        file: str,
     ) -> None:
-        connection = connect(server.url, autocommit=True)
+        connection = connect_autocommit(server.url, autocommit=True)
         with pytest.raises(pyrqlite.ProgrammingError, match=r"backup-and-restore.*force=True"):
             connection.admin.load(file)
         assert uploads == []
@@ -119,8 +123,10 @@ class TestSizeLimit:
         asyncio.run(load(True))
         assert len(uploads) == 1
 
-    def test_in_process_database_has_no_limit(self, capsys: Output, connect: Connect) -> None:
-        connect(":memory:").admin.load("app.db")
+    def test_in_process_database_has_no_limit(
+        self, capsys: Output, connect_autocommit: ConnectTo
+    ) -> None:
+        connect_autocommit(":memory:").admin.load("app.db")
         assert main(["load", "file:other.db", "app.db"]) == 0
         assert "warning" not in capsys.readouterr().out
 
@@ -142,11 +148,11 @@ class TestSizeLimit:
     def test_nodes_that_are_down_or_advertise_unreachable_addresses(
         self,
         server: RunningServer,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         monkeypatch: pytest.MonkeyPatch,
         capsys: Output,
     ) -> None:
-        leader = connect(server.url).admin.nodes()[0]
+        leader = connect_autocommit(server.url).admin.nodes()[0]
         pretend_members(
             monkeypatch,
             NodeInfo("read only", "r:4002", "http://r:4001", False, False, True),
@@ -167,11 +173,11 @@ class TestSizeLimit:
     def test_damaged_file_fails_before_a_node_is_removed(
         self,
         server: RunningServer,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         monkeypatch: pytest.MonkeyPatch,
         capsys: Output,
     ) -> None:
-        leader = connect(server.url).admin.nodes()[0]
+        leader = connect_autocommit(server.url).admin.nodes()[0]
         follower = NodeInfo("follower", "f:4002", "http://f:4001", True, False, True)
         pretend_members(monkeypatch, leader, follower)
         Path("app.db").write_bytes(Path("app.db").read_bytes()[:25_000])
@@ -234,9 +240,9 @@ def test_dry_run_of_load_needs_the_password_and_permission(capsys: Output, file:
     ],
 )
 def test_copied_backup(
-    server: RunningServer, connect: Connect, old: str, new: str, is_faithful: bool
+    server: RunningServer, connect_autocommit: ConnectTo, old: str, new: str, is_faithful: bool
 ) -> None:
-    connection = connect(server.url)
+    connection = connect_autocommit(server.url)
     connection.execute("CREATE TABLE stock (shop, item, PRIMARY KEY (shop, item))")
     connection.admin.track()
     connection.admin.backup("backup.db")
@@ -273,7 +279,7 @@ def test_copied_backup(
     ],
 )
 def test_index_from_an_older_sqlite(
-    server: RunningServer, connect: Connect, capsys: Output, command: str, index: str
+    server: RunningServer, connect_autocommit: ConnectTo, capsys: Output, command: str, index: str
 ) -> None:
     with closing(sqlite3.connect("old.db")) as old:
         old.create_function("round", 2, lambda *_: 4.4, deterministic=True)
@@ -289,13 +295,13 @@ def test_index_from_an_older_sqlite(
     assert main([command, server.url, "old.db", "--yes"]) == 0
     [advice] = [line for line in capsys.readouterr().out.splitlines() if "REINDEX" in line]
 
-    connection = connect(server.url)
+    connection = connect_autocommit(server.url)
     connection.execute(advice.partition("Run ")[2].removesuffix("."))
     assert connection.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
 
 
 def test_upload_is_not_abandoned_for_a_pause(
-    server: RunningServer, connect: Connect, monkeypatch: pytest.MonkeyPatch
+    server: RunningServer, connect_autocommit: ConnectTo, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     send = Transfer.send
     transfers: list[Transfer] = []
@@ -312,7 +318,7 @@ def test_upload_is_not_abandoned_for_a_pause(
             limits.append(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT))
 
     monkeypatch.setattr(Transfer, "send", inspect)
-    connect(server.url).admin.load("app.db", progress=progress)
+    connect_autocommit(server.url).admin.load("app.db", progress=progress)
     assert not any(limits)
 
 
@@ -367,7 +373,10 @@ def test_unconfirmed_boot_fails_although_the_node_has_the_data(
 
 
 def test_stalled_writes_name_the_cure(
-    server: RunningServer, connect: Connect, monkeypatch: pytest.MonkeyPatch, capsys: Output
+    server: RunningServer,
+    connect_autocommit: ConnectTo,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: Output,
 ) -> None:
     def stall(*_: object) -> None:
         raise pyrqlite.OperationalError("timed out enqueuing operation")
@@ -375,14 +384,14 @@ def test_stalled_writes_name_the_cure(
     monkeypatch.setattr(backup_and_load, "invalidate_transactions", stall)
     monkeypatch.setattr(load_steps, "invalidate_transactions", stall)
     with pytest.raises(pyrqlite.OperationalError, match=r"was loaded.*stop rqlited on the leader"):
-        connect(server.url).admin.load("app.db")
+        connect_autocommit(server.url).admin.load("app.db")
     assert main(["load", server.url, "app.db", "--yes"]) == 1
     assert "stop rqlited on the leader" in capsys.readouterr().err
 
 
 def test_failed_snapshot_is_a_warning(
     server: RunningServer,
-    connect: Connect,
+    connect_autocommit: ConnectTo,
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -390,12 +399,14 @@ def test_failed_snapshot_is_a_warning(
         raise pyrqlite.OperationalError("busy")
 
     monkeypatch.setattr(_node_operations, "snapshot", refuse)
-    connect(server.url).admin.load("app.db")
+    connect_autocommit(server.url).admin.load("app.db")
     assert "may remain in the Raft log (busy)" in caplog.text
 
 
-def test_small_script_leaves_the_log_alone(server: RunningServer, connect: Connect) -> None:
-    connection = connect(server.url)
+def test_small_script_leaves_the_log_alone(
+    server: RunningServer, connect_autocommit: ConnectTo
+) -> None:
+    connection = connect_autocommit(server.url)
     sent = count_requests(connection)
     connection.admin.load("app.sql")
 
@@ -406,7 +417,7 @@ def test_small_script_leaves_the_log_alone(server: RunningServer, connect: Conne
 @pytest.mark.parametrize(("file", "is_command"), [("app.db", True), ("app.sql", False)])
 def test_new_node_gets_a_snapshot_from_any_leader(
     cluster_factory: ClusterFactory,
-    connect: Connect,
+    connect_autocommit: ConnectTo,
     monkeypatch: pytest.MonkeyPatch,
     file: str,
     is_command: bool,
@@ -417,9 +428,9 @@ def test_new_node_gets_a_snapshot_from_any_leader(
     if is_command:
         assert main(["load", url, file]) == 0
     else:
-        connect(url).admin.load(file)
+        connect_autocommit(url).admin.load(file)
 
-    connect(url).admin.step_down()
+    connect_autocommit(url).admin.step_down()
     replaced = cluster.followers()[0]
     replaced.kill()
     shutil.rmtree(replaced.directory / "data")
@@ -436,7 +447,7 @@ def test_new_node_gets_a_snapshot_from_any_leader(
 @pytest.mark.every_case
 def test_advertised_address_must_belong_to_the_cluster(
     cluster_factory: ClusterFactory,
-    connect: Connect,
+    connect_autocommit: ConnectTo,
     users: tuple[User, ...],
 ) -> None:
     login: dict[str, Any] = {"user": "app", "password": "secret"} if users else {}
@@ -445,9 +456,9 @@ def test_advertised_address_must_belong_to_the_cluster(
     own = cluster_factory(2, options)
     foreign = cluster_factory(1, options).leader()
 
-    connection = connect(own.leader().url, **login)
+    connection = connect_autocommit(own.leader().url, **login)
     [follower] = [node for node in connection.admin.nodes() if not node.leader]
-    [stranger] = connect(foreign.url, **login).admin.nodes()
+    [stranger] = connect_autocommit(foreign.url, **login).admin.nodes()
 
     address = connection._run(raft_log.find_address(connection._session, follower))
     assert str(address) == own.followers()[0].url
@@ -459,13 +470,13 @@ def test_advertised_address_must_belong_to_the_cluster(
 @pytest.mark.cluster
 def test_log_of_a_node_that_lags_after_the_load_is_truncated(
     cluster_factory: ClusterFactory,
-    connect: Connect,
+    connect_autocommit: ConnectTo,
     monkeypatch: pytest.MonkeyPatch,
     uploads: list[Request],
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     cluster = cluster_factory(2, NodeOptions(raft_timeout="1s"))
-    connection = connect(cluster.leader().url)
+    connection = connect_autocommit(cluster.leader().url)
     connection._session.cluster.next_update = math.inf
     is_same_cluster = NodeStatus.is_same_cluster
 

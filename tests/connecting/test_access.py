@@ -19,7 +19,7 @@ from pyrqlite import (
     ProgrammingError,
     UnreachableError,
 )
-from tests.support.connections import Connect, Files, tls_options
+from tests.support.connections import ConnectTo, Files, tls_options
 from tests.support.rqlited import NodeOptions, RqlitedNode, User, running_node
 from tests.support.servers import NodeFactory
 
@@ -74,16 +74,20 @@ def refusal(call: Callable[[], object]) -> AccessDeniedError | None:
 class TestAuthentication:
     @pytest.mark.parametrize("user", ["all", "both", "wörld"])
     def test_by_keywords(
-        self, node_with_users: RqlitedNode, connect: Connect, transport: dict[str, Any], user: str
+        self,
+        node_with_users: RqlitedNode,
+        connect_autocommit: ConnectTo,
+        transport: dict[str, Any],
+        user: str,
     ) -> None:
-        use(connect(node_with_users.url, user=user, password=PASSWORD, **transport))
+        use(connect_autocommit(node_with_users.url, user=user, password=PASSWORD, **transport))
 
     def test_by_url(
-        self, node_with_users: RqlitedNode, connect: Connect, transport: dict[str, Any]
+        self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo, transport: dict[str, Any]
     ) -> None:
         place = node_with_users.url.removeprefix("http://")
         url = f"http://{quote('wörld')}:{quote(PASSWORD, safe='')}@{place}/"
-        use(connect(url))
+        use(connect_autocommit(url))
 
     @pytest.mark.parametrize(
         ("user", "password"),
@@ -92,12 +96,14 @@ class TestAuthentication:
     def test_refused(
         self,
         node_with_users: RqlitedNode,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         transport: dict[str, Any],
         user: str | None,
         password: str | None,
     ) -> None:
-        connection = connect(node_with_users.url, user=user, password=password, **transport)
+        connection = connect_autocommit(
+            node_with_users.url, user=user, password=password, **transport
+        )
         for sql in ("SELECT 1", "INSERT INTO t(a) VALUES (1)", "SELECT * FROM t"):
             with pytest.raises(OperationalError, match="credentials") as caught:
                 connection.execute(sql)
@@ -106,8 +112,8 @@ class TestAuthentication:
             assert caught.value.node == node_with_users.url
             assert PASSWORD not in str(caught.value)
 
-    def test_reader(self, node_with_users: RqlitedNode, connect: Connect) -> None:
-        connection = connect(node_with_users.url, user="reader", password=PASSWORD)
+    def test_reader(self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo) -> None:
+        connection = connect_autocommit(node_with_users.url, user="reader", password=PASSWORD)
         for _ in range(2):
             assert connection.execute("SELECT 1, 'x'").fetchall() == [(1, "x")]
             connection.execute("SELECT * FROM t").fetchall()
@@ -119,8 +125,8 @@ class TestAuthentication:
         with pytest.raises(OperationalError, match="permission"):
             connection.executemany("INSERT INTO t(a) VALUES (?)", [(1,)])
 
-    def test_writer(self, node_with_users: RqlitedNode, connect: Connect) -> None:
-        connection = connect(node_with_users.url, user="writer", password=PASSWORD)
+    def test_writer(self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo) -> None:
+        connection = connect_autocommit(node_with_users.url, user="writer", password=PASSWORD)
         cursor = connection.execute("INSERT INTO t(a) VALUES (?)", ("by writer",))
         assert cursor.rowcount == 1
         connection.executemany("INSERT INTO t(a) VALUES (?)", [(1,), (b"2",)])
@@ -132,18 +138,20 @@ class TestAuthentication:
         with pytest.raises(OperationalError, match="permission"):
             connection.execute("SELECT 1")
 
-    def test_transactions(self, node_with_users: RqlitedNode, connect: Connect) -> None:
+    def test_transactions(
+        self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo
+    ) -> None:
         def count() -> object:
-            connection = connect(node_with_users.url, user="all", password=PASSWORD)
+            connection = connect_autocommit(node_with_users.url, user="all", password=PASSWORD)
             return connection.execute("SELECT count(*) FROM t", level="strong").fetchone()
 
-        both = connect(node_with_users.url, user="both", password=PASSWORD)
+        both = connect_autocommit(node_with_users.url, user="both", password=PASSWORD)
         with both.transaction():
             both.execute("SELECT max(id) FROM t").fetchone()
             both.execute("INSERT INTO t(a) VALUES (1)")
         before = count()
         for user in ("reader", "writer", "nobody"):
-            connection = connect(
+            connection = connect_autocommit(
                 node_with_users.url, user=user, password=PASSWORD, autocommit=False
             )
 
@@ -160,10 +168,10 @@ class TestAuthentication:
     @pytest.mark.parametrize("user", [*PERMISSIONS, "nobody"])
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_each_permission(
-        self, node_with_users: RqlitedNode, connect: Connect, user: str
+        self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo, user: str
     ) -> None:
         """Each call succeeds with its permission. Otherwise, the error names the permission."""
-        connection = connect(node_with_users.url, user=user, password=PASSWORD)
+        connection = connect_autocommit(node_with_users.url, user=user, password=PASSWORD)
         admin = connection.admin
         calls: dict[str, tuple[Callable[[], object], ...]] = {
             "query": (lambda: connection.execute("SELECT a FROM t").fetchall(), connection.ping),
@@ -178,7 +186,7 @@ class TestAuthentication:
             "load": (lambda: admin.load(io.BytesIO(b"CREATE TABLE IF NOT EXISTS u (a)")),),
         }
         # A node refuses to snapshot if its last change was a membership change.
-        use(connect(node_with_users.url, user="all", password=PASSWORD))
+        use(connect_autocommit(node_with_users.url, user="all", password=PASSWORD))
         for permission, uses in calls.items():
             for call in uses:
                 refused = refusal(call)
@@ -187,25 +195,29 @@ class TestAuthentication:
                     assert refused.permission == permission
                     assert f"lacks the {permission} permission" in str(refused)
 
-    def test_boot(self, node_with_users: RqlitedNode, connect: Connect, tmp_path: Path) -> None:
+    def test_boot(
+        self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo, tmp_path: Path
+    ) -> None:
         file = tmp_path / "copy"
-        connect(node_with_users.url, user="backup", password=PASSWORD).admin.backup(file)
+        connect_autocommit(node_with_users.url, user="backup", password=PASSWORD).admin.backup(file)
         with pytest.raises(AccessDeniedError, match="load permission"):
-            connect(node_with_users.url, user="backup", password=PASSWORD).admin.boot(file)
-        connect(node_with_users.url, user="load", password=PASSWORD).admin.boot(file)
+            connect_autocommit(node_with_users.url, user="backup", password=PASSWORD).admin.boot(
+                file
+            )
+        connect_autocommit(node_with_users.url, user="load", password=PASSWORD).admin.boot(file)
 
     def test_wildcard_user_permissions(
-        self, rqlited_factory: NodeFactory, connect: Connect
+        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo
     ) -> None:
         users = (User("*", "", ("query",)), User("boss", "x", ("all",)))
         node = rqlited_factory(NodeOptions(users=users))
-        assert connect(node.url).execute("SELECT 1").fetchone() == (1,)
-        assert connect(node.url, user="any", password="thing").execute("SELECT 1").fetchone() == (
-            1,
-        )
+        assert connect_autocommit(node.url).execute("SELECT 1").fetchone() == (1,)
+        assert connect_autocommit(node.url, user="any", password="thing").execute(
+            "SELECT 1"
+        ).fetchone() == (1,)
         with pytest.raises(OperationalError):
-            connect(node.url).execute("CREATE TABLE x (a)")
-        connect(node.url, user="boss", password="x").execute("CREATE TABLE x (a)")
+            connect_autocommit(node.url).execute("CREATE TABLE x (a)")
+        connect_autocommit(node.url, user="boss", password="x").execute("CREATE TABLE x (a)")
 
 
 @pytest.fixture(scope="module")
@@ -231,28 +243,36 @@ def mutual_tls_node(
 @pytest.mark.rqlited
 class TestTLS:
     def test_trusted(
-        self, tls_node: RqlitedNode, files: Files, connect: Connect, transport: dict[str, Any]
+        self,
+        tls_node: RqlitedNode,
+        files: Files,
+        connect_autocommit: ConnectTo,
+        transport: dict[str, Any],
     ) -> None:
-        connection = connect(tls_node.url, ca_cert=files.ca, **transport)
+        connection = connect_autocommit(tls_node.url, ca_cert=files.ca, **transport)
         for number in range(3):
             assert connection.execute("SELECT ?", (number,)).fetchone() == (number,)
 
-    def test_by_keywords(self, tls_node: RqlitedNode, files: Files, connect: Connect) -> None:
-        connection = connect(
+    def test_by_keywords(
+        self, tls_node: RqlitedNode, files: Files, connect_autocommit: ConnectTo
+    ) -> None:
+        connection = connect_autocommit(
             scheme="https", host="127.0.0.1", port=tls_node.http_port, ca_cert=files.ca
         )
         assert connection.execute("SELECT 1").fetchone() == (1,)
 
     @pytest.mark.filterwarnings("ignore:Unverified HTTPS request")
     def test_insecure(
-        self, tls_node: RqlitedNode, connect: Connect, transport: dict[str, Any]
+        self, tls_node: RqlitedNode, connect_autocommit: ConnectTo, transport: dict[str, Any]
     ) -> None:
-        connection = connect(tls_node.url, insecure=True, **transport)
+        connection = connect_autocommit(tls_node.url, insecure=True, **transport)
         assert connection.execute("SELECT 1").fetchone() == (1,)
 
-    def test_own_context(self, tls_node: RqlitedNode, files: Files, connect: Connect) -> None:
+    def test_own_context(
+        self, tls_node: RqlitedNode, files: Files, connect_autocommit: ConnectTo
+    ) -> None:
         context = ssl.create_default_context(cafile=files.ca)
-        connection = connect(tls_node.url, ssl_context=context)
+        connection = connect_autocommit(tls_node.url, ssl_context=context)
         assert connection.execute("SELECT 1").fetchone() == (1,)
 
     @pytest.mark.parametrize("trusted", ["another authority", "the system's", "another name"])
@@ -260,32 +280,32 @@ class TestTLS:
         self,
         tls_node: RqlitedNode,
         files: Files,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         transport: dict[str, Any],
         trusted: str,
     ) -> None:
         host = "localhost" if trusted == "another name" else "127.0.0.1"
         ca = {"another authority": files.other_ca, "another name": files.ca}.get(trusted)
         url = f"https://{host}:{tls_node.http_port}"
-        connection = connect(url, ca_cert=ca, **transport)
+        connection = connect_autocommit(url, ca_cert=ca, **transport)
         for sql in ("SELECT 1", "CREATE TABLE never (a)"):
             with pytest.raises(OperationalError, match=r"(?i)certificate|verif") as caught:
                 connection.execute(sql)
             assert type(caught.value) is UnreachableError, "nothing was sent, and that is certain"
 
     def test_plain_http_to_a_tls_node(
-        self, tls_node: RqlitedNode, connect: Connect, transport: dict[str, Any]
+        self, tls_node: RqlitedNode, connect_autocommit: ConnectTo, transport: dict[str, Any]
     ) -> None:
-        connection = connect(f"http://127.0.0.1:{tls_node.http_port}", **transport)
+        connection = connect_autocommit(f"http://127.0.0.1:{tls_node.http_port}", **transport)
         # The node sends a hint and closes the socket. If the reset arrives first, the driver adds a
         # hint.
         with pytest.raises(Error, match=r"HTTPS|reset by peer.*http or https"):
             connection.execute("SELECT 1")
 
     def test_tls_to_a_plain_node(
-        self, rqlited_node: RqlitedNode, connect: Connect, transport: dict[str, Any]
+        self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo, transport: dict[str, Any]
     ) -> None:
-        connection = connect(
+        connection = connect_autocommit(
             f"https://127.0.0.1:{rqlited_node.http_port}",
             **transport,
             timeout=2,
@@ -302,14 +322,14 @@ class TestTLS:
         self,
         mutual_tls_node: RqlitedNode,
         files: Files,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         transport: dict[str, Any],
     ) -> None:
-        connection = connect(
+        connection = connect_autocommit(
             mutual_tls_node.url, ca_cert=files.ca, client_cert=files.client, **transport
         )
         connection.execute("CREATE TABLE IF NOT EXISTS t (a)")
-        apart = connect(
+        apart = connect_autocommit(
             mutual_tls_node.url,
             ca_cert=files.ca,
             client_cert=files.cert,
@@ -319,24 +339,26 @@ class TestTLS:
         assert apart.execute("SELECT count(*) FROM t").fetchone() == (0,)
 
     def test_client_certificate_in_a_context(
-        self, mutual_tls_node: RqlitedNode, files: Files, connect: Connect
+        self, mutual_tls_node: RqlitedNode, files: Files, connect_autocommit: ConnectTo
     ) -> None:
         context = ssl.create_default_context(cafile=files.ca)
         context.load_cert_chain(files.client)
-        assert connect(mutual_tls_node.url, ssl_context=context).execute("SELECT 1").fetchone() == (
-            1,
-        )
+        assert connect_autocommit(mutual_tls_node.url, ssl_context=context).execute(
+            "SELECT 1"
+        ).fetchone() == (1,)
 
     @pytest.mark.parametrize("certificate", ["none", "untrusted"])
     def test_missing_or_untrusted_client_certificate(
         self,
         mutual_tls_node: RqlitedNode,
         files: Files,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         transport: dict[str, Any],
         certificate: str,
     ) -> None:
         client = files.untrusted if certificate == "untrusted" else None
-        connection = connect(mutual_tls_node.url, ca_cert=files.ca, client_cert=client, **transport)
+        connection = connect_autocommit(
+            mutual_tls_node.url, ca_cert=files.ca, client_cert=client, **transport
+        )
         with pytest.raises(OperationalError):
             connection.execute("SELECT 1")

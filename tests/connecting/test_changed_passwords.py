@@ -16,7 +16,7 @@ import pyrqlite
 import tests.support.django_project  # noqa: F401  (it configures Django)
 from django_rqlite.base import DatabaseWrapper
 from pyrqlite import AccessDeniedError, InterfaceError
-from tests.support.connections import Connect
+from tests.support.connections import ConnectTo
 from tests.support.io_modes import IOMode
 from tests.support.rqlited import NodeOptions, RqlitedNode, User, running_node
 
@@ -58,10 +58,10 @@ def vault(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Ite
 
 
 def test_password_function_is_called_again(
-    vault: Vault, connect: Connect, io_mode: IOMode, transport: dict[str, Any]
+    vault: Vault, connect_autocommit: ConnectTo, io_mode: IOMode, transport: dict[str, Any]
 ) -> None:
     options = transport if io_mode.name != "asyncio" else {}
-    one = connect(vault.node.url, user="app", password=vault, io_mode=io_mode, **options)
+    one = connect_autocommit(vault.node.url, user="app", password=vault, io_mode=io_mode, **options)
     one.execute("DELETE FROM t")
     with one.transaction():
         one.execute("INSERT INTO t (a) VALUES (1)")
@@ -70,29 +70,31 @@ def test_password_function_is_called_again(
     assert vault.calls == 1
 
 
-def test_request_to_one_node(vault: Vault, connect: Connect) -> None:
+def test_request_to_one_node(vault: Vault, connect_autocommit: ConnectTo) -> None:
     right, vault.password = vault.password, "old"
-    one = connect(vault.node.url, user="app", password=vault)
+    one = connect_autocommit(vault.node.url, user="app", password=vault)
     vault.password = right
     assert one.admin.status(node=vault.node.url)
 
 
-def test_missing_permission_does_not_loop(vault: Vault, connect: Connect) -> None:
-    reader = connect(vault.node.url, user="reader", password=vault)
+def test_missing_permission_does_not_loop(vault: Vault, connect_autocommit: ConnectTo) -> None:
+    reader = connect_autocommit(vault.node.url, user="reader", password=vault)
     vault.calls = 0
     with pytest.raises(AccessDeniedError, match="permission"):
         reader.admin.status()
     assert vault.calls == 1
     passwords = map(str, range(100))
     with pytest.raises(AccessDeniedError):
-        connect(vault.node.url, user="app", password=passwords.__next__).admin.status()
+        connect_autocommit(vault.node.url, user="app", password=passwords.__next__).admin.status()
     assert next(passwords) == "2"
 
 
-def test_wrong_password_does_not_hide_the_schema(vault: Vault, connect: Connect) -> None:
+def test_wrong_password_does_not_hide_the_schema(
+    vault: Vault, connect_autocommit: ConnectTo
+) -> None:
     """The application gets the new password before the node does."""
     new = f"{vault.password}+"
-    one = connect(vault.node.url, user="app", password=new)
+    one = connect_autocommit(vault.node.url, user="app", password=new)
     with pytest.raises(AccessDeniedError):
         one.execute("INSERT INTO t (a) VALUES (1)")
     vault.change(new)
@@ -100,22 +102,22 @@ def test_wrong_password_does_not_hide_the_schema(vault: Vault, connect: Connect)
     assert one._session.database.schema_cache.schema is not None
 
 
-def test_password_function_raises(vault: Vault, connect: Connect) -> None:
+def test_password_function_raises(vault: Vault, connect_autocommit: ConnectTo) -> None:
     passwords = ["old"]
-    one = connect(vault.node.url, user="app", password=lambda: passwords.pop())
+    one = connect_autocommit(vault.node.url, user="app", password=lambda: passwords.pop())
     with pytest.raises(AccessDeniedError, match="IndexError"):
         one.execute("INSERT INTO t (a) VALUES (1)")
     passwords.append(vault.password)
     assert one.execute("SELECT 1").fetchall() == [(1,)]
 
 
-def test_password_function_must_return_a_string(connect: Connect) -> None:
+def test_password_function_must_return_a_string(connect_autocommit: ConnectTo) -> None:
     async def later() -> str:
         return "x"
 
     for function in (later, lambda: None):
         with pytest.raises(InterfaceError, match="must return a str"):
-            connect("http://app@127.0.0.1:1", password=function)
+            connect_autocommit("http://app@127.0.0.1:1", password=function)
 
 
 def test_pools(vault: Vault) -> None:

@@ -13,12 +13,12 @@ import pytest
 import pyrqlite
 from pyrqlite._transport.embedded import EmbeddedTransport
 from rqlite_embedded import EmbeddedServer
-from tests.support.connections import Connect
+from tests.support.connections import ConnectTo
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 
 
-def test_unnamed_memory_database_is_private(connect: Connect) -> None:
-    one, other = connect(":memory:"), connect(":memory:")
+def test_unnamed_memory_database_is_private(connect_autocommit: ConnectTo) -> None:
+    one, other = connect_autocommit(":memory:"), connect_autocommit(":memory:")
     one.execute("CREATE TABLE t (a)")
     one.executemany("INSERT INTO t VALUES (?)", [(1,), (b"\xff",), (None,), (1.0,), ("x'00'",)])
     assert one.execute("SELECT a FROM t").fetchall() == [
@@ -32,8 +32,8 @@ def test_unnamed_memory_database_is_private(connect: Connect) -> None:
         other.execute("SELECT a FROM t")
 
 
-def test_memory_with_a_name_is_shared(connect: Connect) -> None:
-    one, other = connect(":memory:a"), connect(":memory:a")
+def test_memory_with_a_name_is_shared(connect_autocommit: ConnectTo) -> None:
+    one, other = connect_autocommit(":memory:a"), connect_autocommit(":memory:a")
     one.execute("CREATE TABLE t (a)")
     assert other.execute("SELECT * FROM t").fetchall() == []
     one.close()
@@ -41,29 +41,31 @@ def test_memory_with_a_name_is_shared(connect: Connect) -> None:
     other.close()
     for name in ("a", "b"):
         with pytest.raises(pyrqlite.ProgrammingError, match="no such table"):
-            connect(f":memory:{name}").execute("SELECT * FROM t")
+            connect_autocommit(f":memory:{name}").execute("SELECT * FROM t")
 
 
-def test_file_keeps_its_data(connect: Connect, tmp_path: Path) -> None:
+def test_file_keeps_its_data(connect_autocommit: ConnectTo, tmp_path: Path) -> None:
     target = f"file:{tmp_path / 'kept'}"
     connection = pyrqlite.connect(target, autocommit=True)
     connection.execute("CREATE TABLE t (a)")
     connection.execute("INSERT INTO t VALUES (5)")
     connection.close()
-    assert connect(target).execute("SELECT a FROM t").fetchall() == [(5,)]
+    assert connect_autocommit(target).execute("SELECT a FROM t").fetchall() == [(5,)]
 
 
 def test_file_is_shared_by_the_connections_of_a_process(
-    connect: Connect, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    connect_autocommit: ConnectTo, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    first = connect("file:kept")
+    first = connect_autocommit("file:kept")
     first.execute("CREATE TABLE t (a)")
     for other in (
-        connect("file:kept"),
-        connect("file:./kept"),
-        connect(f"file:{tmp_path}/kept"),
-        connect("file:kept", log_values=True, timeout=5, connect_timeout=3, level="strong"),
+        connect_autocommit("file:kept"),
+        connect_autocommit("file:./kept"),
+        connect_autocommit(f"file:{tmp_path}/kept"),
+        connect_autocommit(
+            "file:kept", log_values=True, timeout=5, connect_timeout=3, level="strong"
+        ),
     ):
         other.execute("INSERT INTO t VALUES (1)")
     assert first.execute("SELECT count(*) FROM t").fetchone() == (4,)
@@ -99,12 +101,12 @@ def test_file_is_opened_while_another_thread_closes_it(
     assert failed == []
 
 
-def test_file_in_use_by_a_server_is_refused(connect: Connect, tmp_path: Path) -> None:
+def test_file_in_use_by_a_server_is_refused(connect_autocommit: ConnectTo, tmp_path: Path) -> None:
     target = f"file:{tmp_path / 'kept'}"
     with EmbeddedServer(target) as server, pytest.raises(pyrqlite.OperationalError) as caught:
-        connect(target)
+        connect_autocommit(target)
     assert f"kept open: connect to {server.url}" in str(caught.value)
-    connect(target).execute("SELECT 1")
+    connect_autocommit(target).execute("SELECT 1")
 
 
 @pytest.mark.parametrize("io_mode", [SYNC, ASYNCIO], ids=["sync", "asyncio"])
@@ -117,17 +119,19 @@ def test_file_in_use_by_a_server_is_refused(connect: Connect, tmp_path: Path) ->
     ],
 )
 def test_file_that_cannot_be_opened(
-    connect: Connect, tmp_path: Path, io_mode: IOMode, name: str, why: str
+    connect_autocommit: ConnectTo, tmp_path: Path, io_mode: IOMode, name: str, why: str
 ) -> None:
     (tmp_path / "text").write_text("This is a text. " * 100)
     (tmp_path / "folder").mkdir()
     with pytest.raises(pyrqlite.OperationalError) as caught:
-        connect(f"file:{tmp_path / name}", io_mode=io_mode).execute("SELECT 1")
+        connect_autocommit(f"file:{tmp_path / name}", io_mode=io_mode).execute("SELECT 1")
     assert f"{tmp_path / name} ({why})" in str(caught.value)
 
 
-def test_file_that_is_damaged_while_it_is_open(connect: Connect, tmp_path: Path) -> None:
-    connection = connect(f"file:{tmp_path / 'kept'}")
+def test_file_that_is_damaged_while_it_is_open(
+    connect_autocommit: ConnectTo, tmp_path: Path
+) -> None:
+    connection = connect_autocommit(f"file:{tmp_path / 'kept'}")
     connection.execute("CREATE TABLE t (a)")
     for name in ("kept", "kept-wal"):
         with (tmp_path / name).open("r+b") as file:
@@ -137,9 +141,9 @@ def test_file_that_is_damaged_while_it_is_open(connect: Connect, tmp_path: Path)
             connection.execute("SELECT * FROM t")
 
 
-def test_threads(connect: Connect, tmp_path: Path) -> None:
+def test_threads(connect_autocommit: ConnectTo, tmp_path: Path) -> None:
     target = f"file:{tmp_path / 'kept'}"
-    connect(target).execute("CREATE TABLE t (a)")
+    connect_autocommit(target).execute("CREATE TABLE t (a)")
     failures: list[BaseException] = []
 
     def work(who: int) -> None:
@@ -158,11 +162,11 @@ def test_threads(connect: Connect, tmp_path: Path) -> None:
     for thread in threads:
         thread.join()
     assert failures == []
-    assert connect(target).execute("SELECT count(*) FROM t").fetchone() == (120,)
+    assert connect_autocommit(target).execute("SELECT count(*) FROM t").fetchone() == (120,)
 
 
-def test_errors_are_the_same_as_over_http(connect: Connect) -> None:
-    connection = connect(":memory:")
+def test_errors_are_the_same_as_over_http(connect_autocommit: ConnectTo) -> None:
+    connection = connect_autocommit(":memory:")
     connection.execute("CREATE TABLE t (a UNIQUE)")
     connection.execute("INSERT INTO t VALUES (1)")
     with pytest.raises(pyrqlite.IntegrityError):
@@ -173,8 +177,8 @@ def test_errors_are_the_same_as_over_http(connect: Connect) -> None:
         connection.execute("PRAGMA foreign_keys = ON")
 
 
-def test_closing_twice_and_using_afterwards(connect: Connect) -> None:
-    connection = connect(":memory:")
+def test_closing_twice_and_using_afterwards(connect_autocommit: ConnectTo) -> None:
+    connection = connect_autocommit(":memory:")
     connection.close()
     connection.close()
     with pytest.raises(pyrqlite.ProgrammingError):

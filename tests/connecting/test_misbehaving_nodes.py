@@ -25,7 +25,7 @@ from pyrqlite._transport.sans_io import Request, RequestKind, Response
 from pyrqlite.node import Node
 from pyrqlite.options import Options as DriverOptions
 from rqlite_embedded import EmbeddedServer, Options
-from tests.support.connections import Connect
+from tests.support.connections import ConnectTo
 from tests.support.servers import RunningServer
 
 OK = json.dumps({"results": [{"rows_affected": 1}]}).encode()
@@ -98,7 +98,7 @@ def redirect_to(url: str) -> Callable[[str], CannedResponse]:
 class TestRedirects:
     @pytest.mark.parametrize("length", [1, 2, 3])
     def test_redirect_loops_terminate(
-        self, fake_node: Lying, connect: Connect, length: int
+        self, fake_node: Lying, connect_autocommit: ConnectTo, length: int
     ) -> None:
         urls: list[str] = []
         fake_nodes = [
@@ -107,12 +107,14 @@ class TestRedirects:
         ]
         urls += [f"http://{node.address}/" for node in fake_nodes]
         # A deadline could expire during a request and make its outcome unknown.
-        connection = connect(urls[0], retry=tenacity.Retrying(stop=tenacity.stop_after_attempt(5)))
+        connection = connect_autocommit(
+            urls[0], retry=tenacity.Retrying(stop=tenacity.stop_after_attempt(5))
+        )
         with pytest.raises(OperationalError, match="nothing was applied"):
             write(connection)
         assert sum(len(node.received) for node in fake_nodes) < 200
 
-    def test_endless_redirect_chain(self, fake_node: Lying, connect: Connect) -> None:
+    def test_endless_redirect_chain(self, fake_node: Lying, connect_autocommit: ConnectTo) -> None:
         fake_nodes: list[FakeNode] = []
 
         def further(path: str) -> CannedResponse:
@@ -126,7 +128,7 @@ class TestRedirects:
             )
 
         fake_nodes.append(fake_node(further))
-        connection = connect(f"http://{fake_nodes[0].address}", deadline=1.0)
+        connection = connect_autocommit(f"http://{fake_nodes[0].address}", deadline=1.0)
         with pytest.raises(OperationalError, match="nothing was applied"):
             write(connection)
 
@@ -142,21 +144,27 @@ class TestRedirects:
         ],
     )
     def test_invalid_location(
-        self, fake_node: Lying, connect: Connect, transport: dict[str, Any], location: str
+        self,
+        fake_node: Lying,
+        connect_autocommit: ConnectTo,
+        transport: dict[str, Any],
+        location: str,
     ) -> None:
         node = fake_node(redirect_to(location))
-        connection = connect(f"http://{node.address}", **transport)
+        connection = connect_autocommit(f"http://{node.address}", **transport)
         with pytest.raises(OperationalError, match="cannot be followed") as caught:
             write(connection)
         assert type(caught.value) is OperationalError
         assert len(node.received) == 1
 
     def test_credentials_in_a_location_are_not_used(
-        self, fake_node: Lying, connect: Connect, transport: dict[str, Any]
+        self, fake_node: Lying, connect_autocommit: ConnectTo, transport: dict[str, Any]
     ) -> None:
         other = fake_node(lambda path: (200, {}, OK))
         node = fake_node(redirect_to(f"http://evil:evil@{other.address}/elsewhere?x=y#z"))
-        connection = connect(f"http://me:secret@{node.address},{other.address}", **transport)
+        connection = connect_autocommit(
+            f"http://me:secret@{node.address},{other.address}", **transport
+        )
         write(connection)
         path, headers = other.received[-1]
         assert path == node.received[-1][0]
@@ -183,7 +191,7 @@ class TestListsOfNodes:
 
         return fake_node(respond)
 
-    def looked(self, connect: Connect, leader: FakeNode) -> Cluster:
+    def looked(self, connect: ConnectTo, leader: FakeNode) -> Cluster:
         connection = connect(f"http://{leader.address}", connect_timeout=0.2)
         shared = connection._session.cluster
         shared.next_update = 0.0
@@ -215,15 +223,17 @@ class TestListsOfNodes:
         ids=["nothing", "HTML", "deep", "the same", "thousands", "schemes"],
     )
     def test_bad_node_lists_are_ignored(
-        self, fake_node: Lying, connect: Connect, listed: Any
+        self, fake_node: Lying, connect_autocommit: ConnectTo, listed: Any
     ) -> None:
-        shared = self.looked(connect, self.leader(fake_node, listed))
+        shared = self.looked(connect_autocommit, self.leader(fake_node, listed))
         assert shared.nodes.known == list(shared.nodes.seeds)
 
-    def test_node_with_the_wrong_id_is_ignored(self, fake_node: Lying, connect: Connect) -> None:
+    def test_node_with_the_wrong_id_is_ignored(
+        self, fake_node: Lying, connect_autocommit: ConnectTo
+    ) -> None:
         impostor = self.leader(fake_node, {"nodes": []})
         listed = {"nodes": [{"id": "2", "api_addr": f"http://{impostor.address}"}]}
-        shared = self.looked(connect, self.leader(fake_node, listed))
+        shared = self.looked(connect_autocommit, self.leader(fake_node, listed))
         assert shared.nodes.known == list(shared.nodes.seeds)
 
 
@@ -244,9 +254,11 @@ class TestNames:
 
         monkeypatch.setattr(socket, "getaddrinfo", find)
 
-    def test_the_next_address_is_tried(self, server: RunningServer, connect: Connect) -> None:
+    def test_the_next_address_is_tried(
+        self, server: RunningServer, connect_autocommit: ConnectTo
+    ) -> None:
         port = server.url.rpartition(":")[2]
-        connection = connect(f"http://rqlite.test:{port}")
+        connection = connect_autocommit(f"http://rqlite.test:{port}")
         connection.execute("CREATE TABLE t (a)")
         connection.execute("INSERT INTO t VALUES (1)")
         assert connection.execute("SELECT a FROM t").fetchone() == (1,)
@@ -254,9 +266,9 @@ class TestNames:
         assert connection._session.cluster.nodes.seconds_failing(seed) == 0
 
 
-def test_ipv6(connect: Connect, transport: dict[str, Any]) -> None:
+def test_ipv6(connect_autocommit: ConnectTo, transport: dict[str, Any]) -> None:
     with EmbeddedServer(None, Options(host="::1")) as server:
-        connection = connect(f"http://[::1]:{server.port}", **transport)
+        connection = connect_autocommit(f"http://[::1]:{server.port}", **transport)
         connection.execute("CREATE TABLE t (a)")
         assert connection.execute("SELECT count(*) FROM t").fetchone() == (0,)
         shared = connection._session.cluster

@@ -15,7 +15,7 @@ from pyrqlite import (
     ProgrammingError,
     UnreachableError,
 )
-from tests.support.connections import Connect, Files, tls_options
+from tests.support.connections import ConnectTo, Files, tls_options
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.restarts import NO_RETRY
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
@@ -27,10 +27,10 @@ class TestSuspendedNode:
     """A suspended node keeps its ports open but never responds."""
 
     def test_reads(
-        self, rqlited_factory: NodeFactory, connect: Connect, transport: dict[str, Any]
+        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, transport: dict[str, Any]
     ) -> None:
         node = rqlited_factory()
-        connection = connect(node.url, **transport, timeout=0.3)
+        connection = connect_autocommit(node.url, **transport, timeout=0.3)
         connection.execute("CREATE TABLE t (a)", timeout=60)
         node.suspend()
         for sql in ("SELECT 1", "SELECT count(*) FROM t"):
@@ -44,10 +44,10 @@ class TestSuspendedNode:
         assert connection.execute("SELECT count(*) FROM t", timeout=60).fetchone() == (0,)
 
     def test_writes_without_exactly_once(
-        self, rqlited_factory: NodeFactory, connect: Connect, transport: dict[str, Any]
+        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, transport: dict[str, Any]
     ) -> None:
         node = rqlited_factory()
-        connection = connect(node.url, **transport, exactly_once=False)
+        connection = connect_autocommit(node.url, **transport, exactly_once=False)
         connection.execute("CREATE TABLE t (a)")
         connection.executemany("INSERT INTO t VALUES (?)", [(0,)])  # warm the caches
         node.suspend()
@@ -65,11 +65,11 @@ class TestSuspendedNode:
         assert counts.get(2, 2) == 2
 
     def test_reads_fail_over_to_another_node(
-        self, rqlited_factory: NodeFactory, connect: Connect, transport: dict[str, Any]
+        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, transport: dict[str, Any]
     ) -> None:
         stopped, alive = rqlited_factory(), rqlited_factory()
         host = f"{stopped.http_address},{alive.http_address}"
-        connection = connect(host=host, **transport, timeout=2, connect_timeout=2)
+        connection = connect_autocommit(host=host, **transport, timeout=2, connect_timeout=2)
         stopped.suspend()
         assert connection.execute("SELECT 1").fetchone() == (1,)
         stopped.resume()
@@ -78,7 +78,11 @@ class TestSuspendedNode:
 class TestWrongAddresses:
     @pytest.mark.parametrize("io_mode", [SYNC, ASYNCIO], ids=["sync", "asyncio"])
     def test_http_and_https(
-        self, rqlited_factory: NodeFactory, connect: Connect, files: Files, io_mode: IOMode
+        self,
+        rqlited_factory: NodeFactory,
+        connect_autocommit: ConnectTo,
+        files: Files,
+        io_mode: IOMode,
     ) -> None:
         plain, secured = rqlited_factory(), rqlited_factory(tls_options(files, verify_client=False))
         for url, text in (
@@ -86,15 +90,15 @@ class TestWrongAddresses:
             (f"http://{secured.http_address}", "requires HTTPS: use https://"),
         ):
             with pytest.raises(OperationalError, match=text):
-                connect(url, io_mode=io_mode).execute("SELECT 1")
+                connect_autocommit(url, io_mode=io_mode).execute("SELECT 1")
 
 
 class TestRestarts:
     def test_stale_sockets_cause_no_errors(
-        self, rqlited_factory: NodeFactory, connect: Connect, transport: dict[str, Any]
+        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, transport: dict[str, Any]
     ) -> None:
         node = rqlited_factory()
-        connection = connect(node.url, **transport)
+        connection = connect_autocommit(node.url, **transport)
         connection.execute("CREATE TABLE t (a)")
         written = 0
         for end in (node.terminate, node.kill):
@@ -110,10 +114,10 @@ class TestRestarts:
             )
 
     def test_dead_node(
-        self, rqlited_factory: NodeFactory, connect: Connect, transport: dict[str, Any]
+        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, transport: dict[str, Any]
     ) -> None:
         node = rqlited_factory()
-        connection = connect(node.url, retry=NO_RETRY, **transport)
+        connection = connect_autocommit(node.url, retry=NO_RETRY, **transport)
         connection.execute("CREATE TABLE t (a)")
         node.kill()
         for sql in ("SELECT 1", "INSERT INTO t VALUES (1)", "DELETE FROM t RETURNING a"):
@@ -123,11 +127,13 @@ class TestRestarts:
             assert node.http_address in str(caught.value)
 
     def test_dead_seed_is_skipped(
-        self, rqlited_factory: NodeFactory, connect: Connect, transport: dict[str, Any]
+        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, transport: dict[str, Any]
     ) -> None:
         dead, alive = rqlited_factory(), rqlited_factory()
         dead.kill()
-        connection = connect(f"http://{dead.http_address},{alive.http_address}", **transport)
+        connection = connect_autocommit(
+            f"http://{dead.http_address},{alive.http_address}", **transport
+        )
         connection.execute("CREATE TABLE t (a)")
         connection.executemany("INSERT INTO t VALUES (?)", [(1,), (2,)])
         assert connection.execute("SELECT a FROM t").fetchall() == [(1,), (2,)]
@@ -135,21 +141,26 @@ class TestRestarts:
 
 class TestCluster:
     def test_any_node_works_as_a_seed(
-        self, rqlited_cluster: RqlitedCluster, connect: Connect, transport: dict[str, Any]
+        self,
+        rqlited_cluster: RqlitedCluster,
+        connect_autocommit: ConnectTo,
+        transport: dict[str, Any],
     ) -> None:
         reset_server(rqlited_cluster.leader().url)
         for number, node in enumerate(rqlited_cluster.nodes):
-            connection = connect(node.url, **transport)
+            connection = connect_autocommit(node.url, **transport)
             connection.execute("CREATE TABLE IF NOT EXISTS t (a)")
             connection.execute("INSERT INTO t VALUES (?)", (number,))
             connection.executemany("INSERT INTO t VALUES (?)", [(number,), (number,)])
             found = connection.execute("SELECT count(*) FROM t WHERE a = ?", (number,)).fetchone()
             assert found == (3,)
 
-    def test_levels_on_a_follower(self, rqlited_cluster: RqlitedCluster, connect: Connect) -> None:
+    def test_levels_on_a_follower(
+        self, rqlited_cluster: RqlitedCluster, connect_autocommit: ConnectTo
+    ) -> None:
         reset_server(rqlited_cluster.leader().url)
         follower = rqlited_cluster.followers()[0]
-        connection = connect(follower.url)
+        connection = connect_autocommit(follower.url)
         connection.execute("CREATE TABLE t (a)")
         connection.execute("INSERT INTO t VALUES (1)")
         for level in ("weak", "linearizable", "strong"):
@@ -170,13 +181,14 @@ class TestCluster:
         assert connection.execute("SELECT a FROM t", level="auto").fetchall() == [(1,)]
 
     def test_at_least_reads_the_last_write_on_any_node(
-        self, rqlited_cluster: RqlitedCluster, connect: Connect
+        self, rqlited_cluster: RqlitedCluster, connect_autocommit: ConnectTo
     ) -> None:
         reset_server(rqlited_cluster.leader().url)
-        writer = connect(rqlited_cluster.leader().url)
+        writer = connect_autocommit(rqlited_cluster.leader().url)
         writer.execute("CREATE TABLE t (a)")
         readers = [
-            connect(node.url, discovery=False, level="none") for node in rqlited_cluster.nodes
+            connect_autocommit(node.url, discovery=False, level="none")
+            for node in rqlited_cluster.nodes
         ]
         for a in range(20):
             writer.execute("INSERT INTO t VALUES (?)", (a,))
@@ -188,12 +200,12 @@ class TestCluster:
     @pytest.mark.slow
     @pytest.mark.parametrize("seeds", ["all", "one follower"])
     def test_leader_that_is_killed(
-        self, cluster_factory: ClusterFactory, connect: Connect, seeds: str
+        self, cluster_factory: ClusterFactory, connect_autocommit: ConnectTo, seeds: str
     ) -> None:
         cluster = cluster_factory(3)
         leader, followers = cluster.leader(), cluster.followers()
         named = [leader, *followers] if seeds == "all" else followers[:1]
-        connection = connect(host=",".join(node.http_address for node in named))
+        connection = connect_autocommit(host=",".join(node.http_address for node in named))
         connection.execute("CREATE TABLE t (a)")
         connection.execute("INSERT INTO t VALUES (1)")
         leader.kill()
@@ -204,10 +216,12 @@ class TestCluster:
         ]
 
     @pytest.mark.slow
-    def test_step_down(self, cluster_factory: ClusterFactory, connect: Connect) -> None:
+    def test_step_down(
+        self, cluster_factory: ClusterFactory, connect_autocommit: ConnectTo
+    ) -> None:
         cluster = cluster_factory(3)
         leader = cluster.leader()
-        connection = connect(leader.url)
+        connection = connect_autocommit(leader.url)
         connection.execute("CREATE TABLE t (a)")
         assert leader.send("POST", "/leader?wait", b"").status == 200
         for number in range(20):
@@ -217,9 +231,11 @@ class TestCluster:
 
 class TestLevels:
     @pytest.mark.parametrize("level", ["none", "weak", "linearizable", "strong", "auto", "STRONG"])
-    def test_each_read_level(self, rqlited_node: RqlitedNode, connect: Connect, level: str) -> None:
+    def test_each_read_level(
+        self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo, level: str
+    ) -> None:
         reset_server(rqlited_node.url)
-        connection = connect(rqlited_node.url, level=level)
+        connection = connect_autocommit(rqlited_node.url, level=level)
         connection.execute("CREATE TABLE t (a)")
         connection.execute("INSERT INTO t VALUES (x'00ff')")
         for sql in ("SELECT a FROM t", "SELECT a, 1 FROM t", "SELECT * FROM t"):
@@ -230,18 +246,18 @@ class TestLevels:
 
     @pytest.mark.parametrize("freshness", ["1s", 1, 0.5, "500ms"])
     def test_freshness(
-        self, rqlited_node: RqlitedNode, connect: Connect, freshness: str | float
+        self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo, freshness: str | float
     ) -> None:
-        connection = connect(rqlited_node.url, level="none", freshness=freshness)
+        connection = connect_autocommit(rqlited_node.url, level="none", freshness=freshness)
         assert connection.execute("SELECT 1").fetchone() == (1,)
         strict = connection.cursor(freshness_strict=True).execute("SELECT 2")
         assert strict.fetchone() == (2,)
 
 
 class TestQueue:
-    def test_wait(self, rqlited_node: RqlitedNode, connect: Connect) -> None:
+    def test_wait(self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo) -> None:
         reset_server(rqlited_node.url)
-        connection = connect(rqlited_node.url)
+        connection = connect_autocommit(rqlited_node.url)
         connection.execute("CREATE TABLE t (a)")
         cursor = write_by_queue(connection, "INSERT INTO t VALUES (?)", ("x'00'",))
         assert (cursor.rowcount, cursor.description) == (-1, None)
@@ -251,9 +267,11 @@ class TestQueue:
         cursor.executemany("INSERT INTO t VALUES (?)", rows, queue=True, wait=True)
         assert connection.execute("SELECT a FROM t").fetchall() == [("x'00'",), *rows]
 
-    def test_without_waiting(self, rqlited_node: RqlitedNode, connect: Connect) -> None:
+    def test_without_waiting(
+        self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo
+    ) -> None:
         reset_server(rqlited_node.url)
-        connection = connect(rqlited_node.url)
+        connection = connect_autocommit(rqlited_node.url)
         connection.execute("CREATE TABLE t (a)")
         for number in range(20):
             connection.execute("INSERT INTO t VALUES (?)", (number,), queue=True)
@@ -264,10 +282,10 @@ class TestQueue:
         wait_until(written, what="the queue is written")
 
     def test_statement_errors_are_not_reported(
-        self, rqlited_node: RqlitedNode, connect: Connect
+        self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo
     ) -> None:
         reset_server(rqlited_node.url)
-        connection = connect(rqlited_node.url)
+        connection = connect_autocommit(rqlited_node.url)
         connection.execute("CREATE TABLE t (a UNIQUE)")
         for _ in range(2):
             write_by_queue(connection, "INSERT INTO t VALUES (1)")
@@ -283,10 +301,10 @@ class TestForeignKeys:
     """
 
     def test_fk_flag_enforces_foreign_keys(
-        self, rqlited_factory: NodeFactory, connect: Connect
+        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo
     ) -> None:
         node = rqlited_factory(NodeOptions(foreign_keys=True))
-        connection = connect(node.url)
+        connection = connect_autocommit(node.url)
         connection.execute("PRAGMA foreign_keys = ON")  # already on
         connection.executescript(self.SCRIPT)
         connection.execute("INSERT INTO child VALUES (1, 1)")
@@ -312,10 +330,10 @@ class TestForeignKeys:
         assert connection.execute("SELECT id FROM later").fetchall() == [(9,)]
 
     def test_pragma_error_mentions_the_fk_flag(
-        self, rqlited_node: RqlitedNode, connect: Connect
+        self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo
     ) -> None:
         reset_server(rqlited_node.url)
-        connection = connect(rqlited_node.url)
+        connection = connect_autocommit(rqlited_node.url)
         with pytest.raises(NotSupportedError, match="-fk"):
             connection.execute("PRAGMA foreign_keys = ON")
         connection.execute("PRAGMA foreign_keys = OFF")
@@ -325,10 +343,10 @@ class TestForeignKeys:
 
 
 def test_transaction_control_leaves_no_transaction_open_on_the_server(
-    rqlited_node: RqlitedNode, connect: Connect
+    rqlited_node: RqlitedNode, connect_autocommit: ConnectTo
 ) -> None:
     reset_server(rqlited_node.url)
-    connection = connect(rqlited_node.url)
+    connection = connect_autocommit(rqlited_node.url)
     connection.execute("CREATE TABLE t (a)")
     for sql in (
         "BEGIN",

@@ -14,7 +14,7 @@ import pytest
 import requests
 
 import pyrqlite
-from tests.support.connections import Connect
+from tests.support.connections import ConnectTo
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import NodeOptions, RqlitedCluster, User, running_cluster, running_node
 
@@ -83,7 +83,7 @@ def tunnelled_cluster(
 def test_foreign_server_gets_no_write_and_no_unrequested_password(
     tunnelled_cluster: RqlitedCluster,
     foreign_server: ForeignServer,
-    connect: Connect,
+    connect_autocommit: ConnectTo,
     tmp_path: Path,
     client: str,
     discovery: bool,
@@ -94,7 +94,7 @@ def test_foreign_server_gets_no_write_and_no_unrequested_password(
         session.auth = ("app", "secret")
         login: dict[str, Any] = {"session": session} if client == "session" else LOGIN
         io_mode = ASYNCIO if client == "async" else SYNC
-        connection = connect(
+        connection = connect_autocommit(
             tunnelled_cluster.followers()[0].url, io_mode=io_mode, discovery=discovery, **login
         )
         connection.execute("DELETE FROM t")
@@ -116,19 +116,19 @@ def test_foreign_server_gets_no_write_and_no_unrequested_password(
 
 
 def test_own_leader_is_followed(
-    rqlited_cluster: RqlitedCluster, connect: Connect, transport: dict[str, Any]
+    rqlited_cluster: RqlitedCluster, connect_autocommit: ConnectTo, transport: dict[str, Any]
 ) -> None:
-    connect(rqlited_cluster.leader().url).execute("DROP TABLE IF EXISTS t")
-    connection = connect(rqlited_cluster.followers()[0].url, **transport)
+    connect_autocommit(rqlited_cluster.leader().url).execute("DROP TABLE IF EXISTS t")
+    connection = connect_autocommit(rqlited_cluster.followers()[0].url, **transport)
     connection.execute("SELECT 1")
     assert str(connection._session.cluster.nodes.leader) == rqlited_cluster.leader().url
 
 
 def test_translated_address_receives_the_password(
-    tunnelled_cluster: RqlitedCluster, connect: Connect
+    tunnelled_cluster: RqlitedCluster, connect_autocommit: ConnectTo
 ) -> None:
     leader = tunnelled_cluster.leader().url
-    connection = connect(
+    connection = connect_autocommit(
         tunnelled_cluster.followers()[0].url, translate_address=lambda url: leader, **LOGIN
     )
     connection.execute("SELECT 1")

@@ -20,7 +20,7 @@ from pyrqlite import (
     run_transaction,
 )
 from pyrqlite.admin import verify
-from tests.support.connections import Connect, Files, tls_options
+from tests.support.connections import ConnectTo, Files, tls_options
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
@@ -71,11 +71,11 @@ class TestSecured:
         self,
         secured_cluster: RqlitedCluster,
         files: Files,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         transport: dict[str, Any],
     ) -> None:
         for node in secured_cluster.nodes:
-            connection = connect(node.url, **transport, **options_of(files))
+            connection = connect_autocommit(node.url, **transport, **options_of(files))
             connection.execute("DROP TABLE IF EXISTS t")
             connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a)")
             connection.executemany("INSERT INTO t (a) VALUES (?)", [(1,), (b"\xff",)])
@@ -94,16 +94,16 @@ class TestSecured:
         self,
         secured_cluster: RqlitedCluster,
         files: Files,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         transport: dict[str, Any],
         tmp_path: Path,
     ) -> None:
         follower = secured_cluster.followers()[0]
-        admin = connect(follower.url, **transport, **options_of(files, "all")).admin
+        admin = connect_autocommit(follower.url, **transport, **options_of(files, "all")).admin
         assert {node.api_address for node in admin.nodes()} == set(secured_cluster.urls)
         assert all(admin.ready(node=node) for node in admin.nodes())
         file = tmp_path / "copy"
-        keeper = connect(follower.url, **transport, **options_of(files, "keeper")).admin
+        keeper = connect_autocommit(follower.url, **transport, **options_of(files, "keeper")).admin
         keeper.backup(file)
         # Do this first: a follower briefly has no database file while it applies a load.
         keeper.backup(tmp_path / "own", node=follower.url)
@@ -119,9 +119,9 @@ class TestSecured:
 
     @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_step_down(
-        self, secured_cluster: RqlitedCluster, files: Files, connect: Connect
+        self, secured_cluster: RqlitedCluster, files: Files, connect_autocommit: ConnectTo
     ) -> None:
-        connection = connect(secured_cluster.nodes[0].url, **options_of(files, "all"))
+        connection = connect_autocommit(secured_cluster.nodes[0].url, **options_of(files, "all"))
         other = secured_cluster.followers()[0]
         connection.admin.step_down(other.raft_address)
         wait_until(lambda: secured_cluster.leader() is other, what="the one that was named leads")
@@ -131,11 +131,11 @@ class TestSecured:
         self,
         secured_cluster: RqlitedCluster,
         files: Files,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         transport: dict[str, Any],
     ) -> None:
         options = {**options_of(files), "client_cert": None, **transport}
-        connection = connect(secured_cluster.nodes[0].url, **options)
+        connection = connect_autocommit(secured_cluster.nodes[0].url, **options)
         with pytest.raises(OperationalError):
             connection.execute("SELECT 1")
 
@@ -147,7 +147,7 @@ class TestSecured:
         self,
         secured_cluster: RqlitedCluster,
         files: Files,
-        connect: Connect,
+        connect_autocommit: ConnectTo,
         transport: dict[str, Any],
         caplog: pytest.LogCaptureFixture,
     ) -> None:
@@ -155,7 +155,7 @@ class TestSecured:
         caplog.set_level(logging.DEBUG, "pyrqlite")
         place = secured_cluster.followers()[0].http_address
         url = f"https://keeper:{quote(PASSWORD, safe='')}@{place}/?ca_cert={files.ca}"
-        connection = connect(url, client_cert=files.client, log_values=True, **transport)
+        connection = connect_autocommit(url, client_cert=files.client, log_values=True, **transport)
         outputs = [repr(connection.options), repr(connection._session.cluster.transport)]
         for call in (
             lambda: connection.execute("CREATE TABLE never (a)"),
@@ -175,7 +175,11 @@ class TestSecured:
 
 @pytest.mark.rqlited
 def test_redirect_from_https_to_http_is_refused(
-    rqlited_binary: Path, tmp_path: Path, files: Files, connect: Connect, transport: dict[str, Any]
+    rqlited_binary: Path,
+    tmp_path: Path,
+    files: Files,
+    connect_autocommit: ConnectTo,
+    transport: dict[str, Any],
 ) -> None:
     plain = RqlitedNode(rqlited_binary, tmp_path / "plain", NodeOptions(raft_timeout="500ms"))
     options = NodeOptions(tls=tls_options(files, verify_client=False).tls, raft_timeout="500ms")
@@ -186,7 +190,7 @@ def test_redirect_from_https_to_http_is_refused(
         guarded.join = (plain.raft_address,)
         guarded.start()
         guarded.wait_ready()
-        connection = connect(
+        connection = connect_autocommit(
             guarded.url, ca_cert=files.ca, user="u", password=PASSWORD, **transport
         )
         with pytest.raises(OperationalError, match="not https"):
@@ -195,7 +199,9 @@ def test_redirect_from_https_to_http_is_refused(
             connection.admin.backup(tmp_path / "copy")
         report = verify(guarded.url, ca_cert=files.ca)
         assert not report.equal
-        found = connect(plain.url).execute("SELECT count(*) FROM sqlite_schema", level="strong")
+        found = connect_autocommit(plain.url).execute(
+            "SELECT count(*) FROM sqlite_schema", level="strong"
+        )
         assert found.fetchone() == (0,)
     finally:
         for node in (guarded, plain):

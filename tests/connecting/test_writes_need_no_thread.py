@@ -6,12 +6,12 @@ import threading
 
 import pytest
 
-from tests.support.connections import Connect
+from tests.support.connections import ConnectTo
 from tests.support.servers import RunningServer
 
 
 def test_first_write(
-    server: RunningServer, connect: Connect, monkeypatch: pytest.MonkeyPatch
+    server: RunningServer, connect_autocommit: ConnectTo, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     start = threading.Thread.start
 
@@ -21,6 +21,6 @@ def test_first_write(
         start(thread)
 
     monkeypatch.setattr(threading.Thread, "start", refuse)
-    connection = connect(server.url)
+    connection = connect_autocommit(server.url)
     connection.executescript("CREATE TABLE t (a); INSERT INTO t VALUES (1)")
     assert connection.execute("SELECT a FROM t").fetchall() == [(1,)]

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.failover.clusters import Wired, attach_wires, heal
+from tests.support.connections import connect_autocommit as connect_autocommit
 from tests.support.rqlited import RqlitedCluster, running_cluster
 
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -12,27 +11,17 @@ import pytest
 import pyrqlite
 from pyrqlite.connection import Connection
 from tests.failover.partitions import CAN_TELL_NODES_APART, Network
+from tests.support.connections import ConnectTo
 from tests.support.haproxy import needs_haproxy, running_haproxy
 from tests.support.rqlited import NodeOptions, RqlitedNode, running_cluster, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
-Connect = Callable[..., Connection]
 # Takes about a second on each node.
 SLOW_INSERT = """
     WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < 4000000)
     INSERT INTO star SELECT max(i) FROM n
 """
-
-
-@pytest.fixture
-def connect() -> Iterator[Connect]:
-    with ExitStack() as stack:
-
-        def opened(url: str, **options: Any) -> Connection:
-            return stack.enter_context(closing(pyrqlite.connect(url, autocommit=True, **options)))
-
-        yield opened
 
 
 def stars(connection: Connection) -> Any:
@@ -45,7 +34,10 @@ def leads(node: RqlitedNode) -> bool:
 
 @pytest.mark.parametrize("is_balanced", [False, pytest.param(True, marks=needs_haproxy)])
 def test_new_leader_that_has_not_applied_the_write(
-    cluster_factory: ClusterFactory, connect: Connect, tmp_path: Path, is_balanced: bool
+    cluster_factory: ClusterFactory,
+    connect_autocommit: ConnectTo,
+    tmp_path: Path,
+    is_balanced: bool,
 ) -> None:
     cluster = cluster_factory()
     followers = cluster.followers()
@@ -53,7 +45,7 @@ def test_new_leader_that_has_not_applied_the_write(
         url = "http://" + ",".join(node.http_address for node in cluster.nodes)
         if is_balanced:
             url = stack.enter_context(running_haproxy(cluster.nodes, tmp_path))
-        connection = connect(url, discovery=not is_balanced)
+        connection = connect_autocommit(url, discovery=not is_balanced)
         connection.execute("CREATE TABLE star (mass)")
         connection.execute(SLOW_INSERT)
         # After a restart, the followers must reapply the write. One of them becomes the leader.
@@ -67,9 +59,11 @@ def test_new_leader_that_has_not_applied_the_write(
         assert stars(connection) == 1
 
 
-def test_leader_that_replays_its_log(rqlited_factory: NodeFactory, connect: Connect) -> None:
+def test_leader_that_replays_its_log(
+    rqlited_factory: NodeFactory, connect_autocommit: ConnectTo
+) -> None:
     node = rqlited_factory(None)
-    connection = connect(node.url)
+    connection = connect_autocommit(node.url)
     connection.execute("CREATE TABLE star (mass)")
     connection.execute(SLOW_INSERT)
     node.kill()
@@ -87,7 +81,7 @@ def test_leader_that_replays_its_log(rqlited_factory: NodeFactory, connect: Conn
 @pytest.mark.since(10, reason="the flag for the heartbeat has another name")
 @pytest.mark.parametrize("is_balanced", [False, pytest.param(True, marks=needs_haproxy)])
 def test_deposed_leader_behind_partition(
-    rqlited_binary: Path, connect: Connect, tmp_path: Path, is_balanced: bool
+    rqlited_binary: Path, connect_autocommit: ConnectTo, tmp_path: Path, is_balanced: bool
 ) -> None:
     """The old leader takes eight seconds to notice that it has lost its quorum."""
     flags = tuple(f"-raft-{name}-timeout=8s" for name in ("heartbeat", "election", "leader-lease"))
@@ -103,17 +97,17 @@ def test_deposed_leader_behind_partition(
         url = old.url
         if is_balanced:
             url = stack.enter_context(running_haproxy(cluster.nodes, tmp_path))
-        reader = connect(url, discovery=not is_balanced)
+        reader = connect_autocommit(url, discovery=not is_balanced)
         reader.execute("CREATE TABLE star (mass)")
         assert stars(reader) == 0
         net.isolate(old)
         [new] = wait_until(lambda: list(filter(leads, others)), what="a new leader")
-        connect(new.url).execute("INSERT INTO star VALUES (1)")
+        connect_autocommit(new.url).execute("INSERT INTO star VALUES (1)")
         assert leads(old)
         if is_balanced:
             assert [stars(reader) for _ in range(6)] == [1] * 6
         else:
             with pytest.raises(pyrqlite.OperationalError):
-                stars(connect(old.url, discovery=False, deadline=1))
+                stars(connect_autocommit(old.url, discovery=False, deadline=1))
             net.repair()
             assert stars(reader) == 1

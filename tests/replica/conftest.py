@@ -65,6 +65,6 @@ def path(site: Site) -> str:
 
 
 @pytest.fixture
-def connect(site: Site, path: str, io_mode: IOMode) -> Connect:
+def site_autocommit(site: Site, path: str, io_mode: IOMode) -> Connect:
     """A factory for autocommit connections. They use a replica only if `replica` is passed."""
     return lambda **options: site.connect(io_mode.connect, **{"replica": None, **options})

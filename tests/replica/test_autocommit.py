@@ -18,8 +18,8 @@ AT_NODE = "SELECT count(*) FROM t WHERE sqlite_version() IS NOT NULL"
 BY_KEY = "SELECT id, name, size, data, day, flag FROM t WHERE id = ?"
 
 
-def test_reads_send_nothing(connect: Connect, path: str) -> None:
-    connection = connect(replica=path)
+def test_reads_send_nothing(site_autocommit: Connect, path: str) -> None:
+    connection = site_autocommit(replica=path)
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     assert query(connection, BY_KEY, 1) == [(1, "a", None, None, None, None)]
     sent = count_requests(connection)
@@ -32,8 +32,8 @@ def test_reads_send_nothing(connect: Connect, path: str) -> None:
     assert without_polls(sent) == ["/db/execute"]
 
 
-def test_cached_query_behaves_like_uncached_query(connect: Connect, path: str) -> None:
-    connection, by_name = connect(replica=path), "SELECT name FROM t WHERE name LIKE :name"
+def test_cached_query_behaves_like_uncached_query(site_autocommit: Connect, path: str) -> None:
+    connection, by_name = site_autocommit(replica=path), "SELECT name FROM t WHERE name LIKE :name"
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     cursor = connection.cursor()
     for _ in range(2):
@@ -49,8 +49,8 @@ def test_cached_query_behaves_like_uncached_query(connect: Connect, path: str) -
         cursor.execute(by_name, {"name": "a"})
 
 
-def test_a_schema_that_an_old_sqlite_cannot_read(connect: Connect, path: str) -> None:
-    connection = connect(replica=path)
+def test_a_schema_that_an_old_sqlite_cannot_read(site_autocommit: Connect, path: str) -> None:
+    connection = site_autocommit(replica=path)
     connection.execute("ALTER TABLE line ADD COLUMN most DEFAULT 1_000")
     connection.execute("INSERT INTO t (id) VALUES (1)")
     from_replica(connection)
@@ -59,8 +59,8 @@ def test_a_schema_that_an_old_sqlite_cannot_read(connect: Connect, path: str) ->
     assert sent.paths == []
 
 
-def test_invalid_utf8_falls_back_to_server(connect: Connect, path: str) -> None:
-    connection = connect(replica=path)
+def test_invalid_utf8_falls_back_to_server(site_autocommit: Connect, path: str) -> None:
+    connection = site_autocommit(replica=path)
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a'), (2, CAST(x'ff' AS TEXT))")
     query(connection, BY_KEY, 1)
     sent = count_requests(connection)
@@ -69,18 +69,18 @@ def test_invalid_utf8_falls_back_to_server(connect: Connect, path: str) -> None:
     assert "/db/query" in sent.paths
 
 
-def test_cached_query_with_specially_encoded_parameter(connect: Connect, path: str) -> None:
-    connection = connect(replica=path)
+def test_cached_query_with_specially_encoded_parameter(site_autocommit: Connect, path: str) -> None:
+    connection = site_autocommit(replica=path)
     connection.execute("INSERT INTO t (id, size) VALUES (1, 2.5)")
     sql = "SELECT id FROM t WHERE id = 1 AND size < ?"
     assert [query(connection, sql, size) for size in (3, 3, float("inf"))] == [[(1,)]] * 3
 
 
-def test_own_write_advances_required_clock(connect: Connect, path: str) -> None:
-    connection = connect(replica=path)
+def test_own_write_advances_required_clock(site_autocommit: Connect, path: str) -> None:
+    connection = site_autocommit(replica=path)
     for _ in range(2):
         connection.execute("INSERT INTO t (name) VALUES ('a')")
-        clock = query(connect(), "SELECT n FROM _pyrqlite_versions WHERE name = ''")
+        clock = query(site_autocommit(), "SELECT n FROM _pyrqlite_versions WHERE name = ''")
         assert clock == [(connection._session.database.clock.latest,)]
 
 
@@ -96,9 +96,9 @@ VALUES = st.one_of(
 
 @given(row=st.tuples(VALUES, VALUES, VALUES, VALUES, VALUES))
 def test_values_match_server(
-    server: RunningServer, connect: Connect, path: str, row: tuple[Any, ...]
+    server: RunningServer, site_autocommit: Connect, path: str, row: tuple[Any, ...]
 ) -> None:
-    over_http, local = connect(), connect(replica=path)
+    over_http, local = site_autocommit(), site_autocommit(replica=path)
     # The replica treats blobs in LIKE as strings, as rqlited does. The embedded server does not.
     like = "data LIKE name"
     if server.kind == "embedded":
@@ -117,8 +117,8 @@ def test_values_match_server(
         assert list(map(repr, one.fetchall())) == list(map(repr, other.fetchall()))
 
 
-def test_like_treats_blobs_as_strings(connect: Connect, path: str) -> None:
-    connection = connect(replica=path)
+def test_like_treats_blobs_as_strings(site_autocommit: Connect, path: str) -> None:
+    connection = site_autocommit(replica=path)
     connection.execute("INSERT INTO t (id, name, data) VALUES (1, 'a%', x'6162'), (2, NULL, x'')")
     assert query(connection, "SELECT data LIKE name FROM t ORDER BY id") == [(1,), (None,)]
 
@@ -127,9 +127,9 @@ def test_like_treats_blobs_as_strings(connect: Connect, path: str) -> None:
     "options", [{"level": "weak"}, {"level": "strong"}, {"level": "linearizable"}]
 )
 def test_other_levels_read_from_server(
-    connect: Connect, path: str, options: dict[str, Any]
+    site_autocommit: Connect, path: str, options: dict[str, Any]
 ) -> None:
-    connection = connect(replica=path, **options)
+    connection = site_autocommit(replica=path, **options)
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
     sent = count_requests(connection)
@@ -137,9 +137,9 @@ def test_other_levels_read_from_server(
     assert sent.paths == ["/db/query"]
 
 
-def test_reads_are_monotonic(connect: Connect, path: str) -> None:
+def test_reads_are_monotonic(site_autocommit: Connect, path: str) -> None:
     """After this process sees another client's write over HTTP, the replica must show it too."""
-    connection, other = connect(replica=path), connect()
+    connection, other = site_autocommit(replica=path), site_autocommit()
     other.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     assert from_replica(connection)
     other.execute("UPDATE t SET name = 'b' WHERE id = 1")
@@ -149,9 +149,11 @@ def test_reads_are_monotonic(connect: Connect, path: str) -> None:
     assert clock.latest > before
 
 
-def test_own_write_is_visible_when_cluster_clock_is_ahead(connect: Connect, path: str) -> None:
+def test_own_write_is_visible_when_cluster_clock_is_ahead(
+    site_autocommit: Connect, path: str
+) -> None:
     """Another client's clock is ahead, so the write gets a later time than this process sent."""
-    connection, other = connect(replica=path), connect()
+    connection, other = site_autocommit(replica=path), site_autocommit()
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     assert query(connection, BY_KEY, 1)
     other.execute("UPDATE _pyrqlite_versions SET n = n + 3600000000 WHERE name = ''")
@@ -162,9 +164,11 @@ def test_own_write_is_visible_when_cluster_clock_is_ahead(connect: Connect, path
     assert without_polls(sent) == []
 
 
-def test_read_from_lagging_leader_is_retried_as_linearizable(connect: Connect, path: str) -> None:
+def test_read_from_lagging_leader_is_retried_as_linearizable(
+    site_autocommit: Connect, path: str
+) -> None:
     """At level `weak`, a new leader may respond before it has applied what the replica has shown."""
-    connection = connect(replica=path)
+    connection = site_autocommit(replica=path)
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
     sent = count_requests(connection)
@@ -173,9 +177,9 @@ def test_read_from_lagging_leader_is_retried_as_linearizable(connect: Connect, p
     assert ["level=linearizable" in request.target for request in sent.requests] == [False, True]
 
 
-def test_read_is_linearizable_after_replica_is_lost(connect: Connect, path: str) -> None:
+def test_read_is_linearizable_after_replica_is_lost(site_autocommit: Connect, path: str) -> None:
     """The latest time that the replica has shown is no longer known."""
-    connection = connect(replica=path)
+    connection = site_autocommit(replica=path)
     connection.execute("INSERT INTO t (id) VALUES (1)")
     query(connection, BY_KEY, 1)
     sent = count_requests(connection)

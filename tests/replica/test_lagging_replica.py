@@ -25,9 +25,9 @@ WRITE = "UPDATE t SET name = 'new' WHERE id = 1"
 
 
 @pytest.fixture
-def copy(connect: Connect, path: str) -> Iterator[apsw.Connection]:
+def copy(site_autocommit: Connect, path: str) -> Iterator[apsw.Connection]:
     """A direct SQLite connection to the replica, in which the row's name is changed to 'file'."""
-    connection = connect(replica=path)
+    connection = site_autocommit(replica=path)
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'node')")
     from_replica(connection, READ)
     opened = apsw.Connection(path)
@@ -37,15 +37,15 @@ def copy(connect: Connect, path: str) -> Iterator[apsw.Connection]:
 
 
 @pytest.fixture
-def lagging_connection(connect: Connect, copy: apsw.Connection, path: str) -> Connection:
+def lagging_connection(site_autocommit: Connect, copy: apsw.Connection, path: str) -> Connection:
     """A connection that reads from the modified replica."""
-    connection = connect(replica=path)
+    connection = site_autocommit(replica=path)
     assert query(connection, READ) == [("file",)]
     return connection
 
 
 @pytest.mark.parametrize("kind", ["plain", "queued", "script", "many", "commit", "other options"])
-def test_own_writes(lagging_connection: Connection, connect: Connect, kind: str) -> None:
+def test_own_writes(lagging_connection: Connection, site_autocommit: Connect, kind: str) -> None:
     if kind == "script":
         lagging_connection.executescript(WRITE)
     elif kind == "many":
@@ -54,7 +54,9 @@ def test_own_writes(lagging_connection: Connection, connect: Connect, kind: str)
         with lagging_connection.transaction():
             lagging_connection.execute(WRITE)
     elif kind == "other options":
-        connect(replica=lagging_connection.options.replica, connect_timeout=77).execute(WRITE)
+        site_autocommit(replica=lagging_connection.options.replica, connect_timeout=77).execute(
+            WRITE
+        )
     else:
         lagging_connection.execute(WRITE, queue=kind == "queued", wait=kind == "queued")
     assert query(lagging_connection, READ) == [("new",)]
@@ -78,12 +80,12 @@ def test_vacuum_invalidates_replica(lagging_connection: Connection) -> None:
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_own_write_is_visible_after_lost_response(
     lagging_connection: Connection,
-    connect: Connect,
+    site_autocommit: Connect,
     monkeypatch: pytest.MonkeyPatch,
     exactly_once: bool,
     is_interrupted: bool,
 ) -> None:
-    writer = connect(replica=lagging_connection.options.replica, exactly_once=exactly_once)
+    writer = site_autocommit(replica=lagging_connection.options.replica, exactly_once=exactly_once)
     sent, lost = count_requests(writer), list[Request]()
 
     def send(node: Node, request: Request) -> Response:
@@ -104,9 +106,12 @@ def test_own_write_is_visible_after_lost_response(
 
 @pytest.mark.parametrize("cause", ["a response", "a second"])
 def test_other_clients_writes_become_visible(
-    lagging_connection: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, cause: str
+    lagging_connection: Connection,
+    site_autocommit: Connect,
+    monkeypatch: pytest.MonkeyPatch,
+    cause: str,
 ) -> None:
-    connect().execute(WRITE)
+    site_autocommit().execute(WRITE)
     assert query(lagging_connection, READ) == [("file",)]
     if cause == "a response":
         lagging_connection.execute(AT_NODE)
@@ -115,8 +120,8 @@ def test_other_clients_writes_become_visible(
     assert query(lagging_connection, READ) == [("new",)]
 
 
-def test_at_least(lagging_connection: Connection, connect: Connect) -> None:
-    other = connect()
+def test_at_least(lagging_connection: Connection, site_autocommit: Connect) -> None:
+    other = site_autocommit()
     other.execute(WRITE)
     assert lagging_connection.execute(READ, at_least=other.last_write()).fetchall() == [("new",)]
 

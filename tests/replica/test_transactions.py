@@ -13,9 +13,9 @@ BY_KEY = "SELECT name FROM t WHERE id = ?"
 
 
 @pytest.fixture
-def replica_connection(connect: Connect, path: str) -> Connection:
+def replica_connection(site_autocommit: Connect, path: str) -> Connection:
     """A connection with autocommit off that reads from a replica with 20 rows."""
-    connection = connect(replica=path, autocommit=False)
+    connection = site_autocommit(replica=path, autocommit=False)
     connection.executemany("INSERT INTO t (id, name) VALUES (?, 'a')", [(i,) for i in range(20)])
     connection.executemany("INSERT INTO line VALUES (?, ?, 0)", [(i, i % 4) for i in range(20)])
     connection.commit()
@@ -33,8 +33,10 @@ def test_reads_and_one_change_send_only_the_commit(replica_connection: Connectio
     assert without_polls(sent) == ["/db/execute"] * 3
 
 
-def test_replica_reads_are_validated(replica_connection: Connection, connect: Connect) -> None:
-    other = connect()
+def test_replica_reads_are_validated(
+    replica_connection: Connection, site_autocommit: Connect
+) -> None:
+    other = site_autocommit()
     assert query(replica_connection, BY_KEY, 1) == [("a",)]
     other.execute("UPDATE t SET name = 'b' WHERE id = 1")
     replica_connection.execute("UPDATE t SET name = 'c' WHERE id = 2")
@@ -43,8 +45,10 @@ def test_replica_reads_are_validated(replica_connection: Connection, connect: Co
     assert query(other, BY_KEY, 2) == [("a",)]
 
 
-def test_rows_by_an_index_are_validated(replica_connection: Connection, connect: Connect) -> None:
-    other = connect()
+def test_rows_by_an_index_are_validated(
+    replica_connection: Connection, site_autocommit: Connect
+) -> None:
+    other = site_autocommit()
     lines = "SELECT id, n FROM line WHERE t = ?"
     for change, is_conflict in [
         ("UPDATE line SET n = 1 WHERE id = 0", True),
@@ -63,9 +67,9 @@ def test_rows_by_an_index_are_validated(replica_connection: Connection, connect:
 
 
 def test_joins_are_validated_by_their_rows(
-    replica_connection: Connection, connect: Connect
+    replica_connection: Connection, site_autocommit: Connect
 ) -> None:
-    other, sent = connect(), count_requests(replica_connection)
+    other, sent = site_autocommit(), count_requests(replica_connection)
     join = "SELECT t.name, line.id, line.n FROM t JOIN line ON line.t = t.id WHERE t.id = 0"
     query(replica_connection, join)
     other.execute("UPDATE line SET n = 1 WHERE id = 1")
@@ -95,8 +99,8 @@ def test_reads_after_a_write_send_nothing(replica_connection: Connection) -> Non
     replica_connection.commit()
 
 
-def test_read_committed_reads_from_leader(connect: Connect, path: str) -> None:
-    connection = connect(replica=path, autocommit=False, isolation_level="READ COMMITTED")
+def test_read_committed_reads_from_leader(site_autocommit: Connect, path: str) -> None:
+    connection = site_autocommit(replica=path, autocommit=False, isolation_level="READ COMMITTED")
     connection.execute("INSERT INTO t (id, name) VALUES (1, 'a')")
     connection.commit()
     sent = count_requests(connection)
@@ -105,10 +109,10 @@ def test_read_committed_reads_from_leader(connect: Connect, path: str) -> None:
 
 
 def test_reads_go_to_leader_after_conflict(
-    replica_connection: Connection, connect: Connect
+    replica_connection: Connection, site_autocommit: Connect
 ) -> None:
     query(replica_connection, BY_KEY, 1)
-    connect().execute("UPDATE t SET name = 'b' WHERE id = 1")
+    site_autocommit().execute("UPDATE t SET name = 'b' WHERE id = 1")
     replica_connection.execute("UPDATE t SET name = 'c' WHERE id = 2")
     with pytest.raises(SerializationError):
         replica_connection.commit()
@@ -131,9 +135,9 @@ def test_many_reads_and_writes_send_only_the_commit(replica_connection: Connecti
 
 @pytest.mark.parametrize("changed", [1, 3])
 def test_reads_from_different_snapshots_are_validated(
-    replica_connection: Connection, connect: Connect, changed: int
+    replica_connection: Connection, site_autocommit: Connect, changed: int
 ) -> None:
-    other = connect()
+    other = site_autocommit()
     query(replica_connection, BY_KEY, 1)
     other.execute("UPDATE t SET name = 'b' WHERE id = ?", (changed,))
     poll_next(replica_connection)
@@ -149,7 +153,10 @@ def test_reads_from_different_snapshots_are_validated(
 
 @pytest.mark.parametrize("limit", ["_MAX_DEFERRED_READS", "_MAX_DEFERRED_BYTES"])
 def test_pending_reads_are_bounded_and_still_validated(
-    replica_connection: Connection, connect: Connect, monkeypatch: pytest.MonkeyPatch, limit: str
+    replica_connection: Connection,
+    site_autocommit: Connect,
+    monkeypatch: pytest.MonkeyPatch,
+    limit: str,
 ) -> None:
     monkeypatch.setattr(optimistic_reads, limit, 3)
     for number in range(10):
@@ -158,7 +165,7 @@ def test_pending_reads_are_bounded_and_still_validated(
     reads = replica_connection._session.transaction.log.replica_reads
     assert isinstance(reads, optimistic_reads.TransactionReads)
     assert len(reads.deferred) <= 3
-    connect().execute("UPDATE t SET name = 'b' WHERE id = 1")
+    site_autocommit().execute("UPDATE t SET name = 'b' WHERE id = 1")
     replica_connection.execute("UPDATE line SET n = 1 WHERE id = 1")
     with pytest.raises(SerializationError):
         replica_connection.commit()

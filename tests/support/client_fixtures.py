@@ -20,12 +20,18 @@ CREATE TABLE plain (x, y);
 
 
 @pytest.fixture
-def connect(server: RunningServer, io_mode: IOMode) -> Iterator[Connect]:
-    """Create the empty TABLES and yield a connection factory. Autocommit is off by default."""
+def schema_script() -> str:
+    """The DDL that `connect` runs. Override this in a module that needs other tables."""
+    return TABLES
+
+
+@pytest.fixture
+def connect(server: RunningServer, io_mode: IOMode, schema_script: str) -> Iterator[Connect]:
+    """Create the tables and yield a connection factory. Autocommit is off by default."""
     opened: list[Connection] = []
     open_connection = connection_factory(server.url, opened, io_mode)
     setup = open_connection(autocommit=True)
-    setup.executescript(TABLES)
+    setup.executescript(schema_script)
     yield open_connection
     for connection in opened:
         if not connection.closed:

@@ -17,8 +17,8 @@ from tests.support.io_modes import SYNC, IOMode
 from tests.support.rqlited import NodeOptions, TLSFiles
 
 
-class Connect(Protocol):
-    """The type of the `connect` fixture."""
+class ConnectTo(Protocol):
+    """The type of the `connect_autocommit` fixture, which takes the address to connect to."""
 
     def __call__(
         self, target: str | None = None, *, io_mode: IOMode = SYNC, **options: Any
@@ -26,7 +26,7 @@ class Connect(Protocol):
 
 
 @pytest.fixture
-def connect() -> Iterator[Connect]:
+def connect_autocommit() -> Iterator[ConnectTo]:
     """A factory for connections that default to autocommit and are closed after the test."""
     with ExitStack() as stack:
 

@@ -1,4 +1,4 @@
-"""Connections to each kind of server, with a few tables."""
+"""Connections, and the clocks for lock waits and transaction ages."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import pytest
 from tests.support.client_fixtures import client as client
 from tests.support.client_fixtures import connect as connect
 from tests.support.client_fixtures import other as other
+from tests.support.client_fixtures import schema_script as schema_script
 from tests.support.fake_clock import FakeClock
 from tests.support.waiting import Clock
 

@@ -8,7 +8,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.support.connections import connect as connect
+from tests.support.connections import connect_autocommit as connect_autocommit
 from tests.support.connections import transport as transport
 from tests.support.secured import secured_url
 from tests.support.servers import Server, reset_server

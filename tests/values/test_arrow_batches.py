@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import DataError, aio
-from tests.support.connections import Connect
+from tests.support.connections import ConnectTo
 
 pa = pytest.importorskip("pyarrow")
 TABLE = """
@@ -20,21 +20,23 @@ INSERT INTO t VALUES (1, 1, NULL, NULL, 1), (2, 2, NULL, NULL, 2), (3, 2.5, '202
 @pytest.mark.parametrize(
     "rest", ["id, note FROM t", "price, sold, NULL FROM t", "* FROM t WHERE 0"]
 )
-def test_types_that_only_later_rows_show(connect: Connect, rest: str) -> None:
-    cursor, query = connect(":memory:").executescript(TABLE), f"SELECT {rest}"
+def test_types_that_only_later_rows_show(connect_autocommit: ConnectTo, rest: str) -> None:
+    cursor, query = connect_autocommit(":memory:").executescript(TABLE), f"SELECT {rest}"
     assert pa.table(cursor.stream(query, size=2)) == pa.table(cursor.execute(query))
 
 
-def test_no_value_is_rounded_to_fit(connect: Connect) -> None:
-    rows = connect(":memory:").executescript(TABLE).stream("SELECT odd FROM t", size=2)
+def test_no_value_is_rounded_to_fit(connect_autocommit: ConnectTo) -> None:
+    rows = connect_autocommit(":memory:").executescript(TABLE).stream("SELECT odd FROM t", size=2)
     with pytest.raises(DataError, match="odd"):
         list(rows.arrow_batches())
     assert list(rows) == [(0.5,)]
 
 
-def test_duckdb_gets_the_remaining_rows(connect: Connect) -> None:
+def test_duckdb_gets_the_remaining_rows(connect_autocommit: ConnectTo) -> None:
     duckdb = pytest.importorskip("duckdb")
-    remaining = connect(":memory:").executescript(TABLE).stream("SELECT id FROM t", size=2)
+    remaining = (
+        connect_autocommit(":memory:").executescript(TABLE).stream("SELECT id FROM t", size=2)
+    )
     next(remaining)
     assert duckdb.sql("SELECT * FROM remaining").fetchall() == [(2,), (3,)]
 

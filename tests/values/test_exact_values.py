@@ -16,7 +16,7 @@ import pytest
 from pyrqlite import Connection, SerializationError
 from pyrqlite._protocol.capabilities import Capabilities
 from rqlite_embedded import EmbeddedServer
-from tests.support.connections import Connect
+from tests.support.connections import ConnectTo
 from tests.support.servers import RunningServer
 
 VALUES = [
@@ -29,11 +29,11 @@ VALUES = [
 def connection(
     request: pytest.FixtureRequest,
     server: RunningServer,
-    connect: Connect,
+    connect_autocommit: ConnectTo,
     monkeypatch: pytest.MonkeyPatch,
 ) -> Connection:
     """A connection, optionally using the SQL for old servers, as during a rolling upgrade."""
-    made = connect(server.url)
+    made = connect_autocommit(server.url)
     if request.param == "taken for old":
         # The database object is shared with other connections, including those in later tests.
         monkeypatch.setattr(
@@ -89,8 +89,8 @@ def test_returning_after_keys_were_reserved(connection: Connection) -> None:
     assert connection.execute("SELECT * FROM t").fetchall() == rows
 
 
-def test_first_read(server: RunningServer, connect: Connect) -> None:
-    assert connect(server.url).execute("SELECT 0.1 + 0.2").fetchall() == [(0.1 + 0.2,)]
+def test_first_read(server: RunningServer, connect_autocommit: ConnectTo) -> None:
+    assert connect_autocommit(server.url).execute("SELECT 0.1 + 0.2").fetchall() == [(0.1 + 0.2,)]
 
 
 def test_returning_of_wide_and_virtual_tables(connection: Connection) -> None:
@@ -105,13 +105,13 @@ def test_returning_of_wide_and_virtual_tables(connection: Connection) -> None:
 
 
 def test_commit_sees_the_last_digit_change(
-    connection: Connection, server: RunningServer, connect: Connect
+    connection: Connection, server: RunningServer, connect_autocommit: ConnectTo
 ) -> None:
     connection.executescript("CREATE TABLE t (r); INSERT INTO t VALUES (1.0)")
     connection.execute("BEGIN")
     connection.execute("SELECT r FROM t")
     connection.execute("INSERT INTO t VALUES (2)")
-    connect(server.url).execute("UPDATE t SET r = ?", [math.nextafter(1, 2)])
+    connect_autocommit(server.url).execute("UPDATE t SET r = ?", [math.nextafter(1, 2)])
     with pytest.raises(SerializationError):
         connection.commit()
 
@@ -127,8 +127,8 @@ def own_url(request: pytest.FixtureRequest) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("encoding", ["UTF-16le", "UTF-16be"])
-def test_utf16(own_url: str, connect: Connect, encoding: str) -> None:
-    connection, rows = connect(own_url), [(value,) for value in VALUES]
+def test_utf16(own_url: str, connect_autocommit: ConnectTo, encoding: str) -> None:
+    connection, rows = connect_autocommit(own_url), [(value,) for value in VALUES]
     with closing(sqlite3.connect(":memory:")) as source:
         source.executescript(f"PRAGMA encoding = '{encoding}'; CREATE TABLE t (v, n)")
         connection.admin.load(io.BytesIO(source.serialize()))
@@ -138,7 +138,9 @@ def test_utf16(own_url: str, connect: Connect, encoding: str) -> None:
     connection.executemany("INSERT INTO t(v) VALUES (?)", rows[:11])
     with connection.transaction():
         assert connection.execute("SELECT v FROM t").fetchall() == rows + rows[:11]
-        connect(own_url).execute("UPDATE t SET v = v")  # the commit must revalidate the reads
+        connect_autocommit(own_url).execute(
+            "UPDATE t SET v = v"
+        )  # the commit must revalidate the reads
         connection.execute("INSERT INTO t(v) VALUES ('b')")
     with connection.transaction():
         connection.execute("CREATE TABLE u (v)")

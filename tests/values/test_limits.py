@@ -14,19 +14,21 @@ import pyrqlite
 from pyrqlite import Connection, DataError, OperationalError, ProgrammingError
 from rqlite_embedded import EmbeddedServer
 from rqlite_embedded.http import MAX_BODY
-from tests.support.connections import Connect
+from tests.support.connections import ConnectTo
 from tests.support.servers import RunningServer
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def connection(server: RunningServer, connect: Connect) -> Connection:
-    return connect(server.url)
+def connection(server: RunningServer, connect_autocommit: ConnectTo) -> Connection:
+    return connect_autocommit(server.url)
 
 
-def test_many_rows(server: RunningServer, connect: Connect, transport: dict[str, Any]) -> None:
-    connection = connect(server.url, **transport)
+def test_many_rows(
+    server: RunningServer, connect_autocommit: ConnectTo, transport: dict[str, Any]
+) -> None:
+    connection = connect_autocommit(server.url, **transport)
     connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT, b REAL, c BLOB)")
     rows = [
         (number, f"row {number} " + "x" * 150, number / 7, b"\x00%d" % number)
@@ -136,8 +138,8 @@ def test_deep_expressions(connection: Connection) -> None:
     assert connection.execute(f"SELECT {deep}, {'+'.join(['1'] * 900)}").fetchone() == (1, 900)
 
 
-def test_request_that_is_too_large(server: RunningServer, connect: Connect) -> None:
-    connection = connect(server.url, max_request_bytes=10_000)
+def test_request_that_is_too_large(server: RunningServer, connect_autocommit: ConnectTo) -> None:
+    connection = connect_autocommit(server.url, max_request_bytes=10_000)
     connection.execute("CREATE TABLE t (a)")
     with pytest.raises(DataError, match="nothing was sent"):
         connection.executemany("INSERT INTO t VALUES (?)", [("x" * 1000,)] * 11)
@@ -149,13 +151,13 @@ EACH = 25
 
 
 def test_threads_with_connections_of_their_own(
-    server: RunningServer, connect: Connect, transport: dict[str, Any]
+    server: RunningServer, connect_autocommit: ConnectTo, transport: dict[str, Any]
 ) -> None:
-    connect(server.url).execute("CREATE TABLE t (who, number)")
+    connect_autocommit(server.url).execute("CREATE TABLE t (who, number)")
     start = threading.Barrier(THREADS)
 
     def work(who: int) -> list[tuple[int, int]]:
-        connection = connect(server.url, **transport)
+        connection = connect_autocommit(server.url, **transport)
         start.wait(10)
         for number in range(EACH):
             connection.execute("INSERT INTO t VALUES (?, ?)", (who, number))
@@ -170,10 +172,10 @@ def test_threads_with_connections_of_their_own(
 
 
 def test_threads_with_one_connection(
-    server: RunningServer, connect: Connect, transport: dict[str, Any]
+    server: RunningServer, connect_autocommit: ConnectTo, transport: dict[str, Any]
 ) -> None:
     """No result is delivered to the wrong cursor."""
-    connection = connect(server.url, **transport)
+    connection = connect_autocommit(server.url, **transport)
     connection.execute("CREATE TABLE t (who, number)")
     start = threading.Barrier(THREADS)
 
@@ -192,10 +194,10 @@ def test_threads_with_one_connection(
 
 
 def test_threads_with_one_transaction(
-    server: RunningServer, connect: Connect, transport: dict[str, Any]
+    server: RunningServer, connect_autocommit: ConnectTo, transport: dict[str, Any]
 ) -> None:
     """The threads share the transaction: they see each other's writes, and one commit applies all."""
-    connection = connect(server.url, **transport)
+    connection = connect_autocommit(server.url, **transport)
     connection.execute("CREATE TABLE t (who, number)")
     connection.isolation_level = "SERIALIZABLE"
     start = threading.Barrier(THREADS)
@@ -217,10 +219,10 @@ def test_threads_with_one_transaction(
 
 
 def test_threads_that_commit_and_roll_back(
-    server: RunningServer, connect: Connect, transport: dict[str, Any]
+    server: RunningServer, connect_autocommit: ConnectTo, transport: dict[str, Any]
 ) -> None:
     """If another thread commits, the next statement begins a new transaction. None is applied twice."""
-    connection = connect(server.url, **transport)
+    connection = connect_autocommit(server.url, **transport)
     connection.execute("CREATE TABLE t (number)")
     connection.isolation_level = "SERIALIZABLE"
     start = threading.Barrier(THREADS)
@@ -238,9 +240,11 @@ def test_threads_that_commit_and_roll_back(
     assert numbers == [who * 10 + number for who in range(THREADS) for number in range(4)]
 
 
-def test_other_clients_change_the_schema(server: RunningServer, connect: Connect) -> None:
+def test_other_clients_change_the_schema(
+    server: RunningServer, connect_autocommit: ConnectTo
+) -> None:
     """Cached table metadata must not outlive the table."""
-    mine, other = connect(server.url), connect(server.url, user="other")
+    mine, other = connect_autocommit(server.url), connect_autocommit(server.url, user="other")
     assert mine._session.cluster is not other._session.cluster
     sql = "SELECT * FROM t"
     for columns, row in (
@@ -262,8 +266,8 @@ def test_other_clients_change_the_schema(server: RunningServer, connect: Connect
     assert mine.execute(sql).fetchall() == [(1.0, "new")]
 
 
-def test_returning_follows_the_schema(server: RunningServer, connect: Connect) -> None:
-    mine, other = connect(server.url), connect(server.url, user="other")
+def test_returning_follows_the_schema(server: RunningServer, connect_autocommit: ConnectTo) -> None:
+    mine, other = connect_autocommit(server.url), connect_autocommit(server.url, user="other")
     other.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a)")
     sql = "INSERT INTO t(a) VALUES (?) RETURNING *"
     assert mine.execute(sql, (1,)).fetchall() == [(1, 1)]
@@ -275,9 +279,9 @@ def test_returning_follows_the_schema(server: RunningServer, connect: Connect) -
     assert mine.execute("SELECT count(*) FROM t").fetchone() == (1,)
 
 
-def test_insert_follows_the_schema(server: RunningServer, connect: Connect) -> None:
+def test_insert_follows_the_schema(server: RunningServer, connect_autocommit: ConnectTo) -> None:
     """The driver stops supplying a timestamp default once another client drops that column."""
-    mine, other = connect(server.url), connect(server.url, user="other")
+    mine, other = connect_autocommit(server.url), connect_autocommit(server.url, user="other")
     other.execute("CREATE TABLE t (a, made TEXT DEFAULT CURRENT_TIMESTAMP)")
     mine.execute("INSERT INTO t(a) VALUES (1)")
     other.execute("ALTER TABLE t DROP COLUMN made")

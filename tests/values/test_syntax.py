@@ -14,7 +14,7 @@ import pytest
 
 import pyrqlite.sqlite3
 from pyrqlite import NotSupportedError, ProgrammingError
-from tests.support.connections import Connect
+from tests.support.connections import ConnectTo
 from tests.support.servers import RunningServer
 
 both_modes = pytest.mark.parametrize(
@@ -159,9 +159,9 @@ def test_server_rewrites_nothing(pair: list[Any], begin: str, first: str) -> Non
 
 @both_modes
 def test_returning_of_a_table_that_another_program_has_just_created(
-    server: RunningServer, connect: Connect, begin: str
+    server: RunningServer, connect_autocommit: ConnectTo, begin: str
 ) -> None:
-    connection = connect(server.url)
+    connection = connect_autocommit(server.url)
     sql, row = "INSERT INTO t VALUES (?, ?, ?) RETURNING *", ("2026-01-02", 1.0, b"\xff")
     with pytest.raises(ProgrammingError, match="no such table: t"):
         connection.execute(sql, row)
@@ -172,8 +172,8 @@ def test_returning_of_a_table_that_another_program_has_just_created(
     assert connection.execute("SELECT * FROM t").fetchall() == [row]
 
 
-def test_returning_is_frozen(server: RunningServer, connect: Connect) -> None:
-    connection = connect(server.url, clock=lambda: 0)
+def test_returning_is_frozen(server: RunningServer, connect_autocommit: ConnectTo) -> None:
+    connection = connect_autocommit(server.url, clock=lambda: 0)
     connection.execute("CREATE TABLE t (d)")
     cursor = connection.execute("INSERT INTO t VALUES (date('now')) RETURNING d")
     assert cursor.fetchall() == [("1970-01-01",)]
@@ -181,9 +181,9 @@ def test_returning_is_frozen(server: RunningServer, connect: Connect) -> None:
 
 @both_modes
 def test_syntax_that_the_grammar_does_not_know(
-    server: RunningServer, connect: Connect, begin: str
+    server: RunningServer, connect_autocommit: ConnectTo, begin: str
 ) -> None:
-    connection, deep = connect(server.url), f"{'(' * 600}b{')' * 600}"
+    connection, deep = connect_autocommit(server.url), f"{'(' * 600}b{')' * 600}"
     for sql in [*TABLE, begin]:
         connection.execute(sql)
     for sql in ["DELETE FROM t RETURNING a b c", "SELECT a b c FROM t"]:
@@ -197,9 +197,9 @@ def test_syntax_that_the_grammar_does_not_know(
 
 @both_modes
 def test_rows_and_rowids_of_unknown_syntax(
-    server: RunningServer, connect: Connect, begin: str
+    server: RunningServer, connect_autocommit: ConnectTo, begin: str
 ) -> None:
-    connection, one = connect(server.url), f"{'(' * 600}1{')' * 600}"
+    connection, one = connect_autocommit(server.url), f"{'(' * 600}1{')' * 600}"
     with closing(apsw.Connection(":memory:")) as oracle:
         for sql in [
             *TABLE,
@@ -221,10 +221,10 @@ def test_rows_and_rowids_of_unknown_syntax(
 
 
 def test_random_values_in_table_copy_of_unknown_syntax_are_refused(
-    server: RunningServer, connect: Connect
+    server: RunningServer, connect_autocommit: ConnectTo
 ) -> None:
     """Each node would store a different value."""
-    connection = connect(server.url)
+    connection = connect_autocommit(server.url)
     one = f"{'(' * 600}1{')' * 600}"
 
     with pytest.raises(NotSupportedError, match="cannot parse the statement"):

@@ -17,7 +17,7 @@ COUNT = "SELECT count(*) FROM sqlite_master"
 
 
 @pytest.fixture
-def connect(server: RunningServer) -> Iterator[Connect]:
+def connect_to_empty(server: RunningServer) -> Iterator[Connect]:
     """A connection factory for an empty database."""
     with ExitStack() as stack:
         yield lambda **options: stack.enter_context(
@@ -26,8 +26,8 @@ def connect(server: RunningServer) -> Iterator[Connect]:
 
 
 @pytest.mark.parametrize("level", ["SERIALIZABLE", "DEFERRED"])
-def test_system_tables_do_not_conflict(connect: Connect, level: str) -> None:
-    connection = connect(isolation_level=level)
+def test_system_tables_do_not_conflict(connect_to_empty: Connect, level: str) -> None:
+    connection = connect_to_empty(isolation_level=level)
     with connection.transaction():
         assert query(connection, COUNT) == [(0,)]
         connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, n)")
@@ -35,8 +35,10 @@ def test_system_tables_do_not_conflict(connect: Connect, level: str) -> None:
     assert query(connection, "SELECT * FROM t") == [(1, 7)]
 
 
-def test_table_created_by_another_client_conflicts(connect: Connect, server: RunningServer) -> None:
-    connection = connect()
+def test_table_created_by_another_client_conflicts(
+    connect_to_empty: Connect, server: RunningServer
+) -> None:
+    connection = connect_to_empty()
     assert query(connection, COUNT) == [(0,)]
     connection.execute("CREATE TABLE t (n)")
     assert send_once(server.url, "POST", "/db/execute", b'["CREATE TABLE u (n)"]').status == 200
@@ -47,9 +49,9 @@ def test_table_created_by_another_client_conflicts(connect: Connect, server: Run
 @pytest.mark.parametrize("has_versions", [False, True])
 @pytest.mark.parametrize("is_after_write", [False, True])
 def test_stale_schema_cache_does_not_conflict(
-    connect: Connect, server: RunningServer, has_versions: bool, is_after_write: bool
+    connect_to_empty: Connect, server: RunningServer, has_versions: bool, is_after_write: bool
 ) -> None:
-    connection = connect()
+    connection = connect_to_empty()
     connection.execute("CREATE TABLE first (n)" if has_versions else COUNT)
     connection.commit()
     query(connection, COUNT)

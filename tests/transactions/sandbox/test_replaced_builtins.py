@@ -72,7 +72,7 @@ def url(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Itera
 
 
 @pytest.fixture
-def connect(url: str) -> Iterator[Connect]:
+def connect_with_extension(url: str) -> Iterator[Connect]:
     with ExitStack() as stack:
 
         def open_connection(**options: object) -> pyrqlite.Connection:
@@ -97,22 +97,24 @@ def connect(url: str) -> Iterator[Connect]:
         ("folded", "SELECT 'Ä' FROM folded WHERE name = 'Ä'"),
     ],
 )
-def test_a_transaction_has_the_servers_result(connect: Connect, table: str, read: str) -> None:
-    connection = connect()
+def test_a_transaction_has_the_servers_result(
+    connect_with_extension: Connect, table: str, read: str
+) -> None:
+    connection = connect_with_extension()
     connection.execute(f"INSERT INTO {table} VALUES (1, 'ä')")
     assert query(connection, read) == [("Ä",)]
 
 
-def test_an_index_of_a_new_table_has_the_servers_error(connect: Connect) -> None:
-    connection = connect()
+def test_an_index_of_a_new_table_has_the_servers_error(connect_with_extension: Connect) -> None:
+    connection = connect_with_extension()
     connection.execute("CREATE TABLE new (name)")
     connection.execute("INSERT INTO new VALUES ('ä'), ('Ä')")
     with pytest.raises(IntegrityError):
         connection.execute("CREATE UNIQUE INDEX by_name ON new (upper(name))")
 
 
-def test_other_functions_stay_in_the_sandbox(connect: Connect) -> None:
-    connection = connect()
+def test_other_functions_stay_in_the_sandbox(connect_with_extension: Connect) -> None:
+    connection = connect_with_extension()
     connection.execute("INSERT INTO plain VALUES (1, 'A')")
     sent = count_requests(connection)
     assert query(connection, "SELECT lower(name) FROM plain WHERE id = 1") == [("a",)]
@@ -122,6 +124,8 @@ def test_other_functions_stay_in_the_sandbox(connect: Connect) -> None:
 @pytest.mark.parametrize(
     "read", ["SELECT big FROM computed WHERE id = 9", "SELECT name FROM folded WHERE name = 'ö'"]
 )
-def test_a_replica_has_the_servers_result(connect: Connect, read: str, tmp_path: Path) -> None:
-    connection = connect(autocommit=True, replica=tmp_path / "app.db")
+def test_a_replica_has_the_servers_result(
+    connect_with_extension: Connect, read: str, tmp_path: Path
+) -> None:
+    connection = connect_with_extension(autocommit=True, replica=tmp_path / "app.db")
     assert [query(connection, read) for _ in range(3)] == [[("Ö",)]] * 3

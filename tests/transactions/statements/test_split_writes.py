@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import apsw
@@ -18,8 +18,10 @@ from pyrqlite._engine.execute import execute_with_state
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._sql.statement import Statement, parse
 from pyrqlite._transport.sans_io import Flow
-from tests.support.clients import Connect, connection_factory, query
-from tests.support.servers import RunningServer
+from tests.support.clients import Connect, query
+from tests.support.io_modes import sync_only
+
+io_mode = sync_only
 
 pytestmark = pytest.mark.filterwarnings("ignore:a write uses the rowid")
 
@@ -42,14 +44,8 @@ MANY = "WITH RECURSIVE n(i) AS (VALUES (100) UNION ALL SELECT i + 1 FROM n WHERE
 
 
 @pytest.fixture
-def connect(server: RunningServer) -> Iterator[Connect]:
-    opened: list[Connection] = []
-    open_connection = connection_factory(server.url, opened)
-    open_connection(autocommit=True).executescript(SCHEMA)
-    yield open_connection
-    for connection in opened:
-        connection.rollback()
-        connection.close()
+def schema_script() -> str:
+    return SCHEMA
 
 
 def split(
