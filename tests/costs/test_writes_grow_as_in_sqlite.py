@@ -17,9 +17,9 @@ import pytest
 
 from tests.costs import shop
 from tests.costs.database_pair import DatabasePair, Work, database_pair
-from tests.support.generators.program import Step
 from tests.support.generators.schemas import Schema, literal, random_schema
 from tests.support.generators.statements import Statements
+from tests.support.generators.steps import Step
 
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning")
 

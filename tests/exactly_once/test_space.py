@@ -47,17 +47,17 @@ class Counter:
         self.run("CREATE TABLE t (n INTEGER CHECK (n >= 0))")
         self.run("INSERT INTO t VALUES (0)")
 
-    def run(self, sql: str, process: int = 1) -> Any:
+    def run(self, sql: str, url: str | None = None, process: int = 1) -> Any:
         # In process 0, this connection would share keys with connections left by other tests.
         options = as_process(process)
         with closing(
-            pyrqlite.connect(self.url, autocommit=True, exactly_once=True, **options)
+            pyrqlite.connect(url or self.url, autocommit=True, exactly_once=True, **options)
         ) as db:
             cursor = db.execute(sql)
             return cursor.description and cursor.fetchone()[0]
 
-    def add(self, process: int = 1) -> None:
-        self.run("UPDATE t SET n = n + 1", process)
+    def add(self, url: str | None = None, process: int = 1) -> None:
+        self.run("UPDATE t SET n = n + 1", url, process)
 
     def add_in_new_processes(self, count: int, seconds_between: float) -> None:
         for _ in range(count):

@@ -14,8 +14,8 @@ from pathlib import Path
 from tests.model.batches import batch_program
 from tests.model.histories import STEPS, random_program, small_programs, with_replica
 from tests.model.large_tables import large_program
+from tests.model.program import Program
 from tests.model.search import SERVERS, Checker, refuses_too_much
-from tests.support.generators.program import Program
 
 
 def main() -> int:

@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from itertools import count
 from random import Random
 
-from tests.support.generators.program import LOCKING_MODES, Mode, Program, Step
+from tests.model.program import LOCKING_MODES, Mode, Program
 from tests.support.generators.schemas import random_schema
 from tests.support.generators.statements import Statements
+from tests.support.generators.steps import Step
 
 
 def batch_program(seed: int, length: int) -> Program:

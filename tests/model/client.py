@@ -8,15 +8,8 @@ from typing import Any
 from pyrqlite import Connection, hooks, sqlite3
 from pyrqlite._client_objects.client_state import state_of
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
-from tests.support.generators.program import (
-    READ_PRIVATE,
-    Mode,
-    Outcome,
-    Program,
-    Step,
-    py,
-    rows_as_text,
-)
+from tests.model.program import READ_PRIVATE, Mode, Outcome, Program, py, rows_as_text
+from tests.support.generators.steps import Step
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.write_queue import write_by_queue
 

@@ -11,7 +11,8 @@ from pyrqlite._plan.binding.system_table_names import VERSIONS, create
 from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, RequestKind, Response, ResponseLost
 from pyrqlite.node import Node
-from tests.support.generators.program import Outcome, Step
+from tests.model.program import Outcome
+from tests.support.generators.steps import Step
 from tests.support.io_modes import replace_transport, restore_transports
 
 

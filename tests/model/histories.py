@@ -6,10 +6,11 @@ from collections.abc import Callable, Iterator
 from itertools import product
 from random import Random
 
+from tests.model.program import LOCKING_MODES, Mode, Program
 from tests.model.races import race_program
-from tests.support.generators.program import LOCKING_MODES, Call, Mode, Program, Step
 from tests.support.generators.schemas import COMMON, SEARCH, random_schema
 from tests.support.generators.statements import Statements
+from tests.support.generators.steps import Call, Step
 
 STEPS = 150
 RESENT_CALLS = ("execute", "executemany", "executescript", "pipeline", "commit")

@@ -10,8 +10,9 @@ from collections.abc import Iterator
 from random import Random
 
 from tests.model.histories import MODES, STEPS
-from tests.support.generators.program import LOCKING_MODES, Mode, Program, Step
+from tests.model.program import LOCKING_MODES, Mode, Program
 from tests.support.generators.schemas import literal
+from tests.support.generators.steps import Step
 
 ROWS = 300
 STATES = ("new", "paid", "done")

@@ -13,8 +13,9 @@ from pyrqlite._plan.conflicts.conflict_ranges import has_buckets
 from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
 from pyrqlite._sql import tree
 from pyrqlite._transaction.log.statement_log import StatementLog
+from tests.model.program import Mode, Program
 from tests.model.races import NOISE
-from tests.support.generators.program import Call, Mode, NewKeys, Program, Rival, Step
+from tests.support.generators.steps import Call, NewKeys, Rival, Step
 
 
 class Mutation(NamedTuple):

@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from random import Random
 
-from tests.support.generators.program import LOCKING_MODES, Mode, Program, Rival, Step
+from tests.model.program import LOCKING_MODES, Mode, Program
 from tests.support.generators.schemas import Schema, random_schema
 from tests.support.generators.statements import GRAMMAR, VALUES, Statements
+from tests.support.generators.steps import Rival, Step
 
 # No step reads this table, and only `source` is compared, so the oracle needs no random numbers.
 NOISE = "CREATE TABLE noise (source TEXT, value DEFAULT CURRENT_TIMESTAMP)"

@@ -16,8 +16,8 @@ import apsw
 from pyrqlite.local_cluster import find_rqlited
 from rqlite_embedded import EmbeddedServer, Options
 from tests.model.oracle import first_state
+from tests.model.program import Difference, Program
 from tests.model.run import check
-from tests.support.generators.program import Difference, Program
 from tests.support.rqlited import NodeOptions, running_cluster
 from tests.support.sqlite_versions import load_apsw
 

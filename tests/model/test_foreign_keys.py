@@ -7,8 +7,9 @@ from itertools import islice, product
 
 import pytest
 
+from tests.model.program import Program
 from tests.model.search import Checker
-from tests.support.generators.program import Program, Step
+from tests.support.generators.steps import Step
 from tests.support.properties import SCALE
 
 pytestmark = pytest.mark.parametrize(

@@ -8,8 +8,9 @@ from unittest import mock
 import pytest
 
 from tests.model.mutations import FILL, GET, MINE, MUTATIONS, RAISE, WORD, history, on_replica
+from tests.model.program import READ_PRIVATE, Mode
 from tests.model.search import Checker
-from tests.support.generators.program import READ_PRIVATE, Mode, Rival, Step
+from tests.support.generators.steps import Rival, Step
 
 COPIES = {
     "create": ["0 CREATE TEMP TABLE mine AS SELECT id AS k, n AS v FROM t"],

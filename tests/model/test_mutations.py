@@ -15,8 +15,9 @@ from tests.model.mutations import (
     history,
     returns,
 )
+from tests.model.program import Difference, Program
 from tests.model.search import Checker
-from tests.support.generators.program import Difference, Program, Step
+from tests.support.generators.steps import Step
 from tests.support.properties import SCALE
 
 

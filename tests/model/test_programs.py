@@ -18,8 +18,9 @@ from pyrqlite._transport.sans_io import Flow
 from tests.model.batches import batch_program
 from tests.model.histories import random_program, small_programs
 from tests.model.large_tables import large_program
+from tests.model.program import Difference, Mode, Program
 from tests.model.search import Checker, refuses_too_much
-from tests.support.generators.program import Call, Difference, Mode, NewKeys, Program, Step
+from tests.support.generators.steps import Call, NewKeys, Step
 from tests.support.properties import SCALE
 
 

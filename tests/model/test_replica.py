@@ -9,8 +9,8 @@ import pytest
 from pyrqlite._feed.log_reader import _short_query
 from tests.model.histories import random_program, with_replica
 from tests.model.mutations import GET, RAISE, WORD, Mutation, on_replica, returns
+from tests.model.program import Program
 from tests.model.search import Checker
-from tests.support.generators.program import Program
 from tests.support.properties import SCALE
 
 OTHER = "SELECT n FROM t WHERE id = 2"

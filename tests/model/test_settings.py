@@ -8,8 +8,9 @@ import pytest
 
 from pyrqlite._transaction.validation.commit import Committer
 from tests.model.histories import random_program
+from tests.model.program import Program
 from tests.model.search import Checker
-from tests.support.generators.program import Program, Step
+from tests.support.generators.steps import Step
 
 
 @pytest.mark.parametrize(("pause", "rechecks"), [(0.0, False), (0.05, True)])

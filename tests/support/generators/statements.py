@@ -12,8 +12,8 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from tests.support.generators.program import NewKeys, Step
 from tests.support.generators.schemas import Schema, additions, literal
+from tests.support.generators.steps import NewKeys, Step
 
 VALUES: dict[str, list[Any]] = {
     "name": [*"abcdefghijkl", "a", "b", "A", "B", "a ", "é'", "a\ufffd", "1", 1, None],
