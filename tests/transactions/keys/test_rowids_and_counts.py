@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+import sqlite3
+from contextlib import closing, suppress
 from typing import Any
 
 import apsw
@@ -331,3 +332,39 @@ def test_transaction_whose_upsert_only_updates_keeps_last_rowid(client: Connecti
         client.execute(UPSERT, (8, "ann"))
 
     assert query(client, "SELECT last_insert_rowid()") == [(7,)]
+
+
+@pytest.mark.parametrize("io_mode", [SYNC], ids=["sync"])  # asyncio cannot fetch `lastrowid`
+def test_lastrowid_after_a_trigger_deletes_the_last_row(client: Connection) -> None:
+    def insert_names(connection: Any) -> tuple[list[int], list[Any]]:
+        connection.executescript("""
+            CREATE TABLE recent (name TEXT);
+            CREATE TRIGGER once BEFORE INSERT ON recent
+                BEGIN DELETE FROM recent WHERE name = new.name; END;
+        """)
+        insert = "INSERT INTO recent VALUES (?)"
+        rowids = [connection.execute(insert, [name]).lastrowid for name in "abbc"]
+        connection.commit()
+        return rowids, query(connection, "SELECT rowid, name FROM recent")
+
+    with closing(sqlite3.connect(":memory:")) as plain:
+        assert insert_names(client) == insert_names(plain)
+
+
+def test_rowid_is_unknown_after_an_undone_insert_and_an_updating_upsert(client: Connection) -> None:
+    """SQLite reports 9. The commit omits the undone INSERT, so the server reports 5."""
+    client.executescript("""
+        CREATE TABLE hits (page TEXT PRIMARY KEY, n);
+        INSERT INTO hits VALUES ('a', 1);
+    """)
+
+    client.execute("INSERT INTO t (id) VALUES (5)")
+    client.execute("SAVEPOINT s")
+    client.execute("INSERT INTO t (id) VALUES (9)")
+    client.execute("ROLLBACK TO s")
+    with client.pipeline():
+        client.execute("INSERT INTO hits VALUES ('a', 1) ON CONFLICT DO UPDATE SET n = 2")
+    client.commit()
+
+    with pytest.raises(NotSupportedError, match="last_insert_rowid"):
+        client.execute("SELECT last_insert_rowid()")

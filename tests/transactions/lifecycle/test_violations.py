@@ -106,6 +106,19 @@ class TestTriggers:
                     connection.execute(f"INSERT INTO seat (id, code) VALUES {rows}")
             assert query(connection, "SELECT count(*) FROM seat") == [(2,)]
 
+    def test_raise_fail_in_a_nested_trigger_is_rejected(self, other: Connection) -> None:
+        """SQLite would keep the sale, although the trigger that fails is a BEFORE trigger."""
+        other.executescript("""
+            CREATE TABLE sale (n);
+            CREATE TABLE mail (n);
+            CREATE TRIGGER notify AFTER INSERT ON sale BEGIN INSERT INTO mail VALUES (new.n); END;
+            CREATE TRIGGER closed BEFORE INSERT ON mail BEGIN SELECT RAISE(FAIL, 'no mail'); END;
+        """)
+
+        with pytest.raises(NotSupportedError, match="use ABORT"):
+            other.execute("INSERT INTO sale VALUES (1)")
+        assert query(other, "SELECT * FROM sale") == []
+
     def test_ambiguous_raise_message_fails_the_transaction(self, client: Connection) -> None:
         with pytest.raises(IntegrityError):
             client.execute("UPDATE seat SET price = -4")
