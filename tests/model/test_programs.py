@@ -24,13 +24,20 @@ from tests.support.generators.steps import Call, NewKeys, Step
 from tests.support.properties import SCALE
 
 
-def expect_no_difference(checker: Checker, programs: Iterable[Program]) -> Counter[str]:
+def run_programs(checker: Checker, programs: Iterable[Program]) -> Counter[str]:
+    """Fail at the first difference from SQLite. Return how often each event occurred."""
     counts: Counter[str] = Counter()
     for program in programs:
         if difference := checker.difference(program, counts):
             pytest.fail(checker.report(program, difference), pytrace=False)
-    assert counts["commits"] > counts["conflicts"] > 0
     assert not refuses_too_much(counts), counts
+    return counts
+
+
+def expect_no_difference(checker: Checker, programs: Iterable[Program]) -> Counter[str]:
+    """Run programs with several clients, some of whose transactions must conflict."""
+    counts = run_programs(checker, programs)
+    assert counts["commits"] > counts["conflicts"] > 0
     return counts
 
 
@@ -72,9 +79,11 @@ def test_imports_in_chunks(checker: Checker) -> None:
             stack.enter_context(mock.patch.object(module, name, wraps=getattr(module, name)))
             for module, name in paths
         ]
-        expect_no_difference(
+        counts = run_programs(
             checker, (batch_program(seed, 50) for seed in range(round(10 * SCALE)))
         )
+
+    assert counts["commits"] > 0
     assert [spy.called for spy in spies] == [True] * len(paths)
 
 
