@@ -41,7 +41,8 @@ class Stock(Base):
 
 
 def recipe(words: str) -> str:
-    [text] = [step.text for step in steps(ROOT / "docs" / "sqlalchemy.md") if words in step.text]
+    pages = [ROOT / "docs" / "sqlalchemy.md", ROOT / "docs" / "migrations.md"]
+    [text] = [step.text for page in pages for step in steps(page) if words in step.text]
     return text
 
 
