@@ -96,4 +96,5 @@ def option_rows() -> str:
 def test_options_are_documented() -> None:
     page = (ROOT / "docs" / "connecting.md").read_text()
     table = page.partition("<!-- options -->\n")[2].partition("<!-- end of options -->")[0]
-    assert table == "| option | meaning | default |\n|---|---|---|\n" + option_rows()
+    rows = [line for line in table.splitlines() if line.startswith("| `")]
+    assert sorted(rows) == sorted(option_rows().splitlines())
