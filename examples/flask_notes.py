@@ -2,7 +2,7 @@
 
 Usage:
     pip install flask-sqlalchemy
-    python examples/flask_notes.py rqlite://localhost:4001/app
+    python examples/flask_notes.py sqlite+rqlite://localhost:4001/app
 """
 
 from __future__ import annotations
