@@ -18,5 +18,6 @@ def test_diagram_matches_the_imports() -> None:
 
 @pytest.mark.parametrize("name", sorted(set(re.findall(r"`([\w/]+\.py)`", TEXT))))
 def test_files_exist(name: str) -> None:
-    folder = DRIVER.parent if name.startswith(("docs/", "tests/")) else DRIVER
+    outside_driver = ("docs/", "tests/", "django_rqlite/", "sqlalchemy_rqlite/")
+    folder = DRIVER.parent if name.startswith(outside_driver) else DRIVER
     assert (folder / name).exists()

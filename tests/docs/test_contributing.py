@@ -19,14 +19,14 @@ SUITES = {"tests/conformance/sqlalchemy_suite", "tests/conformance/sqlite3_suite
 
 @pytest.mark.parametrize("folder", FOLDERS)
 def test_folder_is_listed(folder: str) -> None:
-    assert f"| `{folder}` |" in (ROOT / "CONTRIBUTING.md").read_text()
+    assert f"| `{folder}` |" in (ROOT / "tests" / "README.md").read_text()
     config = ConfigParser()
     config.read(ROOT / "setup.cfg")
     assert (folder in config["tool:pytest"]["testpaths"].split()) is (folder not in SUITES)
 
 
 def test_framework_patches_are_listed_with_existing_tests() -> None:
-    page = (ROOT / "CONTRIBUTING.md").read_text()
+    page = (ROOT / "docs" / "architecture.md").read_text()
     section = page.split("## Framework internals")[1].split("\n## ")[0]
     patch = re.compile(r"\n *[A-Z]\w+\.\w+ = ")
     modules = [file for file in ROOT.glob("*_rqlite/*.py") if patch.search(file.read_text())]

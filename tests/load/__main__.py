@@ -1,4 +1,4 @@
-"""Run third-party applications under load, with leader kills and a hang. See CONTRIBUTING.md."""
+"""Run third-party applications under load, with leader kills and a hang. See tests/README.md."""
 
 from __future__ import annotations
 
