@@ -1,0 +1,10 @@
+"""The test suites. They use the binary from `make rqlited`, unless RQLITED_PATH is set."""
+
+import os
+from pathlib import Path
+
+DOWNLOADED_RQLITED = Path(__file__).resolve().parents[1] / ".cache" / "rqlited"
+
+# This is not in conftest.py, because runners such as `python -m tests.model` need it too.
+if DOWNLOADED_RQLITED.exists():
+    os.environ.setdefault("RQLITED_PATH", str(DOWNLOADED_RQLITED))

@@ -76,8 +76,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
     if binary is None and (config.getoption("--only-rqlited") or config.getoption("--secured")):
         raise pytest.UsageError(
-            "these tests need rqlited. Download it from https://github.com/rqlite/rqlite/releases, "
-            "and put it on PATH or set RQLITED_PATH."
+            "these tests need rqlited. Run `make rqlited`, or put it on PATH or set RQLITED_PATH."
         )
     config.pluginmanager.register(Selection(binary))
 

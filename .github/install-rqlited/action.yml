@@ -2,8 +2,8 @@ name: install rqlited
 description: Download rqlited and set RQLITED_PATH for the tests
 inputs:
   version:
-    description: The rqlite release tag, or "latest"
-    default: v10.2.7
+    description: The rqlite release tag, or "latest". Defaults to the tested release.
+    default: ""
 runs:
   using: composite
   steps:
@@ -15,8 +15,5 @@ runs:
         if [ "${VERSION}" = latest ]; then
           VERSION=$(gh release view --repo rqlite/rqlite --json tagName --jq .tagName)
         fi
-        name="rqlite-${VERSION}-linux-amd64"
-        curl --fail --silent --show-error --location --retry 3 \
-          "https://github.com/rqlite/rqlite/releases/download/${VERSION}/${name}.tar.gz" \
-          | tar --extract --gzip --directory "${RUNNER_TEMP}"
-        echo "RQLITED_PATH=${RUNNER_TEMP}/${name}/rqlited" >> "${GITHUB_ENV}"
+        make rqlited ARGS="${VERSION}"
+        echo "RQLITED_PATH=${PWD}/.cache/rqlited" >> "${GITHUB_ENV}"
