@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import logging
+import random
 import sys
 from argparse import ArgumentParser
 from collections import Counter
@@ -18,13 +19,17 @@ from tests.model.program import Program
 from tests.model.search import SERVERS, Checker, refuses_too_much
 
 
+def first_seed(text: str) -> int:
+    return random.randrange(10**9) if text == "random" else int(text)
+
+
 def main() -> int:
     parser = ArgumentParser(prog="python -m tests.model", description=__doc__)
     parser.add_argument(
         "--statements", type=int, default=10_000, help="number of statements to run"
     )
     parser.add_argument(
-        "--seed", type=int, default=0, help="first seed, incremented for each program"
+        "--seed", type=first_seed, default=0, help="first seed or 'random'; each program adds 1"
     )
     parser.add_argument(
         "--steps", type=int, default=STEPS, help="steps per program; more is faster"
@@ -41,6 +46,7 @@ def main() -> int:
         "--oracle", type=Path, help="a folder with the apsw that has the server's version of SQLite"
     )
     options = parser.parse_args()
+    print(f"# To repeat this run, use --seed {options.seed}", flush=True)
 
     # Each lost response would log a warning.
     logging.getLogger("pyrqlite").setLevel(logging.ERROR)
