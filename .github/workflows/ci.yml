@@ -27,7 +27,6 @@ jobs:
         python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
         include:
           - {os: ubuntu, environment: test-more, python: "3.13"}
-          - {os: ubuntu, environment: test-slow, python: "3.13"}
           - {os: ubuntu, environment: test-cluster, python: "3.13"}
           - {os: ubuntu, environment: lint, python: "3.11"}
           - {os: ubuntu, environment: docs, python: "3.13"}
@@ -44,9 +43,46 @@ jobs:
       - uses: ./.github/install-rqlited
         if: matrix.os == 'ubuntu' && startsWith(matrix.environment, 'test')
       - run: sudo apt-get update && sudo apt-get install --yes haproxy iptables nftables
-        if: matrix.environment == 'test-slow' || matrix.environment == 'test-cluster'
+        if: matrix.environment == 'test-cluster'
       - run: python -m pip install --constraint constraints.txt tox-uv
       - run: python -m tox run -e ${{ matrix.environment }}
+
+  # The parts of `make test-slow`, which takes over an hour in all.
+  slow:
+    name: slow (${{ matrix.name }})
+    runs-on: ubuntu-latest
+    # A single test may take 30 minutes.
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: faults
+            tox: slow-pytest -- tests/failover/ tests/secured/
+          - name: transactions
+            tox: slow-pytest -- tests/transactions/ tests/exactly_once/
+          - name: operations
+            tox: slow-pytest -- tests/admin/ tests/determinism/ tests/docs/
+          - name: frameworks
+            tox: slow-pytest -- tests/dialect/ tests/django/ tests/programs/
+          - name: all other directories
+            tox: >-
+              slow-pytest --
+              --deselect=tests/failover/ --deselect=tests/secured/
+              --deselect=tests/transactions/ --deselect=tests/exactly_once/
+              --deselect=tests/admin/ --deselect=tests/determinism/ --deselect=tests/docs/
+              --deselect=tests/dialect/ --deselect=tests/django/ --deselect=tests/programs/
+          - name: Django's suite
+            tox: slow-django
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - uses: ./.github/install-rqlited
+      - run: sudo apt-get update && sudo apt-get install --yes haproxy iptables nftables
+      - run: python -m pip install --constraint constraints.txt tox-uv
+      - run: python -m tox run -e ${{ matrix.tox }}
 
   old-servers:
     name: rqlite ${{ matrix.rqlite }}

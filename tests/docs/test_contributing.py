@@ -41,3 +41,13 @@ def test_framework_patches_are_listed_with_existing_tests() -> None:
             assert f"{name}`" in section, module
     for file, test in re.findall(r"`(tests/[\w/.]+)(?:::(\w+))?`", section):
         assert f"def {test or 'test_'}" in (ROOT / file).read_text()
+
+
+def test_workflow_runs_each_slow_directory_once() -> None:
+    workflow = (ROOT / ".github" / "workflows" / "ci.yml").read_text()
+    job = workflow.partition("\n  slow:")[2].partition("steps:")[0]
+    selected = re.findall(r" (tests/\S+)", job)
+    deselected = re.findall(r"--deselect=(\S+)", job)
+
+    assert selected
+    assert sorted(selected) == sorted(set(deselected))
