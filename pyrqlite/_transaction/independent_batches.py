@@ -1,35 +1,46 @@
 """Leave the earlier batches of an import out of the next batch's dry run.
 
-This applies to two kinds of `executemany`, which read nothing but their own rows:
+This applies to three kinds of `executemany`, which read nothing but their own rows:
 
     kind        statement                             earlier such batches affect it if they
     append      a plain INSERT                        take its unique keys, or add its parent rows
+    upsert      an INSERT with one DO UPDATE, which   use its unique keys, or add its parent rows
+                  assigns to no unique column
     overwrite   an UPDATE by key that assigns given   add its parent rows
                   values, to no unique column
 
-Batches on the same table must also have the same SQL. The client finds duplicates between appends
+Batches on the same table must also have the same SQL. The client finds duplicates between INSERTs
 in an empty copy of the table, which has the same collations and affinities. If there is one, the
-dry run includes every batch, so that the server reports the error.
+dry run includes every batch, so that the server computes the result.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
-from pyrqlite._plan.binding.column_values import NULL, assigned_cells, has_subquery, inserted_rows
+from pyrqlite._plan.binding.column_values import (
+    NULL,
+    assigned_cells,
+    assigned_names,
+    has_subquery,
+    inserted_rows,
+)
 from pyrqlite._plan.binding.schema_copy import SchemaCopy, empty_copy
 from pyrqlite._plan.sandboxing.sandbox_plan import ResultScope, SandboxPlan
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Table
 from pyrqlite._transaction.log.log_entries import Write
 from pyrqlite._transport.sans_io import Flow, Sleep
 
-_ROWS_BEFORE_YIELD = 5000
+_ROWS_BEFORE_YIELD = 1000
+# Makes an upsert fail on a duplicate, as a plain INSERT does.
+_FORBID_UPDATES = "CREATE TRIGGER no_updates BEFORE UPDATE ON {} BEGIN SELECT RAISE(ABORT, ''); END"
 
 
 class IndependentBatches:
-    """The rows of a transaction's appends. Extra rows, as after ROLLBACK TO, only cost time."""
+    """The rows of a transaction's INSERTs. Extra rows, as after ROLLBACK TO, only cost time."""
 
     def __init__(self, encoding: str) -> None:
         self._encoding = encoding
@@ -69,7 +80,7 @@ class IndependentBatches:
         return writes[:needed]
 
     def _copy(self, write: Write, table: Table) -> Flow[bool]:
-        """Insert an append into the table's copy, and return whether it is sure to have new keys."""
+        """Insert a batch into the table's copy, and return whether it is sure to have new keys."""
         import apsw
 
         assert write.bound_plan is not None
@@ -77,17 +88,18 @@ class IndependentBatches:
         if _may_mix_keys(write, table):
             return False
 
-        ddl = "\n;".join([table.sql, *(index.sql for index in table.unique_indexes)])
+        indexes = [index.sql for index in table.unique_indexes]
+        ddl = "\n;".join([table.sql, *indexes, _FORBID_UPDATES.format(quote_name(table.name))])
         try:
             if ddl not in self._copies:
-                self._copies[ddl] = empty_copy(self._encoding, cached_statements=1)
+                self._copies[ddl] = empty_copy(self._encoding, cached_statements=1, is_in_file=True)
                 self._copies[ddl].connection.execute(f"PRAGMA foreign_keys = 0; BEGIN; {ddl}")
 
             sqlite = self._copies[ddl].connection
             for start in range(0, len(rows), _ROWS_BEFORE_YIELD):
+                yield Sleep(0)
                 part = rows[start : start + _ROWS_BEFORE_YIELD]
                 sqlite.executemany(write.bound_plan.plan.text, part)
-                yield Sleep(0)
         except apsw.Error:
             return False
 
@@ -96,7 +108,7 @@ class IndependentBatches:
 
 
 def _table_of_batch(write: Write) -> Table | None:
-    """Return the table of an append or overwrite, or None for any other write."""
+    """Return the table of an append, upsert or overwrite, or None for any other write."""
     if write.bound_plan is None or len(write.bound_plan.rows) == 1:
         return None
 
@@ -108,6 +120,8 @@ def _table_of_batch(write: Write) -> Table | None:
     table = plan.target.table
     match statement.tree:
         case tree.Insert() as insert if _is_append(insert, plan, table):
+            return table
+        case tree.Insert() as insert if _is_upsert(insert, plan, table):
             return table
         case tree.Update() as update if _is_overwrite(update, plan, table):
             return table
@@ -127,6 +141,21 @@ def _is_append(insert: tree.Insert, plan: SandboxPlan, table: Table) -> bool:
             if reads or fold(table.name) in trigger.writes:
                 return False
     return True
+
+
+def _is_upsert(insert: tree.Insert, plan: SandboxPlan, table: Table) -> bool:
+    if len(insert.upserts) != 1 or not plan.is_direct or has_subquery(insert):
+        return False
+    if inserted_rows(replace(insert, upserts=[]), table) is None:
+        return False
+
+    # Without a conflict target, two batches could reach one row through different unique keys.
+    [upsert] = insert.upserts
+    if not upsert.index or not upsert.assignments or upsert.where:
+        return False
+
+    assigned = assigned_names(insert)
+    return table.unique_columns.isdisjoint(assigned) and not any(map(table.is_rowid, assigned))
 
 
 def _is_overwrite(update: tree.Update, plan: SandboxPlan, table: Table) -> bool:
@@ -152,7 +181,7 @@ def _may_mix_keys(write: Write, table: Table) -> bool:
     if table.rowid_column is None:
         return False
 
-    cells = inserted_rows(insert, table)
+    cells = inserted_rows(replace(insert, upserts=[]), table)
     if cells is None or len(cells) > 1:
         return True
 

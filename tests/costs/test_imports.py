@@ -107,7 +107,7 @@ def test_chunk_sizes(importer: Connection, name: str, calls: list[events.Call]) 
         assert_linear(importer, IMPORTS[name], size, calls)
 
 
-@pytest.mark.parametrize("name", ["blob", "upsert"])
+@pytest.mark.parametrize("name", ["blob", "ignore"])
 def test_asyncio(url: str, name: str, calls: list[events.Call]) -> None:
     with closing(ASYNCIO.connect(url)) as connection:
         assert_linear(connection, IMPORTS[name], 2 * LARGE, calls)
@@ -133,14 +133,30 @@ def test_small_chunk_fetches_one_predicate_per_unique_key(importer: Connection) 
     assert len(transaction.workspace.predicates.entries) == 2
 
 
-def test_overwrites_download_no_rows(importer: Connection, calls: list[events.Call]) -> None:
-    job = IMPORTS["overwrite"]
+@pytest.mark.parametrize("name", ["overwrite", "upsert"])
+def test_overwrites_download_no_rows(
+    importer: Connection, name: str, calls: list[events.Call]
+) -> None:
+    job = IMPORTS[name]
     importer.executescript(job.schema.replace("''", "printf('%2000d', i)"))
     for chunk in range(10):
         importer.executemany(job.sql, job.rows(chunk, 2 * LARGE))
     importer.commit()
 
     assert sum(request.received_bytes for call in calls for request in call.requests) < 150_000
+
+
+def test_reload_after_a_delete_fetches_no_keys(
+    importer: Connection, calls: list[events.Call]
+) -> None:
+    job = IMPORTS["integer"]
+    importer.executescript(job.schema + FILL.replace("2000", "3000"))
+    importer.execute("DELETE FROM t")
+
+    for chunk in range(4):
+        importer.executemany(job.sql, job.rows(chunk, 4 * LARGE))
+        assert len(calls[-1].requests) == 1
+    importer.commit()
 
 
 def assert_same_as_sqlite(
@@ -197,6 +213,7 @@ def test_duplicates_between_chunks(
         "UPDATE t SET n = 1 WHERE k = ? AND n = 0",
         "UPDATE t SET n = 1 - 2 * n WHERE k = ?",
         "UPDATE t SET k = -?1 WHERE k = ?1",
+        "INSERT INTO t VALUES (?, '', 0) ON CONFLICT (k) DO UPDATE SET n = 1 - 2 * n",
     ],
 )
 def test_update_sees_earlier_chunks(importer: Connection, sql: str) -> None:
@@ -245,7 +262,7 @@ def test_only_repeated_work_causes_a_warning(
     importer.execute("BEGIN")
 
     with warnings.catch_warnings(record=True, action="always") as caught:
-        for chunk in range(15):
+        for chunk in range(20):
             importer.executemany(job.sql, job.rows(chunk, 2 * LARGE))
             if has_rival:
                 rival.execute(INSERT, (chunk, "rival", 0))
@@ -255,9 +272,10 @@ def test_only_repeated_work_causes_a_warning(
     assert not any("executemany" in str(warning.message) for warning in caught)
 
 
-def test_outgrowing_the_request_limit_warns_once(url: str) -> None:
+@pytest.mark.parametrize("name", ["x" * 300, "星" * 100], ids=["ASCII", "Chinese"])
+def test_outgrowing_the_request_limit_warns_once(url: str, name: str) -> None:
     insert = "INSERT INTO t (name) VALUES (?)"
-    rows = [("x" * 300,)] * 10
+    rows = [(name,)] * 10
     with closing(pyrqlite.connect(url, max_request_bytes=10_000)) as connection:
         connection.executescript(TABLE)
         connection.execute("SAVEPOINT undone")

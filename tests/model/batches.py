@@ -45,13 +45,16 @@ def _import(statements: Statements, numbers: Iterator[int]) -> Iterator[Step]:
         yield Step(0, "begin")
 
     # Only consecutive batches with the same SQL are left out of a dry run.
-    kind = random.choice(["append", "append", "overwrite", "any"])
+    kind = random.choice(["append", "append", "upsert", "overwrite", "any"])
     for _ in range(random.randint(2, 7)):
         if kind == "append":
             chosen = [next(numbers) for _ in range(3)]
             if random.random() < 0.15:
                 chosen[-1] -= 4  # a key of the previous chunk
             yield statements.append(chosen)
+        elif kind == "upsert":
+            chosen = [random.randint(1, 8), next(numbers), next(numbers)]
+            yield statements.append(chosen, " ON CONFLICT (<unique>) DO UPDATE SET n = n - 1")
         elif kind == "overwrite":
             yield statements.many_by_key("UPDATE <t> SET n = $n")
         else:

@@ -262,14 +262,14 @@ class Statements:
         steps = [self.step(f"{head} WHERE <by_key>", "?") for _ in range(3)]
         return Step(0, "executemany", steps[0].sql, [step.parameters for step in steps])
 
-    def append(self, numbers: list[int]) -> Step:
-        """Return an `executemany` of a plain INSERT, whose keys and names follow from `numbers`."""
+    def append(self, numbers: list[int], upsert: str = "") -> Step:
+        """Return an `executemany` of an INSERT, whose keys and names follow from `numbers`."""
         rows = []
         for number in numbers:
             key = dict(zip(self.table.key, self.table.key_of(number), strict=True))
             rows.append(self._row(False) | key | {"name": f"row {number}", "n": 1})
 
-        sql = self._insert("INSERT", rows[:1], "", "?").sql
+        sql = self._insert("INSERT", rows[:1], self.expand(upsert), "?").sql
         return Step(0, "executemany", sql, [tuple(row.values()) for row in rows])
 
     def insert(self, style: str = "", *, automatic: bool = True, returning: bool = True) -> Step:
