@@ -296,6 +296,13 @@ class TestNewForeignKey:
                 connection.rollback()
                 assert describe(connection) == before
 
+    def test_key_is_checked_after_another_batch(self, connection: sa.Connection) -> None:
+        transaction = connection.begin()
+        alter(connection, REWRITES["drop"])
+        add_key(connection, "tag")
+        with pytest.raises(sa.exc.DBAPIError, match="key mismatch"):
+            transaction.commit()
+
     def test_parent_may_be_created_later(self, connection: sa.Connection) -> None:
         with connection.begin():
             add_key(connection, "team")
@@ -354,3 +361,19 @@ def test_large_copy_is_logged_with_the_default_setup(
 
     assert "copies the table large, which has about 100,000 rows" in output
     assert "small" not in output
+
+
+def test_foreign_keys_option_allows_writes_after_changing_a_parent(fk_server: str) -> None:
+    def work(connection: sa.Connection) -> None:
+        connection.exec_driver_sql("CREATE TABLE metric (run INTEGER REFERENCES run)")
+        create(connection)
+
+        with connection.begin():
+            connection.exec_driver_sql("BEGIN")
+            alter(connection, REWRITES["drop"])
+            connection.exec_driver_sql("INSERT INTO metric VALUES (5)")
+
+        with pytest.raises(sa.exc.IntegrityError):
+            connection.exec_driver_sql("INSERT INTO metric VALUES (6)")
+
+    run(fk_server.replace("http", "sqlite+rqlite") + "?foreign_keys=on", work)

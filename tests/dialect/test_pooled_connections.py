@@ -10,7 +10,7 @@ from contextlib import closing
 from typing import Any
 
 import pytest
-from sqlalchemy import Engine, create_engine, exc, text
+from sqlalchemy import Engine, create_engine, event, exc, text
 from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 
 import pyrqlite
@@ -129,3 +129,16 @@ def test_reads_after_a_conflict(
     assert sum("level=strong" in request.target for request in first.requests) == entries
     assert second.entries == 0
     assert all(query[1:] in request.target for request in second.requests)
+
+
+def test_first_connection_has_the_same_settings_as_later_ones(server: RunningServer) -> None:
+    url = server.url.replace("http", "sqlite+rqlite") + "?isolation_level=READ_COMMITTED"
+    engine = create_engine(url)
+
+    @event.listens_for(engine, "connect")
+    def use_autocommit(connection: Any, record: object) -> None:
+        connection.isolation_level = None
+
+    with engine.connect() as first, engine.connect() as second:
+        assert first.get_isolation_level() == second.get_isolation_level()
+    engine.dispose()

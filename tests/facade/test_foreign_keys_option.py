@@ -122,3 +122,18 @@ class TestWarning:
             for statement in statements:
                 connection.execute(statement)
         assert ("Foreign keys are not enforced" in caplog.text) == warns
+
+
+def test_option_on_an_open_embedded_database(tmp_path: Path) -> None:
+    target = f"file:{tmp_path}/app.db"
+    with (
+        closing(pyrqlite.connect(target)),
+        closing(pyrqlite.connect(f"{target}?foreign_keys=on")) as second,
+        pytest.raises(pyrqlite.NotSupportedError, match="every connection"),
+    ):
+        second.execute("CREATE TABLE t (n)")
+
+
+def test_option_does_not_become_part_of_a_file_name(tmp_path: Path) -> None:
+    with pytest.raises(pyrqlite.InterfaceError, match="keyword arguments"):
+        pyrqlite.connect(f"file:{tmp_path}/app.db?timeout=3&foreign_keys=on")

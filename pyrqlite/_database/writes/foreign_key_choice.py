@@ -22,6 +22,11 @@ def check_foreign_key_choice(
 
     state = session.state
     if session.options.foreign_keys and state.foreign_keys and not schema.enforces_foreign_keys:
+        if session.options.is_embedded:
+            raise NotSupportedError(
+                "this embedded database is already open without foreign keys: add "
+                "foreign_keys=on to every connection that opens it"
+            )
         raise NotSupportedError(
             "foreign_keys=on needs a server that was started with -fk: restart every node "
             "with that flag, or remove the option"
