@@ -252,6 +252,22 @@ def test_only_a_writer_on_the_same_keys_conflicts(
         importer.commit()
 
 
+@pytest.mark.parametrize("level", ["SERIALIZABLE", "READ COMMITTED"])
+def test_error_in_a_slice_is_validated(importer: Connection, rival: Connection, level: str) -> None:
+    job = IMPORTS["increment"]
+    importer.isolation_level = level
+    importer.executescript(job.schema)
+    for chunk in range(5):
+        importer.executemany(job.sql, job.rows(chunk, 2 * LARGE))
+
+    with pytest.raises(pyrqlite.IntegrityError, match="CHECK"):
+        importer.executemany(job.sql, [*job.rows(5, 2 * LARGE), (2999, "", -1)])
+    rival.execute("UPDATE t SET n = 1 WHERE k = 2999")
+
+    with pytest.raises(pyrqlite.SerializationError):
+        importer.commit()
+
+
 @pytest.mark.parametrize("has_rival", [False, True])
 def test_only_repeated_work_causes_a_warning(
     importer: Connection, rival: Connection, has_rival: bool, monkeypatch: pytest.MonkeyPatch
