@@ -152,7 +152,6 @@ class EmbeddedDatabase:
                 self._idle.append(session)
                 return
 
-        self._sessions.discard(session)
         session.close()
 
     def stop_late(self) -> None:
@@ -258,6 +257,9 @@ class EmbeddedDatabase:
         if self._size_limit != inf:
             # Leave room for the copies made while a value is encoded.
             connection.limit(apsw.SQLITE_LIMIT_LENGTH, int(self._size_limit / 4))
+
+        closed = [session for session in self._sessions.copy() if session.is_closed]
+        self._sessions.difference_update(closed)
 
         session = SqliteSession(connection, self._size_limit)
         self._sessions.add(session)

@@ -65,6 +65,7 @@ class SqliteSession:
 
     def __init__(self, connection: apsw.Connection, size_limit: float = inf) -> None:
         self.connection = connection
+        self.is_closed = False
         self.generation = 0  # incremented whenever the schema may have changed
         self.schema_seen: object = None  # identifies the schema that a reader has loaded
         self.epoch = 0  # the reader pool's epoch when this connection was opened
@@ -96,6 +97,7 @@ class SqliteSession:
     def close(self) -> None:
         """Force the connection to close."""
         self.connection.close(True)
+        self.is_closed = True
         self._budget.release()
 
     def trim_cache(self) -> None:

@@ -10,6 +10,7 @@ import apsw
 import pytest
 
 from rqlite_embedded import open_database
+from rqlite_embedded._store.database import EmbeddedDatabase
 from rqlite_embedded._store.session import PrepareError, SqliteSession
 from rqlite_embedded._wire.body import RequestStatement
 from tests.embedded.api_client import ApiClient, in_process
@@ -90,3 +91,12 @@ def test_plans_are_bounded_and_parameters_are_not_kept(local_api: ApiClient) -> 
         assert tracemalloc.get_traced_memory()[0] + apsw.memory_used() - before < 3_500_000
     finally:
         tracemalloc.stop()
+
+
+def test_replaced_sessions_are_not_kept() -> None:
+    database = EmbeddedDatabase(None)
+    for _ in range(5):
+        database.reopen()
+
+    assert len(database._sessions) == 2  # the writer and one reader
+    database.close()
