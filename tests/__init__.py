@@ -5,6 +5,6 @@ from pathlib import Path
 
 DOWNLOADED_RQLITED = Path(__file__).resolve().parents[1] / ".cache" / "rqlited"
 
-# This is not in conftest.py, because runners such as `python -m tests.model` need it too.
+# This is not in conftest.py, because runners such as the model checker need it too.
 if DOWNLOADED_RQLITED.exists():
     os.environ.setdefault("RQLITED_PATH", str(DOWNLOADED_RQLITED))

@@ -104,6 +104,7 @@ def test_the_driver_and_the_embedded_server_stay_under_30_mb(interface: str, wor
     "sql", ["DELETE FROM author WHERE id = {}", "SELECT * FROM survey WHERE id > {}"]
 )
 @pytest.mark.own_process
+@pytest.mark.slow
 def test_short_statements_with_large_plans_stay_within_the_budget(
     sql: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -144,6 +145,7 @@ def test_a_recurring_statement_outlives_others(terms: int) -> None:
 
 
 @pytest.mark.own_process
+@pytest.mark.slow
 def test_the_comments_of_a_long_statement_are_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cache, "MAX_BYTES", 1_000_000)
     monkeypatch.setattr(cache, "_SWEEP_BYTES", 100_000)

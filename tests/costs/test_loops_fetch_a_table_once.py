@@ -16,6 +16,7 @@ from tests.costs import catalog
 from tests.support.fake_clock import FakeClock
 from tests.support.meter import measure
 from tests.support.plain_http import send_once
+from tests.support.slow_cases import slow_except
 
 Writer = Callable[[str], object]
 RAISE = "UPDATE article SET stock = stock + 1 WHERE id = ?"
@@ -71,8 +72,7 @@ def begin_with_copy(connection: Connection) -> None:
     assert loop(connection, RAISE) < 30
 
 
-@pytest.mark.parametrize("name", LOOPS)
-@pytest.mark.costly
+@pytest.mark.parametrize("name", slow_except(LOOPS, "insert"))
 def test_loop_needs_few_reads(url: str, connection: Connection, name: str) -> None:
     catalog.create(url, "document", 1)
     connection.executescript(f"DELETE FROM document; {LINES}")
@@ -167,9 +167,11 @@ def test_large_table_stays_on_the_server(connection: Connection) -> None:
 
 
 @pytest.mark.parametrize(
-    "kind", ["", "INT", "REAL", "UUID", "TEXT", "TEXT COLLATE NOCASE", "TEXT COLLATE RTRIM"]
+    "kind",
+    slow_except(
+        ["", "INT", "REAL", "UUID", "TEXT", "TEXT COLLATE NOCASE", "TEXT COLLATE RTRIM"], "REAL"
+    ),
 )
-@pytest.mark.costly
 def test_keys_compare_as_in_sqlite(connection: Connection, kind: str) -> None:
     setup = f"""
         CREATE TABLE t (id INTEGER PRIMARY KEY, k {kind} UNIQUE, n);

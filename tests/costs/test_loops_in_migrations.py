@@ -16,6 +16,7 @@ import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._transaction.statements import table_reload
 from tests.support.meter import measure
+from tests.support.slow_cases import slow_except
 
 COLUMNS = "(id INTEGER PRIMARY KEY AUTOINCREMENT, n INT UNIQUE, twice AS (n * 2), body, old)"
 SCHEMA = f"""
@@ -79,9 +80,8 @@ def migrate(connection: Connection, ddl: Sequence[str], steps: Sequence[str]) ->
         assert run(connection, steps) == run(plain, steps)
 
 
-@pytest.mark.parametrize("body", LOOPS)
-@pytest.mark.parametrize("change", CHANGES)
-@pytest.mark.costly
+@pytest.mark.parametrize("body", slow_except(LOOPS, "child"))
+@pytest.mark.parametrize("change", slow_except(CHANGES, "rename_table"))
 def test_loop_is_linear(connection: Connection, change: str, body: str) -> None:
     table = "article" if change == "rename_table" else "item"
     steps = loop(*LOOPS[body], table=table)

@@ -93,7 +93,6 @@ def other(url: str) -> Iterator[pyrqlite.Connection]:
         yield connection
 
 
-@pytest.mark.costly
 def test_random_transactions(script_connection: pyrqlite.Connection, script: str) -> None:
     random, plain = Random(0), apsw.Connection(":memory:")
     plain.pragma("foreign_keys", script_connection.execute("PRAGMA foreign_keys").fetchall()[0][0])

@@ -119,6 +119,7 @@ def test_added_scan_is_detected_in_each_execution_mode(
     assert faults == ["autocommit", "stream", "transaction", "validation"]
 
 
+@pytest.mark.slow
 def test_other_shortcuts_are_kept(counting_server: CountedServer) -> None:
     check(counting_server, [RecordedQuery(SCHEMA, sql) for sql in OTHER_SHORTCUTS])
 
@@ -135,17 +136,14 @@ def generated_queries(seed: int) -> Iterator[RecordedQuery]:
         yield RecordedQuery(definitions, step.sql, step.parameters)
 
 
-@pytest.mark.parametrize(
-    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 20))]
-)
-@pytest.mark.costly
+@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.slow
 def test_model_checker_queries(counting_server: CountedServer, seed: int) -> None:
     check(counting_server, list(generated_queries(seed)), share=0.8)
 
 
-@pytest.mark.parametrize(
-    "suite", [*QUICK_SUITES, *(pytest.param(name, marks=pytest.mark.slow) for name in WIDE_SUITES)]
-)
+@pytest.mark.parametrize("suite", [*QUICK_SUITES, *WIDE_SUITES])
+@pytest.mark.slow
 def test_orm_queries(
     counting_server: CountedServer, suite: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -99,14 +99,14 @@ def shops(kind: str, foreign_keys: bool, is_tracked: bool) -> Iterator[Sequence[
 
 
 @each_shop
-@pytest.mark.costly
+@pytest.mark.slow
 def test_writes_in_autocommit_mode(shops: Sequence[DatabasePair], kind: str) -> None:
     found = {sql: excess(shops, in_shop(kind, [sql]), in_transaction=False) for sql in shop.WRITES}
     assert not {sql: cost for sql, cost in found.items() if cost}
 
 
 @each_shop
-@pytest.mark.costly
+@pytest.mark.slow
 def test_first_reads_of_transactions(shops: Sequence[DatabasePair], kind: str) -> None:
     found = {
         sql: excess(shops, in_shop(kind, [sql, shop.NEW_NOTE]), in_transaction=True)
@@ -116,7 +116,7 @@ def test_first_reads_of_transactions(shops: Sequence[DatabasePair], kind: str) -
 
 
 @each_shop
-@pytest.mark.costly
+@pytest.mark.slow
 def test_statements_after_writes(shops: Sequence[DatabasePair], kind: str) -> None:
     transactions = [[*shop.UPDATES, sql] for sql in shop.WRITES]
     transactions += [[shop.NEW_SALE, shop.NEW_NOTE, *shop.UPDATES, sql] for sql in shop.READS]
@@ -169,7 +169,7 @@ def model_script(schema: Schema, size: int) -> str:
 
 
 @pytest.mark.parametrize("seed", [2, 3, 4, 7])
-@pytest.mark.costly
+@pytest.mark.slow
 def test_model_checker_writes(seed: int) -> None:
     random = Random(seed)
     schema = random_schema(random)

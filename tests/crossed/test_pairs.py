@@ -44,7 +44,6 @@ def test_connect_rejects_invalid_pair(pair: Configuration, interface: str, tmp_p
 
 
 @pytest.mark.parametrize("config", WORKING, ids=name_of)
-@pytest.mark.every_case
 def test_application(config: Configuration, server: RunningServer, tmp_path: Path) -> None:
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.execute("CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER)")

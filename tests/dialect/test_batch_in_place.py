@@ -21,6 +21,7 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from pyrqlite._protocol.foreign_keys_off import check_parent_keys
 from tests.support.busy_writer import busy_writer
 from tests.support.servers import RunningServer
+from tests.support.slow_cases import slow_except
 
 Change = Callable[[Any], object]
 Work = Callable[[sa.Connection], Any]
@@ -119,10 +120,9 @@ def url_of(server: RunningServer, scheme: str = "rqlite") -> str:
     return server.url.replace("http", scheme, 1)
 
 
-@pytest.mark.parametrize("level", ["SERIALIZABLE", "AUTOCOMMIT"])
+@pytest.mark.parametrize("level", slow_except(["SERIALIZABLE", "AUTOCOMMIT"], "SERIALIZABLE"))
 @pytest.mark.parametrize("is_async", [False, True], ids=["sync", "asyncio"])
-@pytest.mark.parametrize("scheme", ["rqlite", "sqlite+rqlite"])
-@pytest.mark.costly
+@pytest.mark.parametrize("scheme", slow_except(["rqlite", "sqlite+rqlite"], "rqlite"))
 def test_result_is_that_of_sqlite(
     request: pytest.FixtureRequest, server: RunningServer, scheme: str, is_async: bool, level: str
 ) -> None:

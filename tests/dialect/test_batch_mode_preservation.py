@@ -10,6 +10,7 @@ from alembic.migration import MigrationContext
 from alembic.operations import Operations
 
 from tests.support.busy_writer import busy_writer
+from tests.support.slow_cases import slow_except
 from tests.support.type_changes import CHANGES, FAILS, KEY
 
 TYPES: dict[str, Any] = {
@@ -43,8 +44,9 @@ def bill(kind: str) -> sa.Table:
     return sa.Table("bill", sa.MetaData(), key, sa.Column("value", TYPES[kind]))
 
 
-@pytest.mark.parametrize(("old", "value", "new", "expected"), CHANGES + ONLY_ALEMBIC)
-@pytest.mark.costly
+@pytest.mark.parametrize(
+    ("old", "value", "new", "expected"), slow_except(CHANGES + ONLY_ALEMBIC, "float")
+)
 def test_type_change(engine: sa.Engine, old: str, value: Any, new: str, expected: Any) -> None:
     def migrate() -> None:
         with engine.begin() as connection, batch(connection) as operations:

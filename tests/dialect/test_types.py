@@ -20,6 +20,7 @@ from sqlalchemy.orm import Session
 from pyrqlite.events import Call
 from tests.dialect.engines import MakeEngine
 from tests.dialect.models import Author, Base, Book
+from tests.support.slow_cases import slow_except
 
 
 class Colour(enum.Enum):
@@ -70,7 +71,6 @@ STORED = [
 
 
 @pytest.mark.parametrize(("kind", "value"), STORED, ids=lambda value: repr(value)[:40])
-@pytest.mark.costly
 def test_round_trip(engine: Engine, kind: Any, value: Any) -> None:
     table = Table("t", MetaData(), Column("id", sa.Integer, primary_key=True), Column("v", kind))
     table.create(engine)
@@ -110,8 +110,7 @@ SAMPLES: dict[Any, object] = {
 }
 
 
-@pytest.mark.parametrize("name", BUILT_IN)
-@pytest.mark.costly
+@pytest.mark.parametrize("name", slow_except(BUILT_IN, "sqlalchemy.Date"))
 def test_built_in_type_needs_no_dry_run(engine: Engine, calls: list[Call], name: str) -> None:
     kind = sa.Enum(Colour) if BUILT_IN[name] is sa.Enum else BUILT_IN[name]()
     value = next(value for base, value in SAMPLES.items() if isinstance(kind, base))

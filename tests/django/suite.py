@@ -74,7 +74,7 @@ def tests_of_django() -> Path:
         CACHE.mkdir(exist_ok=True)
         with tempfile.TemporaryDirectory(dir=CACHE) as temporary:
             pip = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary"]
-            subprocess.run([*pip, ":all:", f"django=={version}", "--dest", temporary], check=True)
+            subprocess.run([*pip, "django", f"django=={version}", "--dest", temporary], check=True)
             (archive,) = Path(temporary).glob("*.tar.gz")
             with tarfile.open(archive) as tar:
                 tar.extractall(CACHE, filter="data")

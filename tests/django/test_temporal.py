@@ -16,6 +16,7 @@ from django_rqlite.temporal import AS_STORED, Zones
 from django_rqlite.zones import zone
 from tests.django.values import Evaluator
 from tests.support.properties import STEP, examples
+from tests.support.slow_cases import slow_except
 
 EPOCH = datetime.datetime(1970, 1, 1)
 ZONES = sorted(zoneinfo.available_timezones())
@@ -222,8 +223,7 @@ def moments_of(key: str) -> list[str]:
     ]
 
 
-@pytest.mark.parametrize("letter", sorted({key[:2] for key in ZONES[::STEP]}))
-@pytest.mark.costly
+@pytest.mark.parametrize("letter", slow_except(sorted({key[:2] for key in ZONES[::STEP]}), "Eu"))
 def test_time_zone_transitions(evaluator: Evaluator, letter: str) -> None:
     for key in ZONES[::STEP]:
         if not key.startswith(letter):

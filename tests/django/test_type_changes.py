@@ -16,6 +16,7 @@ from django.test import override_settings
 
 from tests.support.busy_writer import busy_writer
 from tests.support.django_project.databases import use
+from tests.support.slow_cases import slow_except
 from tests.support.type_changes import CHANGES, FAILS, KEY
 
 FIELDS = {
@@ -68,8 +69,9 @@ def objects(state: Any, model: str = "Bill") -> Any:
     return state.apps.get_model("billing", model).objects
 
 
-@pytest.mark.parametrize(("old", "value", "new", "expected"), CHANGES + ONLY_DJANGO)
-@pytest.mark.costly
+@pytest.mark.parametrize(
+    ("old", "value", "new", "expected"), slow_except(CHANGES + ONLY_DJANGO, "float")
+)
 def test_type_change(old: str, value: Any, new: str, expected: Any) -> None:
     state = create_bill(FIELDS[old])
     objects(state).create(value=value)

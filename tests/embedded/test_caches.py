@@ -65,6 +65,7 @@ def test_columns_follow_a_view_without_tables(local_api: ApiClient) -> None:
 
 
 @pytest.mark.own_process
+@pytest.mark.slow
 def test_all_databases_share_the_budget_for_compiled_statements() -> None:
     with ExitStack() as stack:
         databases = [in_process(stack.enter_context(open_database())) for _ in range(6)]
@@ -81,6 +82,7 @@ def test_all_databases_share_the_budget_for_compiled_statements() -> None:
 
 
 @pytest.mark.own_process
+@pytest.mark.slow
 def test_plans_are_bounded_and_parameters_are_not_kept(local_api: ApiClient) -> None:
     before = apsw.memory_used()
     tracemalloc.start()

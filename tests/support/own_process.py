@@ -39,7 +39,12 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
         with subprocess.Popen(
             [sys.executable, "-m", "pytest", *options, pyfuncitem.nodeid],
             cwd=pyfuncitem.config.rootpath,
-            env={**os.environ, _IS_CHILD: "1", "PYTEST_ADDOPTS": ""},
+            env={
+                **os.environ,
+                _IS_CHILD: "1",
+                "PYTEST_ADDOPTS": "",
+                "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+            },
             start_new_session=True,
         ) as child:
             try:

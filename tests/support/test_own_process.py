@@ -20,7 +20,7 @@ def test():
 """
 
 
-@pytest.mark.more
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
 @pytest.mark.parametrize(
     ("statement", "timeout", "error"),

@@ -19,9 +19,8 @@ def test_sampled(n): ...
 @pytest.mark.parametrize("n", range(2))
 def test_whole(n): ...
 
-@pytest.mark.costly
-@pytest.mark.parametrize("n", range(3))
-def test_costly(n): ...
+@pytest.mark.own_process
+def test_alone(): ...
 
 def test_on(server): ...
 
@@ -50,9 +49,8 @@ def collect(folder: Path, *arguments: str, rqlited: str = "") -> tuple[set[str],
 def test_cases_option_partitions_the_tests(tmp_path: Path) -> None:
     one, printed = collect(tmp_path, "--cases=one")
     others, _ = collect(tmp_path, "--cases=others", "-prandom_order", "--random-order")
-    costly, _ = collect(tmp_path, "-m", "slow or costly")
-    assert (len(one), len(others), len(one | others)) == (5, 4, 9)
-    assert (len(costly), len(costly & one), len(costly & others)) == (3, 1, 0)
+    assert (len(one), len(others), len(one | others)) == (4, 5, 9)
+    assert "test_alone" in others
     assert {"test_whole[0]", "test_whole[1]", "test_on[embedded]"} < one
     assert "2 (no rqlited on PATH or in RQLITED_PATH), 1 (no moon)" in printed
 

@@ -15,7 +15,6 @@ from logs.spool import Spool
 from logs.store import Store
 
 confluent_kafka = pytest.importorskip("confluent_kafka")
-pytestmark = pytest.mark.more
 
 
 def test_lines_arrive_in_order_across_a_restart(

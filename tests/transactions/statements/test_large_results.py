@@ -42,6 +42,7 @@ def oracle(other: Connection, monkeypatch: pytest.MonkeyPatch) -> Iterator[sqlit
 
 
 @pytest.mark.own_process
+@pytest.mark.slow
 def test_rows_are_neither_kept_decoded_nor_hashed(
     client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:

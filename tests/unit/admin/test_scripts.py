@@ -105,6 +105,7 @@ def test_every_truncation_of_a_dump_is_detected(tmp_path: Path) -> None:
 
 
 @pytest.mark.own_process
+@pytest.mark.slow
 def test_memory_is_bounded_for_large_statements(tmp_path: Path) -> None:
     rows = b",".join([b"('it''s')"] * 300_000)
     file = tmp_path / "script.sql"

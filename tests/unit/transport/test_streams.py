@@ -277,6 +277,7 @@ class Zeros(Source):
 
 
 @pytest.mark.own_process
+@pytest.mark.slow
 def test_memory_is_bounded(make: MakeTransport) -> None:
     size = 40_000_000
     chunk = bytes(1 << 16)
