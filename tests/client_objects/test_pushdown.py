@@ -117,7 +117,6 @@ each_state = pytest.mark.parametrize(
 
 
 @each_state
-@pytest.mark.every_case
 @pytest.mark.usefixtures("_few_rows")
 def test_no_table_is_fetched(compare: Compare, first: str) -> None:
     for sql in (first, *PUSHED.strip().splitlines(), "COMMIT"):
@@ -125,7 +124,6 @@ def test_no_table_is_fetched(compare: Compare, first: str) -> None:
 
 
 @each_state
-@pytest.mark.every_case
 def test_unsafe_rewrites_are_skipped(compare: Compare, first: str) -> None:
     for sql in (first, *TRAPS.strip().splitlines(), "INSERT INTO log VALUES (1)", "COMMIT"):
         run(compare, sql)
@@ -145,7 +143,6 @@ def test_unsafe_rewrites_are_skipped(compare: Compare, first: str) -> None:
         ("TEXT", "(1), (x'61')"),
     ],
 )
-@pytest.mark.every_case
 @pytest.mark.usefixtures("_few_rows")
 def test_a_column_keeps_its_affinity_and_collation(
     compare: Compare, declared: str, rows: str
@@ -175,7 +172,6 @@ def test_a_column_keeps_its_affinity_and_collation(
         ("", "low <= price", True),
     ],
 )
-@pytest.mark.every_case
 def test_pushdown_is_skipped_if_it_would_lose_an_index(
     compare: Compare, monkeypatch: pytest.MonkeyPatch, key: str, condition: str, is_pushed: bool
 ) -> None:
@@ -205,7 +201,6 @@ def test_converters_get_the_declared_types(
 
 
 @pytest.mark.parametrize(("changed", "conflicts"), [(3, True), (4, False)])
-@pytest.mark.every_case
 def test_the_commit_validates_the_result(
     connection: sqlite3.Connection, server: RunningServer, changed: int, conflicts: bool
 ) -> None:

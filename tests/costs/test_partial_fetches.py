@@ -124,7 +124,6 @@ def test_random_transactions(script_connection: pyrqlite.Connection, script: str
         script_connection.rollback()
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize(
     ("sql", "change"),
     [
@@ -185,7 +184,6 @@ def test_pages_share_fetches(script_connection: pyrqlite.Connection) -> None:
 FIFTY = tuple(range(50))
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize(
     "script",
     [

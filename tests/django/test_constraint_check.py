@@ -112,7 +112,6 @@ def test_violations_without_enforced_keys(without_fk: Any) -> None:
     assert_same_as_sqlite(without_fk)
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize(
     ("sql", "message"),
     [
@@ -126,7 +125,6 @@ def test_unwritten_tables_are_checked(without_fk: Any, sql: str, message: str) -
         without_fk.check_constraints()
 
 
-@pytest.mark.every_case
 @pytest.mark.parametrize("batch_size", [1, 1000])
 def test_the_fixture_is_not_replayed(shop: Any, batch_size: int) -> None:
     class Case(test.TestCase):

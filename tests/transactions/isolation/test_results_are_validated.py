@@ -21,7 +21,6 @@ from tests.transactions.with_replica import nodes_only
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 pytestmark = [
-    pytest.mark.every_case,
     pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning"),
 ]
 

@@ -279,8 +279,9 @@ def statements_in(path: Path) -> Iterator[str]:
                     continue
 
 
-def test_all_sql_in_the_test_suite(oracle: Syntaqlite) -> None:
-    own = (path for path in files_under(Path(__file__).parents[2]) if path.suffix == ".py")
-    found = {sql for path in own for sql in statements_in(path)}
+@pytest.mark.parametrize("part", range(5))
+def test_all_sql_in_the_test_suite(oracle: Syntaqlite, part: int) -> None:
+    own = sorted(path for path in files_under(Path(__file__).parents[2]) if path.suffix == ".py")
+    found = {sql for path in own[part::5] for sql in statements_in(path)}
     # Some PRAGMAs affect the whole process as soon as SQLite parses them.
-    assert sum(compare(sql, oracle) for sql in sorted(found) if "PRAGMA" not in sql) > 2000
+    assert sum(compare(sql, oracle) for sql in sorted(found) if "PRAGMA" not in sql) > 400
