@@ -316,3 +316,18 @@ class TestFunctions:
             assert connection.execute(select(table)).one() == row
         with engine.connect() as connection:
             assert connection.execute(select(table)).one() == row
+
+
+def test_unwrapped_error_of_a_custom_type_reaches_the_application(engine: Engine) -> None:
+    class InvalidCodeError(Exception, sa.exc.DontWrapMixin):
+        pass
+
+    class Code(sa.TypeDecorator[str]):
+        impl = sa.Text
+        cache_ok = True
+
+        def process_bind_param(self, value: str | None, dialect: sa.Dialect) -> str:
+            raise InvalidCodeError(value)
+
+    with engine.connect() as connection, pytest.raises(InvalidCodeError):
+        connection.execute(sa.select(sa.literal("?", Code())))
