@@ -7,11 +7,12 @@ import json
 import select
 import socket
 import ssl
+from base64 import b64encode
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from types import TracebackType
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import parse_qsl, unquote_to_bytes, urlsplit
 
 
 @dataclass(frozen=True)
@@ -145,6 +146,18 @@ def send_once(
 
 
 def post(url: str, target: str, statements: list[str]) -> Any:
-    """Send statements over plain HTTP and return the decoded JSON response."""
+    """Send statements without the driver and return the decoded JSON response.
+
+    `url` may have the credentials and the `ca_cert` option of a secured cluster.
+    """
+    parts = urlsplit(url)
+    headers = {"Content-Type": "application/json"}
+    if parts.username:
+        credentials = unquote_to_bytes(f"{parts.username}:{parts.password}")
+        headers["Authorization"] = f"Basic {b64encode(credentials).decode()}"
+
+    ca_cert = dict(parse_qsl(parts.query)).get("ca_cert")
+    context = ssl.create_default_context(cafile=ca_cert) if ca_cert else None
+
     body = json.dumps(statements).encode()
-    return send_once(url, "POST", target, body, {"Content-Type": "application/json"}).json
+    return send_once(url, "POST", target, body, headers, context=context).json

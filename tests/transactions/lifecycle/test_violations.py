@@ -20,7 +20,7 @@ from pyrqlite import (
 from pyrqlite._transaction.log.statement_log import StatementLog
 from tests.support.clients import Connect, query
 from tests.support.io_modes import asyncio_is_slow
-from tests.support.plain_http import send_once
+from tests.support.plain_http import post
 from tests.support.servers import RunningServer
 
 io_mode = asyncio_is_slow
@@ -178,7 +178,7 @@ def test_sqlite3_commit_keeps_failing_until_rollback(
     request.addfinalizer(one.close)
     one.execute("INSERT INTO plain VALUES (?, 0)", query(one, "SELECT count(*) FROM t")[0])
     # Only a write from outside the driver gets past the transaction's lock.
-    send_once(server.url, "POST", "/db/execute", b'["INSERT INTO t (id) VALUES (1)"]')
+    post(server.url, "/db/execute", ["INSERT INTO t (id) VALUES (1)"])
     for _ in range(2):
         with pytest.raises(SerializationError):
             one.commit()
