@@ -14,7 +14,7 @@ from hypothesis import HealthCheck, settings
 from pyrqlite import events
 from pyrqlite.errors import InterfaceError
 from pyrqlite.local_cluster import find_rqlited
-from tests.support import own_process
+from tests.support import own_process, staggered_collection
 from tests.support.fake_clock import FakeClock, installed_clock
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.isolation import clean_environment as clean_environment
@@ -73,6 +73,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # handler, because some tests stop their children with SIGINT.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     config.pluginmanager.register(own_process)
+    config.pluginmanager.register(staggered_collection)
     try:
         binary = find_rqlited()
     except InterfaceError as error:
@@ -93,6 +94,8 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
     finally:
         gc.freeze()
+        # Garbage is collected before each test, so frequent collections within a test are wasted.
+        gc.set_threshold(20_000)
         gc.enable()
 
 

@@ -30,10 +30,18 @@ def test_real(rqlited_node): ...
 def test_moon(): ...
 """
 
+LOGGED_IMPORT = """
+import os
 
-def collect(folder: Path, *arguments: str, rqlited: str = "") -> tuple[set[str], str]:
-    """Return the selected test names and pytest's output."""
-    (folder / "test_some.py").write_text(TESTS)
+with open(os.environ["PYTEST_XDIST_WORKER"], "a") as log:
+    print(__name__, file=log)
+
+def test(): ...
+"""
+
+
+def run_pytest(folder: Path, *arguments: str, rqlited: str = "") -> str:
+    """Run pytest with this suite's plugins, and return its output."""
     environment = {
         **os.environ,
         "PATH": "",
@@ -41,8 +49,14 @@ def collect(folder: Path, *arguments: str, rqlited: str = "") -> tuple[set[str],
         "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
         "PYTHONPATH": str(Path(__file__).parents[2]),
     }
-    command = [sys.executable, "-m", "pytest", "-ptests.conftest", "--co", "-qWignore", *arguments]
-    printed = subprocess.check_output(command, cwd=folder, env=environment, text=True)
+    command = [sys.executable, "-m", "pytest", "-ptests.conftest", "-qWignore", *arguments]
+    return subprocess.check_output(command, cwd=folder, env=environment, text=True)
+
+
+def collect(folder: Path, *arguments: str, rqlited: str = "") -> tuple[set[str], str]:
+    """Return the selected test names and pytest's output."""
+    (folder / "test_some.py").write_text(TESTS)
+    printed = run_pytest(folder, "--co", *arguments, rqlited=rqlited)
     return {line.split("::")[1] for line in printed.splitlines() if "::" in line}, printed
 
 
@@ -70,3 +84,16 @@ def test_only_rqlited_option(tmp_path: Path, capfd: pytest.CaptureFixture[str]) 
     with pytest.raises(subprocess.CalledProcessError):
         collect(tmp_path, "--only-rqlited")
     assert "put it on PATH or set RQLITED_PATH" in capfd.readouterr().err
+
+
+def test_workers_start_in_different_directories(tmp_path: Path) -> None:
+    (tmp_path / "pytest.ini").write_text("[pytest]\ntestpaths = b a")
+    for name in "ab":
+        (tmp_path / name).mkdir()
+        (tmp_path / name / f"test_{name}.py").write_text(LOGGED_IMPORT)
+
+    printed = run_pytest(tmp_path, "-pxdist", "-n2")
+
+    assert "2 passed" in printed
+    assert (tmp_path / "gw0").read_text().split() == ["test_b", "test_a"]
+    assert (tmp_path / "gw1").read_text().split() == ["test_a", "test_b"]
