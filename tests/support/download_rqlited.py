@@ -5,10 +5,12 @@
 
 from __future__ import annotations
 
+import gzip
 import platform
 import subprocess
 import sys
 import tarfile
+import zlib
 from argparse import ArgumentParser
 from http.client import HTTPException
 from io import BytesIO
@@ -41,9 +43,10 @@ def archive_url(releases: str, version: str) -> str:
 def download(url: str) -> bytes:
     """Return the rqlited executable from the archive at `url`."""
     with urlopen(url, timeout=_TIMEOUT) as response:
-        content = response.read()
+        # tarfile would stop reading before the CRC at the end, and so accept a damaged archive.
+        content = gzip.decompress(response.read())
 
-    with tarfile.open(fileobj=BytesIO(content), mode="r:gz") as archive:
+    with tarfile.open(fileobj=BytesIO(content), mode="r:") as archive:
         for member in archive:
             if Path(member.name).name == "rqlited" and (file := archive.extractfile(member)):
                 return file.read()
@@ -76,6 +79,7 @@ def main() -> None:
         OSError,
         EOFError,
         HTTPException,
+        zlib.error,
         tarfile.TarError,
         subprocess.CalledProcessError,
     ) as error:

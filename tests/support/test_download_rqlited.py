@@ -102,7 +102,10 @@ def test_failure_gives_advice_and_keeps_the_previous_download(releases: str) -> 
     publish("only-the-shell", name="rqlite")
     publish("does-not-run", content=b"#!/bin/sh\nexit 1\n")
     os.truncate(publish("truncated"), 80)
-    versions = ["missing", "only-the-shell", "does-not-run", "truncated"]
+    damaged = publish("wrong-crc")
+    damaged.write_bytes(damaged.read_bytes()[:-8] + bytes(8))
+
+    versions = ["missing", "only-the-shell", "does-not-run", "truncated", "wrong-crc"]
     failures = [make_rqlited(releases, version) for version in versions]
     failures.append(make_rqlited(f"http://127.0.0.1:{free_port()}"))
 
