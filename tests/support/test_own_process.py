@@ -20,7 +20,6 @@ def test():
 """
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
 @pytest.mark.parametrize(
     ("statement", "timeout", "error"),
@@ -32,6 +31,7 @@ def test_limits(tmp_path: Path, statement: str, timeout: int, error: str) -> Non
     environment = {
         **os.environ,
         "PYTHONPATH": str(Path(__file__).parents[2]),
+        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
         "PYTEST_PLUGINS": "tests.support.own_process",
     }
     done = subprocess.run(
