@@ -72,11 +72,8 @@ OTHER_SHORTCUTS = [
 DJANGO = "tests.django.suite"
 SQLALCHEMY = "pytest tests/conformance/sqlalchemy_suite/test_suite.py"
 SQLALCHEMY_ORM = "tests.conformance.sqlalchemy_suite.upstream sqlalchemy"
-# The arguments of `python -m`. A quick suite must not download anything.
-QUICK_SUITES = {
-    "sqlalchemy": f"{SQLALCHEMY} -k SelectTest",
-}
-WIDE_SUITES = {
+# The arguments of `python -m`.
+SUITES = {
     "django_queries": f"{DJANGO} queries lookup ordering",
     "django_aggregates": f"{DJANGO} aggregation aggregation_regress annotations",
     "django_expressions": f"{DJANGO} expressions expressions_window",
@@ -142,14 +139,14 @@ def test_model_checker_queries(counting_server: CountedServer, seed: int) -> Non
     check(counting_server, list(generated_queries(seed)), share=0.8)
 
 
-@pytest.mark.parametrize("suite", [*QUICK_SUITES, *WIDE_SUITES])
+@pytest.mark.parametrize("suite", SUITES)
 @pytest.mark.slow
 def test_orm_queries(
     counting_server: CountedServer, suite: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, value in {**PROXY_VARIABLES, VARIABLE: str(tmp_path)}.items():
         monkeypatch.setenv(name, value)
-    arguments = (QUICK_SUITES | WIDE_SUITES)[suite].split()
+    arguments = SUITES[suite].split()
     subprocess.run([sys.executable, "-m", *arguments], cwd=Path(__file__).parents[2], check=True)
     queries = recorded_queries(tmp_path)
-    check(counting_server, queries[:: 3 if suite in QUICK_SUITES else 1], share=0.8)
+    check(counting_server, queries, share=0.8)

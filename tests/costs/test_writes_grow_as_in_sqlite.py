@@ -20,6 +20,7 @@ from tests.costs.database_pair import DatabasePair, Work, database_pair
 from tests.support.generators.schemas import Schema, literal, random_schema
 from tests.support.generators.statements import Statements
 from tests.support.generators.steps import Step
+from tests.support.slow_cases import slow_except
 
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning")
 
@@ -79,15 +80,14 @@ def in_shop(kind: str, statements: Sequence[str]) -> Work:
     return [(shop.spell(kind, sql), keys if "?" in sql else ()) for sql in statements]
 
 
-each_shop = pytest.mark.parametrize(
-    ("kind", "foreign_keys", "is_tracked"),
-    [
-        ("uuid", True, False),
-        ("composite", True, True),
-        ("rowid", False, True),
-        ("autoincrement", True, False),
-    ],
-)
+SHOP_PARAMETERS = ("kind", "foreign_keys", "is_tracked")
+SHOPS = [
+    ("uuid", True, False),
+    ("composite", True, True),
+    ("rowid", False, True),
+    ("autoincrement", True, False),
+]
+each_shop = pytest.mark.parametrize(SHOP_PARAMETERS, SHOPS)
 
 
 @pytest.fixture
@@ -98,8 +98,7 @@ def shops(kind: str, foreign_keys: bool, is_tracked: bool) -> Iterator[Sequence[
         yield sizes
 
 
-@each_shop
-@pytest.mark.slow
+@pytest.mark.parametrize(SHOP_PARAMETERS, slow_except(SHOPS, "uuid"))
 def test_writes_in_autocommit_mode(shops: Sequence[DatabasePair], kind: str) -> None:
     found = {sql: excess(shops, in_shop(kind, [sql]), in_transaction=False) for sql in shop.WRITES}
     assert not {sql: cost for sql, cost in found.items() if cost}

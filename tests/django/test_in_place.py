@@ -39,8 +39,6 @@ from tests.support.meter import measure
 from tests.support.replicas import wait_for_download, without_timeouts
 from tests.support.servers import reset_server
 
-pytestmark = pytest.mark.every_case
-
 
 def start() -> list[Any]:
     maker = [("id", models.AutoField(primary_key=True)), ("name", models.CharField(max_length=9))]
