@@ -56,7 +56,12 @@ def rejoin(cluster: RqlitedCluster, node: RqlitedNode, capsys: pytest.CaptureFix
     )
     *commands, last = lines[start + 1 : start + 5]
     for command in commands:
-        _, _, method, url, *data = shlex.split(command)
+        program, *arguments = shlex.split(command)
+        if program == "pyrqlite":
+            assert main(arguments) == 0
+            continue
+
+        _, method, url, *data = arguments
         request = urllib.request.Request(url, "".join(data[1:]).encode(), method=method)
         with urllib.request.urlopen(request) as response:
             assert response.status == 200
