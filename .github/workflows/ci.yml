@@ -65,6 +65,8 @@ jobs:
             tox: slow-pytest -- tests/admin/ tests/determinism/ tests/docs/
           - name: frameworks
             tox: slow-pytest -- tests/dialect/ tests/django/ tests/programs/
+          - name: costs
+            tox: slow-pytest -- tests/costs/
           - name: all other directories
             tox: >-
               slow-pytest --
@@ -72,6 +74,7 @@ jobs:
               --deselect=tests/transactions/ --deselect=tests/exactly_once/
               --deselect=tests/admin/ --deselect=tests/determinism/ --deselect=tests/docs/
               --deselect=tests/dialect/ --deselect=tests/django/ --deselect=tests/programs/
+              --deselect=tests/costs/
           - name: Django's suite
             tox: slow-django
     steps:
