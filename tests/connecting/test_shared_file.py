@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import os
 import signal
 import sqlite3
@@ -18,7 +17,7 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from tests.support.plain_http import send_once
+from tests.support.plain_http import basic_authorization, send_once
 from tests.support.rqlited import free_port, wait_until
 
 # Writes 0, 1, 2 ... and prints each number after it was acknowledged.
@@ -164,10 +163,9 @@ def test_a_read_outlives_the_process_that_serves_it(tmp_path: Path) -> None:
         assert server.stdout is not None
         server.stdout.readline()
         url, password = Path(f"{path}-lock").read_text()[32:].split()
-        pair = base64.b64encode(f"process:{password}".encode()).decode()
 
         def count_reads() -> int:
-            headers = {"Authorization": f"Basic {pair}"}
+            headers = {"Authorization": basic_authorization("process", password)}
             return int(send_once(url, "GET", "/debug/vars", None, headers).json["http"]["queries"])
 
         with pyrqlite.connect(target, autocommit=True) as connection:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import socket
 from collections.abc import Iterator
@@ -13,7 +12,7 @@ import pytest
 from rqlite_embedded import EmbeddedServer, Options
 from rqlite_embedded._api.auth import CredentialsError, CredentialStore
 from tests.embedded.api_client import ApiClient, over_http
-from tests.support.plain_http import PlainClient
+from tests.support.plain_http import PlainClient, basic_authorization
 
 USERS = [
     {"username": "all", "password": "secret", "perms": ["all"]},
@@ -41,8 +40,7 @@ PERMISSIONS = {
 
 
 def basic_auth_header(name: str, password: str) -> dict[str, str]:
-    token = base64.b64encode(f"{name}:{password}".encode()).decode()
-    return {"Authorization": f"Basic {token}"}
+    return {"Authorization": basic_authorization(name, password)}
 
 
 @pytest.fixture

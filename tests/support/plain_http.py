@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from types import TracebackType
 from typing import Any
-from urllib.parse import parse_qsl, unquote_to_bytes, urlsplit
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 
 @dataclass(frozen=True)
@@ -145,6 +145,11 @@ def send_once(
         return client.send(method, target, body, headers)
 
 
+def basic_authorization(username: str, password: str) -> str:
+    """Return the Authorization header value for HTTP Basic authentication."""
+    return "Basic " + b64encode(f"{username}:{password}".encode()).decode("ascii")
+
+
 def post(url: str, target: str, statements: list[str]) -> Any:
     """Send statements without the driver and return the decoded JSON response.
 
@@ -153,8 +158,8 @@ def post(url: str, target: str, statements: list[str]) -> Any:
     parts = urlsplit(url)
     headers = {"Content-Type": "application/json"}
     if parts.username:
-        credentials = unquote_to_bytes(f"{parts.username}:{parts.password}")
-        headers["Authorization"] = f"Basic {b64encode(credentials).decode()}"
+        password = unquote(parts.password or "")
+        headers["Authorization"] = basic_authorization(unquote(parts.username), password)
 
     ca_cert = dict(parse_qsl(parts.query)).get("ca_cert")
     context = ssl.create_default_context(cafile=ca_cert) if ca_cert else None

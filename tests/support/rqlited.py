@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import http.client
 import json
@@ -21,7 +20,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
 
-from tests.support.plain_http import PlainResponse, send_once
+from tests.support.plain_http import PlainResponse, basic_authorization, send_once
 
 T = TypeVar("T")
 
@@ -81,11 +80,6 @@ class User:
     def authorization(self) -> str:
         """The value of the Authorization header."""
         return basic_authorization(self.username, self.password)
-
-
-def basic_authorization(username: str, password: str) -> str:
-    """Return the Authorization header value for HTTP Basic authentication."""
-    return "Basic " + base64.b64encode(f"{username}:{password}".encode()).decode("ascii")
 
 
 @cache

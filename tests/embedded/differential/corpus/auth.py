@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.embedded.differential.model import Case, Compare, Step, case, get, post
 from tests.embedded.differential.profiles import ALL_PERMISSIONS, PASSWORD
-from tests.support.rqlited import basic_authorization
+from tests.support.plain_http import basic_authorization
 
 # These requests do no damage if they are authorized.
 ENDPOINTS = {
