@@ -12,7 +12,6 @@ import os
 import re
 import subprocess
 import sys
-import tarfile
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -21,8 +20,9 @@ from pathlib import Path
 
 import django
 
+from tests.support.sdists import unpacked_source
+
 ROOT = Path(__file__).parents[2]
-CACHE = ROOT / ".cache"
 
 # The slowest labels come first, so that parallel processes finish at about the same time.
 QUICK = """
@@ -64,21 +64,6 @@ PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
 USE_TZ = False
 {more}
 """
-
-
-def tests_of_django() -> Path:
-    """Return the test directory for the installed Django version, downloading it if needed."""
-    version = django.get_version()
-    folder = CACHE / f"django-{version}"
-    if not (folder / "tests" / "runtests.py").exists():
-        CACHE.mkdir(exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=CACHE) as temporary:
-            pip = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary"]
-            subprocess.run([*pip, "django", f"django=={version}", "--dest", temporary], check=True)
-            (archive,) = Path(temporary).glob("*.tar.gz")
-            with tarfile.open(archive) as tar:
-                tar.extractall(CACHE, filter="data")
-    return folder / "tests"
 
 
 @dataclass
@@ -141,7 +126,7 @@ def main(arguments: list[str] | None = None) -> int:
         parser.error("the suite needs two databases: give --url twice")
     usual = QUICK if given.quick else MINIMUM
     labels = given.labels or (MINIMUM + OTHERS if given.all else usual).split()
-    tests = given.tests or tests_of_django()
+    tests = given.tests or unpacked_source("django", django.get_version()) / "tests"
     failed = []
     with ThreadPoolExecutor(1 if given.url else given.parallel) as pool:
         for outcome in pool.map(lambda label: run(label, given.url, tests), labels):

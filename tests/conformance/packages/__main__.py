@@ -12,12 +12,12 @@ import json
 import os
 import subprocess
 import sys
-import tarfile
 from dataclasses import dataclass
 from pathlib import Path
 
 from tests.conformance.packages.known import KNOWN
 from tests.conformance.packages.suites import SUITES
+from tests.support.sdists import unpacked_source
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
@@ -35,13 +35,7 @@ class SuiteResult:
 
 def download(name: str, folder: Path) -> Path:
     """Return the unpacked source distribution, downloading it on first use."""
-    version = SUITES[name].version
-    source = folder / f"{name.replace('-', '_')}-{version}"
-    if not source.exists():
-        pip = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", name]
-        subprocess.run([*pip, "--dest", str(folder), f"{name}=={version}"], check=True)
-        with tarfile.open(f"{source}.tar.gz") as archive:
-            archive.extractall(folder, filter="data")
+    source = unpacked_source(name, SUITES[name].version, folder)
     compileall.compile_dir(source, quiet=2)  # Keep compilation out of the first run's CPU time.
     return source
 

@@ -10,12 +10,12 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import tarfile
 from importlib.metadata import version
 from pathlib import Path
 
 from tests.conformance.sqlalchemy_suite import known
 from tests.conformance.sqlalchemy_suite.server import running_server
+from tests.support.sdists import unpacked_source
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
@@ -37,7 +37,7 @@ SQLALCHEMY_TESTS = (
 def main() -> int:
     """Run pytest in the unpacked distribution, and return its exit status."""
     project, *arguments = sys.argv[1:]
-    directory = unpacked_source(project)
+    directory = unpacked_source(project, version(project), CACHE)
     if project == "sqlalchemy":
         (directory / "test.cfg").write_text(TEST_CFG)
         # With -s, the tests import the installed SQLAlchemy instead of the source tree.
@@ -50,19 +50,6 @@ def main() -> int:
         selection = ("-k", f"not ({' or '.join(known.ALEMBIC)})")
         command = (sys.executable, *PYTEST, "--dburi", url, *selection, *(arguments or ["tests"]))
         return subprocess.run(command, cwd=directory, check=False).returncode
-
-
-def unpacked_source(project: str) -> Path:
-    """Return the unpacked source distribution, downloading it on first use."""
-    release = f"{project}-{version(project)}"
-    if not (CACHE / release).exists():
-        pip = (sys.executable, "-m", "pip", "download", "--quiet", "--no-deps")
-        requirement = release.replace("-", "==")
-        options = ("--no-binary", project, "--dest", str(CACHE))
-        subprocess.run([*pip, *options, requirement], check=True)
-        with tarfile.open(CACHE / f"{release}.tar.gz") as archive:
-            archive.extractall(CACHE, filter="data")
-    return CACHE / release
 
 
 if __name__ == "__main__":
