@@ -25,10 +25,15 @@ from tests.support.sdists import unpacked_source
 ROOT = Path(__file__).parents[2]
 
 # The slowest labels come first, so that parallel processes finish at about the same time.
+# With `--quick`, each line shares a process, because a small label takes longer to start than to run.
 QUICK = """
-schema model_fields backends db_functions aggregation bulk_create composite_pk constraints delete_regress
-expressions get_or_create indexes introspection lookup select_for_update timezones
-transaction_hooks transactions
+schema
+aggregation bulk_create composite_pk constraints
+delete_regress expressions get_or_create indexes introspection
+lookup select_for_update timezones transaction_hooks transactions
+db_functions
+model_fields
+backends
 """
 MINIMUM = f"""
 migrations queries prefetch_related multiple_database fixtures annotations inspectdb basic {QUICK}"""
@@ -68,16 +73,16 @@ USE_TZ = False
 
 @dataclass
 class Outcome:
-    """The result and output of running one test label."""
+    """The result and output of one process, which ran the space-separated `labels`."""
 
-    label: str
+    labels: str
     passed: bool
     output: str
     seconds: float
 
 
-def run(label: str, urls: list[str], tests: Path) -> Outcome:
-    """Run a label in a separate process, so that each flush empties only that label's tables."""
+def run(labels: str, urls: list[str], tests: Path) -> Outcome:
+    """Run space-separated labels in a new process, so that each flush empties only their tables."""
     names = dict(zip(("default", "other"), urls or (":memory:", ":memory:"), strict=True))
     more = ""
     if django.VERSION < (6,):  # These versions' tests expect the old default.
@@ -87,7 +92,7 @@ def run(label: str, urls: list[str], tests: Path) -> Outcome:
         text = SETTINGS.format(names=names, more=more)
         Path(folder, "settings_of_the_suite.py").write_text(text)
         command = [sys.executable, "-W", "ignore", "runtests.py", "--noinput", "--parallel", "1"]
-        command += ["--settings", "settings_of_the_suite", label]
+        command += ["--settings", "settings_of_the_suite", *labels.split()]
         path = os.pathsep.join([folder, str(ROOT), os.environ.get("PYTHONPATH", "")])
         environment = {**os.environ, "PYTHONPATH": path}
         done = subprocess.run(
@@ -99,15 +104,15 @@ def run(label: str, urls: list[str], tests: Path) -> Outcome:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
         )
-    return Outcome(label, done.returncode == 0, done.stdout, time.monotonic() - began)
+    return Outcome(labels, done.returncode == 0, done.stdout, time.monotonic() - began)
 
 
 def report(outcome: Outcome) -> None:
-    """Print a summary line, preceded by the full output if the label failed."""
+    """Print a summary line, preceded by the full output if a test failed."""
     if not outcome.passed:
         print(outcome.output)
     ran = re.findall(r"^(?:Ran|OK|FAILED).*", outcome.output, re.MULTILINE)
-    print(f"{outcome.label}: {', '.join(ran)} ({outcome.seconds:.1f} s in all)", flush=True)
+    print(f"{outcome.labels}: {', '.join(ran)} ({outcome.seconds:.1f} s in all)", flush=True)
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -124,16 +129,26 @@ def main(arguments: list[str] | None = None) -> int:
     given = parser.parse_args(arguments)
     if len(given.url) not in (0, 2):
         parser.error("the suite needs two databases: give --url twice")
-    usual = QUICK if given.quick else MINIMUM
-    labels = given.labels or (MINIMUM + OTHERS if given.all else usual).split()
+
+    if given.labels:
+        groups = given.labels
+    elif given.all:
+        groups = (MINIMUM + OTHERS).split()
+    elif given.quick:
+        groups = QUICK.strip().splitlines()
+    else:
+        groups = MINIMUM.split()
+
     tests = given.tests or unpacked_source("django", django.get_version()) / "tests"
     failed = []
     with ThreadPoolExecutor(1 if given.url else given.parallel) as pool:
-        for outcome in pool.map(lambda label: run(label, given.url, tests), labels):
+        for outcome in pool.map(lambda labels: run(labels, given.url, tests), groups):
             report(outcome)
             if not outcome.passed:
-                failed.append(outcome.label)
-    print(f"failed: {' '.join(failed)}" if failed else f"all {len(labels)} labels passed")
+                failed.append(outcome.labels)
+
+    count = sum(len(labels.split()) for labels in groups)
+    print(f"failed: {' '.join(failed)}" if failed else f"all {count} labels passed")
     return 1 if failed else 0
 
 
