@@ -14,6 +14,7 @@ import pytest
 
 from rqlite_embedded import EmbeddedServer, Options
 from tests.programs.running import (
+    FOREIGN_KEY_WARNING,
     PAGE,
     Program,
     ScenarioComparison,
@@ -46,6 +47,10 @@ def program(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Program]
         started = Program(tmp_path, url, leader, command.replace("4001", follower.ports["4001"]))
         follower.stack.callback(started.stop)
         yield started
+
+    # A reader who follows the recipe should not be told to change its URL.
+    for process in started.processes:
+        assert FOREIGN_KEY_WARNING not in process.log.read_text(), process.command
 
 
 @pytest.fixture

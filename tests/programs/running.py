@@ -20,6 +20,7 @@ from tests.support.servers import ClusterFactory
 PAGE = Path(__file__).parents[2] / "docs" / "programs.md"
 SCENARIOS = Path(__file__).parent / "scenarios"  # scripts and projects for the programs
 TIMEOUT = 300.0  # seconds
+FOREIGN_KEY_WARNING = "Foreign keys are not enforced"
 T = TypeVar("T")
 
 
@@ -44,9 +45,10 @@ class Process:
     def output(self) -> str:
         """The output so far, without the `pyrqlite run` banner and the driver's warnings."""
         ours = r"pyrqlite: .* is redirected to .*\n|\S+: DeterminismWarning: .*\n  .*\n"
-        # The warning may follow a prompt on the same line, and has a prefix after `basicConfig()`.
-        failover = r"(?:WARNING:pyrqlite:)?http://\S+ is not responding\n"
-        return re.sub(f"{ours}|{failover}", "", self.log.read_text())
+        # A warning may follow a prompt on the same line, and has a prefix after `basicConfig()`.
+        messages = rf"http://\S+ is not responding|{FOREIGN_KEY_WARNING} .*"
+        logged = rf"(?:WARNING:pyrqlite:)?(?:{messages})\n"
+        return re.sub(f"{ours}|{logged}", "", self.log.read_text())
 
     def wait_for(self, text: str, seconds: float = TIMEOUT) -> None:
         """Wait until `text` appears in the output."""
