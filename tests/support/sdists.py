@@ -25,8 +25,14 @@ def unpacked_source(project: str, version: str, folder: Path = CACHE) -> Path:
 
         [download] = Path(temporary).iterdir()
         with tarfile.open(download) as archive:
-            archive.extractall(temporary, filter="data")
+            # Python has filters since 3.11.4. pip has already run this archive's build code.
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)
+            archive.extractall(temporary)
 
         # Rename last, so that an interrupted run does not leave half a suite in the cache.
-        Path(temporary, source.name).rename(source)
+        try:
+            Path(temporary, source.name).rename(source)
+        except OSError:
+            if not source.exists():  # otherwise, another worker finished first
+                raise
     return source
