@@ -1,0 +1,38 @@
+"""A cluster with foreign keys, shared by the tests that do not change its nodes."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.support.advice import LIBRARY, connect
+from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster
+
+
+@pytest.fixture(autouse=True)
+def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.fixture(scope="package")
+def shared_cluster(
+    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[RqlitedCluster]:
+    options = NodeOptions(foreign_keys=True, raft_timeout="1s")
+    with running_cluster(rqlited_binary, tmp_path_factory.mktemp("advice"), 3, options) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def cluster(shared_cluster: RqlitedCluster, tmp_path: Path) -> RqlitedCluster:
+    """Three nodes that run with `-fk`, and hold only the authors and their books."""
+    with closing(sqlite3.connect(tmp_path / "library.db")) as database:
+        database.executescript(LIBRARY)
+
+    with connect(shared_cluster) as connection:
+        connection.admin.load(tmp_path / "library.db")
+    return shared_cluster
