@@ -174,7 +174,7 @@ def test_write_with_recursive_triggers_cannot_be_queued(
 ) -> None:
     with closing(pyrqlite.connect(fk_server, autocommit=True)) as other:
         other.execute("PRAGMA recursive_triggers = ON")
-        with pytest.raises(pyrqlite.NotSupportedError, match="recursive_triggers = OFF"):
+        with pytest.raises(pyrqlite.NotSupportedError, match="recursive triggers"):
             other.execute(REPLACE, queue=True)
 
 
