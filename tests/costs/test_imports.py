@@ -306,3 +306,22 @@ def test_outgrowing_the_request_limit_warns_once(url: str, name: str) -> None:
 
         connection.commit()
         assert connection.execute("SELECT count(*) FROM t").fetchone() == (50,)
+
+
+def test_short_import_of_related_tables_stays_on_the_server(
+    importer: Connection, calls: list[events.Call]
+) -> None:
+    importer.execute("CREATE TABLE t0 (id INTEGER PRIMARY KEY, parent)")
+    for number in range(4):
+        importer.execute(
+            f"CREATE TABLE t{number + 1} (id INTEGER PRIMARY KEY, parent REFERENCES t{number})"
+        )
+    importer.commit()
+
+    rows = [(key, key) for key in range(3 * LARGE)]
+    for number in range(5):
+        calls.clear()
+        importer.executemany(f"INSERT INTO t{number} VALUES (?, ?)", rows)
+
+    [request] = calls[0].requests
+    assert is_logged(request)

@@ -232,3 +232,23 @@ def test_each_key_compares_as_in_sqlite(client: Connection, other: Connection, k
         client.rollback()
         assert cost.entries == 0
         assert cost.requests[-1].sent_bytes < 3000
+
+
+def test_join_looks_up_its_keys_as_one_set(client: Connection, other: Connection) -> None:
+    keys = add_customers(other, "INTEGER")
+    other.execute("CREATE TABLE sale (id INTEGER PRIMARY KEY, day INTEGER, customer INTEGER)")
+    other.execute("CREATE INDEX by_day ON sale (day)")
+    other.executemany("INSERT INTO sale VALUES (?1, 1, ?1)", [[key] for key in keys[:300]])
+    join = "SELECT count(field_0) FROM sale JOIN customer ON customer.id = customer WHERE day = 1"
+
+    client.execute("UPDATE customer SET field_0 = 'new' WHERE id = 7")
+    assert client.execute(join).fetchall() == [(1,)]
+
+    transaction = client._session.transaction
+    assert transaction is not None
+    assert transaction.workspace is not None
+    assert len(transaction.workspace.predicates.entries) < 10
+
+    other.execute("UPDATE customer SET field_0 = 'new' WHERE id = 250")
+    with pytest.raises(SerializationError):
+        client.commit()
