@@ -13,6 +13,7 @@ hashes, so these require server extensions. On a server that has `tan()`, `COT(a
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Container
 from typing import NamedTuple
 
@@ -341,5 +342,13 @@ def missing_function(name: str, functions: str) -> NotSupportedError:
 
     return NotSupportedError(
         f"{name} needs the SQL function {functions}, which is missing or incompatible on the "
-        f"server: start every rqlited with -extensions-path and {extension} that provides it"
+        f"server: start every rqlited with -extensions-path and {extension} that provides it. "
+        "For a cluster in use, follow docs/guides/upgrade.md"
     )
+
+
+def regexp(pattern: str | None, value: object) -> bool | None:
+    """Evaluate `value REGEXP pattern` on the client, for a server without that function."""
+    if pattern is None or value is None:
+        return None
+    return re.search(pattern, str(value)) is not None

@@ -14,7 +14,6 @@ This is an optional feature. The core uses it only through the `ClientObjects` p
 | `prefetch_plan`, `constant_folding` | minimize the rows fetched from the cluster |
 | `client_state`, `connection_sandbox` | store a connection's client objects |
 | `python_functions`, `attach` | register functions and attach files |
-| `stable_column_names` | rewrite SQL while preserving result column names |
 """
 
 from __future__ import annotations

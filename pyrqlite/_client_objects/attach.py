@@ -16,8 +16,8 @@ from urllib.parse import unquote, urlsplit
 from weakref import WeakSet
 
 from pyrqlite._client_objects.client_state import ClientState
-from pyrqlite._client_objects.stable_column_names import arranged, with_numbers
 from pyrqlite._plan.conflicts.predicate import Row
+from pyrqlite._plan.stable_column_names import arranged, with_numbers
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite.errors import NotSupportedError

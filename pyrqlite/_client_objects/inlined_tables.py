@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 from pyrqlite._client_objects.name_resolution import TEMP, Placement
 from pyrqlite._client_objects.projection import CannotPushDown
-from pyrqlite._client_objects.stable_column_names import add_value, rewrite
+from pyrqlite._plan.stable_column_names import add_value, rewrite
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES, Column, Table

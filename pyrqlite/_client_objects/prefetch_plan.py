@@ -18,7 +18,6 @@ from functools import cache
 from typing import Any
 
 from pyrqlite._client_objects.name_resolution import TEMP, Placement
-from pyrqlite._client_objects.stable_column_names import add_value
 from pyrqlite._plan.binding.column_values import Operand
 from pyrqlite._plan.binding.where_terms import (
     ResolvedColumn,
@@ -32,6 +31,7 @@ from pyrqlite._plan.replaced_builtins import operations_in
 from pyrqlite._plan.sandboxing.first_rows import is_row_local
 from pyrqlite._plan.sandboxing.scans import Link, Scan, Scans
 from pyrqlite._plan.sandboxing.supported_sql import check_supported
+from pyrqlite._plan.stable_column_names import add_value
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.operator_chains import join_terms

@@ -14,11 +14,11 @@ from pyrqlite._client_objects.name_resolution import Placement
 from pyrqlite._client_objects.prefetch_plan import is_fetched_by_keys, uses_time_zone
 from pyrqlite._client_objects.projection import CannotPushDown, Projection
 from pyrqlite._client_objects.routing import client_cause, operations_of
-from pyrqlite._client_objects.stable_column_names import arranged
 from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._plan.binding.used_tables import views_in
 from pyrqlite._plan.packing.packed_query import check_strings
+from pyrqlite._plan.stable_column_names import arranged
 from pyrqlite._protocol.error_mapping import MATH_FUNCTIONS
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema

@@ -13,6 +13,8 @@ each statement.
     provisional_values   columns that triggers fill with a time or random number at commit
     volatile_columns     the data that such a value can reach, which a commit cannot recheck
     replaced_builtins    functions and collations overridden by a server extension
+    catalog_filter       hides the driver's objects from queries of `sqlite_master`
+    stable_column_names  rewrites SQL while preserving result column names
     binding/             name resolution for tables, columns, views and triggers
     conflicts/           read sets and write sets
     determinism/         rewrites that make a statement produce the same result on every node

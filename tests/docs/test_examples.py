@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import subprocess
 import sys
 from itertools import takewhile
 from pathlib import Path
@@ -77,6 +78,21 @@ def test_all_steps(page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
             follower.start_cluster(3 if "localhost:4003" in page.read_text() else 1)
         for step in blocks_of_page:
             follower.follow(step)
+
+
+def test_readme_examples_can_be_pasted_at_the_prompt(tmp_path: Path) -> None:
+    pasted = "\n".join(blocks(ROOT / "README.md")) + "\n"
+    finished = subprocess.run(
+        [sys.executable, "-i"],
+        input=pasted,
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=120,
+    )
+
+    assert "Error" not in finished.stderr
+    assert "Sirius -1.46\n1\n" in finished.stdout
 
 
 def option_rows() -> str:

@@ -133,3 +133,8 @@ def test_random_programs(checker: Checker, programs: int) -> None:
         if difference := checker.difference(program, counts):
             pytest.fail(checker.report(program, difference), pytrace=False)
     assert counts["replica reads"] > 0
+
+
+def test_undone_write_is_validated_after_a_restore(checker: Checker) -> None:
+    seed = 562575246
+    assert checker.difference(with_replica(random_program(seed), seed)) is None

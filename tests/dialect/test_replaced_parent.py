@@ -1,0 +1,73 @@
+"""pandas can replace a parent table, although the new table has no key to refer to."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+
+import pandas as pd
+import pytest
+from sqlalchemy import NullPool, create_engine
+
+import pyrqlite
+from pyrqlite import Connection
+
+SCHEMA = """
+CREATE TABLE country (id INTEGER PRIMARY KEY, name);
+CREATE TABLE shop (country REFERENCES country (id));
+CREATE TABLE user (id INTEGER PRIMARY KEY);
+CREATE TABLE note (user REFERENCES user ON DELETE CASCADE);
+INSERT INTO country VALUES (1, 'Siam');
+INSERT INTO user VALUES (1);
+INSERT INTO note VALUES (1);
+"""
+COUNTRIES = [(1, "Thailand"), (2, "Laos")]
+
+
+@pytest.fixture
+def database(fk_server: str) -> Iterator[Connection]:
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as connection:
+        connection.executescript(SCHEMA)
+        yield connection
+
+
+@pytest.mark.parametrize("is_tracked", [True, False])
+@pytest.mark.parametrize("scheme", ["sqlite+rqlite", "rqlite"])
+@pytest.mark.parametrize("level", [None, "AUTOCOMMIT"])
+def test_replace_stores_the_new_rows(
+    fk_server: str, database: Connection, is_tracked: bool, scheme: str, level: str | None
+) -> None:
+    if is_tracked:
+        database.admin.track()
+    url = fk_server.replace("http", scheme) + "?foreign_keys=on"
+    options = {"isolation_level": level} if level else {}
+    engine = create_engine(url, poolclass=NullPool, **options)
+
+    frame = pd.DataFrame(COUNTRIES, columns=["id", "name"])
+    frame.to_sql("country", engine, if_exists="replace", index=False)
+    frame.to_sql("country", engine, if_exists="append", index=False, chunksize=1)
+
+    assert database.execute("SELECT * FROM country").fetchall() == COUNTRIES * 2
+
+
+@pytest.mark.parametrize(
+    "write", ["DELETE FROM user", "INSERT INTO note VALUES (7)", "DROP TABLE user"]
+)
+def test_other_foreign_keys_are_never_bypassed(database: Connection, write: str) -> None:
+    database.executescript("DROP TABLE country; CREATE TABLE country (id, name)")
+    database.admin.track()
+
+    with database.transaction():
+        database.executemany("INSERT INTO country VALUES (?, ?)", COUNTRIES)
+        database.execute("CREATE TABLE visit (page)")
+        database.execute("INSERT INTO visit VALUES ('/')")
+        with pytest.raises(pyrqlite.NotSupportedError, match="commit first"):
+            database.execute(write)
+
+    with database.transaction():
+        database.execute("DELETE FROM user")
+        with pytest.raises(pyrqlite.DatabaseError, match="foreign key mismatch"):
+            database.execute("INSERT INTO country VALUES (3, 'Peru')")
+
+    assert database.execute("SELECT * FROM country").fetchall() == COUNTRIES
+    assert database.execute("SELECT * FROM note").fetchall() == []
