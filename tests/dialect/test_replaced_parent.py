@@ -71,3 +71,19 @@ def test_other_foreign_keys_are_never_bypassed(database: Connection, write: str)
 
     assert database.execute("SELECT * FROM country").fetchall() == COUNTRIES
     assert database.execute("SELECT * FROM note").fetchall() == []
+
+
+def test_children_can_follow_once_the_key_is_unique(database: Connection) -> None:
+    database.executescript("DROP TABLE country; CREATE TABLE country (id, name)")
+    database.admin.track()
+
+    def fill(country: int) -> None:
+        with database.transaction():
+            database.executemany("INSERT INTO country VALUES (?, ?)", COUNTRIES)
+            database.execute("CREATE UNIQUE INDEX by_id ON country (id)")
+            database.execute("INSERT INTO shop VALUES (?)", [country])
+
+    with pytest.raises(pyrqlite.IntegrityError):
+        fill(7)
+    fill(2)
+    assert database.execute("SELECT * FROM shop").fetchall() == [(2,)]

@@ -136,25 +136,18 @@ def test_children_are_as_on_a_file(
             expected = file.execute(CHILDREN).fetchall()
 
             server.executescript(SCHEMA)
-            if name == "asks for cascades" and template != WITH_KEYS and not options:
-                # The version table's DDL has begun a transaction, so the PRAGMA is ignored.
-                with pytest.raises(IntegrityError):
-                    upgrade(project, on_server, steps)
-                expected = ALL_CHILDREN
-            else:
-                upgrade(project, on_server, steps)
-
+            upgrade(project, on_server, steps)
             assert server.execute(CHILDREN).fetchall() == expected, name
 
 
 @each_url
-def test_only_a_connect_hook_makes_a_revision_cascade(
+def test_only_the_pragma_makes_a_revision_cascade(
     fk_server: str, project: Path, template: str
 ) -> None:
     engine = engine_for(fk_server, template)
     with closing(pyrqlite.connect(fk_server, autocommit=True)) as server:
         server.executescript(SCHEMA)
-        with pytest.raises(IntegrityError):
+        with pytest.raises(IntegrityError, match="may be an older orphan"):
             upgrade(project, engine, [DELETE])
         assert server.execute(CHILDREN).fetchall() == ALL_CHILDREN
 

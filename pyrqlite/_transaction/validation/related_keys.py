@@ -19,6 +19,7 @@ from pyrqlite._sql.identifiers import fold, quote_string
 from pyrqlite._sql.schema import Schema, written_table
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.log.statement_log import StatementLog
+from pyrqlite.errors import IntegrityError
 
 
 def foreign_key_check(log: StatementLog) -> str | None:
@@ -45,6 +46,15 @@ def foreign_key_check(log: StatementLog) -> str | None:
     children = map(quote_string, related.children)
     parents = map(quote_string, related.parents)
     return check_related_keys(children, parents)
+
+
+def explain_orphan(error: IntegrityError) -> None:
+    """If a migration's foreign key check has raised `error`, add the likely causes."""
+    if "refers to a missing row" in str(error):
+        error.args = (
+            f"{error}. The migration may rely on an ON DELETE action that it does not run, or the "
+            "row may be an older orphan: see docs/migrations.md",
+        )
 
 
 def parent_key_check(log: StatementLog) -> str:
