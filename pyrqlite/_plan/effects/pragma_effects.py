@@ -62,7 +62,8 @@ def refuse_other_effect(statement: Statement, schema: Schema | None, settings: S
     if name:
         raise NotSupportedError(
             f"the server does not support case_sensitive_like, so the LIKE in {name} would "
-            "ignore case: use GLOB there, or set PRAGMA case_sensitive_like = OFF"
+            "ignore case: use GLOB there, with * for % and ? for _. Set PRAGMA "
+            "case_sensitive_like = OFF only if writes may also match rows that differ in case"
         )
 
 

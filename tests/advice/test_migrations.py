@@ -1,0 +1,179 @@
+"""Follow the advice about Django's and Alembic's migrations, and compare the rows on every node."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import textwrap
+from pathlib import Path
+
+import pytest
+
+from tests.support.advice import (
+    BOOKS,
+    assert_library_is_intact,
+    assert_rows,
+    cascading_writer,
+    connect,
+)
+from tests.support.node_contents import execute
+from tests.support.rqlited import RqlitedCluster
+
+pytestmark = [pytest.mark.slow, pytest.mark.cluster]
+
+ALEMBIC_ENV = """
+import logging
+
+from alembic import context
+from sqlalchemy import create_engine
+
+logging.basicConfig()
+if context.is_offline_mode():
+    context.configure(url={url!r})
+    context.run_migrations()
+else:
+    with create_engine({url!r}).connect() as connection:
+        context.configure(connection=connection, transactional_ddl=True)
+        with context.begin_transaction():
+            context.run_migrations()
+"""
+REVISION = """
+from alembic import op
+
+revision = "first"
+down_revision = None
+
+def upgrade():
+"""
+REBUILD = """
+op.execute("CREATE TABLE new_author (id INTEGER PRIMARY KEY, name TEXT NOT NULL)")
+op.execute("INSERT INTO new_author SELECT * FROM author")
+op.drop_table("author")
+op.rename_table("new_author", "author")
+"""
+DATA_MIGRATION = """
+from django.db import migrations
+
+def add_book(apps, editor):
+    editor.execute("INSERT INTO book VALUES (30, 2)")
+
+class Migration(migrations.Migration):
+    operations = [migrations.RunPython(add_book, migrations.RunPython.noop)]
+"""
+
+
+def run_module(command: str) -> subprocess.CompletedProcess[str]:
+    arguments = [sys.executable, "-m", *command.split()]
+    result = subprocess.run(arguments, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr
+    return result
+
+
+def write_revision(
+    cluster: RqlitedCluster, body: str, *, options: str = "", scheme: str = "rqlite"
+) -> None:
+    url = f"{scheme}://{cluster.leader().http_address}{options}"
+    Path("alembic.ini").write_text("[alembic]\nscript_location = .\n")
+    Path("env.py").write_text(ALEMBIC_ENV.format(url=url))
+
+    Path("versions").mkdir()
+    Path("versions/first.py").write_text(REVISION + textwrap.indent(body, "    "))
+
+
+def test_fake_skips_a_data_migration(cluster: RqlitedCluster, tmp_path: Path) -> None:
+    """The schema matches `sqlmigrate` whether or not the migration has run."""
+    host, port = cluster.leader().http_address.split(":")
+    databases = {"default": {"ENGINE": "django_rqlite", "HOST": host, "PORT": port}}
+    Path("settings.py").write_text(f"DATABASES = {databases}\nINSTALLED_APPS = ['shop']\n")
+    Path("shop/migrations").mkdir(parents=True)
+    Path("shop/migrations/__init__.py").touch()
+    Path("shop/migrations/0001_book.py").write_text(DATA_MIGRATION)
+
+    with cascading_writer(cluster, tmp_path):
+        assert "INSERT" not in run_module("django sqlmigrate shop 0001 --settings settings").stdout
+        run_module("django migrate --fake shop 0001 --settings settings")
+        run_module("django migrate --settings settings")
+        assert_library_is_intact(cluster)
+
+        run_module("django migrate --fake shop zero --settings settings")
+        run_module("django migrate --settings settings")
+
+    assert_rows(cluster, "SELECT * FROM book", [*BOOKS, (30, 2)])
+
+
+def test_stamp_an_applied_revision(cluster: RqlitedCluster, tmp_path: Path) -> None:
+    insert = "INSERT INTO book (author) VALUES (2)"
+    write_revision(cluster, f"op.execute({insert!r})")
+    execute(cluster, insert)
+
+    with cascading_writer(cluster, tmp_path):
+        run_module("alembic stamp first")
+        run_module("alembic upgrade head")
+
+    assert_rows(cluster, "SELECT * FROM book", [*BOOKS, (21, 2)])
+
+
+def test_revision_with_foreign_keys_off(cluster: RqlitedCluster, tmp_path: Path) -> None:
+    write_revision(cluster, REBUILD, options="?foreign_keys=off")
+
+    with cascading_writer(cluster, tmp_path):
+        run_module("alembic upgrade head")
+
+    assert_library_is_intact(cluster)
+
+
+def test_list_orphans_after_a_revision(cluster: RqlitedCluster, tmp_path: Path) -> None:
+    body = """
+        with op.get_context().autocommit_block():
+            op.execute("DELETE FROM author WHERE id = 1")
+    """
+    write_revision(cluster, body)
+
+    with cascading_writer(cluster, tmp_path), connect(cluster) as connection:
+        assert "PRAGMA foreign_key_check" in run_module("alembic upgrade head").stderr
+        orphans = connection.execute("PRAGMA foreign_key_check").fetchall()
+
+    assert orphans == [("book", 10, "author", 0)]
+    assert_rows(cluster, "SELECT * FROM book", BOOKS)
+
+
+@pytest.mark.parametrize("same_connection", [False, True])
+def test_offline_script(cluster: RqlitedCluster, tmp_path: Path, same_connection: bool) -> None:
+    write_revision(cluster, REBUILD)
+    script = run_module("alembic upgrade head --sql").stdout
+
+    with cascading_writer(cluster, tmp_path), connect(cluster) as first, connect(cluster) as second:
+        first.execute("PRAGMA foreign_keys = OFF")
+        connection = first if same_connection else second
+        connection.executescript(script)
+
+    assert_rows(cluster, "SELECT * FROM book", BOOKS if same_connection else [])
+
+
+@pytest.mark.parametrize("scheme", ["rqlite", "sqlite+rqlite"])
+def test_recreate_a_trigger_after_a_batch(
+    cluster: RqlitedCluster, tmp_path: Path, scheme: str
+) -> None:
+    """`sqlite+rqlite://` commits the DROP at once, so another client's write misses the trigger."""
+    trigger = "CREATE TRIGGER debut AFTER INSERT ON author BEGIN INSERT INTO book VALUES (30, NEW.id); END"
+    execute(cluster, trigger)
+    body = f"""
+        import pyrqlite
+
+        op.execute("DROP TRIGGER debut")
+
+        other = pyrqlite.connect({cluster.leader().url!r}, autocommit=True)
+        other.execute("INSERT INTO author VALUES (3, 'eve')")
+        other.close()
+
+        with op.batch_alter_table("author", recreate="always") as batch:
+            batch.alter_column("name", nullable=False)
+        op.execute({trigger!r})
+    """
+    write_revision(cluster, body, scheme=scheme)
+
+    with cascading_writer(cluster, tmp_path):
+        run_module("alembic upgrade head")
+
+    expected = [*BOOKS, (30, 3)] if scheme == "rqlite" else BOOKS
+    assert_rows(cluster, "SELECT * FROM book", expected)
