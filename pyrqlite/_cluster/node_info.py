@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from pyrqlite._protocol.error_mapping import without_html
 from pyrqlite._transport.sans_io import Parameters, Response
 from pyrqlite.errors import InternalError
 
@@ -87,7 +88,7 @@ def document(response: Response) -> Any:
     try:
         return json.loads(response.body)
     except ValueError:
-        start = response.body[:200].decode(errors="replace")
+        start = without_html(response.body[:200].decode(errors="replace"))
         raise InternalError(
             f"{response.node} did not return a valid rqlite response: {start!r}; check the address"
         ) from None

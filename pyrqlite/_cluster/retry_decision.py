@@ -26,7 +26,7 @@ import re
 from contextlib import suppress
 from typing import NamedTuple
 
-from pyrqlite._protocol.error_mapping import is_sqlite_error
+from pyrqlite._protocol.error_mapping import is_sqlite_error, without_html
 from pyrqlite._transport.sans_io import RequestKind, Response, TransportError
 
 
@@ -135,7 +135,7 @@ def classify_response(
             return None
         return FailedAttempt(failure, f"200 {server_message}", response)
 
-    text = response.body.decode(errors="replace").strip()
+    text = without_html(response.body.decode(errors="replace"))
     failure = _failure_of(response.status)
     if response.status in (500, 503) and text == "leader not found":
         failure = Failure.LEADERLESS

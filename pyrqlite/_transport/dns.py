@@ -39,7 +39,10 @@ class DnsLookup:
     def __init__(self, node: Node) -> None:
         self.began = time.monotonic()
         self.addresses: tuple[Address, ...] = ()
-        self.error = f"the DNS resolver timed out looking up {node.host}"
+        self.error = (
+            f"the DNS resolver timed out looking up {node.host} "
+            "(if it is slow, increase `connect_timeout`)"
+        )
         self.done: Wakeup[None] = Wakeup()
         self._node = node
 

@@ -15,13 +15,21 @@ import pytest
 import pyrqlite
 from tests.support.haproxy import HAPROXY, needs_haproxy
 from tests.support.io_modes import ASYNCIO, SYNC
+from tests.support.nginx import NGINX
 from tests.support.rqlited import RqlitedNode, wait_until
 from tests.support.secured import DIRECT_ROUTES, HAPROXY_ROUTES, SecuredCluster
 from tests.support.writers import Writer, create_table, running_writer, wait_for_progress
 
-ROUTES = [pytest.param(DIRECT_ROUTES + HAPROXY_ROUTES, id="all-routes", marks=needs_haproxy)]
-if HAPROXY is None:
-    ROUTES.append(pytest.param(DIRECT_ROUTES, id="direct-routes"))
+needs_nginx = pytest.mark.skipif(NGINX is None, reason="nginx is not installed")
+ALL_ROUTES = (*DIRECT_ROUTES, *HAPROXY_ROUTES, "nginx")
+ROUTES = [pytest.param(ALL_ROUTES, id="all-routes", marks=[needs_haproxy, needs_nginx])]
+if HAPROXY is None or NGINX is None:
+    available = list(DIRECT_ROUTES)
+    if HAPROXY is not None:
+        available += HAPROXY_ROUTES
+    if NGINX is not None:
+        available.append("nginx")
+    ROUTES.append(pytest.param(available, id="available-routes"))
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.parametrize("routes", ROUTES)]
 MAX_REQUESTS_PER_WRITE = 3

@@ -12,6 +12,7 @@ A route is the way in which an application's URL names the cluster:
 | `dns`          | `DNS_NAME`, which the client must resolve to the nodes' addresses         |
 | `haproxy`      | HAProxy. The driver discovers the nodes behind it                         |
 | `haproxy-only` | HAProxy, with `discovery=false`                                           |
+| `nginx`        | an nginx server in front of each node                                     |
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ import pytest
 
 from pyrqlite._database.state.database import forget_clusters
 from tests.support.haproxy import HAPROXY, running_haproxy
+from tests.support.nginx import NGINX, NGINX_PORT, running_nginx
 from tests.support.pages import steps
 from tests.support.rqlited import (
     NodeOptions,
@@ -90,6 +92,7 @@ class SecuredCluster(RqlitedCluster):
         self._binary = binary
         self._stack = stack
         self._haproxy_address: str | None = None
+        self._has_nginx = False
 
         chance = random.SystemRandom()
         self._network = f"127.{chance.randrange(1, 255)}.{chance.randrange(256)}."
@@ -132,13 +135,15 @@ class SecuredCluster(RqlitedCluster):
         return sorted(self.nodes, key=lambda node: node is leader)
 
     def url(self, route: str = "all", user: str = "app") -> str:
-        """Return a connection URL. Skips the test if the route needs HAProxy and it is missing."""
+        """Return a connection URL. Skips the test if the route needs a proxy that is missing."""
         if route == "all":
             hosts = ",".join(node.http_address for node in self.followers_first())
         elif route == "follower":
             hosts = self.followers_first()[0].http_address
         elif route == "dns":
             hosts = f"{DNS_NAME}:{_HTTP_PORT}"
+        elif route == "nginx":
+            hosts = self._nginx()
         else:
             assert route in HAPROXY_ROUTES, route
             hosts = self._haproxy()
@@ -170,6 +175,16 @@ class SecuredCluster(RqlitedCluster):
             lambda: node.send("GET", "/readyz?sync&timeout=2s").status == 200,
             what=f"{node} has caught up",
         )
+
+    def _nginx(self) -> str:
+        """Return the addresses of the nodes' proxies, starting nginx on first use."""
+        if NGINX is None:
+            pytest.skip("nginx is not installed")
+
+        if not self._has_nginx:
+            self._stack.enter_context(running_nginx(self.nodes, self.tls, self.directory))
+            self._has_nginx = True
+        return ",".join(f"{node.host}:{NGINX_PORT}" for node in self.followers_first())
 
     def _haproxy(self) -> str:
         """Return HAProxy's address, starting it on first use."""
