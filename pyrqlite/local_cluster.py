@@ -242,8 +242,8 @@ class LocalCluster:
             raise OperationalError(
                 f"the data in {self._directory} was written with "
                 f"{stored_flags or 'neither -fk nor -extensions-path'}. Start with the same flags, because "
-                "changing them can lose data. To change flags safely, run `pyrqlite export`, "
-                "then `pyrqlite load` into a cluster in a new directory"
+                "changing them can lose data. To change flags safely, stop your application, run "
+                "`pyrqlite export`, then `pyrqlite load` into a cluster in a new directory"
             )
 
     def stop(self) -> None:

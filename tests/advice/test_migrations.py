@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import sqlite3
 import subprocess
 import sys
 import textwrap
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
@@ -15,6 +17,7 @@ from tests.support.advice import (
     assert_rows,
     cascading_writer,
     connect,
+    run_command,
 )
 from tests.support.node_contents import execute
 from tests.support.rqlited import RqlitedCluster
@@ -177,3 +180,118 @@ def test_recreate_a_trigger_after_a_batch(
 
     expected = [*BOOKS, (30, 3)] if scheme == "rqlite" else BOOKS
     assert_rows(cluster, "SELECT * FROM book", expected)
+
+
+@pytest.mark.parametrize("is_complete", [True, False])
+def test_keep_clauses_with_copy_from(
+    cluster: RqlitedCluster, tmp_path: Path, is_complete: bool
+) -> None:
+    """A column that is missing from the `Table` is dropped."""
+    execute(
+        cluster,
+        "CREATE TABLE shelf (id INTEGER PRIMARY KEY ON CONFLICT IGNORE, name TEXT COLLATE NOCASE, note TEXT)",
+        "CREATE TABLE slot (shelf REFERENCES shelf ON DELETE CASCADE)",
+        "INSERT INTO shelf VALUES (1, 'top', 'dusty')",
+        "INSERT INTO slot VALUES (1)",
+    )
+    body = f"""
+        import sqlalchemy as sa
+
+        key = sa.Column("id", sa.Integer, primary_key=True, sqlite_on_conflict_primary_key="IGNORE")
+        table = sa.Table("shelf", sa.MetaData(), key, sa.Column("name", sa.Text(collation="NOCASE")))
+        if {is_complete}:
+            table.append_column(sa.Column("note", sa.Text))
+
+        with op.batch_alter_table("shelf", copy_from=table) as batch:
+            batch.alter_column("name", type_=sa.String(20, collation="NOCASE"))
+    """
+    write_revision(cluster, body)
+
+    with cascading_writer(cluster, tmp_path):
+        run_module("alembic upgrade head")
+        execute(cluster, "INSERT INTO shelf (id, name) VALUES (1, 'ignored')")
+
+    expected = (1, "top", "dusty") if is_complete else (1, "top")
+    assert_rows(cluster, "SELECT * FROM shelf WHERE name = 'TOP'", [expected])
+    assert_rows(cluster, "SELECT * FROM slot", [(1,)])
+
+
+def test_pass_a_default_that_suits_the_new_type(cluster: RqlitedCluster, tmp_path: Path) -> None:
+    execute(cluster, "ALTER TABLE author ADD active TEXT DEFAULT 'true'")
+    body = """
+        import sqlalchemy as sa
+
+        with op.batch_alter_table("author") as batch:
+            batch.alter_column("active", type_=sa.Boolean, server_default=sa.true())
+    """
+    write_revision(cluster, body)
+
+    with cascading_writer(cluster, tmp_path):
+        run_module("alembic upgrade head")
+        execute(cluster, "INSERT INTO author (id) VALUES (3)")
+
+    assert_rows(cluster, "SELECT id, +active FROM author", [(1, 1), (2, 1), (3, 1)])
+    assert_rows(cluster, "SELECT * FROM book", BOOKS)
+
+
+@pytest.mark.parametrize("in_migration", [True, False])
+def test_correct_a_foreign_key(cluster: RqlitedCluster, tmp_path: Path, in_migration: bool) -> None:
+    """The correction needs a rebuild, whose DROP cascades outside a `migration()` block."""
+    with closing(sqlite3.connect("library.db")) as database:
+        database.executescript("""
+            CREATE TABLE loan (id INTEGER PRIMARY KEY, book REFERENCES old_book);
+            CREATE TABLE fee (loan REFERENCES loan ON DELETE CASCADE);
+            INSERT INTO loan VALUES (1, 10);
+            INSERT INTO fee VALUES (1);
+        """)
+    run_command(f"pyrqlite load {cluster.leader().url} library.db --yes")
+
+    with cascading_writer(cluster, tmp_path), connect(cluster) as connection:
+        block = connection.migration() if in_migration else nullcontext()
+        with connection.transaction(), block:
+            connection.execute(
+                "CREATE TABLE new_loan (id INTEGER PRIMARY KEY, book REFERENCES book)"
+            )
+            connection.execute("INSERT INTO new_loan SELECT * FROM loan")
+            connection.execute("DROP TABLE loan")
+            connection.execute("ALTER TABLE new_loan RENAME TO loan")
+
+    assert_rows(cluster, "SELECT * FROM loan", [(1, 10)])
+    assert_rows(cluster, "SELECT * FROM fee", [(1,)] if in_migration else [])
+
+
+@pytest.mark.parametrize("scheme", ["rqlite", "sqlite+rqlite"])
+def test_keep_an_index_and_a_check(cluster: RqlitedCluster, tmp_path: Path, scheme: str) -> None:
+    """`sqlite+rqlite://` commits the DROP at once, so another client can store a duplicate."""
+    index = "CREATE UNIQUE INDEX one_name ON author (upper(name))"
+    execute(cluster, index, "ALTER TABLE author ADD age INTEGER CHECK (age > 0)")
+    body = f"""
+        import pyrqlite
+        import sqlalchemy as sa
+
+        op.drop_index("one_name")
+
+        other = pyrqlite.connect({cluster.leader().url!r}, autocommit=True)
+        other.execute("INSERT OR IGNORE INTO author (name) VALUES ('ANN')")
+        other.close()
+
+        with op.batch_alter_table("author", table_args=[sa.CheckConstraint("age > 0")]) as batch:
+            batch.alter_column("name", nullable=False)
+        op.execute({index!r})
+    """
+    write_revision(cluster, body, scheme=scheme)
+    command = [sys.executable, "-m", "alembic", "upgrade", "head"]
+
+    with cascading_writer(cluster, tmp_path):
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+        execute(cluster, "INSERT OR IGNORE INTO author (name, age) VALUES ('eve', -1)")
+
+    names = [("ann",), ("bob",)]
+    if scheme == "rqlite":
+        assert result.returncode == 0, result.stderr
+    else:
+        assert "UNIQUE constraint failed" in result.stderr
+        names.append(("ANN",))
+
+    assert_rows(cluster, "SELECT name FROM author ORDER BY id", names)
+    assert_rows(cluster, "SELECT * FROM book", BOOKS)

@@ -108,3 +108,31 @@ def test_repair_computed_values(cluster: RqlitedCluster, tmp_path: Path) -> None
     assert_rows(cluster, "SELECT * FROM review", [(1, 0.1 + 0.2)])
     assert_rows(cluster, "SELECT rowid FROM search('30000000000000004')", [(1,)])
     assert_rows(cluster, "SELECT * FROM pragma_integrity_check('film')", [("ok",)])
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+@pytest.mark.parametrize("foreign_keys", ["ON", "OFF"])
+def test_repair_an_export(cluster: RqlitedCluster, tmp_path: Path, foreign_keys: str) -> None:
+    """With SQLite's default of OFF, a child row does not follow its repaired parent."""
+    with closing(sqlite3.connect(":memory:")) as database:
+        [(local_value,)] = database.execute("SELECT CAST('95.929786' AS REAL)")
+    stored_value = 95.929786 if local_value == ONE_BIT_OFF else ONE_BIT_OFF
+
+    with cascading_writer(cluster, tmp_path), connect(cluster) as connection:
+        connection.executescript(SCHEMA)
+        connection.execute("INSERT INTO place VALUES (1, ?)", [stored_value])
+        connection.execute("INSERT INTO scene VALUES (1, ?)", [stored_value])
+    run_command(f"pyrqlite export {cluster.leader().url} moved.db")
+    [repairs] = files("move-in-and-out.md", "sql")
+
+    with closing(sqlite3.connect("moved.db")) as database:
+        database.execute(f"PRAGMA foreign_keys = {foreign_keys}")
+        database.execute("REINDEX")
+        database.executescript(repairs)
+
+        assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+        assert database.execute("SELECT lat FROM place").fetchall() == [(local_value,)]
+        scenes = database.execute("SELECT film FROM scene JOIN place USING (lat)").fetchall()
+
+    assert scenes == ([(1,)] if foreign_keys == "ON" else [])
