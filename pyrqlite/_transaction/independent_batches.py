@@ -21,6 +21,7 @@ from dataclasses import replace
 
 from pyrqlite._plan.binding.column_values import (
     NULL,
+    Cells,
     assigned_cells,
     assigned_names,
     has_subquery,
@@ -46,10 +47,11 @@ class IndependentBatches:
         self._encoding = encoding
         self._copies: dict[str, SchemaCopy] = {}  # by the table's DDL
         self._copied: set[Write] = set()
+        self._tables: dict[Write, Table | None] = {}
 
     def needed_by(self, write: Write, writes: Sequence[Write]) -> Flow[Sequence[Write] | None]:
         """Return the leading `writes` that can affect `write`, or None if all of them can."""
-        table = _table_of_batch(write)
+        table = self._table_of(write)
         if table is None:
             return None
 
@@ -58,7 +60,7 @@ class IndependentBatches:
         batches = [write]
         needed = len(writes)
         for earlier in reversed(writes):
-            other = _table_of_batch(earlier)
+            other = self._table_of(earlier)
             if other is None or fold(other.name) in parents:
                 break
             if other.name == table.name:
@@ -78,6 +80,11 @@ class IndependentBatches:
                     return None
 
         return writes[:needed]
+
+    def _table_of(self, write: Write) -> Table | None:
+        if write not in self._tables:
+            self._tables[write] = _table_of_batch(write)
+        return self._tables[write]
 
     def _copy(self, write: Write, table: Table) -> Flow[bool]:
         """Insert a batch into the table's copy, and return whether it is sure to have new keys."""
@@ -146,7 +153,7 @@ def _is_append(insert: tree.Insert, plan: SandboxPlan, table: Table) -> bool:
 def _is_upsert(insert: tree.Insert, plan: SandboxPlan, table: Table) -> bool:
     if len(insert.upserts) != 1 or not plan.is_direct or has_subquery(insert):
         return False
-    if inserted_rows(replace(insert, upserts=[]), table) is None:
+    if _proposed_rows(insert, table) is None:
         return False
 
     # Without a conflict target, two batches could reach one row through different unique keys.
@@ -156,6 +163,11 @@ def _is_upsert(insert: tree.Insert, plan: SandboxPlan, table: Table) -> bool:
 
     assigned = assigned_names(insert)
     return table.unique_columns.isdisjoint(assigned) and not any(map(table.is_rowid, assigned))
+
+
+def _proposed_rows(insert: tree.Insert, table: Table) -> Sequence[Cells] | None:
+    """Return the rows that an INSERT or upsert would store if there were no conflict."""
+    return inserted_rows(replace(insert, upserts=[]), table)
 
 
 def _is_overwrite(update: tree.Update, plan: SandboxPlan, table: Table) -> bool:
@@ -181,7 +193,7 @@ def _may_mix_keys(write: Write, table: Table) -> bool:
     if table.rowid_column is None:
         return False
 
-    cells = inserted_rows(replace(insert, upserts=[]), table)
+    cells = _proposed_rows(insert, table)
     if cells is None or len(cells) > 1:
         return True
 

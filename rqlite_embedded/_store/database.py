@@ -8,7 +8,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from math import inf
 from time import monotonic
 from typing import Literal
@@ -157,10 +157,8 @@ class EmbeddedDatabase:
     def stop_late(self) -> None:
         """Interrupt statements that have timed out or whose clients have disconnected."""
         for session in self._sessions.copy():
-            try:
+            with suppress(apsw.ConnectionClosedError):  # `_session` forgets closed sessions
                 session.stop_if_late()
-            except apsw.ConnectionClosedError:
-                self._sessions.discard(session)
 
     def reopen(self) -> None:
         """Replace all connections, discarding any settings that clients changed."""

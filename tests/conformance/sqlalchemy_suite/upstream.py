@@ -19,7 +19,6 @@ from tests.support.sdists import unpacked_source
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
-CACHE = HERE / ".cache"
 TEST_CFG = """\
 [sqla_testing]
 requirement_cls = tests.conformance.sqlalchemy_suite.tree_requirements:Requirements
@@ -37,7 +36,7 @@ SQLALCHEMY_TESTS = (
 def main() -> int:
     """Run pytest in the unpacked distribution, and return its exit status."""
     project, *arguments = sys.argv[1:]
-    directory = unpacked_source(project, version(project), CACHE)
+    directory = unpacked_source(project, version(project))
     if project == "sqlalchemy":
         (directory / "test.cfg").write_text(TEST_CFG)
         # With -s, the tests import the installed SQLAlchemy instead of the source tree.
