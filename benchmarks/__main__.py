@@ -9,6 +9,7 @@ from benchmarks import change_log, everyday, imports, peers, scale
 from benchmarks.latency import compare as latency
 from benchmarks.maintenance import compare as maintenance
 from benchmarks.postgres import compare
+from benchmarks.regions import compare as regions
 from benchmarks.replica import compare as replica
 
 BENCHMARKS = {
@@ -18,6 +19,7 @@ BENCHMARKS = {
     "postgres": compare,
     "imports": imports,
     "latency": latency,
+    "regions": regions,
     "replica": replica,
     "change_log": change_log,
     "maintenance": maintenance,

@@ -5,19 +5,21 @@ from __future__ import annotations
 from random import sample
 from time import perf_counter
 from typing import Any
+from urllib.parse import urlencode
 from uuid import uuid4
 
 import sqlalchemy as sa
 from django.contrib import admin
 from django.contrib.auth.models import User
 from django.core.management import call_command
-from django.db import connection, transaction
+from django.db import close_old_connections, transaction
 from django.http import HttpResponseRedirect
 from django.test import Client
 from django.urls import path
 from sqlalchemy import orm
 
 from benchmarks.latency.models import Cart, Item, Line
+from benchmarks.latency.process import create_engine, wait_for_replica
 from benchmarks.postgres import workloads
 from benchmarks.postgres.clients import connect
 
@@ -65,14 +67,12 @@ urlpatterns = [path("admin/", admin.site.urls), path("checkout/", _checkout)]
 class Application:
     """One worker's connections. `user` is 1 or 2, and selects the rows that the worker writes."""
 
-    def __init__(self, url: str, user: int) -> None:
-        self._url = url
+    def __init__(self, url: str, options: dict[str, Any], user: int) -> None:
+        self._url = f"{url}/?{urlencode(options)}" if options else url
         self._user = user
         self._browser = Client()
-        self._client = connect(url, autocommit=False)
-        self._engine = sa.create_engine(
-            url.replace("http:", "rqlite:").replace("postgresql:", "postgresql+psycopg:")
-        )
+        self._client = connect(self._url, autocommit=False)
+        self._engine = create_engine(url, options)
 
     def create(self) -> None:
         """Create and populate the tables."""
@@ -88,8 +88,7 @@ class Application:
         self._browser.force_login(User.objects.get(pk=self._user))
         self.checkout()
         self._lines = list(Line.objects.filter(cart=Cart.objects.latest("pk")))
-        if connection.vendor != "postgresql" and not connection.connection.replica.wait(60):
-            raise TimeoutError("the replica is not ready")
+        wait_for_replica()
 
     def measure(self, request: str) -> float:
         """Call the method named `request`, and return the elapsed seconds."""
@@ -139,4 +138,5 @@ class Application:
 
     def _post(self, url: str, form: dict[str, object]) -> None:
         response = self._browser.post(url, form)
+        close_old_connections()  # as a server does after a request; the test client does not
         assert response.get("Location") in ("/", "/admin/latency/cart/"), response

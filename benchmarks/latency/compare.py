@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import argparse
 import sys
+import tempfile
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 from typing import Any
 
-from benchmarks.latency.picture import draw
+from benchmarks.latency.picture import SYSTEMS, draw
 from benchmarks.latency.process import running_worker
 from benchmarks.postgres.compare import start_postgres, start_rqlite
 from benchmarks.replica.proxy import with_latency
@@ -23,6 +24,7 @@ REQUESTS = {
     "admin_add": "Django admin, add",
     "admin_change": "Django admin, change",
 }
+_APPLICATION = "benchmarks.latency.application.Application"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -38,19 +40,26 @@ def run(options: argparse.Namespace) -> None:
     """Run the benchmark and print a Markdown table."""
     with ExitStack() as stack:
         server = start_rqlite(stack)
+        # A replica installs triggers, so it gets a cluster of its own.
+        tracked_server = start_rqlite(stack)
         postgres, postgres_url = start_postgres(stack)
-        urls = [server.url, postgres_url]
+
+        urls = [server.url, tracked_server.url, postgres_url]
         for url in urls:
-            with running_worker(url, 1) as worker:
+            with running_worker(_APPLICATION, url, {}, user=1) as worker:
                 worker.create()
-        print(f"Median milliseconds, pyrqlite on {server.name} / {postgres} (speedup)\n")
+
+        print(f"Median milliseconds on {server.name} and {postgres}: {' / '.join(SYSTEMS)}\n")
         results = {delay: _compare(urls, delay, options.rounds) for delay in options.delays}
+
     print("| request |", *(f"{delay} ms away |" for delay in results))
     print("|---" * (1 + len(results)) + "|")
     for title in REQUESTS.values():
-        pairs = [times[title] for times in results.values()]
-        cells = [f"{ours:,.1f} / {theirs:,.1f} ({theirs / ours:.1f}) |" for ours, theirs in pairs]
-        print(f"| {title} |", *cells)
+        cells = [title]
+        for times in results.values():
+            cells.append(" / ".join(f"{time:,.1f}" for time in times[title]))
+        print("|", " | ".join(cells), "|")
+
     if options.picture is not None:
         draw(results, options.picture)
 
@@ -59,20 +68,37 @@ def _compare(urls: Sequence[str], delay: int, rounds: int) -> dict[str, list[flo
     """Map each request's title to its median milliseconds at each URL."""
     if delay < 10:  # short timings vary more
         rounds *= 3
+
+    plain_url, tracked_url, postgres_url = urls
     with ExitStack() as stack:
-        systems = [_start_workers(stack, url, delay) for url in urls]
+        systems = [
+            _start_workers(stack, plain_url, delay),
+            _start_workers(stack, tracked_url, delay, replica=True),
+            _start_workers(stack, postgres_url, delay),
+        ]
         times = {title: _measure(systems, name, rounds) for name, title in REQUESTS.items()}
         if not all(workers[0].is_consistent() for workers in systems):
             sys.exit("the consistency check failed")
     return times
 
 
-def _start_workers(stack: ExitStack, url: str, delay: int) -> list[Any]:
+def _start_workers(stack: ExitStack, url: str, delay: int, replica: bool = False) -> list[Any]:
+    options: dict[str, Any] = {}
     if delay:
         url = stack.enter_context(with_latency(url, delay / 1000))
-    workers = [stack.enter_context(running_worker(url, user)) for user in (1, 2)]
-    for worker in workers:
+        if url.startswith("http:"):
+            options["discovery"] = False  # discovery would bypass the proxy
+
+    workers = []
+    for user in (1, 2):
+        if replica:
+            folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="replica-"))
+            options["replica"] = f"{folder}/replica.db"
+
+        worker = stack.enter_context(running_worker(_APPLICATION, url, options, user=user))
         worker.prepare()
+        workers.append(worker)
+
     return workers
 
 

@@ -6,31 +6,33 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 # These colors are legible on both light and dark backgrounds.
-_GRAY, _BLUE = "#808080", "#2f81f7"
-_SYSTEMS = {"pyrqlite with a replica": _BLUE, "PostgreSQL": _GRAY}
+_GRAY = "#808080"
+_BLUE = "#2f81f7"
+_ORANGE = "#d9822b"
+SYSTEMS = {"pyrqlite": _BLUE, "pyrqlite with a replica": _ORANGE, "PostgreSQL": _GRAY}
 _LEFT = 230
 _TOP = 84
 _PANEL = 190
 _MAX_WIDTH = 130
-_ROW = 40
+_ROW = 56
 _BAR = 15
 
 
 def draw(results: Mapping[int, Mapping[str, Sequence[float]]], file: Path) -> None:
-    """Write an SVG file. `results[delay][request]` holds our milliseconds, then PostgreSQL's."""
+    """Write an SVG file. `results[delay][request]` holds the milliseconds of each of `SYSTEMS`."""
     titles = list(next(iter(results.values())))
     parts = [
         _text(0, 16, "Milliseconds per request. Shorter is better; each column has its own scale.")
     ]
-    for index, (name, color) in enumerate(_SYSTEMS.items()):
+    for index, (name, color) in enumerate(SYSTEMS.items()):
         parts.append(_bar(_LEFT + index * _PANEL, 30, _BAR, color, name))
-    parts += [_text(0, _TOP + row * _ROW + 19, title) for row, title in enumerate(titles)]
+    parts += [_text(0, _TOP + row * _ROW + 27, title) for row, title in enumerate(titles)]
     for column, (delay, times) in enumerate(results.items()):
         x = _LEFT + column * _PANEL
-        scale = _MAX_WIDTH / max(max(pair) for pair in times.values())
+        scale = _MAX_WIDTH / max(max(group) for group in times.values())
         parts.append(_text(x, _TOP - 10, f"{delay} ms away" if delay else "same machine", "bold"))
-        for row, pair in enumerate(times.values()):
-            for index, (time, color) in enumerate(zip(pair, _SYSTEMS.values(), strict=True)):
+        for row, group in enumerate(times.values()):
+            for index, (time, color) in enumerate(zip(group, SYSTEMS.values(), strict=True)):
                 label = f"{time:.1f}" if time < 10 else f"{time:,.0f}"
                 parts.append(_bar(x, _TOP + row * _ROW + index * _BAR, time * scale, color, label))
     width, height = _LEFT + len(results) * _PANEL, _TOP + len(titles) * _ROW

@@ -74,11 +74,11 @@ def start_rqlite(stack: ExitStack) -> Server:
     return stack.enter_context(rqlited(binary, directory, 3, foreign_keys=True))
 
 
-def start_postgres(stack: ExitStack) -> tuple[str, str]:
+def start_postgres(stack: ExitStack, delays: Sequence[float] = (0, 0)) -> tuple[str, str]:
     """Start PostgreSQL and return a label such as "PostgreSQL 15.18" and the primary's URL."""
     if (programs := find_programs()) is None:
         sys.exit("this benchmark requires PostgreSQL: put `postgres` on PATH")
-    url = stack.enter_context(postgres(programs))
+    url = stack.enter_context(postgres(programs, delays))
     with psycopg.connect(url) as connection:
         major, minor = divmod(connection.info.server_version, 10_000)
     return f"PostgreSQL {major}.{minor}", url

@@ -10,12 +10,14 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 import psycopg
+
+from benchmarks.replica.proxy import with_latency
 
 _HOST = "127.0.0.1"
 _STANDBYS = 2
@@ -32,8 +34,11 @@ def find_programs() -> Path | None:
 
 
 @contextmanager
-def postgres(programs: Path) -> Iterator[str]:
-    """Start the three servers, and yield the URL of the primary."""
+def postgres(programs: Path, delays: Sequence[float] = (0, 0)) -> Iterator[str]:
+    """Start the three servers, and yield the URL of the primary.
+
+    `delays` holds the round trip time between each standby and the primary, in seconds.
+    """
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="postgres-")))
         options: dict[str, Any] = {"cwd": folder, "stdout": subprocess.DEVNULL}
@@ -61,8 +66,9 @@ def postgres(programs: Path) -> Iterator[str]:
             return url
 
         primary = start("initdb", "--username=postgres", "--auth=trust", "-EUTF8", "--no-locale")
-        for _ in range(_STANDBYS):
-            start("pg_basebackup", "-d", primary, "--write-recovery-conf", "--checkpoint=fast")
+        for delay in delays:
+            source = stack.enter_context(with_latency(primary, delay)) if delay else primary
+            start("pg_basebackup", "-d", source, "--write-recovery-conf", "--checkpoint=fast")
         _wait_until(primary, _HAS_QUORUM)
         yield primary
 

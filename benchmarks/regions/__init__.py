@@ -1,0 +1,1 @@
+"""A site with database servers and workers in three regions."""
