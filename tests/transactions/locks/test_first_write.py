@@ -143,3 +143,33 @@ def test_only_short_lookups_enter_the_log(writer: Connection, write: str, value:
 
     assert counting.paths == [LOCK, FETCH]
     assert b"marker" not in (counting.requests[0].body or b"")
+
+
+def test_insert_with_a_trigger_is_a_lock_and_a_commit(writer: Connection) -> None:
+    writer.executescript("""
+        CREATE TABLE audit (id INTEGER PRIMARY KEY, author);
+        CREATE TRIGGER added AFTER INSERT ON author BEGIN
+            INSERT INTO audit (author) VALUES (new.id);
+        END;
+    """)
+    add_family(writer, "eve")
+
+    counting = count_requests(writer)
+    assert add_family(writer, "joe") == (4, 4)
+    assert counting.paths == [LOCK, COMMIT]
+    assert query(writer, "SELECT * FROM audit") == [(1, 3), (2, 4)]
+
+
+def test_reservation_during_the_lock_is_noticed(writer: Connection, connect: Connect) -> None:
+    writer.executescript(
+        "DROP TABLE book; CREATE TABLE book (id INTEGER PRIMARY KEY AUTOINCREMENT, author)"
+    )
+    reserving = connect(process=1)
+    add_family(reserving, "eve")
+    add_family(writer, "joe")
+
+    writer.execute(ADD_AUTHOR, ["kim"])
+    reserved = reserving.execute(ADD_BOOK, [1]).lastrowid
+    assert writer.execute(ADD_BOOK, [1]).lastrowid != reserved
+    writer.commit()
+    reserving.commit()
