@@ -117,8 +117,15 @@ def upgrade(project: Path, engine: Any, steps: list[str]) -> None:
     command.upgrade(config, "head")
 
 
-@each_url
-@pytest.mark.parametrize("options", [{}, AUTOCOMMIT], ids=["default", "autocommit"])
+@pytest.mark.parametrize(
+    ("template", "options"),
+    [
+        (WITH_KEYS, {}),
+        ("rqlite://{}", AUTOCOMMIT),
+        pytest.param(WITH_KEYS, AUTOCOMMIT, marks=pytest.mark.slow),
+        pytest.param("rqlite://{}", {}, marks=pytest.mark.slow),
+    ],
+)
 @pytest.mark.parametrize("create", [create_engine, create_async_engine])
 def test_children_are_as_on_a_file(
     fk_server: str, project: Path, template: str, options: dict[str, Any], create: Any
