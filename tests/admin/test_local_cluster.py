@@ -67,8 +67,10 @@ def test_keeps_its_data(tmp_path: Path) -> None:
 def test_command() -> None:
     command = [sys.executable, "-m", "pyrqlite", "cluster", "--port", str(_free_ports(6))]
     finished = subprocess.run(
-        command, input="3\n3\nq\n", capture_output=True, text=True, check=True, timeout=60
+        command, input="3\n3\nq\n", capture_output=True, text=True, timeout=60
     )
+    assert finished.returncode == 0, finished.stderr
+
     lines = [line.split() for line in finished.stdout.splitlines() if line.startswith("  3")]
     assert len(lines) == 3
     assert [line[-1] for line in lines].count("killed") == 1
