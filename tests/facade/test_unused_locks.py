@@ -34,6 +34,7 @@ def test_invalid_statement_takes_no_lock(
         with pytest.raises(sqlite3.OperationalError):
             connection.execute(invalid)
 
+        assert connection.in_transaction
         assert write_unless_locked(rival, WRITE) == (earlier != WRITE)
         connection.rollback()
 
