@@ -7,6 +7,8 @@ from unittest import mock
 
 import pytest
 
+from pyrqlite import OutcomeUnknownError
+from pyrqlite._database.delivery.exactly_once import IdempotentWrite
 from tests.model.mutations import FILL, GET, MINE, MUTATIONS, RAISE, WORD, history, on_replica
 from tests.model.program import READ_PRIVATE, Mode
 from tests.model.search import Checker
@@ -113,3 +115,37 @@ def test_commit_misses_only_an_external_restore_of_external_writes(
     counts: Counter[str] = Counter()
     assert checker.difference(program, counts) is None
     assert counts[verdict] == 1, counts
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        (Step(0, "execute", WORD), Step(0, "commit", lost_response=1)),
+        (Step(1, "execute", WORD, lost_response=1),),
+    ],
+    ids=["commit", "autocommit"],
+)
+def test_first_write_after_a_restore_may_have_an_unknown_outcome(
+    checker: Checker, steps: tuple[Step, ...]
+) -> None:
+    program = history("serializable", f"1 {RAISE}", f"1 {RAISE}", "0 restore")
+    # The key of `word` is unique, so this succeeds only if the first attempt was not applied.
+    retry = (Step(0, "execute", WORD), Step(0, "commit"))
+    program = program._replace(steps=(*program.steps, *steps, *retry))
+
+    counts: Counter[str] = Counter()
+    assert checker.difference(program, counts) is None
+    assert counts["unknown outcomes"] == 1, counts
+    assert counts["errors"] == 1, counts
+
+
+@pytest.mark.parametrize("earlier", [[], ["0 restore"]], ids=["no restore", "earlier restore"])
+def test_other_writes_must_have_a_known_outcome(checker: Checker, earlier: list[str]) -> None:
+    program = history("serializable", *earlier, f"1 {RAISE}", f"0 {WORD}")
+    program = program._replace(steps=(*program.steps, Step(0, "commit", lost_response=1)))
+    assert checker.difference(program) is None
+
+    with mock.patch.object(IdempotentWrite, "invalidate", side_effect=OutcomeUnknownError):
+        difference = checker.difference(program)
+    assert difference
+    assert difference.kind == "OutcomeUnknownError for success of commit"
