@@ -34,12 +34,18 @@ def database(fk_server: str) -> Iterator[Connection]:
 @pytest.mark.parametrize("is_tracked", [True, False])
 @pytest.mark.parametrize("scheme", ["sqlite+rqlite", "rqlite"])
 @pytest.mark.parametrize("level", [None, "AUTOCOMMIT"])
+@pytest.mark.parametrize("query", ["?foreign_keys=on", "?foreign_keys=off", ""])
 def test_replace_stores_the_new_rows(
-    fk_server: str, database: Connection, is_tracked: bool, scheme: str, level: str | None
+    fk_server: str,
+    database: Connection,
+    is_tracked: bool,
+    scheme: str,
+    level: str | None,
+    query: str,
 ) -> None:
     if is_tracked:
         database.admin.track()
-    url = fk_server.replace("http", scheme) + "?foreign_keys=on"
+    url = fk_server.replace("http", scheme) + query
     options = {"isolation_level": level} if level else {}
     engine = create_engine(url, poolclass=NullPool, **options)
 
@@ -87,3 +93,17 @@ def test_children_can_follow_once_the_key_is_unique(database: Connection) -> Non
         fill(7)
     fill(2)
     assert database.execute("SELECT * FROM shop").fetchall() == [(2,)]
+
+
+def test_tracked_parent_accepts_rows_with_foreign_keys_off(database: Connection) -> None:
+    database.executescript("DROP TABLE country; CREATE TABLE country (id, name)")
+    database.admin.track()
+    database.execute("PRAGMA foreign_keys = OFF")
+
+    database.executescript("INSERT INTO country VALUES (1, 'Thailand')")
+    with database.transaction():
+        database.execute("INSERT INTO country VALUES (2, 'Laos')")
+        database.execute("DELETE FROM user")
+
+    assert database.execute("SELECT * FROM country").fetchall() == COUNTRIES
+    assert database.execute("SELECT * FROM note").fetchall() == [(1,)]
