@@ -53,6 +53,11 @@ class RaceStatements(Statements):
         "room": [1, 2, 3, "2", 3.0],
     }
     grammar = GRAMMAR | {
+        # LIKE matches a blob on rqlited and on a replica, but not in the oracle's build of SQLite.
+        "rare_where": {
+            condition.replace("name LIKE", "CAST(name AS TEXT) LIKE"): weight
+            for condition, weight in GRAMMAR["rare_where"].items()
+        },
         "source": {"<t>": 2, "account": 1, "orders": 1, "counter": 1, "report": 1},
         "dependent_write": {
             "UPDATE <t> SET n = (SELECT count(*) FROM <source>) % 5 WHERE <by_key>": 2,

@@ -138,3 +138,8 @@ def test_random_programs(checker: Checker, programs: int) -> None:
 def test_undone_write_is_validated_after_a_restore(checker: Checker) -> None:
     seed = 562575246
     assert checker.difference(with_replica(random_program(seed), seed)) is None
+
+
+def test_like_on_a_blob_does_not_depend_on_the_sqlite_build(checker: Checker) -> None:
+    seed = 333498959
+    assert checker.difference(with_replica(random_program(seed), seed)) is None
