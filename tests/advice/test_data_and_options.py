@@ -191,3 +191,26 @@ def test_redefined_tables_in_a_file(cluster: RqlitedCluster, tmp_path: Path) -> 
 
     with cascading_writer(cluster, tmp_path):
         assert_library_is_intact(cluster)
+
+
+def test_repair_of_latin_1_text_through_a_follower(cluster: RqlitedCluster) -> None:
+    query = "SELECT name FROM author WHERE id = 2"
+    latin_1 = "zoë".encode("latin-1")
+
+    with connect(cluster) as direct:
+        direct.execute("UPDATE author SET name = CAST(? AS TEXT) WHERE id = 2", [latin_1])
+        direct.text_factory = bytes
+        assert direct.execute(query).fetchall() == [(latin_1,)]
+
+    follower = cluster.followers()[0]
+    with closing(pyrqlite.connect(follower.url, discovery=False, autocommit=True)) as forwarded:
+        with pytest.raises(pyrqlite.NoLeaderError, match="read protobuf length: EOF"):
+            forwarded.execute(query)
+
+        stored = forwarded.execute("SELECT id, CAST(name AS BLOB) FROM author").fetchall()
+        decoded = [(name.decode("latin-1"), key) for key, name in stored]
+        forwarded.executemany("UPDATE author SET name = ? WHERE id = ?", decoded)
+        assert forwarded.execute(query).fetchall() == [("zoë",)]
+
+    assert_rows(cluster, "SELECT * FROM author", [(1, "ann"), (2, "zoë")])
+    assert_rows(cluster, "SELECT * FROM book", BOOKS)
