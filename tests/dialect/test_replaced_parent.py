@@ -107,3 +107,19 @@ def test_tracked_parent_accepts_rows_with_foreign_keys_off(database: Connection)
 
     assert database.execute("SELECT * FROM country").fetchall() == COUNTRIES
     assert database.execute("SELECT * FROM note").fetchall() == [(1,)]
+
+
+def test_script_needs_a_unique_key(database: Connection) -> None:
+    database.executescript("DROP TABLE country; CREATE TABLE country (id, name)")
+    database.execute("INSERT INTO country VALUES (1, 'Thailand')")
+    database.admin.track()
+    script = "DELETE FROM user; INSERT INTO country VALUES (2, 'Laos')"
+
+    with pytest.raises(pyrqlite.DatabaseError, match="foreign key mismatch"):
+        database.executescript(script)
+    assert database.execute("SELECT * FROM note").fetchall() == [(1,)]
+
+    database.execute("CREATE UNIQUE INDEX by_id ON country (id)")
+    database.executescript(script)
+    assert database.execute("SELECT * FROM country").fetchall() == COUNTRIES
+    assert database.execute("SELECT * FROM note").fetchall() == []
