@@ -51,9 +51,7 @@ def command(site: ScenarioSite) -> str:
         "LOGGING__TRIGGER_LOG_SERVER_PORT": free_port(),
     }
     variables = " ".join(f"AIRFLOW__{name}={value}" for name, value in settings.items())
-
-    # The test waits for lines of output, and Python 3.14's buffer takes many minutes to fill.
-    return f"env PYTHONUNBUFFERED=1 AIRFLOW_HOME={site.folder} {variables} airflow"
+    return f"env AIRFLOW_HOME={site.folder} {variables} airflow"
 
 
 def contents(site: ScenarioSite) -> list[object]:
