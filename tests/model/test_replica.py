@@ -143,3 +143,11 @@ def test_undone_write_is_validated_after_a_restore(checker: Checker) -> None:
 def test_like_on_a_blob_does_not_depend_on_the_sqlite_build(checker: Checker) -> None:
     seed = 333498959
     assert checker.difference(with_replica(random_program(seed), seed)) is None
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+@pytest.mark.parametrize("checker", ["cluster"], indirect=True)
+def test_clients_share_a_replica_of_a_cluster(checker: Checker) -> None:
+    for seed in (428841034, 428841048, 428841050):
+        assert checker.difference(with_replica(random_program(seed), seed)) is None
