@@ -12,6 +12,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import sqlite3
+from tests.support.clients import write_unless_locked
 from tests.support.servers import RunningServer
 from tests.support.sqlite3_comparison import Compare
 
@@ -159,6 +160,44 @@ def test_permissive_authorizer_allows_statistics_and_dumps(compare: Compare) -> 
         lambda connection: connection.execute("SELECT stat FROM sqlite_stat1 WHERE tbl = 'log'")
     )
     assert compare(lambda connection: any("'s1'" in line for line in connection.iterdump())) is True
+
+
+@pytest.mark.parametrize("settings", [{}, {"isolation_level": None}, {"autocommit": False}])
+def test_authorizer_is_asked_about_the_lock_of_for_update(
+    server: RunningServer, settings: dict[str, Any]
+) -> None:
+    with (
+        closing(pyrqlite.connect(server.url, autocommit=True, lock_timeout=0)) as writer,
+        closing(sqlite3.connect(server.url, **settings)) as reader,
+    ):
+        writer.execute("CREATE TABLE t (a)")
+        reader.set_authorizer(authorizer_for(standard.SQLITE_DENY, standard.SQLITE_TRANSACTION))
+
+        with pytest.raises(sqlite3.DatabaseError, match="not authorized"):
+            reader.execute("SELECT * FROM t FOR UPDATE")
+        assert write_unless_locked(writer, "INSERT INTO t VALUES (1)")
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT k0 FROM _pyrqlite_changes",
+        "SELECT count(*) FROM _PYRQLITE_CHANGES",
+        "SELECT * FROM log",
+        "DELETE FROM _pyrqlite_changes RETURNING k0",
+    ],
+)
+def test_authorizer_hides_the_drivers_tables(server: RunningServer, sql: str) -> None:
+    with closing(sqlite3.connect(server.url)) as connection:
+        connection.execute("CREATE TABLE session (token TEXT PRIMARY KEY)")
+        connection.admin.track()
+        connection.execute("CREATE VIEW log AS SELECT k0 FROM _pyrqlite_changes")
+        connection.set_authorizer(
+            authorizer_for(standard.SQLITE_DENY, standard.SQLITE_READ, "session")
+        )
+
+        with pytest.raises(sqlite3.DatabaseError, match=r"prohibited|not authorized"):
+            connection.execute(sql)
 
 
 def test_a_read_only_connection_cannot_be_made_writable(

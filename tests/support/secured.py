@@ -21,7 +21,7 @@ import json
 import random
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from itertools import pairwise
@@ -205,6 +205,7 @@ def running_secured_cluster(
     foreign_keys: bool = True,
     client_certificates: bool = False,
     raft_timeout: str = "1s",
+    more_users: Sequence[User] = (),
 ) -> Iterator[SecuredCluster]:
     """Start three secured nodes, yield them once they are ready, and kill them on exit."""
     tls = TLSFiles(
@@ -215,7 +216,8 @@ def running_secured_cluster(
     )
 
     flags = ("-node-verify-client",) if client_certificates else ()
-    options = NodeOptions(foreign_keys, guide_users(), tls, raft_timeout, flags)
+    users = (*guide_users(), *more_users)
+    options = NodeOptions(foreign_keys, users, tls, raft_timeout, flags)
 
     with ExitStack() as stack:
         cluster = SecuredCluster(binary, directory, options, stack)

@@ -82,10 +82,12 @@ class TokenReader:
 
     def error(self) -> UnknownSyntaxError:
         """Return a syntax error for the next token, worded like SQLite's."""
-        text = self.tokens[self.position].text
-        if not text:
+        token = self.tokens[self.position]
+        if not token.text:
             return UnknownSyntaxError("incomplete input")
-        return UnknownSyntaxError(f'near "{text}": syntax error')
+        if token.kind is TokenKind.ILLEGAL:
+            return UnknownSyntaxError(f'unrecognized token: "{token.text}"')
+        return UnknownSyntaxError(f'near "{token.text}": syntax error')
 
     def span(self, first: int, node: N) -> N:
         """Set the node's span to run from token index `first` through the last consumed token."""
