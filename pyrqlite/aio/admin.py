@@ -280,8 +280,8 @@ class AsyncAdmin:
 
         Args:
             file: A path or a binary file object, optionally gzip-compressed.
-            check: Whether to check a SQLite file for corruption first. Loading a corrupt file stops
-                every node.
+            check: Whether to check a SQLite file for corruption first. A corrupt file would
+                destroy your data.
             force: Whether to send a file of more than 100 MB, which can stop the cluster.
             progress: Called as `progress(bytes_sent, total_bytes)`.
             timeout: The request timeout in seconds. Defaults to the connection's timeout plus two
@@ -320,8 +320,8 @@ class AsyncAdmin:
 
         Args:
             file: A path or a binary file object, optionally gzip-compressed.
-            check: Whether to check a SQLite file for corruption first. Loading a corrupt file stops
-                every node.
+            check: Whether to check a SQLite file for corruption first. A corrupt file would
+                destroy your data.
             progress: Called as `progress(bytes_sent, total_bytes)`.
             node: The node to boot. Required if the connection URL lists several nodes.
             timeout: The request timeout in seconds. Defaults to the connection's timeout plus two

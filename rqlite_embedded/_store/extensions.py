@@ -16,9 +16,9 @@ import apsw
 import regex
 
 _HASHES = ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")
-_REGEXP_TIMEOUT = 5.0  # seconds; guards against catastrophic backtracking
+_REGEXP_TIMEOUT = 5.0  # seconds
 _MAX_PATTERN_ITEMS = 50_000  # a compiled pattern uses about 250 bytes per item
-_MAX_PATTERN_LENGTH = 500  # characters; preparing a search takes cubic time and holds the GIL
+_MAX_PATTERN_LENGTH = 500  # characters
 _TOKEN = re.compile(
     r"\\.|\[\^?\]?(?:\\.|[^]\\])*+\]?|\{(?=[0-9,])([0-9]*+),?[0-9]*+\}|.", re.DOTALL
 )
@@ -65,8 +65,7 @@ def _compile(pattern: str) -> Any:
 def _size(pattern: str) -> int:
     """Estimate the size of a regular expression after compilation.
 
-    The compiler expands repeats such as `{1000}` while holding the GIL, so even a short pattern can
-    block other threads.
+    Compilation has no timeout, so its cost must be limited in advance.
     """
     if _OTHER_SYNTAX.search(pattern):  # assume that all repeats are nested
         after_first_brace = pattern.partition("{")[2]
