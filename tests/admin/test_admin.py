@@ -28,6 +28,7 @@ from pyrqlite import (
 )
 from pyrqlite.admin._backup.integrity import SqliteCheck, check_complete, database_size
 from tests.support.connections import ConnectTo
+from tests.support.guard_inputs import file_that_fails_quick_check
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.restarts import NO_RETRY
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
@@ -285,16 +286,7 @@ class TestLoads:
     def test_corrupt_files_are_refused(self, any_transport: Connection, tmp_path: Path) -> None:
         before = fill(any_transport)
         file = tmp_path / "copy"
-        any_transport.admin.backup(file)
-        whole = file.read_bytes()
-        for damaged in (
-            whole[:-1],
-            whole[: len(whole) // 2],
-            whole[:4096] + os.urandom(len(whole) - 4096),
-            whole[:13] + os.urandom(5000),
-            b"",
-            os.urandom(5000),
-        ):
+        for damaged in (file_that_fails_quick_check(), b"", b"\xff\0" * 100):
             file.write_bytes(damaged)
             with pytest.raises(ProgrammingError):
                 any_transport.admin.load(file)

@@ -3,12 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import closing
+
+import apsw
 
 from pyrqlite._transport.sans_io import Request
 from pyrqlite.node import Node
 from tests.support.canned_nodes import Reply
 
-PAGE = b"SQLite format 3\0" + b"\x02\0" + bytes(10) + b"\0\0\0\x01" + bytes(480)
+
+def _empty_database() -> bytes:
+    with closing(apsw.Connection(":memory:")) as database:
+        database.execute("PRAGMA page_size = 512; PRAGMA user_version = 1")
+        return database.serialize("main")
+
+
+PAGE = _empty_database()
 
 
 def download_responder(body: bytes) -> Callable[[Node, Request], Reply]:

@@ -13,6 +13,7 @@ import pytest
 import pyrqlite
 from pyrqlite._cli import main
 from rqlite_embedded import EmbeddedServer
+from tests.support.guard_inputs import file_that_fails_quick_check
 
 
 class Terminal(io.StringIO):
@@ -118,7 +119,7 @@ def test_load_without_a_terminal_requires_yes(
 
 
 def test_failures(url: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    (tmp_path / "bad.db").write_bytes(b"SQLite format 3\0 and so on")
+    (tmp_path / "bad.db").write_bytes(file_that_fails_quick_check())
     assert main(["load", url, str(tmp_path / "bad.db"), "--yes"]) == 1
     assert "\nProgrammingError: " in capsys.readouterr().err
     assert main(["load", url, str(tmp_path / "absent"), "--yes"]) == 1

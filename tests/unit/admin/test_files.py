@@ -9,12 +9,16 @@ import sqlite3
 import threading
 from pathlib import Path
 from typing import BinaryIO, cast
+from unittest.mock import Mock
 
+import apsw
 import pytest
 
 from pyrqlite._transport.sans_io import LocalFailure
+from pyrqlite.admin._backup import backup_files, integrity
 from pyrqlite.admin._backup.backup_files import FileDownload, FileUpload, open_source, open_target
 from pyrqlite.errors import ProgrammingError
+from tests.support.guard_inputs import file_that_fails_quick_check
 
 
 @pytest.fixture
@@ -169,13 +173,7 @@ class TestSources:
     @pytest.mark.parametrize(
         ("damage", "message"),
         [
-            (lambda data: data[:-1], "not a complete SQLite file"),
-            (lambda data: data[:200], "not a complete SQLite file"),
-            (lambda data: data[:14], "not a complete SQLite file"),
-            (lambda data: b"SQLite format 4" + data[15:], "not a complete SQLite file"),
-            (lambda data: data[:16] + b"\x03\x03" + data[18:], "not a complete SQLite file"),
-            (lambda data: data[:4096] + os.urandom(len(data) - 4096), "damaged"),
-            (lambda data: data[:100] + b"\xff" * 500 + data[600:], "damaged"),
+            (lambda data: file_that_fails_quick_check(), "damaged"),
             (lambda data: gzip.compress(data)[:-9], "cannot be decompressed"),
             (lambda data: gzip.compress(data)[:-1] + b"\x55", "cannot be decompressed"),
             (lambda data: b"\x1f\x8b" + data, "cannot be decompressed"),
@@ -193,6 +191,47 @@ class TestSources:
             pytest.raises(ProgrammingError, match=message),
             open_source(io.BytesIO(database.read_bytes())),
         ):
+            pass
+
+    @pytest.mark.parametrize(
+        ("declared", "detail"), [(None, "damaged header"), (10**6, "of 1,000")]
+    )
+    def test_file_must_have_its_declared_size(
+        self, database: Path, monkeypatch: pytest.MonkeyPatch, declared: int | None, detail: str
+    ) -> None:
+        monkeypatch.setattr(backup_files, "database_size", lambda _: declared)
+        with (
+            pytest.raises(ProgrammingError, match=f"not a complete SQLite file.*{detail}"),
+            open_source(database, check=False),
+        ):
+            pass
+
+    @pytest.mark.parametrize("page_size", [256, 1000])
+    def test_header_must_have_a_valid_page_size(
+        self, database: Path, monkeypatch: pytest.MonkeyPatch, page_size: int
+    ) -> None:
+        data = database.read_bytes()
+        assert integrity.database_size(data) == len(data)
+
+        monkeypatch.setattr(integrity, "page_size", lambda _: page_size)
+        assert integrity.database_size(data) is None
+
+    def test_header_must_be_complete_and_have_the_signature(
+        self, database: Path, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        data = database.read_bytes()
+        with monkeypatch.context() as patch:
+            patch.setattr(integrity, "_HEADER", len(data) + 1)
+            assert integrity.database_size(data) is None
+
+        monkeypatch.setattr(integrity, "_MAGIC", b"another format")
+        assert integrity.database_size(data) is None
+
+    def test_error_during_the_integrity_check(
+        self, database: Path, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        monkeypatch.setattr(backup_files, "open_database", Mock(side_effect=apsw.CorruptError))
+        with pytest.raises(ProgrammingError, match="damaged"), open_source(database):
             pass
 
     def test_uncheckpointed_wal_is_refused(self, database: Path) -> None:
