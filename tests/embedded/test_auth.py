@@ -18,7 +18,7 @@ USERS = [
     {"username": "all", "password": "secret", "perms": ["all"]},
     {"username": "reader", "password": "p:w", "perms": ["query", "status"]},
     {"username": "both", "password": "b", "perms": ["query", "execute"]},
-    {"username": "nobody", "password": "n"},
+    {"username": "nobody", "password": "n", "perms": []},
     {"username": "*", "perms": ["ready"]},
 ]
 PERMISSIONS = {
@@ -95,6 +95,12 @@ def test_the_permission_is_checked_before_the_method_and_after_the_query_string(
     assert api("GET", "/nope").status == 404
     assert api("GET", "/db/query?timeout=x").status == 400
     assert api("OPTIONS", "/db/query").status == 200
+
+
+def test_permissions_are_optional(tmp_path: Path) -> None:
+    file = tmp_path / "auth.json"
+    file.write_text('[{"username": "a", "password": "b"}]')
+    assert not CredentialStore.load(str(file)).allow(basic_authorization("a", "b"), "query")
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,10 @@ from typing import Any
 
 import pytest
 
+from rqlite_embedded._store import backups
 from rqlite_embedded._store.writer import OPEN_TRANSACTION
 from tests.embedded.api_client import ApiClient
+from tests.support.guard_inputs import file_that_fails_quick_check
 
 SCHEMA = (
     "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a TEXT, b BLOB)",
@@ -154,13 +156,16 @@ def test_a_backup_can_be_loaded(
     assert filled_api.column("SELECT a FROM t") == ["it's\né"]
 
 
-def test_bytes_that_only_look_like_a_database(filled_api: ApiClient) -> None:
-    fake = b"SQLite format 3\0" + b"x" * 5000
-    assert filled_api("POST", "/db/load", fake).status == 500
-    assert filled_api("POST", "/boot", fake).status == 503
-    torn = bytearray(filled_api("GET", "/db/backup").body)
-    torn[4096:] = b"\xff" * (len(torn) - 4096)
-    assert filled_api("POST", "/db/load", bytes(torn)).status == 500
+def test_invalid_files_are_refused(filled_api: ApiClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    invalid = file_that_fails_quick_check()
+    assert filled_api("POST", "/db/load", invalid).status == 500
+    assert filled_api("POST", "/boot", invalid).status == 503
+
+    with monkeypatch.context() as patch:
+        patch.setattr(backups, "looks_like_sqlite", lambda _: True)
+        reply = filled_api("POST", "/db/load", b"x" * 5000)
+    assert reply.refusal == (500, "invalid SQLite data: file is not a database\n")
+
     assert filled_api("POST", "/boot", b"x" * 100).refusal == (400, "invalid SQLite data\n")
     assert filled_api("POST", "/boot", b"x").refusal == (503, "EOF\n")
     assert filled_api.column("SELECT a FROM t") == ["it's\né"]

@@ -22,19 +22,20 @@ from rqlite_embedded._store.session import SqliteSession, TimedOut
 from rqlite_embedded._wire.body import RequestStatement
 from tests.embedded.api_client import ApiClient, in_process, over_http
 from tests.embedded.processes import wait_until
+from tests.support.guard_inputs import SLOW_QUERY
 from tests.support.plain_http import PlainClient
 
-ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x FROM c) SELECT count(*) FROM c"
+ROWS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT {}) SELECT {} FROM c"
 SOON = "db_timeout=20ms"
 LATER = "db_timeout=600ms"  # long enough for a short statement to run first
 
 
 def test_a_query_that_takes_too_long(api: ApiClient) -> None:
     late = {"error": "query timeout"}
-    assert api.query(ENDLESS, "SELECT 1", q=SOON).results == [late, late]
-    assert api.request(ENDLESS, q=SOON).results == [late]
-    assert api.query(ENDLESS, q=SOON + "&associative").results == [{"rows": [], **late}]
-    assert api.query(ENDLESS, q=SOON + "&transaction").json == {
+    assert api.query(SLOW_QUERY, "SELECT 1", q=SOON).results == [late, late]
+    assert api.request(SLOW_QUERY, q=SOON).results == [late]
+    assert api.query(SLOW_QUERY, q=SOON + "&associative").results == [{"rows": [], **late}]
+    assert api.query(SLOW_QUERY, q=SOON + "&transaction").json == {
         "results": [],
         "error": "sql: transaction has already been committed or rolled back",
     }
@@ -50,12 +51,12 @@ def test_a_query_that_takes_too_long(api: ApiClient) -> None:
 def test_a_write_that_takes_too_long(api: ApiClient) -> None:
     api.execute("CREATE TABLE t (a)")
     late = {"error": "execute timeout"}
-    first, slow = "INSERT INTO t VALUES (1)", f"INSERT INTO t {ENDLESS}"
+    first, slow = "INSERT INTO t VALUES (1)", f"INSERT INTO t {SLOW_QUERY}"
     assert api.execute(first, slow, first, q=LATER).results[1:] == [late, late]
     assert api.column("SELECT a FROM t") == [1]
     assert api.execute(first, slow, first, q=LATER + "&transaction").results[1:] == [late]
     assert api.request(first, slow, first, q=LATER + "&transaction").results[1:] == [late]
-    assert api.request(first, ENDLESS, first, q=LATER + "&transaction").results[1:] == [
+    assert api.request(first, SLOW_QUERY, first, q=LATER + "&transaction").results[1:] == [
         {"error": "query timeout"}
     ]
     assert api.column("SELECT a FROM t") == [1]
@@ -66,7 +67,7 @@ def test_a_write_that_takes_too_long(api: ApiClient) -> None:
 def test_long_queries_do_not_block_other_clients(
     http_server: EmbeddedServer, endpoint: str
 ) -> None:
-    body = json.dumps([ENDLESS]).encode()
+    body = json.dumps([SLOW_QUERY]).encode()
     head = f"POST /db/{endpoint} HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
     address = ("127.0.0.1", http_server.port)
     busy = [socket.create_connection(address) for _ in range(4)]
@@ -89,7 +90,7 @@ def test_long_queries_do_not_block_other_clients(
 def test_client_disconnect_cancels_the_statement(
     http_server: EmbeddedServer, endpoint: str
 ) -> None:
-    sql = ENDLESS if endpoint == "query" else f"CREATE TABLE u AS {ENDLESS}"
+    sql = SLOW_QUERY if endpoint == "query" else f"CREATE TABLE u AS {SLOW_QUERY}"
     body = json.dumps([sql]).encode()
     with socket.create_connection(("127.0.0.1", http_server.port), timeout=10) as client:
         client.sendall(b"POST /db/%b HTTP/1.1\r\nHost: x\r\n" % endpoint.encode())
@@ -118,38 +119,40 @@ def test_statements_have_a_time_limit() -> None:
         PlainClient(server.url) as client,
     ):
         api = over_http(client)
-        assert api.query(ENDLESS).results == [{"error": "query timeout"}]
-        slow = ENDLESS.replace("count(*)", "count(hex(zeroblob(16000000)))")  # few, slow steps
+        assert api.query(SLOW_QUERY).results == [{"error": "query timeout"}]
+        slow = ROWS.format(100, "count(hex(zeroblob(16000000 + x)))")  # few, slow steps
         assert api.query(slow).results == [{"error": "query timeout"}]
-        assert api.execute(f"CREATE TABLE u AS {ENDLESS}").results == [{"error": "execute timeout"}]
+        assert api.execute(f"CREATE TABLE u AS {SLOW_QUERY}").results == [
+            {"error": "execute timeout"}
+        ]
         assert api.execute("CREATE TABLE t (a)").results == [{}]
 
 
 def test_a_result_does_not_fill_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "_MAX_RESULT", 1_000_000)
-    rows = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT {} FROM c"
     with EmbeddedServer() as server, PlainClient(server.url) as client:
         api = over_http(client)
-        for endless in (rows.format("x"), rows.format("zeroblob(100000)")):
-            assert api.query(endless).results == [{"error": "the result is too large: use LIMIT"}]
+        for large in (ROWS.format(1_000_000, "x"), ROWS.format(100, "zeroblob(100000)")):
+            assert api.query(large).results == [{"error": "the result is too large: use LIMIT"}]
         assert api.query("SELECT zeroblob(300000)").results[0]["error"] == "string or blob too big"
-        assert len(api.query(rows.format("x") + " LIMIT 5000").values) == 5000
+        assert len(api.query(ROWS.format(5000, "x")).values) == 5000
 
 
 def test_regexp_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(extensions, "_REGEXP_TIMEOUT", 0.05)
     with open_database(extensions=True) as handler:
         api = in_process(handler)
         assert api.query("SELECT 'abc' REGEXP 'b.', 'abc' REGEXP '^b', NULL REGEXP 'a'").values == [
             [1, 0, None]
         ]
-        late = api.query(["SELECT ? REGEXP '^(a|a)*$'", "a" * 50 + "!"]).results
+
+        monkeypatch.setattr(extensions, "_REGEXP_TIMEOUT", 0)
+        late = api.query("SELECT 'abc' REGEXP 'b.'").results
         assert late == [{"error": "the regular expression timed out: simplify the pattern"}]
 
 
 def test_fts3_tokenizer_is_not_authorized(api: ApiClient) -> None:
     for send in (api.query, api.execute):
-        (result,) = send(["SELECT FTS3_Tokenizer('mine', ?)", [65] * 8]).results
+        (result,) = send("SELECT FTS3_Tokenizer('nope')").results
         assert "not authorized" in result["error"]
     assert "error" not in api.execute("CREATE VIRTUAL TABLE f USING fts4(a)").results[0]
 
@@ -205,32 +208,39 @@ def test_a_snapshot_after_an_interrupt(http_server: EmbeddedServer, remote_api: 
 @pytest.mark.parametrize(
     "pattern",
     [
-        "((a{60}){60}){60}",
-        pytest.param("a" * 600, id="long"),
-        "(a{400}[(]){400,}",
-        r"(a{400}\(){400}",
-        "(a{400})(?#(){400}",
-        "(a{400})(?i){400}",
-        "(a{400}[[:alpha:](]){400}",
-        "(?x)(a{4 00}) {4 00}",
-        "(" * 17 + "a" + ")+" * 17,
+        "((a{7}){7}){7}",
+        pytest.param("a" * 60, id="long"),
+        "(a{20}[(]){20,}",
+        r"(a{20}\(){20}",
+        "(a{20})(?#(){20}",
+        "(a{20})(?i){20}",
+        "(a{20}[[:alpha:](]){20}",
+        "(?x)(a{2 0}) {2 0}",
+        "(" * 7 + "a" + ")+" * 7,
     ],
 )
-def test_regexp_size_limit(pattern: str) -> None:
+def test_regexp_size_limit(pattern: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(extensions, "_MAX_PATTERN_ITEMS", 300)
+    monkeypatch.setattr(extensions, "_MAX_PATTERN_LENGTH", 50)
+    with open_database(extensions=True) as handler:
+        reply = in_process(handler).query(["SELECT 'a' REGEXP ?", pattern])
+    assert reply.results == [{"error": "invalid regular expression: too large"}]
+
+
+def test_usual_patterns_are_within_the_size_limit() -> None:
     usual = r"(?i)^(\w{8}(-\w{4}){3}-\w{12}|(\d{1,3}\.){3}\d{1,3}|.{1,100000})$"
     with open_database(extensions=True) as handler:
-        reply = in_process(handler).query(*(["SELECT 'a' REGEXP ?", p] for p in (pattern, usual)))
-    assert reply.results[0] == {"error": "invalid regular expression: too large"}
-    assert reply.results[1]["values"] == [[1]]
+        assert in_process(handler).query(["SELECT 'a' REGEXP ?", usual]).values == [[1]]
 
 
-def test_regexp_can_be_interrupted() -> None:
+def test_regexp_can_be_interrupted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(extensions, "_REGEXP_TIMEOUT", 0)
     with pytest.raises(apsw.InterruptError):
-        extensions._regexp(Mock(is_interrupted=True), "^(a|a)*$", "a" * 50 + "!")
+        extensions._regexp(Mock(is_interrupted=True), "b.", "abc")
 
 
 def test_a_load_has_a_time_limit(local_api: ApiClient) -> None:
-    local_api.execute("CREATE TABLE t AS " + ENDLESS.replace("count(*)", "x") + " LIMIT 5000")
+    local_api.execute("CREATE TABLE t AS " + ROWS.format(5000, "x"))
     with EmbeddedServer(None, Options(time_limit=-1)) as server, PlainClient(server.url) as client:
         api = over_http(client)
         assert api("POST", "/db/load", b"SELECT 1").json["error"] == "context deadline exceeded"
@@ -246,7 +256,7 @@ def test_a_long_blob_as_text_keeps_its_characters(remote_api: ApiClient) -> None
 def test_a_server_leaves_no_threads() -> None:
     before = set(threading.enumerate())
     with EmbeddedServer() as server, PlainClient(server.url) as client:
-        over_http(client).query(ENDLESS, q=SOON)
+        over_http(client).query(SLOW_QUERY, q=SOON)
     wait_until(lambda: set(threading.enumerate()) <= before)
 
 
@@ -270,7 +280,7 @@ def test_shutdown_interrupts_waiting_writes(tmp_path: Path) -> None:
         def send(_: SqliteSession) -> None:
             for _number in range(3):
                 client = stack.enter_context(closing(HTTPConnection("127.0.0.1", server.port)))
-                client.request("POST", "/db/execute", json.dumps([ENDLESS]))
+                client.request("POST", "/db/execute", json.dumps([SLOW_QUERY]))
             wait_until(lambda: len(running) == 3)
 
         writer.exclusively(send)

@@ -18,6 +18,7 @@ from rqlite_embedded import DatabaseInUse, EmbeddedServer, open_database
 from tests.embedded.api_client import in_process
 from tests.embedded.kills import end_under_load, stored_keys
 from tests.embedded.processes import process, wait_until
+from tests.support.guard_inputs import SLOW_QUERY
 from tests.support.plain_http import PlainClient, send_once
 
 
@@ -99,12 +100,10 @@ def test_a_closed_handler() -> None:
 
 
 def test_sigterm_ends_a_busy_server(tmp_path: Path) -> None:
-    endless = (
-        b'["WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x FROM c) SELECT max(x) FROM c"]'
-    )
+    body = json.dumps([SLOW_QUERY]).encode()
     with process(tmp_path) as (server, url), ThreadPoolExecutor(1) as pool:
         with PlainClient(url) as client:
-            long = pool.submit(send_once, url, "POST", "/db/query", endless)
+            long = pool.submit(send_once, url, "POST", "/db/query", body)
             wait_until(lambda: "queries" in client.send("GET", "/debug/vars").json["http"])
         server.send_signal(signal.SIGTERM)
         assert server.wait(20) == 0
@@ -113,8 +112,18 @@ def test_sigterm_ends_a_busy_server(tmp_path: Path) -> None:
     assert not (tmp_path / "db.sqlite-wal").exists()
 
 
-# SQLite does not check for interrupts inside a function, and this call takes many minutes.
-STUCK = "SELECT instr(zeroblob(30000000), CAST(zeroblob(1000000) || x'01' AS BLOB))"
+# A server with a function that waits, to stand in for a call that cannot be interrupted.
+SERVER_WITH_WAIT = """
+import sys, threading
+from rqlite_embedded._store import extensions
+from rqlite_embedded.cli import main
+
+def add_functions(connection):
+    connection.create_scalar_function("wait", lambda: threading.Event().wait(60), 0)
+
+extensions.add_functions = add_functions
+sys.exit(main())
+"""
 
 
 @pytest.mark.slow
@@ -123,10 +132,13 @@ STUCK = "SELECT instr(zeroblob(30000000), CAST(zeroblob(1000000) || x'01' AS BLO
 def test_a_signal_ends_a_server_that_cannot_be_interrupted(
     tmp_path: Path, number: signal.Signals, endpoint: str
 ) -> None:
-    with process(tmp_path) as (server, url), PlainClient(url) as client:
+    with (
+        process(tmp_path, "-extensions", program=("-c", SERVER_WITH_WAIT)) as (server, url),
+        PlainClient(url) as client,
+    ):
         client.send("POST", "/db/execute", b'["CREATE TABLE t (a)", "INSERT INTO t VALUES (1)"]')
         with closing(HTTPConnection(urlsplit(url).netloc)) as stuck:
-            body = [STUCK if endpoint == "query" else f"INSERT INTO t {STUCK}"]
+            body = ["SELECT wait()" if endpoint == "query" else "INSERT INTO t SELECT wait()"]
             stuck.request("POST", f"/db/{endpoint}", json.dumps(body))
             counter = {"queries": 1} if endpoint == "query" else {"executions": 2}
             wait_until(

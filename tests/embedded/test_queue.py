@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
+import pytest
+
+from rqlite_embedded._store.execution import BatchError, StatementBatch
 from tests.embedded.api_client import ApiClient
 
 TABLE = "CREATE TABLE t (a)"
@@ -32,11 +37,14 @@ def test_waiting_for_a_write(api: ApiClient) -> None:
         assert count(api) == number
 
 
-def test_errors_are_not_returned_and_do_not_stop_the_queue(api: ApiClient) -> None:
+def test_errors_are_not_returned(api: ApiClient, monkeypatch: pytest.MonkeyPatch) -> None:
     api.execute(TABLE)
     assert api.execute("INSERT INTO nope VALUES (1)", INSERT, q="queue&wait").results == []
     assert count(api) == 1
-    assert api.execute("PRAGMA journal_mode=delete", INSERT, q="queue&wait").results == []
+
+    with monkeypatch.context() as patch:
+        patch.setattr(StatementBatch, "check", Mock(side_effect=BatchError("refused")))
+        assert api.execute(INSERT, q="queue&wait").results == []
     assert api.execute(INSERT, q="queue&wait").results == []
     assert count(api) == 2
 

@@ -5,8 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import apsw
 import pytest
 
+from rqlite_embedded._store.authorizer import is_allowed
 from tests.embedded.api_client import ApiClient
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a)"
@@ -280,17 +282,8 @@ def test_column_names_follow_schema_changes(table: ApiClient) -> None:
 @pytest.mark.parametrize(
     "statement",
     [
-        "PRAGMA synchronous(0)",
-        "/**/ PRAGMA main.synchronous = off",
-        "PRAGMA locking_mode=exclusive",
-        "PRAGMA query_only(1)",
-        "PRAGMA journal_mode(delete)",
-        "PRAGMA wal_autocheckpoint(0)",
+        "PRAGMA cache_size=100",
         "PRAGMA case_sensitive_like=1",
-        "PRAGMA ignore_check_constraints(0)",
-        "PRAGMA writable_schema=1",
-        "PRAGMA max_page_count=1",
-        "SELECT 1; PRAGMA wal_checkpoint",
         "ATTACH '{file}' AS other",
         "ATTACH '' AS other",
         "SELECT 1; ATTACH ':memory:' AS other",
@@ -314,6 +307,21 @@ def test_unsafe_statements_are_not_authorized(
     assert table.column("SELECT id FROM t") == [1]
     writer = table("GET", "/status?key=store.sqlite3.pragmas.rw").json
     assert (writer["synchronous"], writer["journal_mode"]) == ("0", "wal")
+
+
+def test_only_listed_pragmas_may_be_set() -> None:
+    def allows(name: str, value: str | None) -> bool:
+        return is_allowed(apsw.SQLITE_PRAGMA, name, value, None, running=False, trigger="")
+
+    for name in (
+        *("synchronous", "journal_mode", "locking_mode", "query_only", "wal_autocheckpoint"),
+        *("ignore_check_constraints", "writable_schema", "max_page_count", "unknown"),
+    ):
+        assert allows(name, None), name
+        assert not allows(name, "1"), name
+
+    assert allows("USER_VERSION", "1")
+    assert not allows("WAL_CHECKPOINT", None)
 
 
 def test_only_triggers_of_the_driver_may_be_temporary(table: ApiClient) -> None:

@@ -94,7 +94,6 @@ REASONS: dict[str, str | SQLiteChange] = {
     "results/analyze/* #*": OWN_SQLITE,
     "results/pragma optimize/* #*": OWN_SQLITE,
     "results/pragma wal_autocheckpoint read/* #*": OWN_STORAGE,
-    "results/disallowed behind another/* #*": OWN_STORAGE,
     "results/returning and select/* #*": EVERY_STATEMENT,
     "results/EXPLAIN QUERY PLAN DELETE FROM t #0": EXPLAINED_TO_THE_END,
     "http/sql in url q=SELECT%20'%ff' #0": URL_BYTES,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.embedded.differential.model import Case, case, execute, get, query, request, setup
+from tests.support.guard_inputs import SLOW_QUERY
 
 LEVELS = (
     *("none", "weak", "linearizable", "strong", "auto", "NONE", "Strong", "nonsense", "", "%20"),
@@ -53,26 +54,15 @@ CASES: tuple[Case, ...] = (
     case(
         "levels/time limits",
         setup("CREATE TABLE t (a)"),
-        query(
-            "WITH RECURSIVE w (x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM w) SELECT max(x) FROM w",
-            flags="db_timeout=150ms",
-        ),
-        query(
-            "WITH RECURSIVE w (x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM w) SELECT max(x) FROM w",
-            flags="db_timeout=150ms&associative",
-        ),
+        query(SLOW_QUERY, flags="db_timeout=150ms"),
+        query(SLOW_QUERY, flags="db_timeout=150ms&associative"),
         query("SELECT 1", flags="db_timeout=1ns"),
         query("SELECT 1", flags="db_timeout=0s"),
         execute("INSERT INTO t VALUES (1)", flags="db_timeout=0s"),
-        execute(
-            "INSERT INTO t WITH RECURSIVE w (x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM w) "
-            "SELECT max(x) FROM w",
-            flags="db_timeout=150ms",
-        ),
+        execute(f"INSERT INTO t {SLOW_QUERY}", flags="db_timeout=150ms"),
         execute(
             "INSERT INTO t VALUES (7)",
-            "INSERT INTO t WITH RECURSIVE w (x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM w) "
-            "SELECT max(x) FROM w",
+            f"INSERT INTO t {SLOW_QUERY}",
             "INSERT INTO t VALUES (8)",
             flags="db_timeout=150ms&transaction",
         ),

@@ -74,7 +74,7 @@ CASES: tuple[Case, ...] = (
         poll_until_written(1),
     ),
     case(
-        "queue/disallowed pragma",
+        "queue/ignored by the unified endpoint",
         TABLE,
         post("/db/request?queue", '["INSERT INTO t (a) VALUES (5)"]'),
         get("/db/query?q=SELECT%20*%20FROM%20t"),

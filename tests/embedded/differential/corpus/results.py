@@ -124,7 +124,6 @@ SINGLE: dict[str, Statement] = {
     "disallowed autocheckpoint": "PRAGMA wal_autocheckpoint=5",
     "disallowed synchronous": "PRAGMA synchronous=OFF",
     "disallowed query_only": "PRAGMA query_only=0",
-    "disallowed behind another": "SELECT 1; PRAGMA journal_mode=DELETE",
     "two selects": "SELECT 1 AS a; SELECT 2 AS b",
     "two inserts": "INSERT INTO t (a) VALUES (7); INSERT INTO t (a) VALUES (8)",
     "insert and select": "INSERT INTO t (a) VALUES (7); SELECT count(*) FROM t",

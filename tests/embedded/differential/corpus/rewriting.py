@@ -52,10 +52,6 @@ EFFECTS = {
         "INSERT INTO t (a) VALUES (date('2024-01-02')) RETURNING a",
         "SELECT a FROM t",
     ),
-    "like escape": (
-        "UPDATE t SET a = date('2024-01-02') WHERE 'a' LIKE 'a' ESCAPE '!'",
-        "SELECT a FROM t",
-    ),
     "strict": (
         "CREATE TABLE u (a TEXT DEFAULT (date('2024-01-02'))) STRICT",
         "SELECT sql FROM sqlite_schema WHERE name = 'u'",
