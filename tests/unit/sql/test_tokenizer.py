@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import closing
 
+import apsw
 import pytest
 from hypothesis import assume, example, given
 from hypothesis import strategies as st
@@ -94,6 +96,29 @@ def test_tokens_end_where_they_end_in_sqlite(sql: str) -> None:
         assert list(found) == wanted
 
 
+@given(st.lists(st.sampled_from([*":@$#()[]'\"`;a ", "::", "x'", "\xa0"]), max_size=7).map("".join))
+@example(":a(;)")
+@example(":a(\xa0;)")
+@example(":a(;")
+@example("[a;")
+@example("'a'';")
+@example("x'a';")
+@examples(300)
+def test_illegal_tokens_end_where_they_end_in_sqlite(text: str) -> None:
+    # A virtual table's arguments can be any tokens, so the parser has no error to report first.
+    sql = f"CREATE VIRTUAL TABLE t USING missing({text}"
+    with closing(apsw.Connection(":memory:")) as sqlite, pytest.raises(apsw.SQLError) as caught:
+        sqlite.execute(sql)
+
+    message = str(caught.value)
+    illegal = [token.text for token in significant(sql) if token.kind is TokenKind.ILLEGAL]
+    if message.startswith("unrecognized token"):
+        assert illegal
+        assert message == f'unrecognized token: "{illegal[0]}"'
+    elif message == "incomplete input":
+        assert not illegal
+
+
 @pytest.mark.parametrize(
     ("sql", "kinds"),
     [
@@ -102,7 +127,7 @@ def test_tokens_end_where_they_end_in_sqlite(sql: str) -> None:
         ('"a""b"', [TokenKind.QUOTED]),
         ("[a]", [TokenKind.QUOTED]),
         ("x'00'", [TokenKind.BLOB]),
-        ("x'0'", [TokenKind.ILLEGAL, TokenKind.STRING]),
+        ("x'0'", [TokenKind.ILLEGAL]),
         ("1.5e-3", [TokenKind.NUMBER]),
         ("0x1F", [TokenKind.NUMBER]),
         ("1_000", [TokenKind.NUMBER]),
@@ -114,7 +139,11 @@ def test_tokens_end_where_they_end_in_sqlite(sql: str) -> None:
         ("a->>'$.b'", [TokenKind.WORD, TokenKind.OPERATOR, TokenKind.STRING]),
         ("-- c\n/* d */", []),
         ("/* open", []),
-        ("'open", [TokenKind.ILLEGAL, TokenKind.WORD]),
+        ("'open", [TokenKind.ILLEGAL]),
+        ("'a'' b", [TokenKind.ILLEGAL]),
+        ("[a; b", [TokenKind.ILLEGAL]),
+        (":a(b c", [TokenKind.ILLEGAL, TokenKind.WORD]),
+        (":a(\xa0)", [TokenKind.PARAMETER]),
     ],
 )
 def test_kinds(sql: str, kinds: list[TokenKind]) -> None:
