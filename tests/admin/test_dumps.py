@@ -16,6 +16,8 @@ import pytest
 
 import pyrqlite.sqlite3
 from pyrqlite import Connection, IntegrityError, NotSupportedError, ProgrammingError, aio
+from pyrqlite._sql.literals import string_literal
+from pyrqlite.admin._backup.sql_dump import _check_virtual_tables, _DumpObject
 from tests.support.connections import ConnectTo
 from tests.support.io_modes import IOMode
 from tests.support.rqlited import NodeOptions, version_of, wait_until
@@ -126,6 +128,29 @@ def test_reals_are_exact(
     connection.admin.backup(tmp_path / "copy")
     with closing(apsw.Connection(str(tmp_path / "copy"))) as copy:
         assert list(map(repr, copy.execute("SELECT a FROM t").get)) == list(map(repr, values))
+
+
+@pytest.mark.parametrize("text", ["\r\0", "\\x0d\r\\x00\0\\x5c'", "\\\r", "\\x00"])
+def test_string_literals_are_exact(text: str) -> None:
+    literal = string_literal(text)
+    assert "\0" not in literal
+    assert "\r" not in literal
+    with closing(apsw.Connection(":memory:")) as sqlite:
+        assert sqlite.execute(f"SELECT {literal}").get == text
+
+
+def test_string_with_nearly_every_character() -> None:
+    text = "\r" + "".join(map(chr, range(0xE000, 0x110000)))
+    with closing(apsw.Connection(":memory:")) as sqlite:
+        assert sqlite.execute(f"SELECT {string_literal(text)}").get == text
+
+
+def test_schema_cannot_open_files_during_a_dump(tmp_path: Path) -> None:
+    other = tmp_path / "other.db"
+    entry = _DumpObject("virtual", "t", "t", f"ATTACH '{other}' AS other")
+    with pytest.raises(apsw.SQLError, match="too many attached"):
+        _check_virtual_tables([entry])
+    assert not other.exists()
 
 
 def test_dump_of_selected_tables(connect_autocommit: ConnectTo) -> None:
