@@ -87,7 +87,8 @@ def raised_resolutions(text: str, definitions: Iterable[tree.AstNode]) -> set[st
         for call in definition.walk(tree.Raise):
             if call.message is None:
                 continue
-            if re.fullmatch(_pattern(call.message, computed), text, re.S):
+            pattern = _without_backtracking(_pattern(call.message, computed))
+            if re.fullmatch(pattern, text, re.S):
                 resolutions.add(call.resolution)
     return resolutions
 
@@ -106,6 +107,22 @@ def _pattern(message: tree.Expression, computed: str) -> str:
                 return left_pattern + _pattern(right, ".*")
             return left_pattern + _pattern(right, computed)
     return computed
+
+
+def _without_backtracking(pattern: str) -> str:
+    """Rewrite a result of `_pattern` to match in linear time, however many values it has.
+
+    The first occurrence of each inner string is as good as any later occurrence.
+
+    >>> _without_backtracking("a.*b.*c")
+    'a(?>.*?b).*c'
+    """
+    first, *others = pattern.split(".*")
+    if not others:
+        return pattern
+
+    inner = "".join(f"(?>.*?{part})" for part in others[:-1])
+    return f"{first}{inner}.*{others[-1]}"
 
 
 # FAIL
