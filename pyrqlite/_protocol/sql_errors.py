@@ -8,6 +8,11 @@ that does not start with `$` fails the statement, and SQLite quotes the path in 
 Source: https://www.sqlite.org/json1.html#path_arguments
 """
 
+import re
+
+# Before version 3.45, SQLite used the second wording.
+_BAD_PATH = re.compile("(?:bad JSON path: |JSON path error near )'(.*)'", re.DOTALL)
+
 
 def fail_with_value(expression: str) -> str:
     """Return an SQL expression that raises an error containing the value of `expression`.
@@ -26,3 +31,18 @@ def fail_with(message: str) -> str:
     SELECT json_extract('{}', 'overdrawn') FROM account WHERE balance < 0
     """
     return fail_with_value(f"'{message}'")
+
+
+def failure_message(text: str | None) -> str:
+    """Return the message that `fail_with` raised, or "" if `text` is another kind of error.
+
+    An application's invalid JSON path causes the same error, so compare the start of the result
+    instead of searching it.
+
+    >>> failure_message("bad JSON path: 'overdrawn'")
+    'overdrawn'
+    """
+    match = _BAD_PATH.match(text or "")
+    if match is None:
+        return ""
+    return match[1].replace("''", "'")

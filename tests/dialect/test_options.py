@@ -164,6 +164,12 @@ def test_unreachable_server() -> None:
     assert isinstance(caught.value.orig, pyrqlite.UnreachableError)
 
 
+def test_input_in_an_error_is_not_a_disconnect(engine: Engine) -> None:
+    with engine.connect() as connection, pytest.raises(DBAPIError) as caught:
+        connection.exec_driver_sql("SELECT * FROM [Cannot operate on a closed database.]")
+    assert not caught.value.connection_invalidated
+
+
 def test_closed_connections_are_replaced(engine: Engine) -> None:
     with engine.connect() as connection:
         driver = connection.connection.driver_connection

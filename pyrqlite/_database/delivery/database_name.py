@@ -14,7 +14,7 @@ from pyrqlite._database.state.session import Session, send_query, send_statement
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._protocol.endpoints import QUERY
 from pyrqlite._protocol.messages import WireResult, WireStatement
-from pyrqlite._protocol.sql_errors import fail_with_value
+from pyrqlite._protocol.sql_errors import fail_with_value, failure_message
 from pyrqlite._runtime import monotonic
 from pyrqlite._sql.minify import one_line
 from pyrqlite._sql.schema import INTERNAL_PREFIX
@@ -30,7 +30,7 @@ _RECORD = one_line(f"""
         SELECT {fail_with_value("name")} FROM {VERSIONS} WHERE {_IS_NAME} AND name != ?1
     ), 0))
 """)
-_OTHER = re.compile(rf"'{_PREFIX}([\w-]+)'")
+_OTHER = re.compile(rf"{_PREFIX}([\w-]+)")
 FORGET = f"DELETE FROM {VERSIONS} WHERE {_IS_NAME}"
 # A read or queued write cannot fail on a wrong database name, so the name is checked in a separate
 # request. That check is trusted for this many seconds.
@@ -58,8 +58,11 @@ def record(session: Session) -> list[WireStatement]:
 
 def raise_other_name(session: Session, results: Sequence[WireResult]) -> None:
     """Raise ProgrammingError if a result shows that the database's name is not the expected name."""
+    if session.options.name is None:
+        return
+
     for result in results:
-        if match := _OTHER.search(result.error or ""):
+        if match := _OTHER.fullmatch(failure_message(result.error)):
             raise _other_name(session, match[1])
 
 

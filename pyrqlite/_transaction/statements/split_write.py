@@ -21,6 +21,7 @@ from pyrqlite._plan.packing.packed_query import check_strings
 from pyrqlite._plan.plan import WritePlan, plan
 from pyrqlite._plan.provisional_values import check_use
 from pyrqlite._plan.write_splitting import NullInKey, SplitWrite
+from pyrqlite._protocol.error_mapping import without_values
 from pyrqlite._protocol.messages import wire_statement
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement
@@ -108,7 +109,8 @@ def try_split(
             selected = yield from run(statement, values)
             check_strings(selected.rows)
         except OperationalError as error:
-            if "UTF-8" in str(error):  # the server can copy invalid UTF-8 but cannot send it
+            # The server can copy invalid UTF-8 but cannot send it.
+            if "UTF-8" in without_values(str(error)):
                 raise NeedsServer(str(error)) from None
             raise
 

@@ -207,3 +207,42 @@ def test_http_in_place_of_https() -> None:
     error = http_error(400, body, "http://h:1")
     assert type(error) is errors.OperationalError
     assert "use https://" in str(error)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "template",
+    [
+        "bad JSON path: '{}'",
+        "JSON path error near '{}'",
+        "not an array element: '{}'",
+        'malformed MATCH expression: [] "{}]',
+        'fts5: syntax error near ""{}""',
+        'expected integer, got ""{}""',
+        "no such column: {}",
+        "no such table: a {}",
+        "no such database: {}",
+        "unknown special query: {}",
+        "unknown tokenizer: {}",
+        "parse error in rank function: {}",
+        "unable to open database: {}",
+        "near \"'{}'\": syntax error",
+        'unrecognized token: "\'{}"',
+        "CHECK constraint failed: a != '{}'",
+        "error in view v: no such column: {}",
+    ],
+)
+def test_repeated_input_does_not_choose_the_class(template: str) -> None:
+    usual = statement_error(template.format("word"))
+    for phrase, _, _ in TEXTS:
+        error = statement_error(template.format(phrase))
+        assert (type(error), error.sqlite_errorname) == (type(usual), usual.sqlite_errorname), (
+            phrase
+        )
+
+
+@pytest.mark.parametrize("start", ["bad JSON path: ", "JSON path error near "])
+def test_refusal_must_be_the_whole_path(start: str) -> None:
+    refusal = f"{start}'pyrqlite refuses: this'"
+    assert type(statement_error(refusal)) is errors.NotSupportedError
+    assert type(statement_error(f"no such column: {refusal}")) is errors.InvalidStatementError
