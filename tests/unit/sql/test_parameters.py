@@ -119,6 +119,12 @@ class TestSequences:
         with pytest.raises(ProgrammingError, match="32766"):
             arrange_values(sql, ())
 
+    @pytest.mark.parametrize("prefix", ["?", ":"])
+    def test_placeholder_number_with_thousands_of_digits(self, prefix: str) -> None:
+        assert arrange_values(f"SELECT {prefix}{'0' * 5000}1", [7]) == [7]
+        with pytest.raises(ProgrammingError):
+            arrange_values(f"SELECT {prefix}{'1' * 5000}", [7])
+
     def test_highest_number(self) -> None:
         assert len(arrange_values("SELECT ?32766", [0] * 32766)) == 32766
 
