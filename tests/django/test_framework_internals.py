@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 from functools import partial
 from typing import Any
+from unittest import mock
 
 import pytest
 from django.core.management import call_command
@@ -14,6 +15,7 @@ from django.db.migrations.recorder import MigrationRecorder
 
 import pyrqlite
 from django_rqlite import migrate_command
+from tests.support.django_project.databases import use
 
 
 def test_migrate_holds_the_lock(shop: Any, url: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -29,6 +31,16 @@ def test_migrate_holds_the_lock(shop: Any, url: str, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(MigrationExecutor, "migrate", check_lock)
     with pytest.raises(Checked):
         call_command("migrate", "sessions", verbosity=0)
+
+
+def test_migrate_with_nothing_to_do_works_on_a_read_only_alias(shop: Any, url: str) -> None:
+    call_command("migrate", "sessions", verbosity=0)
+    use("default", url, init_command="PRAGMA query_only = ON")
+
+    # The signal's handlers would create permissions.
+    with mock.patch("django.core.management.commands.migrate.emit_post_migrate_signal") as finished:
+        call_command("migrate", "sessions", verbosity=0)
+    finished.assert_called_once()
 
 
 def test_duplicate_migration_record_is_detected(shop: Any) -> None:
