@@ -86,7 +86,8 @@ def test_cancel(server: RunningServer) -> None:
 
 def test_read_only(server: RunningServer) -> None:
     connection = RqliteAdapter([server.url], read_only=True).connect()
-    with pytest.raises(HarlequinQueryError):
+    connection.execute("PRAGMA query_only = OFF")
+    with pytest.raises(HarlequinQueryError, match="readonly"):
         connection.execute("CREATE TABLE t (a)")
     connection.close()
 
