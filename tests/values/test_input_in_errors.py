@@ -101,13 +101,15 @@ def test_search_term_does_not_send_a_query_through_the_log(server: RunningServer
     assert entries == 0
 
 
-def test_search_term_does_not_repeat_a_write(server: RunningServer) -> None:
+@pytest.mark.every_case
+@pytest.mark.parametrize("term", ["missing: a", '"a', "NEAR(a b, c)", "*a"])
+def test_invalid_search_term_costs_a_write_one_entry(server: RunningServer, term: str) -> None:
     sql, _ = STATEMENTS["fts5 write"]
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.executescript(SCHEMA)
         _outcome(connection, sql, "missing: a")  # fill the caches
 
-        _, entries = _outcome(connection, sql, "missing: a")
+        _, entries = _outcome(connection, sql, term)
 
     assert entries == 1
 
