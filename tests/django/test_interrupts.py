@@ -1,6 +1,9 @@
-"""An exception from a signal handler leaves no transaction open after `atomic()`."""
+"""An exception from a signal handler leaves no transaction or callback after `atomic()`."""
 
 from __future__ import annotations
+
+from functools import partial
+from itertools import count
 
 import pytest
 from django.db import connection, transaction
@@ -22,3 +25,27 @@ def test_autocommit_is_restored() -> None:
         assert connection.get_autocommit()
         assert connection.connection.autocommit
         assert not connection.connection.in_transaction
+
+
+@pytest.mark.usefixtures("shop")
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+@pytest.mark.own_process
+def test_callbacks_run_only_for_a_stored_block() -> None:
+    numbers = count()
+    receipts: list[int] = []
+
+    def pay() -> None:
+        number = next(numbers)
+        with transaction.atomic(), connection.cursor() as cursor:
+            cursor.execute("INSERT INTO payment VALUES (%s)", [number])
+            transaction.on_commit(partial(receipts.append, number))
+
+    with connection.cursor() as cursor:
+        cursor.execute("CREATE TABLE payment (number INTEGER PRIMARY KEY)")
+    pay()
+
+    for _ in interrupts(pay, 23):
+        pay()
+        with connection.cursor() as cursor:
+            stored = {number for (number,) in cursor.execute("SELECT number FROM payment")}
+        assert set(receipts) <= stored
