@@ -70,7 +70,7 @@ class Counters:
 
     def __init__(self) -> None:
         self._counts: dict[str, int] = {}
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # a finalizer can send a request at any point
 
     def add(self, name: str) -> None:
         """Increment the counter `name`."""

@@ -88,7 +88,7 @@ class EmbeddedDatabase:
         self._state = StateFile(self.path + "-lock", is_durable=is_durable)
         self.next_index = self._state.next_index
 
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # a finalizer can send a request at any point
         self._idle: list[SqliteSession] = []
         self._sessions: set[SqliteSession] = set()
         self._epoch = 0

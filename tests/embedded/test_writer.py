@@ -6,12 +6,15 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from typing import Any
 from unittest.mock import Mock
 
 import pytest
 
+import pyrqlite
 from rqlite_embedded._api.service import Service
 from rqlite_embedded._api.status import NodeIdentity
+from rqlite_embedded._store import writer
 from rqlite_embedded._store.database import EmbeddedDatabase
 from rqlite_embedded._store.execution import BatchError, StatementBatch
 from rqlite_embedded._store.writer import BUSY, OPEN_TRANSACTION
@@ -106,3 +109,28 @@ def test_disconnect_after_a_write_interrupts_nothing(database: EmbeddedDatabase)
     gone.set()
     database.stop_late()
     assert not database.writer.inspect(lambda session: session.connection.is_interrupted, True)
+
+
+def test_write_from_a_finalizer_during_a_write_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    run_writes = writer.run_writes
+    errors = []
+
+    def finalize_and_run(*arguments: Any) -> Any:
+        monkeypatch.undo()
+        with pytest.raises(pyrqlite.OperationalError) as caught:
+            leaked.execute("INSERT INTO t VALUES ('finalizer')")
+        errors.append(caught.value.sqlite_errorname)
+        return run_writes(*arguments)
+
+    with (
+        closing(pyrqlite.connect(":memory:shop", autocommit=True)) as connection,
+        closing(pyrqlite.connect(":memory:shop", autocommit=True)) as leaked,
+    ):
+        connection.execute("CREATE TABLE t (a)")
+        connection.execute("INSERT INTO t VALUES ('first')")
+
+        monkeypatch.setattr(writer, "run_writes", finalize_and_run)
+        connection.execute("INSERT INTO t VALUES ('second')")
+
+        assert errors == ["SQLITE_BUSY"]
+        assert leaked.execute("SELECT a FROM t").fetchall() == [("first",), ("second",)]
