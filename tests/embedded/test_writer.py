@@ -16,7 +16,7 @@ from rqlite_embedded._api.service import Service
 from rqlite_embedded._api.status import NodeIdentity
 from rqlite_embedded._store import writer
 from rqlite_embedded._store.database import EmbeddedDatabase
-from rqlite_embedded._store.execution import BatchError, StatementBatch
+from rqlite_embedded._store.execution import BatchError, StatementBatch, run_writes
 from rqlite_embedded._store.writer import BUSY, OPEN_TRANSACTION
 from rqlite_embedded._wire.body import RequestStatement
 from rqlite_embedded.local import Handler
@@ -112,8 +112,7 @@ def test_disconnect_after_a_write_interrupts_nothing(database: EmbeddedDatabase)
 
 
 def test_write_from_a_finalizer_during_a_write_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    run_writes = writer.run_writes
-    errors = []
+    errors: list[str | None] = []
 
     def finalize_and_run(*arguments: Any) -> Any:
         monkeypatch.undo()
