@@ -88,6 +88,7 @@ REVISIONS = {
         "INSERT INTO note VALUES (1)",
         REPLACE,
     ],
+    "asks too late": ["UPDATE user SET name = 'amy'", ON, REPLACE],
     "asks for cascades": [ON, DELETE],
 }
 WITH_KEYS = "sqlite+rqlite://{}?foreign_keys=on"
