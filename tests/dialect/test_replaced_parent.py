@@ -109,6 +109,19 @@ def test_tracked_parent_accepts_rows_with_foreign_keys_off(database: Connection)
     assert database.execute("SELECT * FROM note").fetchall() == [(1,)]
 
 
+def test_script_leaves_no_orphans(database: Connection) -> None:
+    database.executescript("DROP TABLE country; CREATE TABLE country (id, name)")
+    database.admin.track()
+
+    for write in (
+        "INSERT INTO note VALUES (7)",
+        "CREATE TRIGGER prune AFTER INSERT ON country BEGIN DELETE FROM user; END",
+    ):
+        with pytest.raises(pyrqlite.DatabaseError, match=r"(?i)foreign key"):
+            database.executescript(f"{write}; INSERT INTO country VALUES (2, 'Laos')")
+        assert database.execute("PRAGMA foreign_key_check(note)").fetchall() == []
+
+
 def test_script_needs_a_unique_key(database: Connection) -> None:
     database.executescript("DROP TABLE country; CREATE TABLE country (id, name)")
     database.execute("INSERT INTO country VALUES (1, 'Thailand')")

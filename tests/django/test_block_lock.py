@@ -85,6 +85,14 @@ def test_first_query_decides(first: Callable[[], object], locks: bool) -> None:
     assert not is_locked()
 
 
+def test_immediate_mode_locks_for_bulk_create(url: str) -> None:
+    """Otherwise a later key could commit first, and a reader of `id > last` would skip rows."""
+    use("default", url, transaction_mode="IMMEDIATE")
+    with transaction.atomic():
+        customers.bulk_create([Customer(name="bob"), Customer(name="cy")])
+        assert is_locked()
+
+
 def test_retried_block_does_not_lock() -> None:
     assert retry_on_conflict(lambda: (balance(), is_locked()))() == (100, False)
 

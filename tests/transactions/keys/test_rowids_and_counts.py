@@ -9,6 +9,7 @@ from typing import Any
 import apsw
 import pytest
 
+import pyrqlite.sqlite3
 from pyrqlite import (
     Connection,
     DatabaseError,
@@ -202,6 +203,36 @@ def test_dropping_unreferenced_table_keeps_counts(other: Connection) -> None:
     other.execute("DROP TABLE IF EXISTS missing")
     other.executescript("DROP TABLE pair; DROP TABLE user")
     assert query(other, "SELECT total_changes()") == [(1,)]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("clause", "pragma"), [("DEFERRABLE INITIALLY DEFERRED", "OFF"), ("", "ON")]
+)
+def test_dropping_deferred_orphans_gives_no_wrong_count(
+    fk_server: str, clause: str, pragma: str
+) -> None:
+    """SQLite deletes the rows of such a table before it drops the table, and counts them."""
+
+    def total_after_drop(connection: Any) -> int:
+        connection.executescript(f"""
+            PRAGMA foreign_keys = ON;
+            CREATE TABLE post (id INTEGER PRIMARY KEY);
+            CREATE TABLE vote (post REFERENCES post {clause})""")
+        connection.execute("BEGIN")
+        connection.execute(f"PRAGMA defer_foreign_keys = {pragma}")
+        connection.execute("INSERT INTO vote VALUES (1), (2)")
+        connection.execute("DROP TABLE vote")
+        connection.commit()
+        return int(connection.total_changes)
+
+    with closing(sqlite3.connect(":memory:")) as oracle:
+        assert total_after_drop(oracle) == 4
+    with (
+        closing(pyrqlite.sqlite3.connect(fk_server)) as ours,
+        pytest.raises(NotSupportedError, match="not known"),
+    ):
+        total_after_drop(ours)
 
 
 def test_rowids_of_a_series_take_one_dry_run(client: Connection) -> None:
