@@ -95,6 +95,17 @@ def test_children_can_follow_once_the_key_is_unique(database: Connection) -> Non
     assert database.execute("SELECT * FROM shop").fetchall() == [(2,)]
 
 
+def test_unique_key_does_not_bring_cascades_back(database: Connection) -> None:
+    database.executescript("DROP TABLE country; CREATE TABLE country (id, name)")
+    database.admin.track()
+
+    with database.transaction():
+        database.executemany("INSERT INTO country VALUES (?, ?)", COUNTRIES)
+        database.execute("CREATE UNIQUE INDEX by_id ON country (id)")
+        with pytest.raises(pyrqlite.NotSupportedError, match="commit first"):
+            database.execute("REPLACE INTO user VALUES (1)")
+
+
 def test_tracked_parent_accepts_rows_with_foreign_keys_off(database: Connection) -> None:
     database.executescript("DROP TABLE country; CREATE TABLE country (id, name)")
     database.admin.track()

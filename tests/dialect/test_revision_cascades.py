@@ -11,6 +11,8 @@ from typing import Any
 import pytest
 from alembic import command
 from alembic.config import Config
+from alembic.migration import MigrationContext
+from alembic.operations import Operations
 from sqlalchemy import Engine, NullPool, create_engine, event
 from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import create_async_engine
@@ -88,7 +90,6 @@ REVISIONS = {
         "INSERT INTO note VALUES (1)",
         REPLACE,
     ],
-    "asks too late": ["UPDATE user SET name = 'amy'", ON, REPLACE],
     "asks for cascades": [ON, DELETE],
 }
 WITH_KEYS = "sqlite+rqlite://{}?foreign_keys=on"
@@ -161,6 +162,30 @@ def test_only_the_pragma_makes_a_revision_cascade(
 
         event.listen(engine, "connect", lambda connection, _: connection.execute(ON))
         upgrade(project, engine, [DELETE])
+        assert server.execute(CHILDREN).fetchall() == [(2,), (None,)]
+
+
+@pytest.mark.every_case
+@each_url
+def test_late_pragma_starts_no_cascade(fk_server: str, project: Path, template: str) -> None:
+    """On a file, the UPDATE begins a transaction, in which SQLite ignores the PRAGMA."""
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as server:
+        server.executescript(SCHEMA)
+        steps = ["UPDATE user SET name = 'amy'", ON, REPLACE]
+        upgrade(project, engine_for(fk_server, template), steps)
+        assert server.execute(CHILDREN).fetchall() == ALL_CHILDREN
+
+
+def test_only_the_revision_skips_cascades(fk_server: str) -> None:
+    engine = engine_for(fk_server, "rqlite://{}")
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as server:
+        server.executescript(SCHEMA)
+        with (
+            engine.connect() as connection,
+            Operations.context(MigrationContext.configure(connection)),
+            engine.begin() as other,
+        ):
+            other.exec_driver_sql(DELETE)
         assert server.execute(CHILDREN).fetchall() == [(2,), (None,)]
 
 
