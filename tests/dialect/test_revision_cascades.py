@@ -176,6 +176,16 @@ def test_late_pragma_starts_no_cascade(fk_server: str, project: Path, template: 
         assert server.execute(CHILDREN).fetchall() == ALL_CHILDREN
 
 
+def test_pragma_after_ddl_stops_cascades(fk_server: str, project: Path) -> None:
+    """On a file, DDL begins no transaction, so the revision's PRAGMA takes effect."""
+    engine = engine_for(fk_server, "rqlite://{}")
+    event.listen(engine, "connect", lambda connection, _: connection.execute(ON))
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as server:
+        server.executescript(SCHEMA)
+        upgrade(project, engine, [CREATE, OFF, REPLACE])
+        assert server.execute(CHILDREN).fetchall() == ALL_CHILDREN
+
+
 def test_only_the_revision_skips_cascades(fk_server: str) -> None:
     engine = engine_for(fk_server, "rqlite://{}")
     with closing(pyrqlite.connect(fk_server, autocommit=True)) as server:
