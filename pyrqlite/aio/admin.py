@@ -168,7 +168,8 @@ class AsyncAdmin:
             timeout: The request timeout in seconds. Defaults to the connection's timeout.
 
         Returns:
-            True if a snapshot was taken, or False if there was nothing new to snapshot.
+            True if a snapshot was taken, or False if there was nothing new to snapshot. In that
+            case the log is not shortened, even if the last snapshot, such as a backup's, kept it.
 
         Raises:
             ~pyrqlite.InterfaceError: `trailing_logs` is negative.

@@ -10,6 +10,7 @@ from pyrqlite._runtime.shell import shell_quote
 from pyrqlite.options import Options
 
 _CURL_FLAGS = {"ca_cert": "--cacert", "client_cert": "--cert", "client_key": "--key"}
+_ANY_WRITE = '["CREATE TABLE _any_write (a)", "DROP TABLE _any_write"]'
 
 
 @dataclass(frozen=True)
@@ -41,8 +42,12 @@ class Login:
             url += f"?{urlencode(query, safe='/')}"
         return shell_quote(url)
 
-    def curl(self) -> str:
-        """Return the start of a curl command, which asks for the password if there is a user."""
+    def write_command(self, address: str) -> str:
+        """Return a curl command that makes a write without a lasting effect.
+
+        A node takes a Raft snapshot only if something was written since its last one. The command
+        asks for the password if there is a user.
+        """
         words = ["curl"]
         if self.user is not None:
             words += ["--fail", "--user", self.user]  # a 401 response has no body to print
@@ -50,4 +55,6 @@ class Login:
             words += [_CURL_FLAGS[name], path]
         if self.insecure:
             words.append("--insecure")
-        return " ".join(map(shell_quote, words))
+
+        curl = " ".join(map(shell_quote, words))
+        return f"{curl} -X POST {address}/db/execute -d '{_ANY_WRITE}'"
