@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import nullcontext
+from typing import Any
+
 import pytest
 from django.db import NotSupportedError, connection, models, transaction
+from django.db.models.functions import Upper
 
 from tests.support.django_project.shop.models import Customer
 from tests.support.servers import RunningServer
@@ -42,6 +47,44 @@ def test_writes() -> None:
         assert Customer.objects.filter(name__regex="^b").update(name="abe") == 1
         Customer.objects.filter(name__regex="^a").delete()
     assert names() == ["Anna"]
+
+
+def first_match() -> Upper:
+    return Upper(models.Subquery(Customer.objects.filter(name__iregex="^B").values("name")))
+
+
+def create() -> None:
+    Customer.objects.create(name=first_match())
+
+
+def bulk_create() -> None:
+    Customer.objects.bulk_create([Customer(name=first_match())])
+
+
+def update() -> None:
+    Customer.objects.filter(name="ann").update(name=first_match())
+
+
+def compile_for_an_open_cursor() -> None:
+    with connection.cursor() as cursor:
+        query = Customer.objects.filter(name__regex="^b").values("name").query
+        [(name,)] = cursor.execute(*query.sql_with_params())
+    Customer.objects.create(name=name.upper())
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("block", [nullcontext, transaction.atomic])
+@pytest.mark.parametrize("write", [create, bulk_create, update, compile_for_an_open_cursor])
+def test_first_lookup(
+    write: Callable[[], None], block: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    connection.close()
+    monkeypatch.setattr(connection, "needs_regexp", False)
+
+    with block():
+        write()
+
+    assert "BOB" in names()
 
 
 def test_applications_function_is_kept() -> None:
