@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import json
 import re
 import shlex
@@ -17,6 +18,13 @@ import pyrqlite
 from tests.support.guides import GUIDES, encrypted_nodes, files, systemd_nodes
 from tests.support.pages import steps
 from tests.support.rqlited import free_port, wait_until
+
+NOT_SERVER_FLAGS = {
+    "-bail",  # the sqlite3 shell
+    "-dcf",  # gzip
+    *("-addext", "-days", "-keyout", "-newkey", "-nodes", "-out", "-subj"),  # openssl
+    *("-deleted", "-journal", "-pyrqlite-download", "-pyrqlite-lock", "-shm", "-wal"),  # files
+}
 
 
 def compose_nodes() -> list[str]:
@@ -75,6 +83,27 @@ def test_guides_turn_automatic_maintenance_off() -> None:
         text = "".join(step.text for step in steps(GUIDES / f"{page}.md"))
         assert "-auto-optimize-int=0" in text, page
         assert "-auto-vacuum-int" not in text, page
+
+
+@pytest.mark.slow
+def test_mentioned_flags_exist(rqlited_binary: Path) -> None:
+    """Pages and messages name only real flags, and never refer to flags without naming them."""
+    help_text = subprocess.run([rqlited_binary, "-h"], capture_output=True, text=True).stderr
+    known = {*re.findall(r"^  (-[\w-]+)", help_text, re.MULTILINE), *NOT_SERVER_FLAGS}
+
+    root = GUIDES.parents[1]
+    texts = {page: page.read_text() for page in [root / "README.md", *root.glob("docs/**/*.md")]}
+    del texts[root / "docs" / "embedded.md"]  # the embedded server has its own flags
+    for package in ("pyrqlite", "django_rqlite", "sqlalchemy_rqlite"):
+        for file in root.glob(f"{package}/**/*.py"):
+            constants = [
+                n for n in ast.walk(ast.parse(file.read_text())) if type(n) is ast.Constant
+            ]
+            texts[file] = "\n".join(n.value for n in constants if isinstance(n.value, str))
+
+    for file, text in texts.items():
+        assert set(re.findall(r"(?: |[\s(]`)(-[a-z][a-z-]*[a-z])(?![\w-])", text)) <= known, file
+        assert "with rqlited's flags" not in text, file
 
 
 def test_kubernetes(rqlited_binary: Path) -> None:
