@@ -1,0 +1,1 @@
+"""A Django application under real workers, with their greenlets, threads and signals."""
