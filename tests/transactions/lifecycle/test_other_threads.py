@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 
 import pytest
 
 import pyrqlite
-from pyrqlite import Connection, sqlite3
-from tests.support.clients import query, write_unless_locked
+from pyrqlite import Connection, aio, sqlite3
+from pyrqlite._transport.sans_io import Request
+from tests.support.clients import count_requests, query, write_unless_locked
 from tests.support.interrupts import switches
 from tests.support.servers import RunningServer
+from tests.support.simulated_processes import as_process
 
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.UncommittedWarning")
 INSERT = "INSERT INTO job (state) VALUES ('new')"
@@ -93,3 +97,85 @@ def test_closed_connection_keeps_no_lock(server: RunningServer, observer: Connec
 
     assert write_unless_locked(observer, INSERT)
     assert query(observer, "SELECT * FROM job WHERE state = 'late'") == []
+
+
+@pytest.mark.usefixtures("fake_clock")
+def test_close_during_a_lock_request_leaves_no_ticket(
+    server: RunningServer, observer: Connection
+) -> None:
+    observer.executescript("BEGIN IMMEDIATE")
+    observer.commit()
+
+    def close_before_the_lock(request: Request) -> None:
+        if request.path == "/db/request":
+            connection.close()
+
+    with closing(sqlite3.connect(server.url)) as neighbour:  # it keeps the sockets open
+        connection = sqlite3.connect(server.url)
+        count_requests(connection).before = close_before_the_lock
+        with pytest.raises(sqlite3.ProgrammingError, match="closed"):
+            connection.execute(INSERT)
+
+        assert query(neighbour, "SELECT * FROM _pyrqlite_tickets") == []
+
+
+@pytest.mark.own_process
+def test_close_leaves_all_rows_or_none_and_commit_says_which(
+    server: RunningServer, observer: Connection
+) -> None:
+    opened: list[Connection] = []
+    outcomes: list[bool] = []
+
+    def begin() -> None:
+        observer.execute("DELETE FROM job")
+        opened.append(pyrqlite.connect(server.url, autocommit=True))
+        opened[-1].execute("CREATE TEMP TABLE note (text)")
+        opened[-1].execute("BEGIN")
+        opened[-1].execute("INSERT INTO note VALUES ('a')")
+        opened[-1].execute(INSERT)
+
+    def finish() -> None:
+        try:
+            opened[-1].execute(INSERT)
+            opened[-1].commit()
+        except pyrqlite.Error:
+            outcomes.append(False)
+        else:
+            outcomes.append(True)
+
+    for _ in switches(finish, lambda: opened[-1].close(), begin):
+        expected = 2 if outcomes[-1] else 0
+        assert query(observer, "SELECT count(*) FROM job") == [(expected,)]
+    opened[-1].close()
+
+
+def test_block_does_not_look_committed_after_another_threads_close(
+    server: RunningServer, observer: Connection
+) -> None:
+    connection = sqlite3.connect(server.url)
+
+    def write_in_block() -> None:
+        with connection, ThreadPoolExecutor(1) as supervisor:
+            connection.execute(INSERT)
+            supervisor.submit(connection.close).result()
+
+    with pytest.raises(sqlite3.ProgrammingError, match="closed"):
+        write_in_block()
+    assert query(observer, "SELECT count(*) FROM job") == [(1,)]
+
+
+def test_commit_ends_normally_after_another_tasks_close(
+    server: RunningServer, observer: Connection
+) -> None:
+    async def close_during_commit() -> None:
+        # Use another process's options, so that no other connection keeps the sockets open.
+        connection = await aio.connect(server.url, **as_process(1))
+        await connection.execute(INSERT)
+
+        commit = asyncio.create_task(connection.commit())
+        await asyncio.sleep(0)  # the commit sends its request
+        await connection.close()
+        await commit
+
+    asyncio.run(close_during_commit())
+    assert query(observer, "SELECT count(*) FROM job") == [(2,)]
