@@ -12,8 +12,10 @@ import pytest
 
 from pyrqlite._cluster.discovery import update_nodes
 from pyrqlite._runner import run
+from pyrqlite._runtime import monotonic
 from pyrqlite.connection import Connection
 from tests.failover.clients import SCHEMA, Clients, check, connection_factory, write
+from tests.support.io_modes import IOMode
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, free_port, wait_until
 from tests.support.servers import ClusterFactory
 
@@ -142,6 +144,30 @@ def test_only_seed_node_dies(cluster_factory: ClusterFactory) -> None:
         for level in ("strong", "weak", "linearizable"):
             assert connection.execute("SELECT count(*) FROM t", level=level).fetchone() == (1,)
         assert connection.execute("SELECT 1", level="none").fetchone() == (1,)
+
+
+@pytest.mark.parametrize("listed", ["leader", "leader and retired node", "leader and follower"])
+def test_new_process_that_holds_the_lock_survives_a_failover(
+    cluster_factory: ClusterFactory, io_mode: IOMode, listed: str
+) -> None:
+    cluster = cluster_factory(3)
+    leader = cluster.leader()
+    hosts = [leader.http_address]
+    if listed == "leader and retired node":
+        hosts.append(f"127.0.0.1:{free_port()}")
+    elif listed == "leader and follower":
+        hosts.append(cluster.followers()[0].http_address)
+
+    with closing(io_mode.connect(f"http://{','.join(hosts)}", autocommit=True)) as connection:
+        connection.execute("CREATE TABLE t (a)")
+        connection.execute("BEGIN IMMEDIATE")
+        connection._session.cluster.next_update = monotonic.now()  # the first refresh is due
+        connection.execute("SELECT count(*) FROM t")
+
+        leader.kill()
+        connection.execute("INSERT INTO t VALUES (1)")
+        connection.commit()
+        assert connection.execute("SELECT count(*) FROM t").fetchone() == (1,)
 
 
 def test_read_replicas_serve_level_auto(
