@@ -7,8 +7,6 @@ each statement.
     fallback             exceptions that hand a statement over to the server
     write_splitting      splits a write into a query and a write with constant rows
     keyset_pagination    splits a large query into pages
-    in_place             replaces a table rebuild with statements that copy no rows
-    redefinition         SQL that replaces a table's definition without touching its rows
     row_locks            lock names, and the queries behind SKIP LOCKED and NOWAIT
     provisional_values   columns that triggers fill with a time or random number at commit
     volatile_columns     the data that such a value can reach, which a commit cannot recheck
@@ -20,6 +18,7 @@ each statement.
     determinism/         rewrites that make a statement produce the same result on every node
     effects/             side effects of writes: counters, foreign keys, ON CONFLICT, PRAGMAs
     keys/                primary key allocation for new rows
+    migrations/          table changes that copy no rows, and conversions to a new column type
     packing/             lossless JSON encoding of parameters and results
     sandboxing/          whether the client's SQLite can run a statement, and which rows it needs
 

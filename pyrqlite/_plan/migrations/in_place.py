@@ -10,7 +10,7 @@ with the wanted one. It knows the changes below, in this order. **Anything else 
     NULLs are replaced with a constant              UPDATE
     a new column has a constant default, or none    ALTER TABLE ADD COLUMN
     a type of the same affinity; NULL or NOT NULL;  a check of the rows, and a redefinition (see
-      a CHECK; a removed foreign key                  `_plan/redefinition.py`)
+      a CHECK; a removed foreign key                  `_plan/migrations/redefinition.py`)
     up to two columns are no longer wanted          ALTER TABLE DROP COLUMN
     a new index                                     CREATE INDEX
 
@@ -32,7 +32,7 @@ from dataclasses import dataclass
 from types import UnionType
 from typing import NamedTuple
 
-from pyrqlite._plan.redefinition import Redefinition
+from pyrqlite._plan.migrations.redefinition import Redefinition
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import SchemaObject, affinity_of

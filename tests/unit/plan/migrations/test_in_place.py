@@ -11,7 +11,7 @@ from typing import Any
 import apsw
 import pytest
 
-from pyrqlite._plan.in_place import InPlacePlan, Step, Tolerance, plan_in_place
+from pyrqlite._plan.migrations.in_place import InPlacePlan, Step, Tolerance, plan_in_place
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import SchemaObject
 from pyrqlite._sql.table_definition import TableDefinition

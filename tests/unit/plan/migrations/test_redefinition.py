@@ -9,7 +9,7 @@ from pathlib import Path
 import apsw
 import pytest
 
-from pyrqlite._plan.redefinition import Redefinition
+from pyrqlite._plan.migrations.redefinition import Redefinition
 
 REDEFINE = Redefinition("t", "scratch").sql()
 # The stored definition and the scratch table's, as a client with a bug might pair them.

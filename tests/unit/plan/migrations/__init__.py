@@ -1,0 +1,1 @@
+"""Tests for table changes that copy no rows."""
