@@ -22,7 +22,7 @@ from tests.support.rqlited import free_port, wait_until
 NOT_SERVER_FLAGS = {
     "-bail",  # the sqlite3 shell
     "-dcf",  # gzip
-    *("-addext", "-days", "-keyout", "-newkey", "-nodes", "-out", "-subj"),  # openssl
+    *("-addext", "-days", "-keyout", "-newkey", "-nodes", "-out", "-pkeyopt", "-subj"),  # openssl
     *("-deleted", "-journal", "-pyrqlite-download", "-pyrqlite-lock", "-shm", "-wal"),  # files
 }
 
