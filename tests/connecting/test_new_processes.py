@@ -206,8 +206,18 @@ def test_nothing_is_refreshed_under_the_lock(
     assert names[names.index("lock") :] == ["lock", "release"]
 
 
+def test_lock_request_with_a_deadline_does_not_wait_for_the_list_of_nodes(connect: Connect) -> None:
+    connection = connect(deadline=30)
+    sent = count_requests(connection)
+
+    connection.execute("BEGIN IMMEDIATE")
+    connection.rollback()
+
+    assert "nodes" not in kinds(sent.requests)
+
+
 def with_alias(url: str) -> str:
-    """Return a URL that lists the server twice, so that two nodes answer the first search."""
+    """Return a URL that lists the server twice, so that a new process begins with a search."""
     return f"{url},localhost:{url.rpartition(':')[2]}"
 
 
@@ -317,7 +327,13 @@ def test_first_delete_reaches_children_that_have_other_parents(fk_server: str) -
     [("", True), ("sys.modules['gevent'] = sys", False)],
     ids=["plain", "before gevent patches"],
 )
-def test_integrations_import_urllib3_before_a_fork(first: str, is_imported: bool) -> None:
-    script = f"import sys\n{first}\nimport pyrqlite.hooks\nprint('urllib3' in sys.modules)"
+def test_engine_imports_urllib3_before_a_fork(first: str, is_imported: bool) -> None:
+    script = f"""
+import sys, sqlalchemy, sqlalchemy_rqlite.sync
+assert "urllib3" not in sys.modules  # the application may still import gevent
+{first}
+sqlalchemy.create_engine("sqlite+rqlite://localhost:4001")
+print("urllib3" in sys.modules)
+"""
     output = subprocess.check_output([sys.executable, "-c", script], text=True)
     assert output.strip() == str(is_imported)

@@ -146,14 +146,18 @@ def test_only_seed_node_dies(cluster_factory: ClusterFactory) -> None:
         assert connection.execute("SELECT 1", level="none").fetchone() == (1,)
 
 
-@pytest.mark.parametrize("listed", ["leader", "leader and retired node", "leader and follower"])
+@pytest.mark.parametrize(
+    "listed", ["leader", "leader twice", "leader and retired node", "leader and follower"]
+)
 def test_new_process_that_holds_the_lock_survives_a_failover(
     cluster_factory: ClusterFactory, io_mode: IOMode, listed: str
 ) -> None:
     cluster = cluster_factory(3)
     leader = cluster.leader()
     hosts = [leader.http_address]
-    if listed == "leader and retired node":
+    if listed == "leader twice":
+        hosts.append(f"localhost:{leader.http_port}")
+    elif listed == "leader and retired node":
         hosts.append(f"127.0.0.1:{free_port()}")
     elif listed == "leader and follower":
         hosts.append(cluster.followers()[0].http_address)
