@@ -6,6 +6,7 @@ import argparse
 import sys
 
 from benchmarks import change_log, everyday, imports, peers, scale
+from benchmarks.cold import compare as cold
 from benchmarks.latency import compare as latency
 from benchmarks.maintenance import compare as maintenance
 from benchmarks.postgres import compare
@@ -19,6 +20,7 @@ BENCHMARKS = {
     "postgres": compare,
     "imports": imports,
     "latency": latency,
+    "cold": cold,
     "regions": regions,
     "replica": replica,
     "change_log": change_log,

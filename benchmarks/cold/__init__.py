@@ -1,0 +1,1 @@
+"""Short jobs in new, forked and quiet processes, compared with PostgreSQL."""
