@@ -7,6 +7,7 @@ from django.apps import apps
 from django.conf import settings
 from django.db import transaction
 from django.db.models import F
+from django.db.utils import load_backend
 
 from benchmarks.cold.job import Database
 
@@ -37,10 +38,12 @@ class Job:
     def __init__(self, database: Database) -> None:
         settings.configure(
             DATABASES={"default": _database_settings(database)},
-            # Like most projects' models, the content types load the backend during setup.
-            INSTALLED_APPS=["django.contrib.contenttypes", "benchmarks.cold"],
+            INSTALLED_APPS=["benchmarks.cold"],
         )
         django.setup()
+
+        # In a real project, any model without `db_table` imports the backend during setup.
+        load_backend(settings.DATABASES["default"]["ENGINE"])
 
         self._accounts = apps.get_model("cold.Account").objects
         self._visits = apps.get_model("cold.Visit").objects
