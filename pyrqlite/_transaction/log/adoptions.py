@@ -20,7 +20,6 @@ from typing import NamedTuple
 from pyrqlite._plan.binding.column_values import assigned_names
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema
 
 
@@ -38,7 +37,7 @@ class Adoption(NamedTuple):
         error.args = (
             f"{error}: a new row of {self.parent} would get the key {min(self.keys)} of a deleted "
             f"row, and with it that row's children in {self.child}. Delete or move the children "
-            "first, or supply the new row's key: see docs/migrations.md",
+            "before the commit, or supply the new row's key: see docs/migrations.md",
         )
         return error
 
@@ -77,4 +76,4 @@ class Adoption(NamedTuple):
 
 def _has_column(schema: Schema, name: str, column: str) -> bool:
     table = schema.tables.get(name)
-    return table is not None and any(fold(each.name) == column for each in table.columns)
+    return table is not None and table.column(column) is not None

@@ -88,8 +88,8 @@ def guard_reused_keys(
     log.note_removed_keys(_tables_losing_keys(statement, schema), earlier_writes)
     if log.adoptions:
         yield from _follow_adoptions(transaction, statement, select)
-    for each in at_risk:
-        found = yield from _find_adoptions(transaction, each)
+    for parent_keys in at_risk:
+        found = yield from _find_adoptions(transaction, parent_keys)
         log.set_adoptions([*log.adoptions, *found])
     return cursor_result
 
@@ -271,7 +271,9 @@ def _find_adoptions(transaction: Transaction, at_risk: _KeysAtRisk) -> Flow[list
         if key not in old_rows or not _is_same_row(parent, old_rows[key], new_row)
     }
     return [
-        each._replace(keys=each.keys & taken) for each in at_risk.candidates if each.keys & taken
+        candidate._replace(keys=candidate.keys & taken)
+        for candidate in at_risk.candidates
+        if candidate.keys & taken
     ]
 
 
