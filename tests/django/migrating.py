@@ -34,6 +34,9 @@ class Project:
         self.state = ProjectState()
         self.copies = 0  # in the last migration
 
+        # Earlier tests share this log, and Django warns once it is full.
+        database.queries_log.clear()
+
     def migrate(self, *operations: Any, atomic: bool = True) -> None:
         with CaptureQueriesContext(self.database) as queries:
             editor = self.database.schema_editor(atomic=atomic)
