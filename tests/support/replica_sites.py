@@ -108,8 +108,7 @@ def from_replica(connection: Connection, sql: str = ROWS) -> list[Any]:
         replica_of(connection).ask(0)  # replaces a background poll
         return None
 
-    # On a busy machine, setting up a replica of a thousand tables exceeds the default limit.
-    return wait_until(read_from_replica, what=f"the replica answers {sql}", seconds=120)[0]
+    return wait_until(read_from_replica, what=f"the replica answers {sql}")[0]
 
 
 def downloads(sent: Counting) -> int:
