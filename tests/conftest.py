@@ -137,6 +137,16 @@ def rqlited_node(
         yield node
 
 
+@pytest.fixture(scope="session")
+def rqlited_with_keys(
+    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[RqlitedNode]:
+    """Like `rqlited_node`, but started with `-fk`."""
+    directory = tmp_path_factory.mktemp("rqlited-fk")
+    with running_node(rqlited_binary, directory, NodeOptions(foreign_keys=True)) as node:
+        yield node
+
+
 @pytest.fixture
 def rqlited_factory(rqlited_binary: Path, tmp_path: Path) -> Iterator[NodeFactory]:
     """A factory for private nodes, which the test may kill or suspend."""

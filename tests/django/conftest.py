@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.support.django_project.databases import make_tables, use
-from tests.support.rqlited import NodeOptions, running_node
 from tests.support.secured import secured_url
 from tests.support.servers import Server, reset_server
 
@@ -21,16 +19,6 @@ def embedded_with_everything() -> Iterator[Server]:
 
     with EmbeddedServer(None, Options(fk=True, extensions=True)) as server:
         yield server
-
-
-@pytest.fixture(scope="session")
-def rqlited_with_keys(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[Server]:
-    """A real rqlited node started with `-fk`."""
-    directory = tmp_path_factory.mktemp("rqlited-fk")
-    with running_node(rqlited_binary, directory, NodeOptions(foreign_keys=True)) as node:
-        yield node
 
 
 @pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])

@@ -15,7 +15,6 @@ from pathlib import Path
 import pytest
 
 from tests.support.proxy import APPLY, Message, Proxy, Reply
-from tests.support.rqlited import NodeOptions
 from tests.support.servers import RunningServer, reset_server
 from tests.workers.deployment import SECONDS, WORKERS, Deployment, Result, Worker, deployed
 
@@ -47,7 +46,7 @@ def worker(request: pytest.FixtureRequest) -> Worker:
 @pytest.fixture(
     params=[
         "embedded_server",
-        pytest.param("rqlited_node", marks=pytest.mark.rqlited),
+        pytest.param("rqlited_with_keys", marks=pytest.mark.rqlited, id="rqlited"),
         pytest.param("three_nodes", marks=pytest.mark.cluster),
     ]
 )
@@ -56,9 +55,6 @@ def node_urls(request: pytest.FixtureRequest) -> list[str]:
     if request.param == "three_nodes":
         cluster = request.getfixturevalue("rqlited_cluster")
         nodes = [*cluster.followers(), cluster.leader()]
-    elif request.param == "rqlited_node":
-        start_node = request.getfixturevalue("rqlited_factory")
-        nodes = [start_node(NodeOptions(foreign_keys=True))]
     else:
         nodes = [request.getfixturevalue(request.param)]
 
