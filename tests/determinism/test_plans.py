@@ -125,7 +125,7 @@ class TestWrites:
     """Writes whose effect depends on the plan. The driver splits them only in a transaction."""
 
     FROM = f"UPDATE last SET source = t.id FROM t WHERE {FILTER}"
-    SELECT = f"INSERT INTO copied(source) SELECT id FROM t WHERE {FILTER}"
+    SELECT = f"INSERT INTO copied(source) SELECT DISTINCT id FROM t WHERE {FILTER}"
     ONE = f"REPLACE INTO copied(id, source) SELECT * FROM (SELECT id, a FROM t WHERE {FILTER}) LIMIT 1"
     CASES = pytest.mark.parametrize(
         ("write", "look", "table"),
@@ -189,6 +189,24 @@ class TestTies:
             connection.executescript(
                 f"CREATE TABLE kept AS {CUT}; DELETE FROM t WHERE id IN ({CUT})"
             )
+        wait_for_replication(indexed_cluster)
+        assert differing_tables(indexed_cluster) == set()
+
+    @pytest.mark.parametrize("key", ["", "NOT NULL PRIMARY KEY"])
+    def test_copied_rows_tie_in_the_same_order(
+        self, indexed_cluster: RqlitedCluster, key: str
+    ) -> None:
+        with connect_to_cluster(indexed_cluster, autocommit=True) as connection:
+            connection.execute(f"CREATE TABLE inserted (id TEXT {key}, a, b)")
+            connection.execute(f"INSERT INTO inserted {ORDER}")
+            connection.execute(f"CREATE TABLE created AS {ORDER}")
+            connection.executescript(f"CREATE TABLE scripted AS {ORDER}")
+            connection.execute(f"INSERT INTO copied(source) SELECT id FROM t WHERE {FILTER}")
+
+            for table in "inserted", "created", "scripted":
+                first = f"SELECT id FROM {table} ORDER BY a LIMIT 3"
+                connection.execute(f"DELETE FROM {table} WHERE id IN ({first})")
+
         wait_for_replication(indexed_cluster)
         assert differing_tables(indexed_cluster) == set()
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tests.model.batches import batch_program
 from tests.model.histories import STEPS, random_program, small_programs, with_replica
-from tests.model.large_tables import large_program
+from tests.model.large_tables import large_program, tied_program
 from tests.model.program import Program
 from tests.model.search import SERVERS, Checker, refuses_too_much
 
@@ -37,6 +37,7 @@ def main() -> int:
     parser.add_argument("--server", choices=SERVERS, default="embedded")
     parser.add_argument("--small", action="store_true", help="run all small histories instead")
     parser.add_argument("--large", action="store_true", help="hundreds of rows, and statistics")
+    parser.add_argument("--ties", action="store_true", help="writes that choose among tied rows")
     parser.add_argument("--batches", action="store_true", help="imports in chunks")
     parser.add_argument("--replica", action="store_true", help="the clients read a replica")
     parser.add_argument(
@@ -55,6 +56,8 @@ def main() -> int:
     generate: Callable[[int, int], Program] = random_program
     if options.large:
         generate = large_program
+    elif options.ties:
+        generate = tied_program
     elif options.batches:
         generate = batch_program
     generated = (generate(seed, options.steps) for seed in count(options.seed))

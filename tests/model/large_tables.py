@@ -6,8 +6,9 @@ the table cache, and page through rows that tie.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from random import Random
+from typing import NamedTuple
 
 from tests.model.histories import MODES, STEPS
 from tests.model.program import LOCKING_MODES, Mode, Program
@@ -56,14 +57,49 @@ STATEMENTS = (
 PAGE = "SELECT * FROM orders WHERE state IN ('new', 'paid', 'done') ORDER BY due LIMIT 20 OFFSET {limit}"
 ANALYZE = "ANALYZE; DROP TABLE IF EXISTS sqlite_stat4"
 
+# Batches without a unique order, and the writes that change a row's place among its ties.
+TIED = "FROM orders WHERE {where} ORDER BY {order} LIMIT 3"
+TIED_STATEMENTS = (
+    *BY_KEY,
+    f"SELECT * {TIED}",
+    f"UPDATE orders SET n = n + 1 WHERE ({{key}}) IN (SELECT {{key}} {TIED})",
+    f"DELETE FROM orders WHERE ({{key}}) IN (SELECT {{key}} {TIED})",
+    "DELETE FROM orders WHERE ({key}) = (SELECT {key} FROM orders WHERE {where})",
+    "SELECT * FROM orders WHERE {where} ORDER BY region > 2, rowid DESC LIMIT 4",
+    "REPLACE INTO orders VALUES ({small}, {state}, {small}, 0, {region}, {id})",
+    "REPLACE INTO orders SELECT * FROM orders WHERE {row}",
+    "UPDATE OR IGNORE orders SET id = id + 100 WHERE {row}",
+    "SAVEPOINT s",
+    "ROLLBACK TO s",
+)
 
-def large_program(seed: int, length: int = STEPS) -> Program:
+
+class Workload(NamedTuple):
+    """The choices from which a program is made."""
+
+    rows: int
+    tables: Sequence[tuple[str, str]]
+    conditions: Sequence[str]
+    statements: Sequence[str]
+
+
+LARGE = Workload(ROWS, TABLES, CONDITIONS, (*STATEMENTS, PAGE, PAGE))
+# A tie-breaker does not follow a multi-index OR.
+TIES = Workload(40, TABLES[:3], [sql for sql in CONDITIONS if " OR " not in sql], TIED_STATEMENTS)
+
+
+def tied_program(seed: int, length: int = STEPS) -> Program:
+    """Return a program whose writes choose among rows that tie."""
+    return large_program(seed, length, TIES)
+
+
+def large_program(seed: int, length: int = STEPS, workload: Workload = LARGE) -> Program:
     """Return a program of one or two clients. A lone client must never get a conflict."""
     random = Random(seed)
-    key, definition = random.choice(TABLES)
+    key, definition = random.choice(workload.tables)
     rows = [
         (random.randrange(40), random.choice(STATES), random.randrange(10), 0, number % 7, number)
-        for number in random.sample(range(ROWS), ROWS)
+        for number in random.sample(range(workload.rows), workload.rows)
     ]
     setup = (
         "CREATE TABLE account (number INTEGER PRIMARY KEY, name TEXT UNIQUE)",
@@ -80,7 +116,7 @@ def large_program(seed: int, length: int = STEPS) -> Program:
     )
     first: list[Mode] = ["serializable", "read committed", *LOCKING_MODES]
     modes = (first[seed % 3], *random.choices(MODES, k=random.randrange(2)))
-    clients = [_client(random, key) for _ in modes]
+    clients = [_client(random, key, workload) for _ in modes]
     steps, client = list[Step](), 0
     for _ in range(length):
         if random.random() < 0.1:
@@ -92,19 +128,21 @@ def large_program(seed: int, length: int = STEPS) -> Program:
     )
 
 
-def _client(random: Random, key: str) -> Iterator[Step]:
+def _client(random: Random, key: str, workload: Workload) -> Iterator[Step]:
     while True:
-        templates = random.choices([*STATEMENTS, PAGE, PAGE], k=random.randint(2, 8))
+        templates = random.choices(workload.statements, k=random.randint(2, 8))
         if random.random() < 0.1:  # a loop that is long enough for the table cache
             templates[1:1] = [random.choice(BY_KEY)] * 30
         yield Step(0, "begin")
-        yield from (Step(0, "execute", _fill(template, random, key)) for template in templates)
+        yield from (
+            Step(0, "execute", _fill(template, random, key, workload)) for template in templates
+        )
         yield Step(0, "commit" if random.random() < 0.9 else "rollback")
 
 
-def _fill(template: str, random: Random, key: str) -> str:
-    number = random.randrange(ROWS + 10)
-    return template.replace("{where}", random.choice(CONDITIONS)).format(
+def _fill(template: str, random: Random, key: str, workload: Workload) -> str:
+    number = random.randrange(workload.rows + 10)
+    return template.replace("{where}", random.choice(workload.conditions)).format(
         key=key,
         id=number,
         region=number % 7,

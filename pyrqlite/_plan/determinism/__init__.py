@@ -15,6 +15,7 @@ the nodes diverge silently.
 
 For each execution, `freeze` then replaces the volatile calls with constants.
 
-Two modules provide the analysis: `volatile_calls` finds the calls to replace, and
-`functional_dependencies` decides whether rows can tie.
+Four modules provide the analysis: `volatile_calls` finds the calls to replace, `tied_queries` finds
+the queries whose order matters, `functional_dependencies` decides whether their rows can tie, and
+`scan_order` asks SQLite in which order it finds them.
 """

@@ -17,6 +17,7 @@ from typing import NamedTuple
 from pyrqlite._plan.determinism.computed_times import guard_computed_times
 from pyrqlite._plan.determinism.defaults import expand_defaults
 from pyrqlite._plan.determinism.random_values import guard_random_values
+from pyrqlite._plan.determinism.scan_order import ScanOrder
 from pyrqlite._plan.determinism.tie_breaking import break_ties
 from pyrqlite._plan.determinism.volatile_calls import VolatileCalls, calls_in
 from pyrqlite._plan.determinism.warnings import Cause, extension_clocks, write_causes
@@ -33,14 +34,16 @@ class StaticRewrite(NamedTuple):
     counts_rows: bool = False  # a guard aborts the statement if it matches several rows
 
 
-def plan_constants(statement: Statement, schema: Schema | None) -> StaticRewrite:
+def plan_constants(
+    statement: Statement, schema: Schema | None, orders: Sequence[ScanOrder] = ()
+) -> StaticRewrite:
     """Prepare a statement for `freeze`. Raises NotSupportedError if it cannot be frozen."""
     if statement.kind is StatementKind.READ:
         return StaticRewrite(statement, calls_in(statement))
 
     expanded = statement
     if schema is not None:
-        without_ties = break_ties(statement, schema)
+        without_ties = break_ties(statement, schema, orders)
         expanded = expand_defaults(without_ties, schema)
     guarded = guard_computed_times(expanded, schema)
     counted = guard_random_values(guarded)

@@ -1,14 +1,21 @@
-"""Planner statistics never decide which of several tied rows a write affects."""
+"""Of several rows that tie, a write takes those that its query returns, as on plain SQLite."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import warnings
+from collections.abc import Callable, Iterator
 from contextlib import closing
+from random import Random
+from typing import Any
 
+import apsw
 import pytest
 
 import pyrqlite
-from pyrqlite import Connection
+from pyrqlite import Connection, DeterminismWarning
+from tests.support.generators.tied_batches import KEYS, tied_batch, tied_schema
+from tests.support.meter import measure
+from tests.support.properties import SCALE
 from tests.support.servers import Server
 
 # Without statistics, SQLite uses the index on `state`. With them, it uses an index with the reverse order.
@@ -20,12 +27,49 @@ CREATE INDEX by_state ON job (state);
 WITH s(i) AS (SELECT 100 UNION ALL SELECT i + 1 FROM s WHERE i < 300)
 INSERT INTO job SELECT i, 'new', 400 - i, 0, NULL FROM s;
 """
+UUID_JOBS = (
+    JOBS.format(key="id TEXT NOT NULL PRIMARY KEY") + "UPDATE job SET id = (id * 37 % 211) || 'k';"
+)
 FIRST = "SELECT id FROM job WHERE state = 'new' AND due BETWEEN 0 AND 150 ORDER BY priority LIMIT 1"
 CLAIM = f"UPDATE job SET owner = 'me' WHERE id = ({FIRST})"
+CLAIMED = "SELECT id FROM job WHERE owner NOTNULL ORDER BY id"
+MARK = "UPDATE job SET owner = 'me' WHERE id IN (SELECT id FROM job {} LIMIT 3)"
+# rqlited is built without STAT4.
+ANALYZE = "ANALYZE; DROP TABLE IF EXISTS sqlite_stat4; ANALYZE sqlite_schema"
+
+
+class Both:
+    """Runs the application's SQL through the driver and on plain SQLite."""
+
+    def __init__(self, driver: Connection, plain: apsw.Connection) -> None:
+        self.driver = driver
+        self.plain = plain
+
+    def script(self, sql: str) -> None:
+        self.driver.executescript(sql)
+        self.plain.execute(sql).fetchall()
+
+    def execute(self, sql: str, values: Any = ()) -> None:
+        """Run a statement, and assert that both return the same rows."""
+        cursor = self.driver.execute(sql, values)
+        rows = cursor.fetchall() if cursor.description else []
+        assert rows == self.plain.execute(sql, values).fetchall(), sql
+
+
+@pytest.fixture
+def both(server: Server) -> Iterator[Both]:
+    with (
+        closing(pyrqlite.connect(server.url, autocommit=True)) as driver,
+        closing(apsw.Connection(":memory:")) as plain,
+    ):
+        yield Both(driver, plain)
+
+
+each_mode = pytest.mark.parametrize("begin", ["SELECT 1", "BEGIN"], ids=["autocommit", "begin"])
 
 
 @pytest.mark.parametrize("key", ["id INTEGER PRIMARY KEY", "id TEXT PRIMARY KEY", "id"])
-@pytest.mark.parametrize("autocommit", [True, False])
+@each_mode
 @pytest.mark.parametrize(
     "claim",
     [
@@ -36,25 +80,197 @@ CLAIM = f"UPDATE job SET owner = 'me' WHERE id = ({FIRST})"
     ids=["execute", "executemany", "script"],
 )
 def test_claim(
-    server: Server, key: str, autocommit: bool, claim: Callable[[Connection, str], object]
+    both: Both, key: str, begin: str, claim: Callable[[Connection, str], object]
 ) -> None:
     jobs = JOBS.format(key=key)
-    with closing(pyrqlite.connect(server.url, autocommit=autocommit)) as connection:
-        connection.executescript(f"{jobs} ANALYZE")
-        assert int(connection.execute(FIRST).fetchall()[0][0]) == 300
-        connection.commit()
-        claim(connection, jobs)
-        connection.commit()
-        assert connection.execute("SELECT id + 0 FROM job WHERE owner NOTNULL").fetchall() == [
-            (250,)
-        ]
+    both.script(f"{jobs} ANALYZE")
+    both.execute(begin)
+    both.execute(FIRST)
+
+    claim(both.driver, jobs)
+    both.driver.commit()
+
+    both.plain.execute(CLAIM)
+    both.execute(CLAIMED)
 
 
-def test_script_sorts_by_the_key_of_its_new_table(server: Server) -> None:
-    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
-        connection.execute(
-            "CREATE TABLE job (old INTEGER PRIMARY KEY, id, state, due, priority, owner)"
-        )
-        connection.executescript(f"{JOBS.format(key='id')} ANALYZE; CREATE TABLE one AS {FIRST}")
-        connection.execute(f"CREATE TABLE two AS {FIRST}")
-        assert connection.execute("SELECT * FROM one, two").fetchall() == [(250, 250)]
+@pytest.mark.parametrize("key", KEYS)
+@pytest.mark.parametrize("has_statistics", [False, True])
+def test_generated_batches(both: Both, key: str, has_statistics: bool) -> None:
+    random = Random(f"{key} {has_statistics}")
+    batches = round(36 * SCALE)
+    compared = 0
+
+    for number in range(batches):
+        if number % 12 == 0:
+            both.script(tied_schema(random, key))
+            if has_statistics:
+                both.script(ANALYZE)
+
+        read, write, values = tied_batch(random, key)
+        steps = str(both.plain.execute(f"EXPLAIN QUERY PLAN {write}", values).fetchall())
+        if "MULTI-INDEX OR" in steps or "AUTOMATIC" in steps:
+            continue  # the driver does not follow these plans
+        compared += 1
+
+        begin = random.choice(["SELECT 1", "BEGIN", "BEGIN IMMEDIATE"])
+        both.execute(begin)
+        if "LIKE" not in read and random.random() < 0.3:  # the sandbox uses no index for LIKE
+            both.execute("UPDATE job SET due = 2, state = 'new' WHERE name = 'ax' AND rank = 1")
+        both.execute(read, values)
+        both.execute(write, values)
+        if begin.startswith("BEGIN"):
+            both.execute("COMMIT")
+
+        print(write, values)  # the last one explains a failure
+        both.execute("SELECT id, mark FROM job UNION ALL SELECT id, mark FROM owner ORDER BY 1")
+        both.execute("SELECT * FROM copy")
+
+    assert compared > 0.7 * batches
+
+
+@each_mode
+def test_join_with_a_bound_flag(both: Both, begin: str) -> None:
+    """SQLite 3.53 and 3.54 start at different tables, so the server's own query is the oracle."""
+    driver = both.driver
+    driver.executescript("""
+        CREATE TABLE team (number INTEGER PRIMARY KEY, is_paid INT);
+        CREATE TABLE job (id INTEGER PRIMARY KEY, team INT, due INT, owner);
+        CREATE INDEX by_team ON job (team);
+        INSERT INTO team VALUES (1, 0), (2, 0);
+        INSERT INTO job VALUES (1, 2, 0, NULL), (2, 1, 0, NULL);
+    """)
+    first = "SELECT id FROM job JOIN team ON number = team WHERE due < 4 AND is_paid = ? LIMIT 1"
+
+    driver.execute(begin)
+    read = driver.execute(first, [False]).fetchall()
+    driver.execute(f"UPDATE job SET owner = 'me' WHERE id IN ({first})", [False])
+    driver.commit()
+
+    assert driver.execute(CLAIMED).fetchall() == read
+
+
+@pytest.mark.parametrize(
+    "ddl", ["DROP INDEX by_state", "CREATE INDEX better ON job (state, due, id)"]
+)
+@pytest.mark.parametrize("is_script", [False, True])
+def test_uncommitted_ddl(both: Both, ddl: str, is_script: bool) -> None:
+    both.script(UUID_JOBS)
+
+    if is_script:
+        both.script(f"{ddl}; {CLAIM}")
+    else:
+        for sql in "BEGIN", ddl, CLAIM, "COMMIT":
+            both.execute(sql)
+
+    both.execute(CLAIMED)
+
+
+def test_script_sorts_by_the_key_of_its_new_table(both: Both) -> None:
+    both.execute("CREATE TABLE job (old INTEGER PRIMARY KEY, id, state, due, priority, owner)")
+
+    both.script(f"{JOBS.format(key='id')} CREATE TABLE one AS {FIRST}")
+    both.execute("ANALYZE")
+    both.execute(f"CREATE TABLE two AS {FIRST}")
+
+    both.execute("SELECT * FROM one, two")
+
+
+@each_mode
+@pytest.mark.parametrize(
+    "write",
+    [
+        MARK.format("WHERE date(due) < date('now') AND due > 0"),
+        MARK.format("WHERE state = 'new' AND date(due) < CURRENT_DATE"),
+        MARK.format("WHERE due > 0").replace("'me'", "hex(randomblob(8))"),
+        MARK.format("WHERE due > last_insert_rowid()"),
+        MARK.format("WHERE due > 0") + " RETURNING length(owner) + 1",
+        "INSERT INTO done (id) SELECT id FROM job WHERE due > 0 LIMIT 3",
+        "INSERT INTO done (id) SELECT id FROM job WHERE due < 110",
+    ],
+)
+def test_other_rewrites_keep_the_rows(both: Both, begin: str, write: str) -> None:
+    both.script(f"""{UUID_JOBS}
+        CREATE INDEX by_day ON job (state, date(due));
+        CREATE TABLE done (n INTEGER PRIMARY KEY, id, at DEFAULT CURRENT_TIME, token DEFAULT (random()))
+    """)
+    both.execute("INSERT INTO done (n) VALUES (150)")
+
+    both.execute(begin)
+    both.execute(write)
+    both.driver.commit()
+
+    both.execute(CLAIMED)
+    both.execute("SELECT id FROM done ORDER BY n")
+
+
+@each_mode
+def test_or_over_two_indexes_warns(both: Both, begin: str) -> None:
+    where = "WHERE due = 120 OR state = 'new'"
+    both.script(UUID_JOBS)
+    both.execute(begin)
+
+    with warnings.catch_warnings(action="error"):
+        both.execute(MARK.format(f"{where} ORDER BY id"))
+        both.driver.execute(MARK.format(where) + " RETURNING id")
+
+    with pytest.warns(DeterminismWarning, match="may take other rows"):
+        both.driver.execute(MARK.format(where))
+    both.driver.commit()
+
+
+@each_mode
+def test_executemany_warns_if_its_values_change_the_plan(both: Both, begin: str) -> None:
+    write = MARK.format("WHERE priority = ?")
+    both.script(f"{UUID_JOBS} CREATE INDEX urgent ON job (due) WHERE priority = 0")
+    both.execute(begin)
+
+    both.driver.executemany(write, [(0,), (0,)])
+    both.plain.execute(write, [0])
+    both.execute(CLAIMED)
+
+    with pytest.warns(DeterminismWarning, match="may take other rows"):
+        both.driver.executemany(write, [(5,), (0,)])
+    both.driver.commit()
+
+
+def test_claims_need_no_dry_run(both: Both) -> None:
+    def claim_three() -> None:
+        both.execute("BEGIN")
+        for _ in range(3):
+            both.execute(f"UPDATE job SET state = 'taken' WHERE id = ({FIRST}) RETURNING id")
+        both.execute("COMMIT")
+
+    both.script(UUID_JOBS)
+    claim_three()
+
+    assert measure(claim_three).entries == 1
+
+
+def test_window_measures_real_rowids(both: Both) -> None:
+    both.script(UUID_JOBS)
+
+    both.execute("BEGIN")
+    both.execute("INSERT INTO job (id) VALUES ('last')")
+    both.execute("SELECT count(*) OVER (ORDER BY rowid RANGE 1 PRECEDING) FROM job")
+    both.execute("ROLLBACK")
+
+
+@pytest.mark.parametrize("where", ["state = 'new'", "due IN (299, 300)", "priority < 1"])
+@pytest.mark.parametrize("writes_first", [False, True])
+def test_sort_by_rowid_conflicts_with_a_moved_row(
+    both: Both, server: Server, where: str, writes_first: bool
+) -> None:
+    driver = both.driver
+    driver.executescript(f"{UUID_JOBS} CREATE TABLE done (id)")
+
+    driver.execute("BEGIN")
+    if writes_first:
+        driver.execute("DELETE FROM job WHERE due = 100")
+    [first] = driver.execute(f"SELECT id FROM job WHERE {where} ORDER BY rowid LIMIT 1")
+    driver.execute("INSERT INTO done VALUES (?)", first)
+
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as other:
+        other.execute("REPLACE INTO job VALUES (?, 'new', 300, 0, NULL)", first)
+    with pytest.raises(pyrqlite.SerializationError):
+        driver.commit()

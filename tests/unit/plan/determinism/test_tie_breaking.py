@@ -5,7 +5,8 @@ from __future__ import annotations
 import apsw
 import pytest
 
-from pyrqlite._plan.determinism.static_rewrites import plan_constants
+from pyrqlite._plan.determinism.scan_order import ServerPlanner
+from pyrqlite._plan.plan import plan
 from pyrqlite._sql.statement import parse
 from tests.support.sqlite_oracle import schema_of
 
@@ -25,10 +26,11 @@ CREATE VIEW next AS SELECT id FROM job ORDER BY p LIMIT 1;
 CREATE TABLE tied(a);
 CREATE TRIGGER takes AFTER INSERT ON tied BEGIN UPDATE sink SET a = (SELECT id FROM job ORDER BY p); END;
 CREATE TRIGGER finds AFTER DELETE ON tied BEGIN UPDATE sink SET a = (SELECT p FROM job WHERE id = old.a); END;
+CREATE TRIGGER copies AFTER UPDATE ON tied BEGIN INSERT INTO uuid SELECT name, p FROM job WHERE p; END;
 
 CREATE TABLE task(id INTEGER PRIMARY KEY, state, p, due, owner, doc);
 CREATE INDEX by_state ON task(state, p DESC, due);
-CREATE INDEX by_due ON task(due);
+CREATE INDEX "by (due)" ON task(due);
 CREATE INDEX unowned ON task(p) WHERE owner IS NULL;
 CREATE INDEX by_doc ON task(abs(doc));
 CREATE TABLE clustered(a, b, p, PRIMARY KEY (a, b DESC)) WITHOUT ROWID;
@@ -44,9 +46,13 @@ SET = "UPDATE sink SET a = ({})"
 
 def rewrite_sql(sql: str) -> tuple[str, list[tuple[str, ...]]]:
     """Return the rewritten SQL without quotes, and the causes of any warnings."""
-    constants = plan_constants(parse(sql), SCHEMA)
-    DATABASE.execute(f"EXPLAIN {constants.statement.text}", [0] * sql.count("?")).fetchall()
-    return constants.statement.text.replace('"', ""), [cause.key for cause in constants.causes]
+    values = [0] * sql.count("?")
+    planned = plan(parse(sql), SCHEMA).in_scan_order([values], ServerPlanner())
+    text = planned.constants.statement.text
+    DATABASE.execute(f"EXPLAIN {text}", values).fetchall()
+
+    causes = [*planned.constants.causes, *(cause for _, cause in planned.reorderings)]
+    return text.replace('"', ""), [cause.key for cause in causes]
 
 
 def check(marked: str) -> None:
@@ -60,25 +66,24 @@ def check(marked: str) -> None:
     [
         "SELECT id FROM job ORDER BY p[, job.id] LIMIT 1",
         "SELECT id FROM job j ORDER BY p DESC NULLS LAST[, j.id] LIMIT ? OFFSET ?",
-        "SELECT id FROM job [ORDER BY job.id ]LIMIT 1",
+        "SELECT id FROM job [ORDER BY job.name ]LIMIT 1",
         "SELECT id FROM job WHERE p = sink.b[ ORDER BY job.id]",
         "SELECT id FROM job WHERE id = p[ ORDER BY job.id]",
         "SELECT id FROM job WHERE id = 1 OR id = 2[ ORDER BY job.id]",
         "SELECT id FROM job ORDER BY code[, job.id]",
         "SELECT id FROM job WHERE code IS ?[ ORDER BY job.id]",
-        "SELECT id FROM job WHERE name = ? COLLATE NOCASE[ ORDER BY job.id]",
-        "SELECT id FROM job WHERE name = sink.id[ ORDER BY job.id]",
-        "SELECT id FROM job ORDER BY name COLLATE NOCASE[, job.id]",
+        "SELECT id FROM job WHERE name = ? COLLATE NOCASE[ ORDER BY job.name]",
+        "SELECT id FROM job WHERE name = sink.id[ ORDER BY job.name]",
+        "SELECT id FROM job ORDER BY name COLLATE NOCASE[, job.name]",
         "SELECT p + queue AS id FROM job ORDER BY id COLLATE NOCASE[, job.id]",
         "SELECT title FROM queue ORDER BY 1[, queue.id]",
         "SELECT max(p, queue) FROM job[ ORDER BY job.id]",
-        "SELECT sum(p) OVER (ORDER BY id) FROM job[ ORDER BY job.id]",
-        "SELECT id FROM uuid ORDER BY p[, uuid.id]",
-        "SELECT id FROM lax ORDER BY p[, lax.id, lax.rowid]",
+        "SELECT id FROM uuid ORDER BY p[, uuid.rowid]",
+        "SELECT id FROM lax ORDER BY p[, lax.rowid]",
         "SELECT b FROM pair WHERE a = 1 ORDER BY p[, pair.b]",
         "SELECT a FROM keyless ORDER BY p[, keyless.rowid]",
         "SELECT j.id FROM queue q JOIN job j ON q.id = j.queue ORDER BY q.p[, j.id]",
-        "SELECT j.id FROM queue q LEFT JOIN job j ON q.id = 1 ORDER BY q.p[, q.id, j.id]",
+        "SELECT j.id FROM queue q LEFT JOIN job j ON q.id = 1 ORDER BY q.p[, q.id, j.name]",
         "SELECT id FROM (SELECT id FROM job ORDER BY p[, job.id] LIMIT 1)",
         # At most one row, or a total order.
         "SELECT p FROM job WHERE id = sink.b",
@@ -117,9 +122,9 @@ def test_first_row_of_a_subquery(query: str) -> None:
         "UPDATE sink SET (a, b) = (SELECT p, queue FROM job ORDER BY p[, job.id])",
         "WITH n AS (SELECT id FROM job ORDER BY p[, job.id] LIMIT 1) DELETE FROM job WHERE id = (SELECT id FROM n)",
         "INSERT INTO keyless SELECT id, p FROM job ORDER BY p[, job.id] LIMIT 3",
-        "INSERT INTO keyless SELECT id, p FROM job ORDER BY p",
+        "INSERT INTO keyless SELECT id, p FROM job ORDER BY p[, job.id]",
         "INSERT INTO sink(a) SELECT id FROM job ORDER BY p[, job.id]",
-        "INSERT INTO sink(a) SELECT id FROM job [ORDER BY job.id ]LIMIT 3",
+        "INSERT INTO sink(a) SELECT id FROM job [ORDER BY job.name ]LIMIT 3",
         "INSERT INTO sink(a) VALUES ((SELECT id FROM job WHERE p = ?[ ORDER BY job.id]))",
         "CREATE TABLE copy AS SELECT id FROM job ORDER BY p[, job.id] LIMIT 3",
         "SELECT id FROM job ORDER BY p LIMIT 1",
@@ -149,8 +154,62 @@ def test_warning_where_no_key_can_be_added(query: str) -> None:
     assert rewrite_sql(SET.format(query)) == (SET.format(query), [("ties", "sink")])
 
 
+SERIES = "WITH s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < {})"
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "INSERT INTO uuid SELECT id, p FROM task WHERE due > 2[ ORDER BY task.due, task.id]",
+        "INSERT INTO keyless SELECT j.p, q.p FROM job j CROSS JOIN queue q[ ORDER BY j.id, q.id]",
+        "INSERT INTO sink(a) SELECT p FROM task WHERE due = 1[ ORDER BY task.id] RETURNING id",
+        "INSERT INTO pair SELECT p, p, id FROM task WHERE due = 1[ ORDER BY task.id] ON CONFLICT DO NOTHING",
+        "INSERT INTO keyless SELECT q.id, value FROM queue q, json_each(title) j[ ORDER BY q.id, j.id]",
+        "INSERT INTO sink(a) SELECT p FROM json_each(?) j JOIN job ON job.id = j.value[ ORDER BY j.id]",
+        "INSERT INTO uuid(id) SELECT id FROM job[ ORDER BY job.name]",
+        "CREATE TABLE copy AS SELECT * FROM task WHERE due = 1[ ORDER BY task.id]",
+        # The order does not matter.
+        "INSERT INTO pair SELECT id, p, p FROM task WHERE due > 2",
+        "INSERT INTO sink SELECT id, p, p FROM task WHERE due > 2",
+        # A rebuild, a series, and other queries that have only one plan.
+        "INSERT INTO uuid SELECT * FROM lax",
+        "INSERT INTO uuid(id) SELECT id FROM lax",
+        "INSERT OR IGNORE INTO uuid(id, p) SELECT id, coalesce(p, 0) FROM lax WHERE true",
+        "INSERT INTO uuid SELECT * FROM lax UNION ALL SELECT 1, max(p) FROM job",
+        "INSERT INTO uuid SELECT a, count(*) FROM keyless GROUP BY a",
+        "INSERT INTO uuid SELECT * FROM (SELECT id, p FROM job ORDER BY id LIMIT 9)",
+        SERIES.format(9) + " INSERT INTO uuid SELECT a.i, b.i FROM s a, s b WHERE a.i > b.i",
+        SERIES.format("(SELECT max(id) FROM job)") + " INSERT INTO sink(a) SELECT i FROM s",
+        SERIES.format(9)
+        + " INSERT INTO uuid SELECT i, 0 FROM s WHERE i NOT IN (SELECT id FROM uuid)",
+    ],
+)
+def test_order_of_inserted_rows(sql: str) -> None:
+    check(sql)
+
+
+@pytest.mark.parametrize(
+    ("query", "cause"),
+    [
+        ("SELECT DISTINCT state, due FROM task", "order"),
+        ("SELECT state, count(*) FROM task GROUP BY state", "order"),
+        ("SELECT id, p FROM jobs WHERE p = 1", "order"),
+        ("SELECT id, p FROM job UNION ALL SELECT id, p FROM task WHERE due > 1", "order"),
+        (SERIES.format(9) + " SELECT id, i FROM job, s", "order"),
+        ("SELECT id, p FROM task WHERE state = 1 OR due = 2", "other order"),
+        ("SELECT id, sum(p) OVER (ORDER BY p) FROM job", "other order"),
+        ("SELECT job.id, a FROM job JOIN keyless USING (p)", "other order"),
+        ("SELECT job.id, queue.id FROM job FULL JOIN queue ON queue.id = queue", "other order"),
+    ],
+)
+def test_sorting_inserted_rows_ends_the_warning(query: str, cause: str) -> None:
+    assert rewrite_sql(f"INSERT INTO uuid {query}")[1] == [(cause, "uuid")]
+    check(f"INSERT INTO uuid {query} ORDER BY 1, 2")
+
+
 def test_warning_for_triggers_and_views() -> None:
     assert rewrite_sql("INSERT INTO tied VALUES (1)")[1] == [("stored ties", "trigger", "takes")]
+    assert rewrite_sql("UPDATE tied SET a = 1")[1] == [("stored order", "trigger", "copies")]
     assert rewrite_sql("DELETE FROM job WHERE id IN next")[1] == [("stored ties", "view", "next")]
 
 
@@ -171,6 +230,14 @@ def test_new_table_keeps_the_names_of_its_columns() -> None:
         "SELECT id FROM task ORDER BY abs(doc) DESC",
         "SELECT id FROM task WHERE state = 1",
         "SELECT id FROM task WHERE due > 2",
+        "SELECT id FROM task",
+        "SELECT id FROM task WHERE due < (SELECT max(due) FROM task) ORDER BY due",
+        "SELECT id FROM task WHERE due > (SELECT min(due) FROM task) ORDER BY due DESC",
+        "SELECT id FROM main.task WHERE due IN (SELECT j.value FROM json_each('[1, 3]') j)",
+        "SELECT id FROM task WHERE due > 2 AND EXISTS (SELECT 1 FROM clustered WHERE p = task.p)",
+        "WITH low AS (SELECT 1) SELECT id FROM task WHERE state IN low",
+        "SELECT id FROM task WHERE state IN (1, 0)",
+        "SELECT id FROM task WHERE abs(doc) > 1",
         "SELECT b FROM clustered ORDER BY p",
         "SELECT b FROM clustered ORDER BY p DESC",
     ],

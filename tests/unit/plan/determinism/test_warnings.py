@@ -76,12 +76,15 @@ def causes(sql: str) -> list[tuple[str, ...]]:
         ("INSERT INTO keyless VALUES (1, 2) RETURNING rowid", []),
         ("UPDATE t SET a = 1 WHERE rowid = 5", []),
         # Row order.
-        ("INSERT INTO t(a) SELECT a FROM t", [("order", "t")]),
-        ("INSERT INTO t(a) SELECT a FROM (SELECT a FROM t ORDER BY id)", [("order", "t")]),
+        ("INSERT INTO t(a) SELECT DISTINCT list FROM place", [("order", "t")]),
+        ("INSERT INTO t(a) SELECT list FROM (SELECT * FROM place ORDER BY id)", [("order", "t")]),
         ("INSERT INTO t(a) SELECT a FROM t UNION SELECT b FROM t ORDER BY 1", []),
-        ("INSERT OR IGNORE INTO keyless SELECT a, b FROM t", [("order", "keyless")]),
         (
-            "INSERT INTO t SELECT id, a, b FROM t WHERE true ON CONFLICT DO NOTHING",
+            "INSERT OR IGNORE INTO keyless SELECT DISTINCT list, 1 FROM place",
+            [("order", "keyless")],
+        ),
+        (
+            "INSERT INTO t SELECT DISTINCT list, number, 1 FROM place WHERE true ON CONFLICT DO NOTHING",
             [("order", "t")],
         ),
         ("UPDATE t SET a = u.a FROM keyless AS u WHERE u.b = t.b", [("from", "t")]),

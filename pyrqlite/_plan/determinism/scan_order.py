@@ -1,0 +1,281 @@
+"""Ask the client's SQLite in which order a query finds its rows, and therefore its tied rows.
+
+The query is planned on an empty copy of the schema, with the leader's statistics. The answer only
+chooses among unique sort orders, so a wrong answer cannot make the nodes differ.
+
+See https://www.sqlite.org/eqp.html for the format of a plan.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from pyrqlite._plan.binding.column_values import names_in
+from pyrqlite._plan.binding.lazy_schema_copy import LazySchemaCopy
+from pyrqlite._plan.binding.schema_copy import empty_copy
+from pyrqlite._plan.binding.used_tables import relations_in
+from pyrqlite._plan.determinism.functional_dependencies import Relation
+from pyrqlite._plan.determinism.tied_queries import TiedQuery
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.planner_statistics import Statistics
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.text_edits import Edit, splice_span
+from pyrqlite.types import Value
+
+_LOOP = re.compile(r"(?:scan|search) (?:main\.)?(.+)", re.DOTALL)
+_INDEX = re.compile(r" using (?:covering )?index (.+)", re.DOTALL)
+# SQLite may turn EXISTS into a loop, which stops at its first row.
+_EXISTS = re.compile(r"(?:scan|search) \S+ exists\b")
+_UNKNOWN_VALUE = "abs(0)"  # a constant whose value the planner does not know
+# Since this version, SQLite takes a bound -1, 0 or 1 for a flag that matches many rows, which can
+# change the order of a join.
+_SEES_BOUND_FLAGS = (3, 54)
+
+
+class ServerPlanner(NamedTuple):
+    """The state of the leader that affects its plans, apart from the schema."""
+
+    statistics: Statistics | None = None
+    sqlite_version: tuple[int, ...] | None = None
+
+
+class IndexColumn(NamedTuple):
+    """A column by which an index is sorted, as `PRAGMA index_xinfo` describes it."""
+
+    name: str | None  # None for an expression
+    collation: str
+    is_descending: bool
+
+
+class Loop(NamedTuple):
+    """A loop of a query plan. It visits rows in the order of `columns`, and then of their rowids."""
+
+    place: int  # the position of its table in FROM
+    btree: str  # the folded name of the index or table that it reads
+    columns: tuple[IndexColumn, ...]
+    is_reversed: bool = False
+
+
+# A plan's loops, outermost first. They end before the first loop that has no simple order, such as
+# a multi-index OR. None means that the client's SQLite rejects the query.
+ScanOrder = tuple[Loop, ...] | None
+
+
+class StandaloneQuery:
+    """A query that has been cut out of the write `text`, so that it can be planned by itself."""
+
+    def __init__(self, tied: TiedQuery, text: str) -> None:
+        resolved = tied.resolved
+        query = resolved.query
+        self.relations = resolved.relations
+        self.is_ordered = bool(query.order)
+        self.names: set[str] = set()  # the tables and views that it may read
+        self._marks: list[tree.Parameter] = []  # the write's placeholders that `sql` keeps
+
+        unknown: set[tree.AstNode] = {*resolved.outer_references()}
+        if unknown and query.limit:  # SQLite ignores the bound LIMIT of a scalar subquery
+            unknown.update(query.limit.walk(tree.Parameter))
+
+        ctes = [cte for cte, _ in filter(None, resolved.scope.ctes.values())]
+        definitions = [self._excerpt(text, cte, cte.start, unknown) for cte in ctes]
+        self.sql = self._excerpt(text, query, query.cores[0].start, unknown)
+        if definitions:
+            self.sql = f"WITH {', '.join(definitions)} {self.sql}"
+        if not (query.limit or tied.is_copy):
+            self.sql += " LIMIT 1"
+
+        # Whether parameters can decide if an index applies.
+        conditional = _partial_index_names(self.relations)
+        self.depends_on_values = bool(conditional) or query.has(tree.Like)
+
+        # The placeholders that may hold a flag. A partial index needs to see the real value.
+        self._flags: set[tree.AstNode] = set()
+        for test in query.walk(tree.Binary):
+            if test.operator in ("=", "IS") and isinstance(test.right, tree.Parameter):
+                if conditional.isdisjoint(names_in(test.left)):
+                    self._flags.add(test.right)
+
+    def _excerpt(
+        self, text: str, node: tree.AstNode, start: int, unknown: set[tree.AstNode]
+    ) -> str:
+        self.names |= relations_in(node)
+
+        edits = [Edit(value.start, value.stop, _UNKNOWN_VALUE) for value in unknown]
+        for mark in node.walk(tree.Parameter):
+            if mark.start >= start and mark not in unknown:
+                self._marks.append(mark)
+                edits.append(Edit(mark.start, mark.stop, "?"))
+        return splice_span(text, start, node.stop, edits)
+
+    def values(self, parameters: Sequence[Value], server: ServerPlanner) -> list[Value]:
+        """Return the values for `sql` with which the client plans as the server does."""
+        hides_flags = (server.sqlite_version or ()) < _SEES_BOUND_FLAGS
+
+        values = []
+        for mark in self._marks:
+            value = parameters[mark.number - 1]
+            is_hidden = hides_flags and mark in self._flags
+            if is_hidden and isinstance(value, int) and abs(value) <= 1:
+                value = float(value)  # no version takes this for a flag
+            values.append(value)
+        return values
+
+
+def _partial_index_names(relations: Iterable[Relation]) -> set[str]:
+    """Return the names in the conditions of these tables' partial indexes."""
+    names = set()
+    for table in filter(None, (relation.table for relation in relations)):
+        for index in table.indexes:
+            if isinstance(index.definition, tree.CreateIndex) and index.definition.where:
+                names |= names_in(index.definition.where)
+    return names
+
+
+def scan_orders(
+    queries: Iterable[StandaloneQuery],
+    values: Sequence[Value],
+    schema: Schema,
+    server: ServerPlanner,
+) -> tuple[ScanOrder, ...]:
+    """Plan a write's queries with its parameters. Thread-safe."""
+    idle: list[_Planner] = schema.keep(_idle_planners, server.statistics)
+    try:
+        planner = idle.pop()
+    except IndexError:
+        planner = _Planner(schema, server.statistics)
+
+    orders = tuple(planner.scan_order(query, query.values(values, server)) for query in queries)
+
+    # An interrupt skips this step, because the copy may then lack an index or its statistics.
+    idle.append(planner)
+    return orders
+
+
+def _idle_planners(_statistics: Statistics | None) -> list[_Planner]:
+    """Return an empty pool. A schema keeps one for each version of the statistics."""
+    return []
+
+
+class _Planner:
+    """An empty copy of the schema, which belongs to one caller at a time."""
+
+    def __init__(self, schema: Schema, statistics: Statistics | None) -> None:
+        self._copy = empty_copy("UTF-8")
+        self._parts = LazySchemaCopy(schema, self._copy, statistics)
+        self._columns: dict[str, tuple[IndexColumn, ...]] = {}
+        self._btrees: dict[int, str] = {}  # by root page
+
+    def scan_order(self, query: StandaloneQuery, values: Sequence[Value]) -> ScanOrder:
+        import apsw
+
+        self._parts.allow_reads(query.names)
+        try:
+            loops = self._loops(query, values)
+            if query.is_ordered:
+                loops = self._with_directions(loops, query, values)
+        except (apsw.Error, OverflowError, UnicodeError):
+            if any(fold(entry.name) in query.names for entry in self._copy.missing):
+                return ()  # only the server has the module of a virtual table
+            return None  # the write itself reports invalid SQL or values
+        return tuple(loops)
+
+    def _steps(self, query: StandaloneQuery, values: Sequence[Value]) -> list[str]:
+        """Return the folded top-level lines of a query's plan."""
+        import apsw
+
+        sql = f"EXPLAIN QUERY PLAN {query.sql}"
+        try:
+            rows = self._copy.connection.execute(sql, values).fetchall()
+        except apsw.SQLError:
+            self._copy.accepts(sql)  # adds stand-ins for the server's functions and collations
+            rows = self._copy.connection.execute(sql, values).fetchall()
+        return [fold(str(text)) for _, parent, _, text in rows if not parent]
+
+    def _loops(self, query: StandaloneQuery, values: Sequence[Value]) -> list[Loop]:
+        steps = self._steps(query, values)
+        if any(step.startswith("right-join") for step in steps):
+            return []  # the unmatched rows follow in a second pass
+
+        loops = []
+        for step in steps:
+            if step == "multi-index or":
+                break
+            match = _LOOP.match(step)
+            if match is None or _EXISTS.match(step):
+                continue
+
+            loop = self._loop(match[1], query.relations)
+            if loop is None:
+                break
+            loops.append(loop)
+        return loops
+
+    def _loop(self, text: str, relations: Sequence[Relation]) -> Loop | None:
+        """Parse a text such as "job using index by_due (due<?)", or return None."""
+        aliases = [fold(relation.name) for relation in relations]
+        alias = _leading_name(text, aliases)
+        if alias is None:
+            return None
+
+        place = aliases.index(alias)
+        if relations[place].json_arguments:
+            return Loop(place, "", ())
+
+        table = relations[place].table
+        access = text.removeprefix(alias)
+        if table is None or table.kind != "table" or access.startswith(" using automatic"):
+            return None
+
+        btree: str | None = fold(table.name)
+        if match := _INDEX.match(access):
+            btree = _leading_name(match[1], (fold(index.name) for index in table.indexes))
+        if btree is None:
+            return None
+        return Loop(place, btree, self._columns_of(btree, is_index=match is not None))
+
+    def _columns_of(self, btree: str, *, is_index: bool) -> tuple[IndexColumn, ...]:
+        """Return the sort columns of an index or a WITHOUT ROWID table, apart from the rowid."""
+        if btree not in self._columns:
+            # After its own key, an index stores the table's key, and a table stores its data.
+            rows = self._copy.connection.execute(
+                "SELECT name, coll, desc FROM pragma_index_xinfo(?) WHERE cid <> -1 AND (key OR ?)",
+                (btree, is_index),
+            )
+            self._columns[btree] = tuple(map(IndexColumn._make, rows))
+        return self._columns[btree]
+
+    def _with_directions(
+        self, loops: list[Loop], query: StandaloneQuery, values: Sequence[Value]
+    ) -> list[Loop]:
+        """Read each loop's direction from the bytecode, because the plan omits it."""
+        pages = {}
+        moves: dict[str, list[str]] = {}
+        for row in list(self._copy.connection.execute(f"EXPLAIN {query.sql}", values)):
+            opcode, cursor, page = row[1:4]
+            if opcode == "OpenRead":
+                pages[cursor] = page
+            elif opcode in ("Next", "Prev") and cursor in pages:
+                moves.setdefault(self._btree_at(pages[cursor]), []).append(opcode)
+
+        # An inner loop or a subquery may read the same index, but the outermost loop ends last.
+        directed = []
+        for loop in loops:
+            opcodes = moves.get(loop.btree) or ["Next"]
+            directed.append(loop._replace(is_reversed=opcodes.pop() == "Prev"))
+        return directed
+
+    def _btree_at(self, page: int) -> str:
+        if page not in self._btrees:
+            query = "SELECT name FROM sqlite_schema WHERE rootpage = ?"
+            name = self._copy.connection.execute(query, [page]).get
+            self._btrees[page] = fold(name or "sqlite_schema")
+        return self._btrees[page]
+
+
+def _leading_name(text: str, names: Iterable[str]) -> str | None:
+    """Return the name with which `text` begins. A plan does not quote names that have spaces."""
+    matches = (name for name in names if text == name or text.startswith(f"{name} "))
+    return max(matches, key=len, default=None)

@@ -1,0 +1,77 @@
+"""The planner that a process shares survives interrupts, other callers and server extensions."""
+
+from __future__ import annotations
+
+import apsw
+import pytest
+
+from pyrqlite._plan.determinism.scan_order import ServerPlanner, StandaloneQuery, scan_orders
+from pyrqlite._plan.determinism.tied_queries import find_ties
+from pyrqlite._plan.plan import WritePlan
+from pyrqlite._sql.planner_statistics import Statistics
+from pyrqlite._sql.statement import parse
+from pyrqlite.types import Value
+from tests.support.interrupts import interrupts, switches
+from tests.support.sqlite_oracle import schema_of
+
+DATABASE = apsw.Connection(":memory:")
+DATABASE.create_scalar_function("server_function", lambda *_: 0, deterministic=True)
+DATABASE.create_collation("server_collation", lambda *_: 0)
+DATABASE.execute("""
+CREATE TABLE job (id TEXT NOT NULL PRIMARY KEY, state, due, name);
+CREATE INDEX by_state ON job (state);
+CREATE INDEX by_due ON job (due);
+CREATE INDEX by_name ON job (server_function(name), name COLLATE server_collation);
+PRAGMA writable_schema = ON;
+INSERT INTO sqlite_schema VALUES ('table', 'near', 'near', 0, 'CREATE VIRTUAL TABLE near USING server_module');
+PRAGMA writable_schema = RESET;
+""")
+SCHEMA = schema_of(DATABASE)
+SERVER = ServerPlanner(Statistics('[["job", "by_state", "900 900"], ["job", "by_due", "900 1"]]'))
+DELETE = "DELETE FROM job WHERE id IN (SELECT id FROM job WHERE {} LIMIT 1)"
+BATCH = parse(DELETE.format("state = 1 AND due BETWEEN 1 AND 5 ORDER BY name"))
+QUERIES = [StandaloneQuery(tied, BATCH.text) for tied in find_ties(BATCH.tree, SCHEMA)]
+
+
+def expect_index(name: str = "by_due", server: ServerPlanner = SERVER) -> None:
+    [order] = scan_orders(QUERIES, (), SCHEMA, server)
+    assert [loop.btree for loop in order or ()] == [name]
+
+
+def planned(where: str, *values: Value) -> WritePlan:
+    return WritePlan(parse(DELETE.format(where)), SCHEMA).in_scan_order([values], SERVER)
+
+
+def test_new_statistics_change_the_order() -> None:
+    expect_index("by_state", ServerPlanner())
+    expect_index("by_due", SERVER)
+
+
+@pytest.mark.own_process
+def test_interrupt_leaves_no_incomplete_copy() -> None:
+    for _ in interrupts(expect_index, 1, SCHEMA.drop_plans):
+        expect_index()
+
+
+def test_second_caller_sees_no_incomplete_copy() -> None:
+    for _ in switches(expect_index, expect_index, SCHEMA.drop_plans):
+        expect_index()
+
+
+def test_functions_and_collations_of_the_server() -> None:
+    plan = planned("server_function(name) = 'a' AND name REGEXP 'a'")
+
+    text = plan.constants.statement.text.replace('"', "")
+    assert "ORDER BY job.name COLLATE server_collation, job.rowid" in text
+    assert not plan.reorderings
+
+
+def test_virtual_table_of_the_server_warns() -> None:
+    plan = planned("due IN (SELECT distance FROM near)")
+
+    assert [cause.key for _, cause in plan.reorderings] == [("other ties", "job")]
+
+
+@pytest.mark.parametrize(("where", "value"), [("missing = ?", 1), ("due = ?", 2**70)])
+def test_invalid_write_is_left_to_report_its_error(where: str, value: Value) -> None:
+    assert not planned(where, value).reorderings
