@@ -119,6 +119,18 @@ def savepoints(engine: Engine, other: pyrqlite.Connection) -> None:
     assert count(other) == 2
 
 
+def claim_blocks_writers(engine: Engine, other: pyrqlite.Connection) -> None:
+    with engine.begin() as connection:
+        run(connection, f"{READ} ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED")
+        with pytest.raises(pyrqlite.OperationalError, match="locked"):
+            other.execute("UPDATE t SET n = 3")
+
+        with connection.begin_nested():
+            run(connection, "UPDATE t SET n = 2")
+
+    assert count(other, "t WHERE n = 2") == 1
+
+
 def create_without_commit(engine: Engine, other: pyrqlite.Connection) -> None:
     table = Table("extra", MetaData(), Column("n", Integer))
     with engine.connect() as connection:
@@ -175,6 +187,7 @@ RECIPES: dict[str, Callable[..., None]] = {
     "maintenance": maintenance,
     "autocommit": autocommit,
     "savepoints": savepoints,
+    "claim": claim_blocks_writers,
     "CREATE without a commit": create_without_commit,
     "reflection beside a writer": reflect_beside_a_writer,
     "reader leaves no lock": reader_leaves_no_lock,

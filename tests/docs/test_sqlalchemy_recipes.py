@@ -14,13 +14,14 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from sqlalchemy import Engine, create_engine, make_url
+from sqlalchemy import Engine, create_engine, event, make_url
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
 from sqlalchemy.util import greenlet_spawn
 
 import pyrqlite
 from sqlalchemy_rqlite import aio
+from tests.dialect.engines import both_engines, with_engine
 from tests.docs.page_lists import ROOT
 from tests.support.pages import steps
 from tests.support.servers import RunningServer
@@ -112,6 +113,36 @@ def test_tasks_lose_no_update(
 
     asyncio.run(main())
     assert database.execute("SELECT sold FROM stock").fetchall() == [(CLIENTS * SALES,)]
+
+
+@both_engines
+@pytest.mark.parametrize("level", ["", None])
+def test_begin_hook_keeps_autocommit_writes_and_still_begins(
+    server: RunningServer, database: pyrqlite.Connection, create: Any, level: str | None
+) -> None:
+    sell = "UPDATE stock SET sold = sold + 1"
+
+    def use(engine: Engine) -> None:
+        load_cure('"BEGIN"', server.url, lambda _: engine)
+
+        @event.listens_for(engine, "connect")
+        def set_level(connection: Any, record: object) -> None:
+            connection.isolation_level = level
+
+        for sold in (0, 2, 4):
+            with engine.connect() as connection:
+                assert connection.exec_driver_sql("SELECT sold FROM stock").scalar() == sold
+                driver: Any = connection.connection.driver_connection
+                assert driver.in_transaction
+                connection.exec_driver_sql(sell)  # rolled back
+
+            with engine.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
+                connection.exec_driver_sql(sell)
+            with engine.execution_options(isolation_level="AUTOCOMMIT").connect() as connection:
+                connection.exec_driver_sql(sell)
+
+    with_engine(create, f"{server.url}?transaction_mode=IMMEDIATE", use)
+    assert database.execute("SELECT sold FROM stock").fetchall() == [(6,)]
 
 
 ENVIRONMENT = """

@@ -1,0 +1,37 @@
+"""The asyncio dialect for `sqlite+rqlite://` URLs.
+
+Applications often run their `connect` hook only if the connection's class or module has "sqlite"
+in its name. That is why this dialect has its own module and connection class.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pyrqlite import hooks
+from pyrqlite.errors import hides_locals
+from pyrqlite.options import DEFAULT_TIMEOUT, sqlite3_timeouts
+from sqlalchemy_rqlite.aio import AdaptedRqliteConnection, RqliteDialect_aiopyrqlite
+from sqlalchemy_rqlite.base import Sqlite3Levels
+
+
+class AsyncAdapt_sqlite_connection(AdaptedRqliteConnection):
+    """The connection that a `connect` hook receives. As for aiosqlite, "sqlite" is lowercase."""
+
+    __slots__ = ()
+
+
+class RqliteDialect_aiosqlite3(Sqlite3Levels, RqliteDialect_aiopyrqlite):
+    """The asyncio dialect for `sqlite+rqlite://`, a replacement for `sqlite+aiosqlite://`."""
+
+    supports_statement_cache = True
+
+    @hides_locals
+    def connect(self, *arguments: Any, **options: Any) -> Any:
+        """Open a connection with `sqlite3` defaults. `timeout` is the lock timeout in seconds."""
+        timeout = options.get("timeout", DEFAULT_TIMEOUT)
+        options.update(sqlite3_timeouts(timeout, options.get("lock_timeout")))
+
+        connection = super().connect(*arguments, **options).driver_connection
+        hooks.use_sqlite3_interface(connection)
+        return AsyncAdapt_sqlite_connection(connection)
