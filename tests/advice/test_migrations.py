@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import sqlite3
 import subprocess
 import sys
@@ -123,6 +124,31 @@ def test_revision_with_foreign_keys_off(cluster: RqlitedCluster, tmp_path: Path)
         run_module("alembic upgrade head")
 
     assert_library_is_intact(cluster)
+
+
+@pytest.mark.parametrize("supplies_key", [False, True])
+def test_replace_a_parent(cluster: RqlitedCluster, supplies_key: bool) -> None:
+    delete = "DELETE FROM author WHERE name = 'bob'"
+    insert = "INSERT INTO author (name) VALUES ('rob')"
+    move = "UPDATE book SET author = (SELECT id FROM author WHERE name = 'rob') WHERE author = 2"
+
+    def upgrade(*statements: str) -> None:
+        shutil.rmtree("versions", ignore_errors=True)
+        body = "\n".join(f"op.execute({sql!r})" for sql in statements)
+        write_revision(cluster, body, options="?foreign_keys=on", scheme="sqlite+rqlite")
+        run_module("alembic upgrade head")
+
+    with pytest.raises(AssertionError, match="Supply the keys of all new rows, or move"):
+        upgrade(delete, insert, move)
+    assert_library_is_intact(cluster)
+
+    if supplies_key:
+        upgrade(delete, "INSERT INTO author VALUES (2, 'rob')")
+    else:
+        upgrade(insert, move, delete)
+
+    books = "SELECT book.id, name FROM book JOIN author ON author.id = author ORDER BY 1"
+    assert_rows(cluster, books, [(10, "ann"), (20, "rob")])
 
 
 def test_list_orphans_after_a_revision(cluster: RqlitedCluster, tmp_path: Path) -> None:
