@@ -371,7 +371,7 @@ SCRIPT = b"BEGIN; CREATE TABLE t (a); COMMIT;"
 EMPTY_RESULT = results({})
 
 
-UNREADABLE = Reply(401)  # the response to the schema query
+UNREADABLE = Reply(401)  # the response to the clock query or the schema query
 
 
 class TestLoad:
@@ -382,9 +382,9 @@ class TestLoad:
         with open_source(file, check=False) as source:
             upload = FileUpload(source, None)
             found = redirect("http://b:1/db/load?redirect")
-            nodes = Nodes(found, EMPTY_RESULT, results(), UNREADABLE)
+            nodes = Nodes(found, EMPTY_RESULT, UNREADABLE, results(), UNREADABLE)
             nodes.play(backup_and_load.load(made, upload, None))
-        loading = nodes.sent[:3]
+        loading = [sent for sent in nodes.sent if sent.request.path == "/db/load"]
         assert [sent.node.host for sent in loading] == ["a", "b", "b"]
         assert [sent.request.upload for sent in loading] == [None, None, upload]
         assert [sent.request.kind.repeatable for sent in loading] == [True, True, False]
@@ -392,7 +392,7 @@ class TestLoad:
     def test_schema_is_reloaded(self, tmp_path: Path) -> None:
         made = session()
         assert made.database.schema_cache.is_fresh()
-        nodes = Nodes(EMPTY_RESULT, EMPTY_RESULT, UNREADABLE)
+        nodes = Nodes(EMPTY_RESULT, UNREADABLE, EMPTY_RESULT, UNREADABLE)
         with open_source(io.BytesIO(SCRIPT)) as source:
             nodes.play(backup_and_load.load(made, FileUpload(source, None), None))
         assert "sqlite_schema" in nodes.sent[-1].statements[0][0]
@@ -421,7 +421,7 @@ class TestLoad:
     def test_lost_responses(
         self, tmp_path: Path, content: bytes, what: str, reply: CannedReply
     ) -> None:
-        error = try_load(tmp_path, content, EMPTY_RESULT, reply)
+        error = try_load(tmp_path, content, EMPTY_RESULT, UNREADABLE, reply)
         assert type(error) is OutcomeUnknownError
         assert what in str(error)
 
@@ -432,7 +432,7 @@ class TestLoad:
     def test_refusals_that_say_nothing_was_applied(
         self, tmp_path: Path, reply: CannedReply
     ) -> None:
-        error = try_load(tmp_path, PAGE, EMPTY_RESULT, reply)
+        error = try_load(tmp_path, PAGE, EMPTY_RESULT, UNREADABLE, reply)
         assert type(error) is OperationalError
 
     @pytest.mark.parametrize(
@@ -440,7 +440,7 @@ class TestLoad:
     )
     def test_statements_that_fail(self, tmp_path: Path, content: bytes, what: str) -> None:
         failed = results({"error": "table t already exists"})
-        error = try_load(tmp_path, content, EMPTY_RESULT, failed)
+        error = try_load(tmp_path, content, EMPTY_RESULT, UNREADABLE, failed)
         assert type(error) is InvalidStatementError
         assert what in str(error)
 
