@@ -337,3 +337,32 @@ print("urllib3" in sys.modules)
 """
     output = subprocess.check_output([sys.executable, "-c", script], text=True)
     assert output.strip() == str(is_imported)
+
+
+def test_expired_schema_notices_changes_of_equal_length(
+    server: RunningServer, connect: Connect, fake_clock: FakeClock
+) -> None:
+    def restore(default: int) -> None:
+        # Each backup has the same `schema_version`.
+        with closing(standard.connect(":memory:")) as backup:
+            backup.execute(f"CREATE TABLE item (id INTEGER PRIMARY KEY, n DEFAULT {default})")
+            backup.execute("CREATE TABLE visit (n)")
+            assert send_once(server.url, "POST", "/db/load", backup.serialize()).status == 200
+        connect(**as_process(default)).execute("INSERT INTO visit VALUES (1)")
+
+    def default_after_a_minute() -> Any:
+        fake_clock.advance(61)
+        [(default,)] = query(connection, "INSERT INTO item (id) VALUES (1) RETURNING n")
+        connection.rollback()
+        return default
+
+    restore(1)
+    connection = connect(autocommit=False)
+    assert default_after_a_minute() == 1
+    assert default_after_a_minute() == 1
+
+    restore(2)
+    assert default_after_a_minute() == 2
+
+    post(server.url, "/db/execute", ["ALTER TABLE item DROP n", "ALTER TABLE item ADD n DEFAULT 3"])
+    assert default_after_a_minute() == 3

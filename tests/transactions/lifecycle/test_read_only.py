@@ -10,13 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from pyrqlite import Connection, Error, NotSupportedError, OperationalError
+from pyrqlite import Connection, Error, NotSupportedError, OperationalError, SerializationError
 from pyrqlite._database.state.session import send_repeatable
 from pyrqlite._sql import statement
 from pyrqlite._sql.tokenizer import Token
 from tests.support.clients import Connect, count_requests, query, write_unless_locked
 from tests.support.replicas import wait_for_download
 from tests.support.servers import empty_database
+from tests.support.waiting import Clock
 
 ON = "PRAGMA query_only = ON"
 OFF = "PRAGMA query_only = OFF"
@@ -214,3 +215,24 @@ def test_explain_accepts_only_queries_dml_and_ddl(client: Connection, sql: str) 
 
     for accepted in ("VALUES (1)", "WITH c AS (SELECT 1) DELETE FROM t", "DROP TABLE t"):
         assert query(client, f"EXPLAIN {accepted}")
+
+
+def test_repeated_report_leaves_the_lock_queue_after_a_second(
+    connect: Connect, other: Connection, clock: Clock
+) -> None:
+    """Otherwise, a queue of readers could use up the timeout of a writer behind them."""
+    reader = connect(isolation_level="DEFERRED")
+    reader.execute(ON)
+    reader.execute("BEGIN")
+    reader.execute("SELECT count(*) FROM t")
+    other.execute(INSERT)
+    with pytest.raises(SerializationError):
+        reader.execute("SELECT sum(a) FROM t")
+    reader.rollback()
+
+    other.execute("BEGIN IMMEDIATE")
+    reader.execute("BEGIN")
+    assert query(reader, "SELECT count(*) FROM t") == [(1,)]
+    assert query(reader, "SELECT sum(a) FROM t") == [(1,)]
+    assert 0 < clock.now <= 1.5
+    assert len(reader._session.database.locks.tickets()) == 1

@@ -139,13 +139,14 @@ def test_half_a_request_is_watched_too(make: MakeTransport, name: str) -> None:
 
 @pytest.mark.parametrize("why", ["idle", "heartbeat"])
 def test_new_socket(make: MakeTransport, why: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A firewall may have dropped the old connection."""
-    request, clock = Request("GET", "/", None, RequestKind.ADMIN, SECONDS), time.monotonic
+    """A firewall or proxy may have dropped the old connection, even if it answers keepalives."""
+    request = Request("POST", "/", b"[]", RequestKind.WRITE, SECONDS)
+    clock = time.monotonic
     with SocketServer([respond(b"old"), respond(b"old")], [respond(b"new")]) as server:
         transport, node = make(), Node("http", "127.0.0.1", server.port)
         transport.send(node, request)
         if why == "idle":
-            monkeypatch.setattr(time, "monotonic", lambda: clock() + _transport.MAX_IDLE_SECONDS)
+            monkeypatch.setattr(time, "monotonic", lambda: clock() + 16)
         assert (
             transport.send(node, request._replace(has_own_socket=why == "heartbeat")).body == b"new"
         )
