@@ -1,0 +1,54 @@
+"""Applications verify their durability at startup by reading `PRAGMA synchronous` back."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from operator import methodcaller
+
+from pyrqlite import sqlite3
+from tests.support.servers import RunningServer
+from tests.support.sqlite3_comparison import Compare
+
+READ = methodcaller("execute", "PRAGMA synchronous")
+WORDS = ["OFF", "Normal", "'full'", '"EXTRA"', "[full]", "ON", "yes", "true", "no", "false", "ful"]
+NUMBERS = [*range(11), "'2'", "+2", "'+2'", "-2", "02", "2.9", ".5", "0x2", "''", 258, 2**32 + 2]
+
+
+def test_every_spelling_reads_back(compare: Compare) -> None:
+    for level in (*WORDS, *NUMBERS):
+        compare(methodcaller("executescript", "PRAGMA main.synchronous(5)"))
+        compare(READ)
+
+        compare(methodcaller("execute", f"PRAGMA synchronous = {level}"))
+        compare(READ)
+
+
+def test_each_database_has_its_own_level(compare: Compare) -> None:
+    for sql in (
+        "PRAGMA synchronous = EXTRA",
+        "PRAGMA temp.synchronous = NORMAL",
+        "PRAGMA temp.synchronous",
+        "ATTACH ':memory:' AS scratch",
+        "PRAGMA scratch.synchronous = OFF",
+        "PRAGMA scratch.synchronous",
+        "PRAGMA main.synchronous",
+        "PRAGMA synchronous = NORMAL",
+    ):
+        compare(methodcaller("execute", sql))
+        compare(READ)
+
+
+def test_a_new_connection_reports_full(
+    connection: sqlite3.Connection, server: RunningServer
+) -> None:
+    connection.execute("PRAGMA synchronous = NORMAL")
+    with closing(sqlite3.connect(server.url)) as other:
+        assert READ(other).fetchall() == [(2,)]
+
+
+def test_other_ignored_pragmas_do_not_read_back(connection: sqlite3.Connection) -> None:
+    """Their values would promise erasure and a size limit that the server does not provide."""
+    for name, value in (("secure_delete", "FAST"), ("max_page_count", 100)):
+        before = connection.execute(f"PRAGMA {name}").fetchall()
+        connection.execute(f"PRAGMA {name} = {value}")
+        assert connection.execute(f"PRAGMA {name}").fetchall() == before
