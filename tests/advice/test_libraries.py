@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -69,6 +70,24 @@ async def main():
 
 run_async(main())
 """
+TORTOISE_MODELS = """
+import os
+
+from tortoise import Model, fields
+
+CONFIG = {
+    "connections": {"default": os.environ["DATABASE"]},
+    "apps": {"blog": {"models": ["blog.models"], "migrations": "blog.migrations"}},
+}
+
+class Post(Model):
+    id = fields.UUIDField(primary_key=True)
+    title = fields.CharField(50)
+
+class Vote(Model):
+    post = fields.ForeignKeyField("blog.Post", on_delete=fields.CASCADE)
+    voter = fields.CharField(20)
+"""
 
 
 @pytest.mark.parametrize("remedy", ["immediate", "exempt", "exempt-with-atomic"])
@@ -96,6 +115,46 @@ def test_tortoise_delete(cluster: RqlitedCluster, tmp_path: Path, options: str) 
 
     assert_rows(cluster, "SELECT id FROM author", [(2,)])
     assert_rows(cluster, "SELECT * FROM book", BOOKS if options else BOOKS[1:])
+
+
+def test_tortoise_migrations(cluster: RqlitedCluster) -> None:
+    """Only the rebuild of a parent table needs `foreign_keys=OFF`, and no step loses a row."""
+    pytest.importorskip("tortoise")
+    models = Path("blog/models.py")
+    models.parent.mkdir()
+    Path("blog/__init__.py").touch()
+    models.write_text(TORTOISE_MODELS)
+
+    redirect = f"app.db={cluster.leader().url}"
+    launcher = [sys.executable, "-m", "pyrqlite", "run", "--database", redirect, "--"]
+    tortoise = [*launcher, sys.executable, "-m", "tortoise", "-c", "blog.models.CONFIG"]
+
+    def migrate(options: str = "") -> None:
+        env = os.environ | {"DATABASE": f"sqlite://app.db{options}"}
+        for command in ("makemigrations", "migrate"):
+            subprocess.run([*tortoise, command], env=env, check=True)
+
+    def assert_widened(tables: list[str]) -> None:
+        query = "SELECT name FROM sqlite_schema WHERE sql LIKE '%VARCHAR(500)%' ORDER BY name"
+        assert_rows(cluster, query, [(table,) for table in tables])
+        assert_rows(cluster, "SELECT title, voter FROM post, vote", [("Hello", "ann")])
+
+    migrate()
+    with connect(cluster) as connection:
+        connection.execute("INSERT INTO post (id, title) VALUES ('6f1e', 'Hello')")
+        connection.execute("INSERT INTO vote (post_id, voter) VALUES ('6f1e', 'ann')")
+
+    models.write_text(models.read_text().replace("CharField(20)", "CharField(500)"))
+    migrate()
+    assert_widened(["vote"])
+
+    models.write_text(models.read_text().replace("CharField(50)", "CharField(500)"))
+    with pytest.raises(subprocess.CalledProcessError):
+        migrate()
+    assert_widened(["vote"])
+
+    migrate("?foreign_keys=OFF")
+    assert_widened(["post", "vote"])
 
 
 def reinsert(connection: pyrqlite.Connection, key: int, vector: str) -> None:

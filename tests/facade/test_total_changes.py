@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import operator
+import sqlite3 as standard
 from contextlib import closing
 from functools import partial
 from typing import Any
@@ -64,3 +65,62 @@ def test_an_incomplete_count_raises_when_used(connection: sqlite3.Connection) ->
             use(after)
     with pytest.raises(sqlite3.NotSupportedError, match="total_changes"):
         connection.execute("SELECT total_changes()")
+
+
+def create_votes(connection: Any, deferral: str = "") -> None:
+    connection.execute("PRAGMA foreign_keys = ON")
+    connection.executescript(
+        f"""
+        CREATE TABLE IF NOT EXISTS post (id TEXT PRIMARY KEY);
+        CREATE TABLE vote (post TEXT REFERENCES post ON DELETE CASCADE {deferral});
+        """
+    )
+
+
+def test_rebuilding_a_child_table_keeps_the_count(fk_server: str) -> None:
+    steps = [
+        "INSERT INTO post VALUES ('6f1e')",
+        "INSERT INTO vote VALUES ('6f1e'), ('6f1e')",
+        "BEGIN",
+        "CREATE TABLE new_vote (post TEXT NOT NULL REFERENCES post ON DELETE CASCADE)",
+        "INSERT INTO new_vote SELECT * FROM vote",
+        "DROP TABLE vote",
+        "ALTER TABLE new_vote RENAME TO vote",
+        "COMMIT",
+        "DROP TABLE vote",
+    ]
+
+    def counts(connection: Any) -> list[Any]:
+        with closing(connection):
+            create_votes(connection)
+            seen = []
+            for sql in steps:
+                connection.execute(sql)
+                seen.append(connection.execute("SELECT changes(), total_changes()").fetchone())
+            return seen
+
+    expected = counts(standard.connect(":memory:", isolation_level=None))
+    assert counts(sqlite3.connect(fk_server, isolation_level=None)) == expected
+
+
+def test_dropping_orphans_makes_the_count_unknown(fk_server: str) -> None:
+    """SQLite counts the rows of a dropped child table while a deferred key is violated."""
+    defer = "PRAGMA defer_foreign_keys = ON"
+    for deferral, start, is_script in (
+        ("DEFERRABLE INITIALLY DEFERRED", [], False),
+        ("", [defer], False),
+        ("", [defer, "BEGIN"], False),
+        ("", ["BEGIN", defer], False),
+        ("", ["BEGIN", defer], True),
+    ):
+        steps = [*start, "INSERT INTO vote VALUES ('none')", "DROP TABLE vote", "COMMIT"]
+        with closing(sqlite3.connect(fk_server)) as connection:
+            create_votes(connection, deferral)
+            if is_script:
+                connection.executescript(";".join(steps))
+            else:
+                for sql in steps:
+                    connection.execute(sql)
+
+            with pytest.raises(sqlite3.NotSupportedError, match="total_changes"):
+                int(connection.total_changes)
