@@ -71,6 +71,7 @@ class StandaloneQuery:
         resolved = tied.resolved
         query = resolved.query
         self.relations = resolved.relations
+        self.has_inner_order = resolved.has_inner_order
         self.is_ordered = bool(query.order)
         self.names: set[str] = set()  # the tables and views that it may read
         self._marks: list[tree.Parameter] = []  # the write's placeholders that `sql` keeps
@@ -199,6 +200,11 @@ class _Planner:
         if any(step.startswith("right-join") for step in steps):
             return []  # the unmatched rows follow in a second pass
 
+        places = {}
+        for place, relation in enumerate(query.relations):
+            if relation.has_sort_key:
+                places[fold(relation.name)] = place
+
         loops = []
         for step in steps:
             if step == "multi-index or":
@@ -207,26 +213,25 @@ class _Planner:
             if match is None or _EXISTS.match(step):
                 continue
 
-            loop = self._loop(match[1], query.relations)
+            alias = _leading_name(match[1], places)
+            if alias is None:
+                if query.has_inner_order:
+                    break
+                continue  # it finds only one row
+
+            place = places[alias]
+            loop = self._loop(place, query.relations[place], match[1].removeprefix(alias))
             if loop is None:
                 break
             loops.append(loop)
         return loops
 
-    def _loop(self, text: str, relations: Sequence[Relation]) -> Loop | None:
-        """Parse a text such as "job using index by_due (due<?)", or return None."""
-        aliases = [fold(relation.name) for relation in relations]
-        alias = _leading_name(text, aliases)
-        if alias is None:
-            return None
-
-        place = aliases.index(alias)
-        if relations[place].json_arguments:
+    def _loop(self, place: int, relation: Relation, access: str) -> Loop | None:
+        """Parse an `access` such as " using index by_due (due<?)", or return None."""
+        table = relation.table
+        if table is None:  # json_each()
             return Loop(place, "", ())
-
-        table = relations[place].table
-        access = text.removeprefix(alias)
-        if table is None or table.kind != "table" or access.startswith(" using automatic"):
+        if access.startswith(" using automatic"):
             return None
 
         btree: str | None = fold(table.name)

@@ -190,11 +190,11 @@ def _can_tie(resolved: ResolvedQuery) -> bool:
     return len(others) > 1 or not all(relation.has_one_order for relation in others)
 
 
-def _has_one_plan(resolved: ResolvedQuery, *, is_nested: bool = False) -> bool:
+def _has_one_plan(resolved: ResolvedQuery, *, is_searched: bool = False) -> bool:
     """Return whether statistics cannot change the order in which a query finds its rows.
 
-    This is true of a generated series, and of the copy in a table rebuild. `is_nested` means that
-    SQLite may apply an outer query's conditions to this query.
+    This is true of a generated series, and of the copy in a table rebuild. `is_searched` means that
+    SQLite may apply an outer query's filter or sort to this query.
     """
     for core in resolved.query.cores:
         if isinstance(core, tree.Values) or not resolved.scope.reads_stored_rows(core):
@@ -206,30 +206,32 @@ def _has_one_plan(resolved: ResolvedQuery, *, is_nested: bool = False) -> bool:
         if len(part.relations) != 1 or isinstance(part.sources[0].relation, tree.From):
             return False
 
+        # An upsert needs `WHERE true`, which is no filter.
+        is_filtered = core.where is not None and bool(names_in(core.where) - {"true"})
+        is_sorted = bool(resolved.order) or not part.is_plain or has_aggregate(core)
+        may_search = is_searched or is_filtered or is_sorted
+
         [relation] = part.relations
         inner = relation.resolved
         if inner is not None:
             # A query with LIMIT gets a tie-breaker or a warning of its own.
-            if not (has_limit(inner.query) or _has_one_plan(inner, is_nested=True)):
+            if not (has_limit(inner.query) or _has_one_plan(inner, is_searched=may_search)):
                 return False
         elif relation.table is not None:
-            is_whole = part.is_plain and not (is_nested or resolved.order or has_aggregate(core))
-            if _has_choice_of_index(core, relation.table, is_whole=is_whole):
+            if _has_choice_of_index(core, relation.table, may_search=may_search):
                 return False
     return True
 
 
-def _has_choice_of_index(select: tree.Select, table: Table, *, is_whole: bool) -> bool:
+def _has_choice_of_index(select: tree.Select, table: Table, *, may_search: bool) -> bool:
     """Return whether SQLite can read a SELECT's only table in several orders.
 
-    `is_whole` means that nothing but the SELECT's own WHERE clause could benefit from an index.
+    `may_search` means that an index could serve a filter or a sort.
     """
-    if select.where and names_in(select.where) - {"true"}:  # an upsert needs `WHERE true`
+    if may_search:
         # SQLite may look up each alternative of an OR separately, even by rowid.
-        has_or = any(node.operator == "OR" for node in select.where.walk(tree.Binary))
+        has_or = any(node.operator == "OR" for node in select.walk(tree.Binary))
         return has_or or bool(table.indexes)
-    if not is_whole:
-        return bool(table.indexes)
 
     # A full scan uses a covering index if it is narrower than the table. Statistics can decide
     # between two of them.

@@ -234,6 +234,40 @@ def test_executemany_warns_if_its_values_change_the_plan(both: Both, begin: str)
     both.driver.commit()
 
 
+@each_mode
+def test_join_with_a_subquery_of_one_row(both: Both, begin: str) -> None:
+    both.script(UUID_JOBS)
+
+    both.execute(begin)
+    both.execute(MARK.format(", (SELECT max(due) AS last FROM job) WHERE due > 0 AND due < last"))
+    both.driver.commit()
+
+    both.execute(CLAIMED)
+
+
+def test_copy_keeps_the_order_of_its_window(both: Both) -> None:
+    both.script(f"{UUID_JOBS} CREATE TABLE best (state PRIMARY KEY, id, place)")
+
+    with pytest.warns(DeterminismWarning, match="fills best"):
+        both.execute(
+            "INSERT OR IGNORE INTO best SELECT state, id, rank() OVER (ORDER BY due) FROM job"
+        )
+
+    both.execute("SELECT * FROM best")
+
+
+def test_staging_tables_need_no_dry_runs(both: Both) -> None:
+    step = """
+        CREATE TABLE stage AS SELECT id, due FROM job WHERE due < 110;
+        INSERT INTO done SELECT id FROM stage WHERE due > 105;
+        DROP TABLE stage;
+    """
+    both.script(f"{UUID_JOBS} CREATE TABLE done (id)")
+
+    assert measure(lambda: both.script(step * 5)).entries == 1
+    both.execute("SELECT * FROM done")
+
+
 def test_claims_need_no_dry_run(both: Both) -> None:
     def claim_three() -> None:
         both.execute("BEGIN")

@@ -173,6 +173,8 @@ SERIES = "WITH s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < {})"
         "INSERT INTO sink SELECT id, p, p FROM task WHERE due > 2",
         # A rebuild, a series, and other queries that have only one plan.
         "INSERT INTO uuid SELECT * FROM lax",
+        "INSERT INTO uuid SELECT id, p FROM jobs",
+        "WITH whole AS (SELECT * FROM lax) INSERT INTO uuid SELECT * FROM whole",
         "INSERT INTO uuid(id) SELECT id FROM lax",
         "INSERT OR IGNORE INTO uuid(id, p) SELECT id, coalesce(p, 0) FROM lax WHERE true",
         "INSERT INTO uuid SELECT * FROM lax UNION ALL SELECT 1, max(p) FROM job",
@@ -197,7 +199,7 @@ def test_order_of_inserted_rows(sql: str) -> None:
         ("SELECT id, p FROM job UNION ALL SELECT id, p FROM task WHERE due > 1", "order"),
         (SERIES.format(9) + " SELECT id, i FROM job, s", "order"),
         ("SELECT id, p FROM task WHERE state = 1 OR due = 2", "other order"),
-        ("SELECT id, sum(p) OVER (ORDER BY p) FROM job", "other order"),
+        ("SELECT id, sum(p) OVER (ORDER BY p) FROM job", "order"),
         ("SELECT job.id, a FROM job JOIN keyless USING (p)", "other order"),
         ("SELECT job.id, queue.id FROM job FULL JOIN queue ON queue.id = queue", "other order"),
     ],
