@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from sqlalchemy import Engine, create_engine
 
-from tests.dialect.engines import MakeEngine
+from tests.support.engines import MakeEngine
 from tests.support.servers import RunningServer, dialect_url
 
 

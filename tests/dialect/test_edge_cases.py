@@ -37,8 +37,8 @@ from sqlalchemy.pool import NullPool, SingletonThreadPool, StaticPool
 
 import pyrqlite
 from sqlalchemy_rqlite import run_transaction
-from tests.dialect.engines import MakeEngine
 from tests.dialect.models import Author, Base, Book
+from tests.support.engines import MakeEngine
 
 
 @pytest.fixture

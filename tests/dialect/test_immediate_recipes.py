@@ -13,7 +13,7 @@ from alembic.operations import Operations
 from sqlalchemy import Column, Connection, Engine, Integer, MetaData, Table, event, exc
 
 import pyrqlite
-from tests.dialect.engines import both_engines, with_engine
+from tests.support.engines import both_engines, with_engine
 
 SCHEMA = """
     CREATE TABLE t (id INTEGER PRIMARY KEY, n INT);

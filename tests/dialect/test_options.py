@@ -12,8 +12,8 @@ from sqlalchemy.orm import Session
 
 import pyrqlite
 from tests.dialect.counting import requests
-from tests.dialect.engines import MakeEngine
 from tests.dialect.models import Author, Base
+from tests.support.engines import MakeEngine
 from tests.support.servers import ClusterFactory, NodeFactory, dialect_url
 
 

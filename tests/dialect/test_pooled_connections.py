@@ -14,7 +14,7 @@ from sqlalchemy import Engine, create_engine, event, exc, text
 from sqlalchemy.ext.asyncio import AsyncEngine, create_async_engine
 
 import pyrqlite
-from tests.dialect.engines import MakeEngine
+from tests.support.engines import MakeEngine
 from tests.support.interrupts import time_limit
 from tests.support.io_modes import IOMode
 from tests.support.meter import measure

@@ -11,7 +11,7 @@ from sqlalchemy import Engine, event, exc
 
 import pyrqlite
 from pyrqlite import sqlite3
-from tests.dialect.engines import both_engines, with_engine
+from tests.support.engines import both_engines, with_engine
 from tests.support.servers import RunningServer
 
 BOOK = "INSERT INTO booking VALUES (7)"

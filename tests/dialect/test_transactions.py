@@ -13,9 +13,9 @@ from sqlalchemy.orm import Session, sessionmaker
 
 import pyrqlite
 from sqlalchemy_rqlite import run_transaction
-from tests.dialect.engines import MakeEngine
 from tests.dialect.models import Author, Base, Book
 from tests.support.clients import as_another_client
+from tests.support.engines import MakeEngine
 
 
 @pytest.fixture

@@ -18,8 +18,8 @@ from sqlalchemy.exc import DBAPIError, OperationalError, StatementError
 from sqlalchemy.orm import Session
 
 from pyrqlite.events import Call
-from tests.dialect.engines import MakeEngine
 from tests.dialect.models import Author, Base, Book
+from tests.support.engines import MakeEngine
 from tests.support.slow_cases import slow_except
 
 

@@ -21,8 +21,8 @@ from sqlalchemy.util import greenlet_spawn
 
 import pyrqlite
 from sqlalchemy_rqlite import aio
-from tests.dialect.engines import both_engines, with_engine
 from tests.docs.page_lists import ROOT
+from tests.support.engines import both_engines, with_engine
 from tests.support.pages import steps
 from tests.support.servers import RunningServer
 
