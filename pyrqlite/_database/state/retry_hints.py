@@ -7,6 +7,9 @@ from dataclasses import dataclass
 from pyrqlite._plan.conflicts.conflict_ranges import is_unspecified_rows
 from pyrqlite.errors import SerializationError
 
+# A retry helper's fourth attempt holds the database lock, so its write cannot have lost a race.
+_MAX_LOST_RACES = 3
+
 
 @dataclass(slots=True)
 class RetryHints:
@@ -14,15 +17,28 @@ class RetryHints:
 
     # The last transaction had a conflict, so the next one reads from the leader.
     has_conflicted: bool = False
-    # A write failed at commit. The next transaction skips the sandbox to get the server's error.
-    has_failed_write: bool = False
+    # A write may have an error that only the server finds, so the next transaction uses dry runs.
+    skips_sandbox: bool = False
+    # The number of conflicts since `clear_conflict` in which a write violated a constraint.
+    lost_races: int = 0
     # Lock names that other clients compete for. The next transaction locks them first.
     contended_names: frozenset[str] = frozenset()
 
     def record_conflict(self, error: SerializationError) -> None:
         """Set the hints for the next transaction after the previous one failed with `error`."""
         self.has_conflicted = True
-        self.has_failed_write = error.sqlite_errorname != "SQLITE_BUSY_SNAPSHOT"
+
+        error_name = error.sqlite_errorname or ""
+        if error_name == "SQLITE_BUSY_SNAPSHOT":
+            self.skips_sandbox = False
+        elif error_name.startswith("SQLITE_CONSTRAINT_"):
+            # The sandbox checks these constraints, so it will see the row of the race's winner.
+            # If violations keep coming, the sandbox may be missing their cause.
+            self.lost_races += 1
+            self.skips_sandbox = self.lost_races > _MAX_LOST_RACES
+        else:
+            # This includes the plain SQLITE_CONSTRAINT of a full-text index.
+            self.skips_sandbox = True
 
         # Leave out each table's "unspecified rows" range, which stands for writes to unknown keys.
         # Every reader of the table depends on that range, so locking it would block clients that
@@ -32,12 +48,13 @@ class RetryHints:
         )
 
     def clear_conflict(self) -> None:
-        """Reset `has_conflicted` and `has_failed_write`.
+        """Reset the hints after a transaction that ended without a conflict.
 
         `contended_names` is kept, because a successful commit can also set it.
         """
         self.has_conflicted = False
-        self.has_failed_write = False
+        self.skips_sandbox = False
+        self.lost_races = 0
 
     def take_contended_names(self) -> frozenset[str]:
         """Return the contended lock names and clear them."""
