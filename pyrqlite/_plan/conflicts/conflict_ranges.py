@@ -104,6 +104,19 @@ def is_table_range_sql(name: str) -> str:
     return f"(rtrim({name}, '0123456789') GLOB '?*[-*!#:]' OR {name} GLOB '*-any')"
 
 
+def bucket_intervals_sql(tables: str) -> str:
+    """Return a query for the intervals (start, stop) that hold tables' key and lookup buckets.
+
+    `tables` is a query with a `name` column. The intervals leave out existence buckets and columns
+    that begin with a digit, whose ranges sort among those of tables like "log-1" and "log.1".
+    """
+    # In ASCII, ";" follows ":", "/" follows ".", and ":" follows the digits.
+    return (
+        "SELECT lower(name) || column1 AS start, lower(name) || column2 AS stop"
+        f" FROM ({tables}) CROSS JOIN (VALUES (':', ';'), ('.:', '/'))"
+    )
+
+
 def table_stem_sql(name: str) -> str:
     """Return SQL that strips trailing `-`, `*` and `!` characters from the expression `name`.
 

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+from unittest.mock import Mock
 from urllib.request import Request, urlopen
 
 import pytest
 
 from pyrqlite import Connection, SerializationError
+from pyrqlite._database.system_tables.version_pruning import PRUNE_VERSIONS
 from tests.support.clients import Connect, query
+from tests.support.local_node import LocalNode
 from tests.support.servers import RunningServer
 
 CREATE = (
@@ -70,7 +73,7 @@ def test_conflict_outlasts_its_version(
     read_and_write(client, condition)
     for statement in race:
         other.execute(statement)
-    assert versions(other) == []
+    assert versions(other, "stock[*]") == []
     with pytest.raises(SerializationError):
         client.commit()
     assert query(other, "SELECT * FROM k") == []
@@ -115,3 +118,61 @@ def test_names_that_look_like_conflict_ranges_stay(connect: Connect) -> None:
     named.admin.track("log-2")
     named.execute("DROP TABLE plain")
     assert len(versions(named, "_pyrqlite_*-[12]")) == 2
+
+
+@pytest.mark.parametrize("name", ["Orders", "stock_item", "Ärzte", "shop.order"])
+def test_existing_tables_keep_their_buckets(other: Connection, name: str) -> None:
+    other.execute(f'CREATE TABLE "{name}" (id TEXT PRIMARY KEY, Code TEXT UNIQUE)')
+    other.execute(f"""INSERT INTO "{name}" VALUES ('a', 'b')""")
+    buckets = versions(other, "*:[0-9]*")
+
+    other.execute("ALTER TABLE plain ADD COLUMN z")
+
+    assert len(buckets) == 4
+    assert versions(other, "*:[0-9]*") == buckets
+
+
+@pytest.mark.parametrize(
+    "name", ["stock1", "Stock_2", "stock 3", "stock-2027-01-05", "stock.2027", "sto", "A", "zürich"]
+)
+def test_similar_name_keeps_no_version(other: Connection, name: str) -> None:
+    other.execute(f'CREATE TABLE "{name}" (id INTEGER PRIMARY KEY, code TEXT UNIQUE)')
+    other.execute(f"""INSERT INTO "{name}" VALUES (1, 'a'), (2, 'b')""")
+    other.execute(f'DELETE FROM "{name}" WHERE id = 1')
+    pattern = f"{name.lower()}[-*!#:.]*"
+    assert versions(other, pattern)
+
+    other.execute(f'DROP TABLE "{name}"')
+
+    assert versions(other, pattern) == []
+
+
+def test_ddl_forgets_key_reservations(client: Connection, other: Connection) -> None:
+    other.execute("CREATE TABLE sale (id INTEGER PRIMARY KEY AUTOINCREMENT, amount)")
+    for _ in range(5):
+        client.execute("INSERT INTO sale (amount) VALUES (1) RETURNING id")
+        client.commit()
+    assert versions(other, "sale#")
+
+    other.execute("DROP TABLE plain")
+
+    assert versions(other, "sale#") == []
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("is_analyzed", [False, True], ids=["no statistics", "old statistics"])
+def test_pruning_does_not_scan_buckets(other: Connection, is_analyzed: bool) -> None:
+    [(ddl,)] = query(other, "SELECT sql FROM sqlite_schema WHERE name = '_pyrqlite_versions'")
+    insert = "INSERT INTO _pyrqlite_versions VALUES (?, 1)"
+    database = LocalNode(ddl, CREATE).database
+    database.executemany(insert, [[""], ["*"], ["schema"], ["watermark"]])
+    if is_analyzed:
+        database.execute("ANALYZE")
+    for prefix in ("stock:", "stock.code:"):
+        database.executemany(insert, [[f"{prefix}{bucket}"] for bucket in range(1024)])
+
+    count_step = Mock(return_value=False)
+    database.set_progress_handler(count_step, 1)
+    database.execute(PRUNE_VERSIONS)
+
+    assert count_step.call_count < 1024
