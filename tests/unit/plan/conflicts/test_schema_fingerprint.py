@@ -1,0 +1,63 @@
+"""The schema check of a write is cheap, and has the same result on every node."""
+
+from __future__ import annotations
+
+from unittest.mock import Mock
+
+import pytest
+
+from pyrqlite._plan.conflicts.schema_fingerprint import CHILDREN_OF, Fingerprint, fingerprint
+from tests.support.local_node import LocalNode
+
+
+@pytest.fixture
+def node() -> LocalNode:
+    return LocalNode("PRAGMA foreign_keys = ON", "CREATE TABLE shop_order (id TEXT PRIMARY KEY)")
+
+
+def check_of_delete(node: LocalNode) -> Fingerprint:
+    return fingerprint(node.schema(), frozenset({"shop_order", f"{CHILDREN_OF}shop_order"}))
+
+
+def has_changed(node: LocalNode, check: Fingerprint) -> bool:
+    return bool(node.database.execute(f"SELECT {check.differs}", check.values).get)
+
+
+def test_schema_is_scanned_once(node: LocalNode) -> None:
+    check = check_of_delete(node)
+
+    plan = node.database.execute(f"EXPLAIN QUERY PLAN SELECT {check.differs}", check.values)
+
+    assert sum("sqlite_" in detail for *_, detail in plan) == 1
+
+
+def test_unrelated_definitions_are_not_lowercased(node: LocalNode) -> None:
+    node.database.execute("""
+        CREATE TABLE invoice (id INTEGER PRIMARY KEY, order_id REFERENCES shop_order);
+        CREATE TABLE line (invoice_id REFERENCES invoice ON DELETE CASCADE)
+    """)
+    check = check_of_delete(node)
+    lower = Mock(side_effect=str.lower)
+    node.database.create_scalar_function("lower", lower, 1)
+
+    assert not has_changed(node, check)
+    lower.assert_not_called()
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("case_sensitive_like", ["ON", "OFF"])
+@pytest.mark.parametrize("action", ["CASCADE ", "Set Null", "cascade "])
+@pytest.mark.parametrize("reference", ['REFERENCES "Shop_Order"', "references\n[shop_order]"])
+def test_new_action_of_the_same_length_is_noticed(
+    node: LocalNode, reference: str, action: str, case_sensitive_like: str
+) -> None:
+    create = "CREATE TABLE line (order_id {} ON DELETE {})"
+    node.database.execute(create.format(reference, "RESTRICT"))
+    check = check_of_delete(node)
+    node.database.execute(f"PRAGMA case_sensitive_like = {case_sensitive_like}")
+    assert not has_changed(node, check)
+
+    node.database.execute("DROP TABLE line")
+    node.database.execute(create.format(reference, action))
+
+    assert has_changed(node, check)
