@@ -1,23 +1,25 @@
-"""Merge many lookups of one unique key into one predicate.
+"""Merge many lookups in the same columns into one predicate.
 
 A batch of 1,000 rows looks up 1,000 keys in each unique index. Fetching, watching and validating
-each lookup separately would cost several times as much as the write.
+each lookup separately would cost several times as much as the write. Without an index, each value
+of an IN list would even scan the table, which SQLite scans once for the whole list.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import chain
+from itertools import chain, product
 
-from pyrqlite._plan.conflicts.predicate import Key, KeySet, Predicate, TableLayout
+from pyrqlite._plan.conflicts.predicate import KeySet, Predicate, Row, TableLayout
 from pyrqlite._plan.packing.bulk_insert import to_json
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.operator_chains import join_terms
+from pyrqlite.types import Value
 
 MIN_KEYS = 100
 
 
-def can_merge(keys: Sequence[Key]) -> bool:
+def can_merge(keys: Sequence[Row]) -> bool:
     """Return whether every SQLite version reads these keys from JSON unchanged."""
     for value in chain.from_iterable(keys):
         if type(value) is str:
@@ -45,3 +47,43 @@ def merged_predicate(layout: TableLayout, key_set: KeySet) -> Predicate:
     )
 
     return Predicate(layout.name, values=(text,), condition=condition, key_set=key_set)
+
+
+def among(table: str, columns: Sequence[str], choices: Sequence[Sequence[Value]]) -> Predicate:
+    """Return the predicate for the rows that have one of its `choices` in each column.
+
+    `can_merge` must accept the choices.
+
+    >>> print(among("parcel", ["code", "shop"], [["a", "b"], [7]]).condition)
+    WHERE "code" IN (SELECT +(value->>0) FROM temp.json_each(?1)) AND "shop" = ?2
+    """
+    bound: list[Value] = []
+    terms = []
+    for number, (name, values) in enumerate(zip(columns, choices, strict=True), 1):
+        if len(values) == 1:  # as in the statement, so that SQLite prefers the same index
+            bound.append(values[0])
+            terms.append(f"{quote_name(name)} = ?{number}")
+        else:
+            text, [cell] = to_json([(value,) for value in values], packs_reals=False)
+            bound.append(text)
+            terms.append(f"{quote_name(name)} IN (SELECT +{cell} FROM temp.json_each(?{number}))")
+
+    return Predicate(table, values=tuple(bound), condition=f"WHERE {join_terms(' AND ', terms)}")
+
+
+def merged_lists(layout: TableLayout, lookups: Sequence[Predicate]) -> Predicate | None:
+    """Return one predicate that covers `lookups`, which must all use the same columns.
+
+    Return None if an index tells their values apart. Separate lookups are then as fast, and another
+    client's write makes only a few of them possibly stale.
+    """
+    columns = lookups[0].columns
+    keys = [lookup.values for lookup in lookups]
+    choices = [list(dict.fromkeys(values)) for values in zip(*keys, strict=True)]
+
+    listed = {name for name, values in zip(columns, choices, strict=True) if len(values) > 1}
+    if listed & layout.shape(columns).indexed or not can_merge(choices):
+        return None
+
+    key_set = KeySet(columns, list(product(*choices)))
+    return among(layout.name, columns, choices)._replace(key_set=key_set)
