@@ -14,7 +14,7 @@ READ = "SELECT * FROM price ORDER BY code LIMIT 4"
 KEEP = (
     "CREATE TRIGGER keep BEFORE DELETE ON price WHEN old.code = 7 BEGIN SELECT RAISE(IGNORE); END"
 )
-CHILD = "CREATE TABLE child (price REFERENCES price {}); INSERT INTO child VALUES (7)"
+CHILD = "CREATE TABLE child (price REFERENCES price {}); INSERT INTO child VALUES ('7')"
 
 # A setup script, followed by the statements of a transaction.
 PROGRAMS = {
