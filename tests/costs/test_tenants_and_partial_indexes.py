@@ -1,0 +1,147 @@
+"""Searches within a tenant and through partial indexes stay cheap, and miss no conflict."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+
+import apsw
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection, SerializationError
+from tests.costs.steps import counted_server
+from tests.support.meter import Cost, measure
+
+# Tenant 1 is too large to fetch, and tenant 2 has 50 sales. Sale 9 is a deleted namesake of sale 8.
+SCRIPT = """
+CREATE TABLE buyer (id INTEGER PRIMARY KEY, name TEXT, deleted);
+CREATE TABLE sale (id INTEGER PRIMARY KEY, org INT, buyer INT REFERENCES buyer, at INT, slug TEXT, deleted, n INT);
+CREATE INDEX by_buyer ON sale (buyer);
+CREATE INDEX by_org ON sale (org);
+CREATE UNIQUE INDEX live ON sale (slug) WHERE deleted IS NULL;
+WITH s(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM s LIMIT 500) INSERT INTO buyer SELECT i, 'b' || i, NULL FROM s;
+WITH s(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM s LIMIT 2200)
+INSERT INTO sale SELECT i, 1 + (i >= 2150), i / 5, i, 's' || i, NULL, 0 FROM s;
+UPDATE sale SET deleted = 1, slug = 's8' WHERE id = 9;
+UPDATE sale SET deleted = 1 WHERE id = 10;
+"""
+WRITE = "UPDATE sale SET n = 1, at = at + 1 WHERE id IN (4, 2170)"
+JOIN = "SELECT sale.id, n, name FROM sale JOIN buyer ON buyer.id = buyer WHERE"
+RANGES = [
+    f"{JOIN} org = ? AND at BETWEEN 5 AND ?",
+    "SELECT count(*) FROM (SELECT id FROM sale WHERE org = ? AND at BETWEEN 5 AND ?)",
+]
+
+
+@pytest.fixture
+def client(url: str) -> Iterator[Connection]:
+    with closing(pyrqlite.connect(url)) as connection:
+        connection.executescript(SCRIPT)
+        yield connection
+        connection.rollback()
+
+
+@pytest.fixture
+def rival(url: str) -> Iterator[Connection]:
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        yield connection
+
+
+def cost_after_a_write(client: Connection, query: str, runs: list[tuple[int, int]]) -> Cost:
+    """Compare each run of a query with plain SQLite, and return the cost of all runs."""
+    plain = apsw.Connection(":memory:")
+    plain.execute(SCRIPT + WRITE)
+    client.execute(WRITE)
+
+    def run() -> None:
+        for values in runs:
+            assert sorted(client.execute(query, values)) == sorted(plain.execute(query, values))
+
+    return measure(run)
+
+
+@pytest.mark.parametrize("query", RANGES, ids=["join", "count"])
+class TestRangeInTenant:
+    def test_large_tenant_needs_no_dry_run(self, client: Connection, query: str) -> None:
+        cost = cost_after_a_write(client, query, [(1, 9), (1, 30)])
+
+        assert cost.entries == 0
+        assert cost.bytes < 20_000
+
+    def test_small_tenant_is_fetched_once(self, client: Connection, query: str) -> None:
+        cost = cost_after_a_write(client, query, [(2, 2150 + 8 * step) for step in range(6)])
+
+        # A join also asks the server first, because its rows might not include the written ones.
+        assert len(cost.requests) <= (8 if "JOIN" in query else 1)
+
+    def test_large_range_still_has_a_result(self, client: Connection, query: str) -> None:
+        assert cost_after_a_write(client, query, [(1, 9000)]).entries == 1
+
+    @pytest.mark.usefixtures("short_transactions")
+    def test_row_that_enters_the_range_conflicts(
+        self, client: Connection, rival: Connection, query: str
+    ) -> None:
+        cost_after_a_write(client, query, [(1, 9)])
+        rival.execute("UPDATE sale SET at = 6 WHERE id = 1000")
+
+        with pytest.raises(SerializationError):
+            client.commit()
+
+
+def test_lookup_in_a_partial_unique_index_scans_nothing() -> None:
+    with counted_server() as (url, counter), closing(pyrqlite.connect(url)) as connection:
+        connection.executescript(SCRIPT)
+
+        def look_up() -> None:
+            with connection.transaction():
+                query = f"{JOIN} sale.deleted IS NULL AND slug = ?"
+                assert connection.execute(query, ["s8"]).fetchall() == [(8, 0, "b1")]
+
+        look_up()
+        assert counter.steps(look_up) < 1000
+
+
+@pytest.mark.every_case
+@pytest.mark.usefixtures("short_transactions")
+@pytest.mark.parametrize(
+    ("where", "write"),
+    [
+        ("slug = 's10' AND sale.deleted IS NULL", "UPDATE sale SET deleted = NULL WHERE id = 10"),
+        (
+            "slug IN ('s8', 's10') AND sale.deleted IS NULL",
+            "UPDATE sale SET deleted = NULL WHERE id = 10",
+        ),
+        ("slug = 's8' AND sale.deleted IS NULL", "UPDATE sale SET deleted = 1 WHERE id = 8"),
+        (
+            "slug = 's8' AND sale.deleted IS NULL",
+            "UPDATE OR REPLACE sale SET deleted = NULL WHERE id = 9",
+        ),
+        ("slug = 's8' AND buyer.deleted IS NULL", "UPDATE sale SET n = 5 WHERE id = 9"),
+    ],
+    ids=["restored", "list", "deleted", "replaced", "other table's condition"],
+)
+def test_lookup_in_a_partial_index_conflicts(
+    client: Connection, rival: Connection, where: str, write: str
+) -> None:
+    client.execute(f"{JOIN} {where}")
+    client.execute("UPDATE buyer SET name = 'new' WHERE id = 499")
+    rival.execute(write)
+
+    with pytest.raises(SerializationError):
+        client.commit()
+
+
+def test_lookups_in_a_partial_index_ignore_other_rows(
+    client: Connection, rival: Connection
+) -> None:
+    def look_up() -> None:
+        client.execute("SELECT * FROM sale WHERE slug = ? AND deleted IS NULL", [slugs.pop()])
+
+    slugs = ["s1", "s10", "missing", "s8"]
+    client.execute("BEGIN")
+    look_up()
+
+    while slugs:
+        rival.execute("UPDATE sale SET n = n + 1 WHERE id = 50")
+        assert len(measure(look_up).requests) == 1
