@@ -10,9 +10,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import chain, product
 
+import apsw
+
 from pyrqlite._plan.conflicts.predicate import KeySet, Predicate, Row, TableLayout
 from pyrqlite._plan.packing.bulk_insert import to_json
-from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite.types import Value
 
@@ -71,19 +73,35 @@ def among(table: str, columns: Sequence[str], choices: Sequence[Sequence[Value]]
     return Predicate(table, values=tuple(bound), condition=f"WHERE {join_terms(' AND ', terms)}")
 
 
-def merged_lists(layout: TableLayout, lookups: Sequence[Predicate]) -> Predicate | None:
+def merged_lists(
+    sqlite: apsw.Connection, layout: TableLayout, lookups: Sequence[Predicate]
+) -> Predicate | None:
     """Return one predicate that covers `lookups`, which must all use the same columns.
 
-    Return None if an index tells their values apart. Separate lookups are then as fast, and another
-    client's write makes only a few of them possibly stale.
+    Return None if SQLite's index tells their values apart. Separate lookups are then as fast, and
+    another client's write makes only a few of them possibly stale.
     """
     columns = lookups[0].columns
+    if columns in layout.keys:
+        return None
+
     keys = [lookup.values for lookup in lookups]
     choices = [list(dict.fromkeys(values)) for values in zip(*keys, strict=True)]
 
     listed = {name for name, values in zip(columns, choices, strict=True) if len(values) > 1}
-    if listed & layout.shape(columns).indexed or not can_merge(choices):
+    if listed & _searched_columns(sqlite, lookups[0]) or not can_merge(choices):
         return None
 
     key_set = KeySet(columns, list(product(*choices)))
     return among(layout.name, columns, choices)._replace(key_set=key_set)
+
+
+def _searched_columns(sqlite: apsw.Connection, lookup: Predicate) -> set[str]:
+    """Return the columns that a lookup finds through an index, according to the sandbox's planner.
+
+    That a column has an index is not enough: SQLite may prefer another, such as a tenant's.
+    """
+    query = f"EXPLAIN QUERY PLAN SELECT * FROM {lookup.source}"
+    steps = sqlite.execute(query, lookup.values, can_cache=False)
+    plan = fold(" ".join(str(text) for *_, text in steps))
+    return {name for name in lookup.columns if f"({name}=?" in plan or f" and {name}=?" in plan}

@@ -89,6 +89,19 @@ class TestRangeInTenant:
             client.commit()
 
 
+def test_list_in_a_tenant_scans_the_tenant_once() -> None:
+    with counted_server() as (url, counter), closing(pyrqlite.connect(url)) as connection:
+        connection.executescript(SCRIPT)
+
+        def update(buyers: int) -> None:
+            write = f"UPDATE sale SET n = 1 WHERE org = 1 AND buyer IN {tuple(range(buyers))}"
+            assert connection.execute(write).rowcount == 5 * buyers
+            connection.rollback()
+
+        update(2)
+        assert counter.steps(lambda: update(40)) < 2 * counter.steps(lambda: update(2))
+
+
 def test_lookup_in_a_partial_unique_index_scans_nothing() -> None:
     with counted_server() as (url, counter), closing(pyrqlite.connect(url)) as connection:
         connection.executescript(SCRIPT)
