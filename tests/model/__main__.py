@@ -14,6 +14,7 @@ from pathlib import Path
 
 from tests.model.batches import batch_program
 from tests.model.histories import STEPS, random_program, small_programs, with_replica
+from tests.model.jobs import job_program
 from tests.model.large_tables import large_program, tied_program
 from tests.model.program import Program
 from tests.model.search import SERVERS, Checker, refuses_too_much
@@ -39,6 +40,7 @@ def main() -> int:
     parser.add_argument("--large", action="store_true", help="hundreds of rows, and statistics")
     parser.add_argument("--ties", action="store_true", help="writes that choose among tied rows")
     parser.add_argument("--batches", action="store_true", help="imports in chunks")
+    parser.add_argument("--low-limits", action="store_true", help="jobs, with lowered fetch limits")
     parser.add_argument("--replica", action="store_true", help="the clients read a replica")
     parser.add_argument(
         "--shrink", type=int, default=sys.maxsize, help="differences to shrink per kind"
@@ -60,6 +62,8 @@ def main() -> int:
         generate = tied_program
     elif options.batches:
         generate = batch_program
+    elif options.low_limits:
+        generate = job_program
     generated = (generate(seed, options.steps) for seed in count(options.seed))
     programs: Iterable[Program] = small_programs() if options.small else generated
     if options.replica:
