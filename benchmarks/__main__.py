@@ -7,6 +7,7 @@ import sys
 
 from benchmarks import change_log, everyday, imports, peers, scale
 from benchmarks.cold import compare as cold
+from benchmarks.jobs import compare as jobs
 from benchmarks.latency import compare as latency
 from benchmarks.maintenance import compare as maintenance
 from benchmarks.postgres import compare
@@ -19,6 +20,7 @@ BENCHMARKS = {
     "everyday": everyday,
     "postgres": compare,
     "imports": imports,
+    "jobs": jobs,
     "latency": latency,
     "cold": cold,
     "regions": regions,

@@ -1,0 +1,1 @@
+"""Nightly jobs on a grown database, compared with PostgreSQL."""
