@@ -89,6 +89,20 @@ class TestRangeInTenant:
             client.commit()
 
 
+def test_page_of_parents_falls_back_to_a_small_child_table(client: Connection) -> None:
+    client.executescript(
+        "DELETE FROM sale WHERE id >= 900; UPDATE sale SET buyer = 1 WHERE id >= 500"
+    )
+    client.execute(WRITE)
+
+    def read_page() -> None:
+        page = "SELECT id AS buyer_id FROM buyer ORDER BY id LIMIT 100"
+        query = f"SELECT count(*), sum(n) FROM ({page}) p LEFT JOIN sale ON p.buyer_id = sale.buyer"
+        assert client.execute(query).fetchall() == [(900, 1)]
+
+    assert measure(read_page).entries == 0
+
+
 def test_list_in_a_tenant_scans_the_tenant_once() -> None:
     with counted_server() as (url, counter), closing(pyrqlite.connect(url)) as connection:
         connection.executescript(SCRIPT)

@@ -1,29 +1,51 @@
 """The cost of writes and transactions grows with table size only where it grows in SQLite.
 
-All server work counts: guards, fetches, dry runs, locks and commit checks. Bounded prefetches (the
-first 101 rows for an index value, or a small table after many fetches) are a constant cost, so both
-table sizes exceed 101 rows and the transactions are short. Both sizes stay below the fetch limit,
-which would mask any growth.
+All server work counts: guards, fetches, dry runs, locks and commit checks. The same statements run
+on plain SQLite and through the driver, at two table sizes:
+
+- ORM operations run on both sides of the fetch limit, to find where dry runs begin (`growth`).
+- Single SQL statements run below the limit, where a tighter bound holds (`excess`).
+
+The known exceptions are in `cliffs.py`.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
+from pathlib import Path
 from random import Random
 
 import pytest
 
-from tests.costs import shop
-from tests.costs.database_pair import DatabasePair, Work, database_pair
+from pyrqlite._database.state import key_ranges
+from pyrqlite._sandbox import loaded_predicates
+from pyrqlite._transaction import dry_run_cost
+from pyrqlite._transaction.log import next_keys
+from pyrqlite._transaction.workspace import predicate_queries, table_cache
+from tests.costs import shop, tenants
+from tests.costs.cliffs import CLIFFS, ORM_CLIFFS, SQL_CLIFFS, UNUSED_SUBQUERY
+from tests.costs.database_pair import Counts, DatabasePair, Work, database_pair
+from tests.costs.operations import JOBS, READS, WRITES
+from tests.costs.tenants import Operation, Recorder
 from tests.support.generators.schemas import Schema, literal, random_schema
 from tests.support.generators.statements import Statements
 from tests.support.generators.steps import Step
 from tests.support.slow_cases import slow_except
 
-pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning")
+pytestmark = pytest.mark.filterwarnings(
+    "ignore::pyrqlite.errors.DeterminismWarning",
+    "ignore:Skipped unsupported reflection of expression",
+)
 
+# Table sizes for ORM operations. With `low_limits`, only the smaller tables can be fetched whole.
+BELOW_LIMIT, ABOVE_LIMIT = 200, 800
+SHORT, LONG = 6, 24  # items in a list or a loop
+
+# Table sizes for SQL statements. Both exceed the 101 rows that are prefetched for an index value,
+# which makes those rows a constant cost.
 SMALL, LARGE = 130, 330
 NOISE = LARGE - SMALL  # a scan takes several steps for each row
 STEPS_OF_STATEMENT, STEPS_OF_ROW = 3000, 500
@@ -31,33 +53,197 @@ FETCHED_AHEAD = 120
 # A fetch measures its rows and then reads them, a split write counts them first, and the commit checks again.
 SCANS_IN_TRANSACTION = 12
 
-# In a transaction these fetch more rows than SQLite visits, up to the limit. docs/limits.md lists them.
-FETCH_ALL = {
-    "SELECT count(*) FROM sale": "SQLite reads all pages too, but as one step",
-    "SELECT * FROM sale JOIN buyer ON <join> ORDER BY at DESC LIMIT 5": "the join may drop any number of rows",
-    "SELECT * FROM receipt WHERE email = 'e7'": "conditions are not moved into views",
-    "UPDATE sale SET n = 1 WHERE at IN (SELECT value FROM json_each('[5, 6]'))": "the values are computed",
-    "SELECT * FROM sale WHERE state = 'new' LIMIT 1": "without an order, the plan chooses the row",
-    "SELECT * FROM sale WHERE state IN ('new', 'paid') ORDER BY state, at LIMIT 1": "each value is a fetch",
-    "SELECT * FROM sale ORDER BY state LIMIT 1": "all rows tie",
-}
-# The subquery's rows are fetched even if SQLite never evaluates it.
-UNUSED_SUBQUERY = "DO UPDATE SET n = (SELECT count(*)"
+BEFORE_WRITES = ", before any write"
+FIRST_READS = {name + BEFORE_WRITES: read for name, read in READS.items()}
+GROUPS = {"writes": WRITES, "reads": READS, "first_reads": FIRST_READS, "jobs": JOBS}
+OPERATIONS = WRITES | READS | FIRST_READS | JOBS
+
+with_and_without_analyze = pytest.mark.parametrize(
+    "analyze", [False, True], ids=["no_statistics", "analyze"]
+)
 
 
 @contextmanager
 def both_sizes(
-    script: Callable[[int], str], *, foreign_keys: bool
+    script: Callable[[int], str], rows: tuple[int, int] = (SMALL, LARGE), *, foreign_keys: bool
 ) -> Iterator[Sequence[DatabasePair]]:
     with (
-        database_pair(script(SMALL), foreign_keys=foreign_keys) as small,
-        database_pair(script(LARGE), foreign_keys=foreign_keys) as large,
+        database_pair(script(rows[0]), foreign_keys=foreign_keys) as small,
+        database_pair(script(rows[1]), foreign_keys=foreign_keys) as large,
     ):
         yield small, large
 
 
+@pytest.fixture
+def low_limits(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Lower the driver's limits, most to an eighth, so that 800 rows make a large table."""
+    limits = predicate_queries._PREDICATE_LIMITS._replace(rows=250)
+    monkeypatch.setattr(predicate_queries, "_PREDICATE_LIMITS", limits)
+    monkeypatch.setattr(predicate_queries, "MAX_SCALE", 2)
+    monkeypatch.setattr(loaded_predicates, "_MAX_PREDICATES", 250)
+    monkeypatch.setattr(loaded_predicates, "_MIN_LIST", 2)
+    monkeypatch.setattr(loaded_predicates, "_LONG_PREFIX", 125)
+    monkeypatch.setattr(dry_run_cost, "_REQUEST_COST", 125)
+    monkeypatch.setattr(key_ranges, "_MAX_KEYS", 50)
+    monkeypatch.setattr(table_cache, "_FETCHES_BEFORE_COPY", 10**9)  # too large to copy
+    monkeypatch.setattr(next_keys, "_MAX_AGE_SECONDS", -1)  # as on a slow network
+
+    predicate_queries.limits_for.cache_clear()
+    yield
+    predicate_queries.limits_for.cache_clear()
+
+
+@pytest.fixture
+def recorder() -> Iterator[Recorder]:
+    with tenants.recording(ABOVE_LIMIT) as recorder:
+        yield recorder
+
+
+@contextmanager
+def tenant_databases(
+    recorder: Recorder, analyze: bool, index: str = ""
+) -> Iterator[Sequence[DatabasePair]]:
+    def script(size: int) -> str:
+        return f"{recorder.script(size)} {index}; {'ANALYZE' if analyze else ''}"
+
+    warm_up: Work = [
+        *((sql, ()) for sql in tenants.UPDATES.values()),
+        *recorder.statements(WRITES["create"], SHORT),
+    ]
+    with both_sizes(script, (BELOW_LIMIT, ABOVE_LIMIT), foreign_keys=True) as sizes:
+        for pair in sizes:
+            pair.count(warm_up, in_transaction=True)  # creates the system tables
+        yield sizes
+
+
+def transaction(
+    recorder: Recorder, operation: Operation, length: int, *, after_writes: bool
+) -> Work:
+    """Return an operation's statements, optionally after a write to each table that they use."""
+    work = recorder.statements(operation, length)
+    assert work
+    if not after_writes:
+        return work
+
+    used = re.findall(r'(?:FROM|JOIN|UPDATE|INTO) "?(\w+)', " ".join(sql for sql, _ in work))
+    updates = [(sql, ()) for table, sql in tenants.UPDATES.items() if table in used]
+    return [*updates, *work]
+
+
+def checked_count(pair: DatabasePair, work: Work) -> Counts:
+    """Measure a transaction, and check that it returns SQLite's results."""
+    counts = pair.count(work, in_transaction=True)
+    if any(sql.startswith("INSERT") for sql, _ in work):  # generated keys may have gaps
+        assert list(map(len, pair.results)) == list(map(len, pair.plain_results)), work
+    else:
+        assert pair.results == pair.plain_results, work
+    return counts
+
+
+def symptoms(small: Counts, large: Counts, longer: Counts, statements: int) -> Iterator[str]:
+    """Compare a transaction on small tables, on large tables, and with longer lists and loops."""
+    if small.dry_runs:
+        yield "dry runs on small tables"
+    if large.dry_runs > small.dry_runs and large.rows < BELOW_LIMIT:
+        yield "dry runs grow with the table"
+    if longer.dry_runs > large.dry_runs + 2 or (longer.dry_runs and not large.dry_runs):
+        yield "dry runs grow with the list"
+
+    if large.fetched - small.fetched > 3 * (large.rows - small.rows) + 50:
+        yield "fetches grow with the table"
+    if longer.fetched > 6 * large.fetched + 2 * longer.rows + 50:
+        yield "fetches grow faster than the list"
+
+    # The driver may repeat SQLite's work ten times. A new scan takes over two steps for each row.
+    allowed = 10 * max(0, large.plain - small.plain) + 2 * (ABOVE_LIMIT - BELOW_LIMIT)
+    if large.ours - small.ours > allowed and not large.dry_runs:
+        yield "steps grow with the table"
+    if longer.ours / longer.plain > max(10, 2 * large.ours / large.plain):
+        yield "steps grow faster than the list"
+
+    allowed = 10 * longer.plain + STEPS_OF_ROW * (longer.rows + longer.fetched) + 5000 * statements
+    if longer.ours > allowed and not longer.dry_runs:
+        yield "steps far exceed SQLite's"
+
+
+def growth(
+    sizes: Sequence[DatabasePair], recorder: Recorder, operation: Operation, *, after_writes: bool
+) -> str:
+    """Describe the cost of `operation` if it has a cliff. Otherwise return an empty string."""
+    short = transaction(recorder, operation, SHORT, after_writes=after_writes)
+    long = transaction(recorder, operation, LONG, after_writes=after_writes)
+
+    # Extra steps may be one-time work, such as loading the schema, so confirm them in a second run.
+    for _ in range(2):
+        small, large = (checked_count(pair, short) for pair in sizes)
+        longer = large if long == short else checked_count(sizes[1], long)
+        found = ", ".join(symptoms(small, large, longer, len(long)))
+        if not found.startswith("steps"):
+            break
+
+    if not found:
+        return ""
+    return f"{found}: {small}, {large}, {longer}, most in {sizes[1].counter.by_statement.most_common(1)}"
+
+
+@with_and_without_analyze
+@pytest.mark.parametrize("group", GROUPS)
+@pytest.mark.usefixtures("low_limits")
+def test_orm_operations(recorder: Recorder, group: str, analyze: bool) -> None:
+    problems = []
+    with tenant_databases(recorder, analyze) as sizes:
+        for name, operation in GROUPS[group].items():
+            cost = growth(sizes, recorder, operation, after_writes=name in WRITES | READS)
+            is_listed = name in ORM_CLIFFS and ORM_CLIFFS[name].analyze in (None, analyze)
+            if cost and not is_listed:
+                problems.append(f"{name!r} is a new cliff: {cost}")
+            elif is_listed and not cost:
+                problems.append(f"{name!r} is no longer a cliff: remove it from cliffs.py")
+
+    assert not problems, "\n".join(problems)
+
+
+@with_and_without_analyze
+@pytest.mark.parametrize("index", sorted({cliff.index for cliff in ORM_CLIFFS.values()}))
+@pytest.mark.usefixtures("low_limits")
+def test_orm_workarounds(recorder: Recorder, index: str, analyze: bool) -> None:
+    problems = []
+    with tenant_databases(recorder, analyze, index) as sizes:
+        for name, cliff in ORM_CLIFFS.items():
+            if cliff.index != index or not cliff.has_workaround:
+                continue
+
+            operation = cliff.rewrite or OPERATIONS[name]
+            if recorder.outcome(operation, LONG) != recorder.outcome(OPERATIONS[name], LONG):
+                problems.append(f"the workaround for {name!r} changes the outcome")
+
+            after_writes = name in WRITES | READS and not cliff.run_first
+            if cost := growth(sizes, recorder, operation, after_writes=after_writes):
+                problems.append(f"the workaround for {name!r} is a cliff: {cost}")
+
+    assert not problems, "\n".join(problems)
+
+
+def test_cliffs_are_documented() -> None:
+    page = (Path(__file__).parents[2] / "docs/limits.md").read_text(encoding="utf-8")
+    section = page.partition("### What a transaction fetches")[2].partition("\n#")[0]
+    documented = dict(re.findall(r"^\| (.+) \| .+ \| (.+) \|$", section, re.MULTILINE))
+    del documented["construct"]  # the heading
+
+    assert documented.keys() == CLIFFS.keys()
+    for construct, examples in CLIFFS.items():
+        has_workaround = not documented[construct].startswith("None")
+        assert {cliff.has_workaround for cliff in examples} == {has_workaround}, construct
+
+    assert ORM_CLIFFS.keys() <= OPERATIONS.keys()
+    assert len(ORM_CLIFFS) <= 45, "fix the new cliff instead of listing it"
+
+
 def excess(sizes: Sequence[DatabasePair], work: Work, *, in_transaction: bool) -> str:
     """Describe the cost of `work` if it exceeds the bound. Otherwise return an empty string."""
+    for pair in sizes:
+        pair.count(work, in_transaction=in_transaction)  # creates the plans and system tables
+
     small, large = (pair.count(work, in_transaction=in_transaction) for pair in sizes)
     scans = SCANS_IN_TRANSACTION if in_transaction else 1
     more_steps, more_fetched = large.plain - small.plain, large.fetched - small.fetched
@@ -123,7 +309,19 @@ def test_statements_after_writes(shops: Sequence[DatabasePair], kind: str) -> No
         transaction[-1]: excess(shops, in_shop(kind, transaction), in_transaction=True)
         for transaction in transactions
     }
-    assert not {sql: cost for sql, cost in found.items() if bool(cost) != (sql in FETCH_ALL)}
+    assert not {sql: cost for sql, cost in found.items() if bool(cost) != (sql in SQL_CLIFFS)}
+
+
+@pytest.mark.parametrize(SHOP_PARAMETERS, slow_except(SHOPS, "uuid"))
+def test_sql_workarounds(shops: Sequence[DatabasePair], kind: str) -> None:
+    writes = [shop.NEW_SALE, shop.NEW_NOTE, *shop.UPDATES]
+    for sql, cliff in SQL_CLIFFS.items():
+        assert excess(shops, in_shop(kind, [*writes, sql]), in_transaction=True), sql
+        if not cliff.has_workaround:
+            continue
+
+        statements = [sql, *writes] if cliff.run_first else [*writes, *cliff.rewrite]
+        assert not excess(shops, in_shop(kind, statements), in_transaction=True), sql
 
 
 def model_script(schema: Schema, size: int) -> str:
