@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import chain, product
+from math import prod
 
 import apsw
 
@@ -74,12 +75,12 @@ def among(table: str, columns: Sequence[str], choices: Sequence[Sequence[Value]]
 
 
 def merged_lists(
-    sqlite: apsw.Connection, layout: TableLayout, lookups: Sequence[Predicate]
+    sqlite: apsw.Connection, layout: TableLayout, lookups: Sequence[Predicate], min_repeats: int
 ) -> Predicate | None:
     """Return one predicate that covers `lookups`, which must all use the same columns.
 
-    Return None if SQLite's index tells their values apart. Separate lookups are then as fast, and
-    another client's write makes only a few of them possibly stale.
+    Return None unless at least `min_repeats` of them would search the same rows. Otherwise, separate
+    lookups are about as fast, and another client's write makes only a few of them possibly stale.
     """
     columns = lookups[0].columns
     if columns in layout.keys:
@@ -88,8 +89,10 @@ def merged_lists(
     keys = [lookup.values for lookup in lookups]
     choices = [list(dict.fromkeys(values)) for values in zip(*keys, strict=True)]
 
-    listed = {name for name, values in zip(columns, choices, strict=True) if len(values) > 1}
-    if listed & _searched_columns(sqlite, lookups[0]) or not can_merge(choices):
+    searched = _searched_columns(sqlite, lookups[0])
+    pairs = zip(columns, choices, strict=True)
+    repeats = prod(len(values) for name, values in pairs if name not in searched)
+    if repeats < min_repeats or not can_merge(choices):
         return None
 
     key_set = KeySet(columns, list(product(*choices)))

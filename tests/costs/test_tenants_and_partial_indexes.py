@@ -75,6 +75,13 @@ class TestRangeInTenant:
         # A join also asks the server first, because its rows might not include the written ones.
         assert len(cost.requests) <= (8 if "JOIN" in query else 1)
 
+    def test_long_loop_fetches_the_large_tenant(self, client: Connection, query: str) -> None:
+        cost = cost_after_a_write(client, query, [(1, 9 + step) for step in range(40)])
+
+        fetches = len(cost.requests) - (40 if "JOIN" in query else 0)
+        assert fetches < 16
+        assert cost.entries == 0
+
     def test_large_range_still_has_a_result(self, client: Connection, query: str) -> None:
         assert cost_after_a_write(client, query, [(1, 9000)]).entries == 1
 
@@ -103,13 +110,14 @@ def test_page_of_parents_falls_back_to_a_small_child_table(client: Connection) -
     assert measure(read_page).entries == 0
 
 
-def test_list_in_a_tenant_scans_the_tenant_once() -> None:
+@pytest.mark.parametrize("where", ["org = 1 AND buyer", "org IN (1, 2) AND at"])
+def test_list_in_a_tenant_scans_the_tenant_once(where: str) -> None:
     with counted_server() as (url, counter), closing(pyrqlite.connect(url)) as connection:
         connection.executescript(SCRIPT)
 
-        def update(buyers: int) -> None:
-            write = f"UPDATE sale SET n = 1 WHERE org = 1 AND buyer IN {tuple(range(buyers))}"
-            assert connection.execute(write).rowcount == 5 * buyers
+        def update(length: int) -> None:
+            write = f"UPDATE sale SET n = 1 WHERE {where} IN {tuple(range(length))}"
+            assert connection.execute(write).rowcount == length * (5 if "buyer" in where else 1)
             connection.rollback()
 
         update(2)
@@ -154,6 +162,21 @@ def test_lookup_in_a_partial_index_conflicts(
     client.execute(f"{JOIN} {where}")
     client.execute("UPDATE buyer SET name = 'new' WHERE id = 499")
     rival.execute(write)
+
+    with pytest.raises(SerializationError):
+        client.commit()
+
+
+@pytest.mark.usefixtures("short_transactions")
+def test_quoted_string_in_a_partial_index(client: Connection, rival: Connection) -> None:
+    client.executescript("""
+        CREATE UNIQUE INDEX quoted ON buyer (name) WHERE deleted = "a";
+        INSERT INTO buyer VALUES (600, 'twin', 'a'), (601, 'twin', 'A');
+    """)
+
+    client.execute("""SELECT id FROM buyer WHERE name = 'twin' AND deleted = "A" """)
+    client.execute(WRITE)
+    rival.execute("UPDATE buyer SET deleted = NULL WHERE id = 601")
 
     with pytest.raises(SerializationError):
         client.commit()

@@ -35,6 +35,10 @@ def unique_condition(
             continue
 
         where = definition.where
+        names = {reference.name.folded for reference in where.walk(tree.Reference)}
+        if not all(map(layout.table.column, names - {"true", "false"})):
+            continue  # it may be a string in double quotes, whose case matters
+
         edits = []
         for reference in where.walk(tree.Reference):
             if column := layout.table.column(reference.name.folded):
