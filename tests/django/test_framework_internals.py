@@ -1,4 +1,4 @@
-"""Check the assumptions about Django's `migrate` command that docs/architecture.md lists."""
+"""Check the assumptions about Django's `migrate` command that docs/internals.md lists."""
 
 from __future__ import annotations
 

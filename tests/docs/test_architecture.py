@@ -1,4 +1,4 @@
-"""The architecture page's diagram and file names match the code."""
+"""The diagram and the file names in the architecture and internals pages match the code."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ import pytest
 from docs.draw_architecture import PICTURE, draw
 from tests.support.layers import DRIVER
 
-TEXT = PICTURE.with_suffix(".md").read_text()
+PAGES = ("architecture.md", "internals.md")
+TEXT = "\n".join(PICTURE.with_name(page).read_text() for page in PAGES)
 
 
 def test_diagram_matches_the_imports() -> None:

@@ -26,8 +26,8 @@ def test_folder_is_listed(folder: str) -> None:
 
 
 def test_framework_patches_are_listed_with_existing_tests() -> None:
-    page = (ROOT / "docs" / "architecture.md").read_text()
-    section = page.split("## Framework internals")[1].split("\n## ")[0]
+    page = (ROOT / "docs" / "internals.md").read_text()
+    section = page.split("### Framework internals")[1].split("\n#")[0]
     patch = re.compile(r"\n *[A-Z]\w+\.\w+ = ")
     modules = [file for file in ROOT.glob("*_rqlite/*.py") if patch.search(file.read_text())]
     assert modules
