@@ -1,0 +1,152 @@
+"""Build the errors for failed requests. `failover.py` decides which error to raise, and when.
+
+Applications decide from these errors whether to repeat a write, so a message may say that nothing
+was applied only if that is certain.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+
+from pyrqlite._cluster.retry_decision import RetryAction, request_error_text
+from pyrqlite._protocol.error_mapping import http_error, request_error
+from pyrqlite._transport.sans_io import Request, Response
+from pyrqlite.errors import (
+    Attempt,
+    DatabaseError,
+    NoLeaderError,
+    OperationalError,
+    OutcomeUnknownError,
+    ProgrammingError,
+    UnreachableError,
+)
+from pyrqlite.node import Node
+
+
+def no_leader_error(attempts: Sequence[Attempt], response: Response | None) -> NoLeaderError:
+    """Build the error for a cluster that has responding nodes, but no responding leader."""
+    error = NoLeaderError(
+        f"the cluster has no leader that responds; nothing was applied: {_causes(attempts)}. "
+        "A leader needs a quorum: check that more than half of the voters are running "
+        "and can reach each other, and that they are neither overloaded nor out of disk space"
+    )
+    error.attempts = tuple(attempts)
+    if response is not None:
+        _attach_response(error, response)
+    return error
+
+
+def unreachable_error(attempts: Sequence[Attempt], response: Response | None) -> UnreachableError:
+    """Build the error for a request that reached no node. `response` comes from a proxy."""
+    error = UnreachableError(
+        f"no node could be reached, so nothing was applied: {_causes(attempts)}. "
+        "Check that rqlited is running, and that the scheme (http or https), host and "
+        "port match its HTTP API"
+    )
+    error.attempts = tuple(attempts)
+    error.node = attempts[-1].node
+    if response is not None:
+        _attach_response(error, response)
+    return error
+
+
+def timeout_error(attempts: Sequence[Attempt], node: Node) -> OperationalError:
+    """Build the error for a request that was sent to `node` but timed out."""
+    error = OperationalError(
+        f"the request timed out; nothing was applied: {_causes(attempts)}. "
+        "If the statement needs more time, increase `timeout` (and `deadline`, if set)"
+    )
+    error.attempts = tuple(attempts)
+    error.node = str(node)
+    return error
+
+
+def redirect_error(
+    attempts: Sequence[Attempt], node: Node, location: str, problem: ValueError
+) -> OperationalError:
+    """Build the error for a redirect from `node` to an unusable address."""
+    error = OperationalError(
+        f"{node} redirected to {location!r}, which cannot be followed: {problem}; "
+        "check the leader's -http-adv-addr"
+    )
+    error.attempts = tuple(attempts)
+    return error
+
+
+def unforwardable_error(
+    attempts: Sequence[Attempt], response: Response, cause: str
+) -> OperationalError:
+    """Build the error for a repeatable request that the leader drops, while it answers others.
+
+    The leader has run the request, so the message must not say that nothing was applied.
+    """
+    error = OperationalError(
+        f"{response.node} reaches the leader, but cannot forward the result of this request "
+        f"({cause}). rqlite cannot forward text that is not valid UTF-8: connect to the "
+        "nodes directly, or select the text with CAST(... AS BLOB). See docs/values.md"
+    )
+    error.attempts = tuple(attempts)
+    _attach_response(error, response)
+    return error
+
+
+def response_error(request: Request, response: Response) -> DatabaseError:
+    """Convert an error response to an exception, for a request that was not applied."""
+    if response.status == 200:
+        return request_error_at(response.node, request_error_text(response.body) or "")
+    return http_error(response.status, _text(response), str(response.node), request.path)
+
+
+def final_error(
+    request: Request, response: Response, cause: str, action: RetryAction
+) -> DatabaseError:
+    """Build the error for a failure response that cannot be retried."""
+    error = response_error(request, response)
+    is_known = isinstance(error, ProgrammingError) or not isinstance(error, OperationalError)
+    if action is RetryAction.FAIL or is_known:
+        return error
+
+    unknown = unknown_outcome(response.node, cause)
+    _attach_response(unknown, response)
+    return unknown
+
+
+def unknown_outcome(node: Node, cause: str) -> OutcomeUnknownError:
+    """Build the error for a write whose response was lost or inconclusive."""
+    error = OutcomeUnknownError(
+        f"the response from {node} to a write was lost ({cause}): it may have been applied, "
+        "or may still be applied later. The write was not sent again. "
+        "Check whether it took effect before retrying."
+    )
+    error.node = str(node)
+    error.attempts = (attempt_at(node, cause),)
+    return error
+
+
+def request_error_at(node: Node, text: str) -> DatabaseError:
+    """Build the error for a 200 response that rejects the whole request. Nothing was applied."""
+    error = request_error(text, str(node))
+    error.attempts = (attempt_at(node, f"200 {text}"),)
+    return error
+
+
+def attempt_at(node: Node, cause: str) -> Attempt:
+    """Return a failed `Attempt` stamped with the current time."""
+    return Attempt(str(node), cause, time.time())
+
+
+def _causes(attempts: Sequence[Attempt]) -> str:
+    """Format each node's last failure for an error message."""
+    causes = {attempt.node: attempt.cause for attempt in attempts}
+    return "; ".join(f"{node}: {cause}" for node, cause in causes.items())
+
+
+def _attach_response(error: DatabaseError, response: Response) -> None:
+    error.http_status = response.status
+    error.body = _text(response)
+    error.node = str(response.node)
+
+
+def _text(response: Response) -> str:
+    return response.body.decode(errors="replace")
