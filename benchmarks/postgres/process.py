@@ -6,7 +6,6 @@ not load pyrqlite.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from multiprocessing import get_context
@@ -14,14 +13,7 @@ from multiprocessing.managers import BaseManager
 from pathlib import Path
 from typing import Any
 
-
-def import_driver(tree: Path) -> None:
-    """Import pyrqlite from the checkout at `tree`. Call this first in a new process."""
-    sys.path.insert(0, str(tree))
-    import pyrqlite
-
-    sys.path.remove(str(tree))  # its benchmarks and tests must not replace ours
-    assert Path(pyrqlite.__file__).is_relative_to(tree), "another driver was imported too early"
+from benchmarks.postgres.checkout import import_driver
 
 
 def _make_system(url: str, tree: Path) -> object:

@@ -17,7 +17,7 @@ import psycopg
 
 import pyrqlite
 from benchmarks.clients import Client
-from benchmarks.postgres.process import import_driver
+from benchmarks.postgres.checkout import import_driver
 
 # Claims one job on an autocommit connection. Returns False if no job is available.
 Claim = Callable[[Any], bool]
