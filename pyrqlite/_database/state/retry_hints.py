@@ -1,4 +1,29 @@
-"""Hints that one transaction leaves for the next, so that a retry avoids the same conflict."""
+"""Hints that one transaction leaves for the next, so that a retry avoids the same conflict.
+
+`Transaction` records a conflict when it ends with SerializationError. It clears the conflict when it
+commits, or when it rolls back after using data. The table lists everything that the hints change.
+`stream.py` is in `_engine`, and the other modules are in `_transaction`.
+
+| hint            | the next transaction                                | where                    |
+|-----------------|-----------------------------------------------------|--------------------------|
+| has_conflicted  | uses no rows from the replica or a follower         | read_policy.py           |
+| has_conflicted  | sends its queries to the leader                     | transaction_read.py      |
+| has_conflicted  | does not use the table cache                        | prefetch.py              |
+| has_conflicted  | takes the database lock even to read (1)            | database_lock.py         |
+| has_conflicted  | does not read ahead for its first write             | first_write.py           |
+| has_conflicted  | uses dry runs for DDL                               | speculative_execution.py |
+| has_conflicted  | leaves a query with LIMIT to the server (2)         | transaction_read.py      |
+| has_conflicted  | reads a stream in one request, instead of in pages  | stream.py                |
+| skips_sandbox   | runs no statement in the sandbox                    | transaction.py           |
+| contended_names | locks those names before its first statement (3)    | database_lock.py         |
+| contended_names | does not defer the logging of replica reads         | read_policy.py           |
+
+(1) Only if the connection's writers wait for each other, as in `sqlite3`.
+(2) Only under READ COMMITTED, for a query that the server validates at the commit.
+(3) Only if writers do not wait for each other, and the statement takes no locks of its own.
+
+`commit.py` also sets `contended_names` after a successful commit that others competed with.
+"""
 
 from __future__ import annotations
 
