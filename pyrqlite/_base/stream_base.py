@@ -6,8 +6,9 @@ Methods that contact the server are flows (generators of requests), which the su
 
 from __future__ import annotations
 
+import sys
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Generic
 
 from pyrqlite._engine.stream import Batches
@@ -129,5 +130,7 @@ class BaseStream(Generic[R]):
         self._values = []
         self._rows.clear()
 
-    def __del__(self) -> None:
-        self.close()  # after a `break`, the cursor must not keep the rows
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        # At exit, Python may already have set the modules' globals to None.
+        if not is_finalizing():
+            self.close()  # after a `break`, the cursor must not keep the rows

@@ -100,3 +100,28 @@ def test_warning_at_interpreter_exit(url: str, end: str, warnings: int) -> None:
     assert done.stderr.count("UncommittedWarning") == warnings, done.stderr
     assert done.stderr.count("lost unless a later atexit handler commits") == warnings
     assert "Exception ignored" not in done.stderr
+
+
+@pytest.mark.parametrize(
+    "callback",
+    [
+        "pyrqlite.events.listeners.append(lambda call: None)",
+        "pyrqlite.register_adapter(set, lambda value: 1)",
+    ],
+    ids=["listener", "adapter"],
+)
+def test_objects_that_outlive_their_modules_exit_quietly(url: str, callback: str) -> None:
+    """The driver holds the callback, and thereby the globals of the main module."""
+    program = f"""if True:
+        import pyrqlite, pyrqlite.events, pyrqlite.sqlite3
+        {callback}
+        connections = [pyrqlite.connect({url!r}), pyrqlite.sqlite3.connect({url!r})]
+        for connection in connections:
+            connection.execute({INSERT!r})
+            connection.commit()
+
+        stream = pyrqlite.connect({url!r}).cursor().stream("VALUES (1), (2)")
+        next(stream)
+    """
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+    assert (done.returncode, done.stderr) == (0, "")
