@@ -87,6 +87,26 @@ def test_error_tracker_sees_the_warning(
     assert tracked[-1].getMessage().endswith("began with: SELECT 4711")
 
 
+def test_long_statement_is_shortened(
+    server: RunningServer, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    keys = list(range(3000))
+    placeholders = ", ".join("?" for _ in keys)
+
+    with closing(pyrqlite.connect(server.url)) as holder:
+        holder.executescript("CREATE TABLE job (id INTEGER PRIMARY KEY, is_done)")
+        holder.execute("BEGIN IMMEDIATE")
+        holder.execute(f"DELETE FROM job WHERE id IN ({placeholders}) AND is_done", keys)
+        monkeypatch.setattr(lock_queue, "SLOW_SECONDS", 0)
+        holder.rollback()
+
+    message = caplog.messages[-1]
+    assert "began with: DELETE FROM job WHERE id IN (?" in message
+    assert " ... " in message
+    assert message.endswith(") AND is_done")
+    assert len(message) < 400
+
+
 class Base(DeclarativeBase):
     pass
 
