@@ -56,6 +56,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="which cases of each parametrized test to run",
     )
     parser.addoption(
+        "--main",
+        action="store_true",
+        help="if no paths are given, run only the tests in tests/support/main_tests.py",
+    )
+    parser.addoption(
         "--only-rqlited",
         action="store_true",
         help="run only the tests that cannot run without rqlited",

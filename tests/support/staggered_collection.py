@@ -11,6 +11,8 @@ from collections.abc import Generator
 
 import pytest
 
+_ORIGINAL_PATHS = pytest.StashKey[list[str]]()
+
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection(session: pytest.Session) -> None:
@@ -18,6 +20,7 @@ def pytest_collection(session: pytest.Session) -> None:
     if not hasattr(config, "workerinput") or config.args_source != config.ArgsSource.TESTPATHS:
         return
 
+    config.stash[_ORIGINAL_PATHS] = config.args
     number = int(config.workerinput["workerid"].removeprefix("gw"))
     start = number * len(config.args) // config.workerinput["workercount"]
     config.args = config.args[start:] + config.args[:start]
@@ -27,12 +30,13 @@ def pytest_collection(session: pytest.Session) -> None:
 def pytest_collection_modifyitems(
     config: pytest.Config, items: list[pytest.Item]
 ) -> Generator[None, None, None]:
-    """Restore the order of `testpaths`, because all workers must report the same list."""
-    if config.args_source == config.ArgsSource.TESTPATHS:
-        prefixes = [f"{path}/" for path in config.getini("testpaths")]
-        items.sort(key=lambda item: _position(item, prefixes))
+    """Restore the order of the paths, because all workers must report the same list."""
+    if paths := config.stash.get(_ORIGINAL_PATHS, None):
+        items.sort(key=lambda item: _position(item, paths))
     return (yield)
 
 
-def _position(item: pytest.Item, prefixes: list[str]) -> int:
-    return next(index for index, prefix in enumerate(prefixes) if item.nodeid.startswith(prefix))
+def _position(item: pytest.Item, paths: list[str]) -> int:
+    """Return the index of the directory, file or test ID that selected `item`."""
+    names = {node.nodeid.partition("[")[0] for node in item.listchain()}
+    return next(index for index, path in enumerate(paths) if path in names)

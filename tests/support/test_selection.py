@@ -86,6 +86,20 @@ def test_only_rqlited_option(tmp_path: Path, capfd: pytest.CaptureFixture[str]) 
     assert "put it on PATH or set RQLITED_PATH" in capfd.readouterr().err
 
 
+def test_main_option_replaces_only_the_default_paths(tmp_path: Path) -> None:
+    (tmp_path / "pytest.ini").write_text("[pytest]\ntestpaths = test_some.py")
+    (tmp_path / "conftest.py").write_text(
+        "from tests.support import selection\nselection.MAIN_TESTS = ['test_some.py::test_on']"
+    )
+
+    main, printed = collect(tmp_path, "--main")
+    named, _ = collect(tmp_path, "--main", "test_some.py::test_alone")
+
+    assert main == {"test_on[embedded]"}
+    assert "`make check` runs the rest" in printed
+    assert named == {"test_alone"}
+
+
 def test_workers_start_in_different_directories(tmp_path: Path) -> None:
     (tmp_path / "pytest.ini").write_text("[pytest]\ntestpaths = b a")
     for name in "ab":

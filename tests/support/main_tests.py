@@ -1,0 +1,33 @@
+"""The tests that `make test` runs: the main guarantees, each interface and the examples.
+
+Paths select them, because a marker would make every worker import all test modules.
+"""
+
+MAIN_TESTS = (
+    # The documentation's examples work.
+    "tests/docs/test_examples.py",
+    "tests/docs/test_doctests.py",
+    # Results match SQLite.
+    "tests/values/test_exact_values.py",
+    "tests/model/test_programs.py::test_random_programs",
+    # Transactions are serializable.
+    "tests/transactions/isolation",
+    "tests/transactions/lifecycle",
+    "tests/transactions/locks",
+    # Requests find the leader, and writes are applied exactly once.
+    "tests/unit/cluster",
+    "tests/exactly_once",
+    # Each interface works.
+    "tests/conformance/dbapi20",
+    "tests/aio/test_connections.py",
+    "tests/facade/test_results.py",
+    "tests/version_2",
+    "tests/dialect/test_transactions.py",
+    "tests/dialect/test_batch_mode.py",
+    "tests/django/test_transactions.py",
+    "tests/django/test_schema.py",
+    # Replicas, backups and the `pyrqlite` command work.
+    "tests/replica/test_guarantees.py",
+    "tests/admin/test_import_and_export.py::test_load_and_export_round_trip",
+    "tests/admin/test_import_and_export.py::test_installed_command_restores_its_backup",
+)
