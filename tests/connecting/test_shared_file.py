@@ -17,6 +17,8 @@ from typing import Any
 import pytest
 
 import pyrqlite
+from tests.support.paced_queries import DEFINE_PACE, PACED_QUERY
+from tests.support.paced_queries import paced_queries as paced_queries
 from tests.support.plain_http import basic_authorization, send_once
 from tests.support.rqlited import free_port, wait_until
 
@@ -146,13 +148,13 @@ def test_the_workers_of_a_web_server_share_a_file(tmp_path: Path) -> None:
         server.wait()
 
 
+@pytest.mark.usefixtures("paced_queries")
 def test_a_read_outlives_the_process_that_serves_it(tmp_path: Path) -> None:
     path = tmp_path / "kept"
     target = f"file:{path}"
     script = "import sys, pyrqlite; c = pyrqlite.connect(sys.argv[1]); print(1, flush=True); sys.stdin.read()"
-    endless_if_filled = """
-        WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT 1 FROM c WHERE (SELECT count(*) FROM t))
-        SELECT max(x) FROM c"""
+    script = DEFINE_PACE + script
+    slow_if_filled = f"SELECT ({PACED_QUERY}) FROM t"
     with (
         subprocess.Popen(
             [sys.executable, "-c", script, target], stdin=subprocess.PIPE, stdout=subprocess.PIPE
@@ -173,11 +175,11 @@ def test_a_read_outlives_the_process_that_serves_it(tmp_path: Path) -> None:
             connection.execute("INSERT INTO t VALUES (1)")
             connection.execute("SELECT 1").fetchall()
             before = count_reads()
-            reading = pool.submit(lambda: connection.execute(endless_if_filled).fetchall())
+            reading = pool.submit(lambda: connection.execute(slow_if_filled).fetchall())
             wait_until(lambda: count_reads() > before, what="another read")
             connection.execute("DELETE FROM t")
             server.stdin.close()
-            assert reading.result(60) == [(1,)]
+            assert reading.result(60) == []
 
 
 def test_a_forked_process_uses_the_file_of_its_parent(tmp_path: Path) -> None:

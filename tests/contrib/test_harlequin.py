@@ -8,6 +8,7 @@ from contextlib import closing
 
 import pytest
 
+from tests.support.proxy import SECONDS, Proxy
 from tests.support.servers import RunningServer
 
 pytest.importorskip("harlequin", reason="harlequin is not installed")
@@ -69,19 +70,20 @@ def test_transactions(server: RunningServer) -> None:
         connection.close()
 
 
-@pytest.mark.since(9, 4, reason="older servers do not cancel queries")
 def test_cancel(server: RunningServer) -> None:
-    connection = RqliteAdapter([server.url]).connect()
-    endless = (
-        "WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
-    )
-    with ThreadPoolExecutor(1) as pool:
-        running = pool.submit(connection.execute, endless)
+    with (
+        Proxy(server.url) as proxy,
+        closing(RqliteAdapter([proxy.url]).connect()) as connection,
+        ThreadPoolExecutor(1) as pool,
+    ):
+        arrived = proxy.stall_read("stalled")
+        running = pool.submit(connection.execute, "SELECT 'stalled'")
+        assert arrived.wait(SECONDS)
         while not wait([running], 0.05).done:
             connection.cancel()
+
     with pytest.raises(HarlequinQueryError, match="cancelled"):
         running.result()
-    connection.close()
 
 
 def test_read_only(server: RunningServer) -> None:

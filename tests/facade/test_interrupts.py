@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-import itertools
+import threading
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing
 
@@ -10,16 +11,23 @@ import pytest
 
 from pyrqlite import sqlite3
 from tests.support.clients import count_requests
+from tests.support.paced_queries import PACED_QUERY
+from tests.support.paced_queries import paced_queries as paced_queries
+from tests.support.proxy import SECONDS, Proxy
 from tests.support.servers import RunningServer
 from tests.support.sqlite3_comparison import Compare
 
-# This query takes about a minute.
-SLOW = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3e8) SELECT {}(max(i)) FROM n"
+QUERY = (
+    "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 100000) "
+    "SELECT max({}(i)) AS highest FROM n"
+)
 
 
-def stop_at_third_call(connection: sqlite3.Connection) -> None:
-    calls = itertools.count(1)
-    connection.set_progress_handler(lambda: next(calls) >= 3, 1000)
+@pytest.fixture
+def proxy(connection: sqlite3.Connection, server: RunningServer) -> Iterator[Proxy]:
+    """A proxy for the database that `connection` has filled."""
+    with Proxy(server.url) as started:
+        yield started
 
 
 def interrupt_until_it_ends(connection: sqlite3.Connection, sql: str) -> None:
@@ -33,32 +41,47 @@ def interrupt_until_it_ends(connection: sqlite3.Connection, sql: str) -> None:
 
 
 @pytest.mark.parametrize("function", ["abs", "in_python"])
-def test_a_handler_ends_a_query(connection: sqlite3.Connection, function: str) -> None:
-    connection.create_function("in_python", 1, abs)
-    connection.execute("INSERT INTO empty VALUES (1)")
-    stop_at_third_call(connection)
-    with pytest.raises(sqlite3.OperationalError, match=r"^interrupted$"):
-        connection.execute(SLOW.format(function))
-    connection.set_progress_handler(None, 1)
-    connection.commit()
-    assert connection.execute("SELECT * FROM empty").fetchall() == [(1,)]
+def test_a_handler_ends_a_query(proxy: Proxy, function: str) -> None:
+    began = proxy.stall_read("highest") if function == "abs" else threading.Event()
+    with closing(sqlite3.connect(proxy.url)) as connection:
+        connection.create_function("in_python", 1, lambda _: began.set())
+        connection.execute("INSERT INTO empty VALUES (1)")
+
+        connection.set_progress_handler(began.is_set, 1000)
+        with pytest.raises(sqlite3.OperationalError, match=r"^interrupted$"):
+            connection.execute(QUERY.format(function))
+        if function == "abs":
+            assert proxy.abandoned.wait(SECONDS)
+
+        connection.set_progress_handler(None, 1)
+        connection.commit()
+        assert connection.execute("SELECT * FROM empty").fetchall() == [(1,)]
 
 
+@pytest.mark.usefixtures("paced_queries")
 def test_a_server_in_this_process_is_interrupted_too() -> None:
     with closing(sqlite3.connect(":memory:")) as connection:
-        interrupt_until_it_ends(connection, SLOW.format("abs"))
+        interrupt_until_it_ends(connection, PACED_QUERY)
         assert connection.execute("SELECT 1").fetchall() == [(1,)]
 
 
-def test_another_thread_ends_a_query(connection: sqlite3.Connection) -> None:
-    interrupt_until_it_ends(connection, SLOW.format("abs"))
-    connection.interrupt()  # nothing is running, so the next statement is unaffected
-    assert connection.execute("SELECT count(*) FROM log").fetchall() == [(3,)]
+def test_another_thread_ends_a_query(proxy: Proxy) -> None:
+    arrived = proxy.stall_read("highest")
+    with closing(sqlite3.connect(proxy.url)) as connection, ThreadPoolExecutor(1) as pool:
+        running = pool.submit(connection.execute, QUERY.format("abs"))
+        assert arrived.wait(SECONDS)
+        connection.interrupt()
+        with pytest.raises(sqlite3.OperationalError, match=r"^interrupted$"):
+            running.result()
+        assert proxy.abandoned.wait(SECONDS)
+
+        connection.interrupt()  # nothing is running, so the next statement is unaffected
+        assert connection.execute("SELECT count(*) FROM log").fetchall() == [(3,)]
 
 
 def test_the_wait_for_a_lock_ends(connection: sqlite3.Connection, server: RunningServer) -> None:
     connection.execute("BEGIN IMMEDIATE")
-    with closing(sqlite3.connect(server.url, timeout=600)) as other:
+    with closing(sqlite3.connect(server.url, timeout=10)) as other:
         interrupt_until_it_ends(other, "DELETE FROM log")
         assert not other.in_transaction
 

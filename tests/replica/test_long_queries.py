@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import threading
 from pathlib import Path
+from typing import Any
 
+import apsw
 import pytest
 
 from pyrqlite import OperationalError, aio
-from pyrqlite._replica import replica_reader
+from pyrqlite._replica import replica_reader, replica_snapshot
+from pyrqlite._replica.replica_snapshot import ReplicaSnapshot
 from rqlite_embedded import EmbeddedServer, Options
 from tests.support.clients import count_requests, query
 from tests.support.io_modes import IOMode
@@ -35,6 +38,26 @@ def no_time(long_timeouts: None, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replica_reader, "_STEPS", 20_000)
     monkeypatch.setattr(replica_reader, "_MAX_SECONDS", -1)
     monkeypatch.setattr(replica_reader, "_MAX_SECONDS_IN_LOOP", -1)
+
+
+@pytest.fixture
+def unstopped(monkeypatch: pytest.MonkeyPatch) -> list[ReplicaSnapshot]:
+    """Hold background queries until they are told to stop. List those not yet interrupted."""
+    snapshots = []
+    run_query = ReplicaSnapshot._query_without_limit
+
+    def hold(snapshot: ReplicaSnapshot, *arguments: Any) -> object:
+        snapshots.append(snapshot)
+        wait_until(lambda: snapshot._is_closing, seconds=10, what="the query is told to stop")
+        try:
+            return run_query(snapshot, *arguments)
+        except apsw.InterruptError:
+            snapshots.remove(snapshot)
+            raise
+
+    monkeypatch.setattr(replica_snapshot, "_STEPS_IN_THREAD", 1000)
+    monkeypatch.setattr(ReplicaSnapshot, "_query_without_limit", hold)
+    return snapshots
 
 
 def is_running() -> bool:
@@ -77,24 +100,28 @@ def test_slow_query_at_level_none_waits_for_poll(site: Site) -> None:
     assert without_polls(sent) == []
 
 
-def test_deadline_stops_query(site: Site) -> None:
+def test_deadline_stops_query(site: Site, unstopped: list[ReplicaSnapshot]) -> None:
     site.warm()
     connection = site.connect(level="none", deadline=0.2)
     with pytest.raises(OperationalError, match="deadline"):
-        query(connection, LONG, 10**9)
+        query(connection, LONG, 9000)
     wait_until(lambda: not is_running(), what="the query stops")
+    assert not unstopped
 
 
-def test_query_is_cancellable_and_does_not_block_loop(site: Site) -> None:
+def test_query_is_cancellable_and_does_not_block_loop(
+    site: Site, unstopped: list[ReplicaSnapshot]
+) -> None:
     async def main() -> None:
         async with aio.connect(site.url, replica=site.path, autocommit=True) as connection:
             await connection.execute("BEGIN")
-            task = asyncio.ensure_future(connection.execute(LONG, (10**8,)))
-            await asyncio.to_thread(wait_until, is_running, what="the query runs")
+            task = asyncio.ensure_future(connection.execute(LONG, (9000,)))
+            await asyncio.to_thread(wait_until, lambda: bool(unstopped), what="the query runs")
             task.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await task
             wait_until(lambda: not is_running(), what="the query stops")
+            assert not unstopped
             assert await (await connection.execute(ROWS)).fetchall() == [(1, 0)]
 
     site.warm()
