@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from typing import Any
 
 import apsw
@@ -145,18 +146,21 @@ def test_each_form_matches_sqlite(connect: Connect, level: str | None) -> None:
 
 @pytest.mark.slow
 def test_more_values_than_one_statement_takes(connect: Connect) -> None:
-    connection, oracle = connect(autocommit=True), sqlite3.connect(":memory:")
-    oracle.executescript(SCHEMA)
-    for sql in (
-        f"{MANY} INSERT INTO t SELECT i, i % 7, 'é' || i, i, iif(i % 2, i / 3.0, x'00') FROM n",
-        f"{MANY} INSERT INTO pair SELECT 'k' || i, i, 0 FROM n WHERE true ON CONFLICT DO NOTHING",
-        "UPDATE t SET v = b, b = typeof(v), a = a * 2, u = -u WHERE id >= 100",
-        "DELETE FROM t WHERE id % 3 = 0",
-        "DELETE FROM pair WHERE y % 3 = 0",
-    ):
-        oracle.execute(sql)
-        assert (split(connection, sql).rowcount,) == oracle.execute("SELECT changes()").fetchone()
-        assert contents(connection) == contents(oracle)
+    connection = connect(autocommit=True)
+    with closing(sqlite3.connect(":memory:")) as oracle:
+        oracle.executescript(SCHEMA)
+        for sql in (
+            f"{MANY} INSERT INTO t SELECT i, i % 7, 'é' || i, i, iif(i % 2, i / 3.0, x'00') FROM n",
+            f"{MANY} INSERT INTO pair SELECT 'k' || i, i, 0 FROM n WHERE true ON CONFLICT DO NOTHING",
+            "UPDATE t SET v = b, b = typeof(v), a = a * 2, u = -u WHERE id >= 100",
+            "DELETE FROM t WHERE id % 3 = 0",
+            "DELETE FROM pair WHERE y % 3 = 0",
+        ):
+            oracle.execute(sql)
+            assert (split(connection, sql).rowcount,) == oracle.execute(
+                "SELECT changes()"
+            ).fetchone()
+            assert contents(connection) == contents(oracle)
 
 
 @pytest.mark.parametrize(
