@@ -12,6 +12,7 @@ import pytest
 
 from pyrqlite import Connection, Error, NotSupportedError, OperationalError, SerializationError
 from pyrqlite._database.state.session import send_repeatable
+from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE
 from pyrqlite._sql import statement
 from pyrqlite._sql.tokenizer import Token
 from tests.support.clients import Connect, count_requests, query, write_unless_locked
@@ -217,10 +218,8 @@ def test_explain_accepts_only_queries_dml_and_ddl(client: Connection, sql: str) 
         assert query(client, f"EXPLAIN {accepted}")
 
 
-def test_repeated_report_leaves_the_lock_queue_after_a_second(
-    connect: Connect, other: Connection, clock: Clock
-) -> None:
-    """Otherwise, a queue of readers could use up the timeout of a writer behind them."""
+def reader_after_conflict(connect: Connect, other: Connection) -> Connection:
+    """Return a read-only connection whose next report asks for an optional lock."""
     reader = connect(isolation_level="DEFERRED")
     reader.execute(ON)
     reader.execute("BEGIN")
@@ -229,6 +228,14 @@ def test_repeated_report_leaves_the_lock_queue_after_a_second(
     with pytest.raises(SerializationError):
         reader.execute("SELECT sum(a) FROM t")
     reader.rollback()
+    return reader
+
+
+def test_repeated_report_leaves_the_lock_queue_after_a_second(
+    connect: Connect, other: Connection, clock: Clock
+) -> None:
+    """Otherwise, a queue of readers could use up the timeout of a writer behind them."""
+    reader = reader_after_conflict(connect, other)
 
     other.execute("BEGIN IMMEDIATE")
     reader.execute("BEGIN")
@@ -236,3 +243,19 @@ def test_repeated_report_leaves_the_lock_queue_after_a_second(
     assert query(reader, "SELECT sum(a) FROM t") == [(1,)]
     assert 0 < clock.now <= 1.5
     assert len(reader._session.database.locks.tickets()) == 1
+
+
+def test_new_holders_do_not_extend_the_wait_of_a_report(
+    connect: Connect, other: Connection, clock: Clock
+) -> None:
+    """Otherwise, readers that each hold the lock briefly could together lock a writer out."""
+    reader = reader_after_conflict(connect, other)
+    queue = reader._session.database.locks
+    ahead = [queue.join(WHOLE_DATABASE, lambda: True) for _ in range(8)]
+    clock.each_round = lambda: queue.remove(ahead.pop(0))
+
+    reader.execute("BEGIN")
+    assert query(reader, "SELECT count(*) FROM t") == [(1,)]
+
+    assert 0 < clock.now <= 1.5
+    assert list(queue.tickets()) == ahead
