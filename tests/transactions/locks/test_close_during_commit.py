@@ -11,7 +11,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, aio
-from tests.support.clients import query, write_unless_locked
+from pyrqlite._transport.sans_io import Request
+from tests.support.clients import count_requests, query, write_unless_locked
 from tests.support.rqlited import wait_until
 from tests.support.servers import RunningServer
 from tests.support.simulated_processes import as_process
@@ -76,6 +77,28 @@ def test_tasks(server: RunningServer, holder: Connection, process: int) -> None:
 
     asyncio.run(main())
     assert query(holder, PAYMENTS) == [("a",), ("b",), ("c",)]
+    assert query(holder, TICKETS) == []
+
+
+@pytest.mark.usefixtures("fake_clock")
+def test_commit_in_flight_keeps_its_lock(server: RunningServer, holder: Connection) -> None:
+    connection = pyrqlite.connect(server.url, **as_process(0))
+    connection.execute("BEGIN IMMEDIATE")
+    assert query(connection, PAYMENTS) == []
+    connection.execute(INSERT, ["a"])
+    holder.execute("PRAGMA busy_timeout = 0")
+
+    def close_and_compete(request: Request) -> None:
+        if b"INTO payment" in (request.body or b"") and not connection.closed:
+            connection.close()  # as a supervising thread would
+            with pytest.raises(pyrqlite.OperationalError, match="locked"):
+                holder.execute("BEGIN IMMEDIATE")
+
+    count_requests(connection).before = close_and_compete
+    connection.commit()
+
+    assert connection.closed
+    assert query(holder, PAYMENTS) == [("a",)]
     assert query(holder, TICKETS) == []
 
 
