@@ -7,7 +7,7 @@ import pytest
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.discovery import MAX_KNOWN_NODES, find_leader, update_nodes
 from pyrqlite._cluster.failover import send_request
-from pyrqlite._cluster.leader_probe import MAX_PROBED_NODES
+from pyrqlite._cluster.leader_probe import MAX_PROBED_NODES, NodeStatus, Probe
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._cluster.single_flight import SingleFlight
 from pyrqlite._transport.sans_io import (
@@ -20,6 +20,7 @@ from pyrqlite._transport.sans_io import (
     Sleep,
 )
 from tests.support.canned_nodes import Nodes, redirect
+from tests.support.fake_clock import installed_clock
 from tests.support.fake_cluster import (
     OK,
     WRITE,
@@ -334,6 +335,23 @@ class TestUpdateSchedule:
         known = make_cluster()
         known.next_update = 0.0
         assert [known.is_update_due(RequestKind.WRITE) for _ in range(3)] == [True, False, False]
+
+    def test_update_is_not_postponed_once_the_spare_seed_has_failed(self) -> None:
+        """Only the member list can then lead the driver to the next leader."""
+        known = make_cluster("a,b")
+        leader, spare = known.nodes.seeds
+        probe = Probe()
+        members = dict.fromkeys("abc")
+        for node in (leader, spare):
+            probe.statuses[node] = NodeStatus(node, node.host, node == leader, 1, 0, members, 0, 0)
+        known.nodes.record_search(probe)
+
+        with installed_clock() as clock:
+            known.next_update = clock.now()
+            assert not known.is_update_due(RequestKind.REPEATABLE_WRITE)
+
+            known.nodes.mark_failed(spare)
+            assert known.is_update_due(RequestKind.REPEATABLE_WRITE)
 
     def test_no_update_for_one_node_without_discovery(self) -> None:
         known = make_cluster("a", discovery=False)
