@@ -17,8 +17,7 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from tests.support.paced_queries import DEFINE_PACE, PACED_QUERY
-from tests.support.paced_queries import paced_queries as paced_queries
+from tests.support.guard_inputs import SLOW_QUERY
 from tests.support.plain_http import basic_authorization, send_once
 from tests.support.rqlited import free_port, wait_until
 
@@ -148,13 +147,11 @@ def test_the_workers_of_a_web_server_share_a_file(tmp_path: Path) -> None:
         server.wait()
 
 
-@pytest.mark.usefixtures("paced_queries")
 def test_a_read_outlives_the_process_that_serves_it(tmp_path: Path) -> None:
     path = tmp_path / "kept"
     target = f"file:{path}"
     script = "import sys, pyrqlite; c = pyrqlite.connect(sys.argv[1]); print(1, flush=True); sys.stdin.read()"
-    script = DEFINE_PACE + script
-    slow_if_filled = f"SELECT ({PACED_QUERY}) FROM t"
+    slow_if_filled = f"SELECT ({SLOW_QUERY}) FROM t"
     with (
         subprocess.Popen(
             [sys.executable, "-c", script, target], stdin=subprocess.PIPE, stdout=subprocess.PIPE

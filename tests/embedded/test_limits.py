@@ -22,11 +22,11 @@ from rqlite_embedded._store.session import SqliteSession, TimedOut
 from rqlite_embedded._wire.body import RequestStatement
 from tests.embedded.api_client import ApiClient, in_process, over_http
 from tests.embedded.processes import wait_until
-from tests.support.paced_queries import PACED_QUERY
-from tests.support.paced_queries import paced_queries as paced_queries
 from tests.support.plain_http import PlainClient
+from tests.support.stopped_queries import QUERY_TO_STOP
+from tests.support.stopped_queries import stopped_queries as stopped_queries
 
-pytestmark = pytest.mark.usefixtures("paced_queries")
+pytestmark = pytest.mark.usefixtures("stopped_queries")
 
 ROWS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT {}) SELECT {} FROM c"
 SOON = "db_timeout=20ms"
@@ -35,10 +35,10 @@ LATER = "db_timeout=600ms"  # long enough for a short statement to run first
 
 def test_a_query_that_takes_too_long(api: ApiClient) -> None:
     late = {"error": "query timeout"}
-    assert api.query(PACED_QUERY, "SELECT 1", q=SOON).results == [late, late]
-    assert api.request(PACED_QUERY, q=SOON).results == [late]
-    assert api.query(PACED_QUERY, q=SOON + "&associative").results == [{"rows": [], **late}]
-    assert api.query(PACED_QUERY, q=SOON + "&transaction").json == {
+    assert api.query(QUERY_TO_STOP, "SELECT 1", q=SOON).results == [late, late]
+    assert api.request(QUERY_TO_STOP, q=SOON).results == [late]
+    assert api.query(QUERY_TO_STOP, q=SOON + "&associative").results == [{"rows": [], **late}]
+    assert api.query(QUERY_TO_STOP, q=SOON + "&transaction").json == {
         "results": [],
         "error": "sql: transaction has already been committed or rolled back",
     }
@@ -54,12 +54,12 @@ def test_a_query_that_takes_too_long(api: ApiClient) -> None:
 def test_a_write_that_takes_too_long(api: ApiClient) -> None:
     api.execute("CREATE TABLE t (a)")
     late = {"error": "execute timeout"}
-    first, slow = "INSERT INTO t VALUES (1)", f"INSERT INTO t {PACED_QUERY}"
+    first, slow = "INSERT INTO t VALUES (1)", f"INSERT INTO t {QUERY_TO_STOP}"
     assert api.execute(first, slow, first, q=LATER).results[1:] == [late, late]
     assert api.column("SELECT a FROM t") == [1]
     assert api.execute(first, slow, first, q=LATER + "&transaction").results[1:] == [late]
     assert api.request(first, slow, first, q=LATER + "&transaction").results[1:] == [late]
-    assert api.request(first, PACED_QUERY, first, q=LATER + "&transaction").results[1:] == [
+    assert api.request(first, QUERY_TO_STOP, first, q=LATER + "&transaction").results[1:] == [
         {"error": "query timeout"}
     ]
     assert api.column("SELECT a FROM t") == [1]
@@ -70,7 +70,7 @@ def test_a_write_that_takes_too_long(api: ApiClient) -> None:
 def test_long_queries_do_not_block_other_clients(
     http_server: EmbeddedServer, endpoint: str
 ) -> None:
-    body = json.dumps([PACED_QUERY]).encode()
+    body = json.dumps([QUERY_TO_STOP]).encode()
     head = f"POST /db/{endpoint} HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
     address = ("127.0.0.1", http_server.port)
     busy = [socket.create_connection(address) for _ in range(4)]
@@ -93,7 +93,7 @@ def test_long_queries_do_not_block_other_clients(
 def test_client_disconnect_cancels_the_statement(
     http_server: EmbeddedServer, endpoint: str
 ) -> None:
-    sql = PACED_QUERY if endpoint == "query" else f"CREATE TABLE u AS {PACED_QUERY}"
+    sql = QUERY_TO_STOP if endpoint == "query" else f"CREATE TABLE u AS {QUERY_TO_STOP}"
     body = json.dumps([sql]).encode()
     with socket.create_connection(("127.0.0.1", http_server.port), timeout=10) as client:
         client.sendall(b"POST /db/%b HTTP/1.1\r\nHost: x\r\n" % endpoint.encode())
@@ -122,10 +122,10 @@ def test_statements_have_a_time_limit() -> None:
         PlainClient(server.url) as client,
     ):
         api = over_http(client)
-        assert api.query(PACED_QUERY).results == [{"error": "query timeout"}]
+        assert api.query(QUERY_TO_STOP).results == [{"error": "query timeout"}]
         slow = ROWS.format(100, "count(hex(zeroblob(16000000 + x)))")  # few, slow steps
         assert api.query(slow).results == [{"error": "query timeout"}]
-        assert api.execute(f"CREATE TABLE u AS {PACED_QUERY}").results == [
+        assert api.execute(f"CREATE TABLE u AS {QUERY_TO_STOP}").results == [
             {"error": "execute timeout"}
         ]
         assert api.execute("CREATE TABLE t (a)").results == [{}]
@@ -259,7 +259,9 @@ def test_a_long_blob_as_text_keeps_its_characters(remote_api: ApiClient) -> None
 def test_a_server_leaves_no_threads() -> None:
     before = set(threading.enumerate())
     with EmbeddedServer() as server, PlainClient(server.url) as client:
-        assert over_http(client).query(PACED_QUERY, q=SOON).results == [{"error": "query timeout"}]
+        assert over_http(client).query(QUERY_TO_STOP, q=SOON).results == [
+            {"error": "query timeout"}
+        ]
     wait_until(lambda: set(threading.enumerate()) <= before)
 
 
@@ -283,7 +285,7 @@ def test_shutdown_interrupts_waiting_writes(tmp_path: Path) -> None:
         def send(_: SqliteSession) -> None:
             for _number in range(3):
                 client = stack.enter_context(closing(HTTPConnection("127.0.0.1", server.port)))
-                client.request("POST", "/db/execute", json.dumps([PACED_QUERY]))
+                client.request("POST", "/db/execute", json.dumps([QUERY_TO_STOP]))
             wait_until(lambda: len(running) == 3)
 
         writer.exclusively(send)

@@ -18,7 +18,7 @@ from rqlite_embedded import DatabaseInUse, EmbeddedServer, open_database
 from tests.embedded.api_client import in_process
 from tests.embedded.kills import end_under_load, stored_keys
 from tests.embedded.processes import process, wait_until
-from tests.support.paced_queries import DEFINE_PACE, PACED_QUERY
+from tests.support.guard_inputs import SLOW_QUERY
 from tests.support.plain_http import PlainClient, send_once
 
 
@@ -100,9 +100,8 @@ def test_a_closed_handler() -> None:
 
 
 def test_sigterm_ends_a_busy_server(tmp_path: Path) -> None:
-    body = json.dumps([PACED_QUERY]).encode()
-    program = DEFINE_PACE + "from rqlite_embedded.cli import main; raise SystemExit(main())"
-    with process(tmp_path, program=("-c", program)) as (server, url), ThreadPoolExecutor(1) as pool:
+    body = json.dumps([SLOW_QUERY]).encode()
+    with process(tmp_path) as (server, url), ThreadPoolExecutor(1) as pool:
         with PlainClient(url) as client:
             long = pool.submit(send_once, url, "POST", "/db/query", body)
             wait_until(lambda: "queries" in client.send("GET", "/debug/vars").json["http"])

@@ -11,11 +11,11 @@ import pytest
 
 from pyrqlite import sqlite3
 from tests.support.clients import count_requests
-from tests.support.paced_queries import PACED_QUERY
-from tests.support.paced_queries import paced_queries as paced_queries
 from tests.support.proxy import SECONDS, Proxy
 from tests.support.servers import RunningServer
 from tests.support.sqlite3_comparison import Compare
+from tests.support.stopped_queries import QUERY_TO_STOP
+from tests.support.stopped_queries import stopped_queries as stopped_queries
 
 QUERY = (
     "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 100000) "
@@ -58,10 +58,10 @@ def test_a_handler_ends_a_query(proxy: Proxy, function: str) -> None:
         assert connection.execute("SELECT * FROM empty").fetchall() == [(1,)]
 
 
-@pytest.mark.usefixtures("paced_queries")
+@pytest.mark.usefixtures("stopped_queries")
 def test_a_server_in_this_process_is_interrupted_too() -> None:
     with closing(sqlite3.connect(":memory:")) as connection:
-        interrupt_until_it_ends(connection, PACED_QUERY)
+        interrupt_until_it_ends(connection, QUERY_TO_STOP)
         assert connection.execute("SELECT 1").fetchall() == [(1,)]
 
 

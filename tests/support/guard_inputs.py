@@ -6,9 +6,9 @@ from contextlib import closing
 
 import apsw
 
-# Takes a few seconds. Prefer `paced_queries` if the test can add a function to the server.
+# Takes far longer than any time limit in the tests, but ends within seconds if a limit fails.
 SLOW_QUERY = (
-    "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 10000000) "
+    "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 30000000) "
     "SELECT max(x) FROM c"
 )
 
