@@ -92,18 +92,19 @@ def test_long_statement_is_shortened(
 ) -> None:
     keys = list(range(3000))
     placeholders = ", ".join("?" for _ in keys)
+    columns = ", ".join(["job.is_done"] * 100)
 
     with closing(pyrqlite.connect(server.url)) as holder:
         holder.executescript("CREATE TABLE job (id INTEGER PRIMARY KEY, is_done)")
         holder.execute("BEGIN IMMEDIATE")
-        holder.execute(f"DELETE FROM job WHERE id IN ({placeholders}) AND is_done", keys)
+        holder.execute(f"SELECT {columns} FROM job WHERE id IN ({placeholders})", keys)
         monkeypatch.setattr(lock_queue, "SLOW_SECONDS", 0)
         holder.rollback()
 
     message = caplog.messages[-1]
-    assert "began with: DELETE FROM job WHERE id IN (?" in message
+    assert "began with: SELECT job.is_done, " in message
     assert " ... " in message
-    assert message.endswith(") AND is_done")
+    assert message.endswith("FROM job WHERE id IN (?, ..., ?)")
     assert len(message) < 400
 
 
