@@ -96,7 +96,7 @@ def test_main_option_replaces_only_the_default_paths(tmp_path: Path) -> None:
     named, _ = collect(tmp_path, "--main", "test_some.py::test_alone")
 
     assert main == {"test_on[embedded]"}
-    assert "`make check` runs the rest" in printed
+    assert "`make check` runs all but the slow tests" in printed
     assert named == {"test_alone"}
 
 

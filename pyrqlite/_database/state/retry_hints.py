@@ -7,7 +7,7 @@ commits, or when it rolls back after using data. The table lists everything that
 | hint            | the next transaction                                | where                    |
 |-----------------|-----------------------------------------------------|--------------------------|
 | has_conflicted  | uses no rows from the replica or a follower         | read_policy.py           |
-| has_conflicted  | sends its queries to the leader                     | transaction_read.py      |
+| has_conflicted  | queries the leader instead, first at level strong   | transaction_read.py      |
 | has_conflicted  | does not use the table cache                        | prefetch.py              |
 | has_conflicted  | takes the database lock even to read (1)            | database_lock.py         |
 | has_conflicted  | does not read ahead for its first write             | first_write.py           |
@@ -18,11 +18,13 @@ commits, or when it rolls back after using data. The table lists everything that
 | contended_names | locks those names before its first statement (3)    | database_lock.py         |
 | contended_names | does not defer the logging of replica reads         | read_policy.py           |
 
-(1) Only if the connection's writers wait for each other, as in `sqlite3`.
+(1) Only if the connection's writers wait for each other, as in `sqlite3`. A read-only
+    transaction does not take the lock once it has read data.
 (2) Only under READ COMMITTED, for a query that the server validates at the commit.
 (3) Only if writers do not wait for each other, and the statement takes no locks of its own.
 
-`commit.py` also sets `contended_names` after a successful commit that others competed with.
+`record_conflict` decides which hints are set. `commit.py` also sets `contended_names` after a
+successful commit that others competed with. Taking these locks, or the database lock, clears it.
 """
 
 from __future__ import annotations
