@@ -21,10 +21,20 @@ pytestmark = [
 FILE = "airflow.db"
 SECONDS = 1200
 RUNS = "SELECT dag_id, run_type, state FROM dag_run ORDER BY 1"
-RESULTS = [
-    RUNS,
+TASKS = [
+    "SELECT dag_id, task_id, region_index, try_number, state FROM task_instance ORDER BY 1, 2, 3, 4",
+    # An upgrade leaves the older values in xcom_v1.
+    """SELECT task_id, map_index, key, value FROM xcom_v1
+    UNION ALL
+    SELECT task_id, region_index, key, value
+    FROM xcom_v2 JOIN task_instance ON task_instance.id = task_instance_id
+    ORDER BY 1, 2, 3, 4""",
+]
+TASKS_IN_VERSION_2 = [
     "SELECT dag_id, task_id, map_index, try_number, state FROM task_instance ORDER BY 1, 2, 3",
     "SELECT task_id, map_index, key, value FROM xcom ORDER BY 1, 2, 3",
+]
+RESULTS = [
     "SELECT dag_id, is_paused FROM dag ORDER BY 1",
     "SELECT key FROM variable",
     "SELECT * FROM alembic_version",
@@ -54,13 +64,13 @@ def command(site: ScenarioSite) -> str:
     return f"env AIRFLOW_HOME={site.folder} {variables} airflow"
 
 
-def contents(site: ScenarioSite) -> list[object]:
+def contents(site: ScenarioSite, tasks: list[str]) -> list[object]:
     # Alembic writes a table's constraints in a different order on each run.
     objects = site.query(SCHEMA).splitlines()
     schema = [
         sorted(line.strip(", ") for line in definition.split(r"\n")) for definition in objects
     ]
-    return [*map(site.query, RESULTS), *schema]
+    return [*map(site.query, [RUNS, *tasks, *RESULTS]), *schema]
 
 
 def run_dags(site: ScenarioSite) -> None:
@@ -89,11 +99,11 @@ def migrate(site: ScenarioSite, arguments: str, step: str) -> None:
 def test_dags_and_migrations(compare: ScenarioComparison) -> None:
     def scenario(site: ScenarioSite) -> list[list[object]]:
         run_dags(site)
-        first = contents(site)
+        first = contents(site, TASKS)
         migrate(site, "downgrade --yes --to-version 2.7.0", "Standardize UUID column format")
-        old = contents(site)
+        old = contents(site, TASKS_IN_VERSION_2)
         migrate(site, "migrate", "Rename dataset as asset")
-        return [first, old, contents(site)]
+        return [first, old, contents(site, TASKS)]
 
     first, old, new = compare(scenario, FILE, foreign_keys=True)
     assert str(first[0]).count("'success'") == 2
