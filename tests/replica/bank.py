@@ -22,7 +22,8 @@ SCHEMA = """
 CREATE TABLE account (id INTEGER PRIMARY KEY, n INTEGER NOT NULL);
 INSERT INTO account VALUES (0, 0), (1, 0), (2, 0), (3, 0), (4, 0), (5, 0), (6, 0), (7, 0);
 CREATE TABLE doctor (ward INTEGER, name TEXT, on_duty INTEGER NOT NULL, PRIMARY KEY (ward, name));
-INSERT INTO doctor SELECT id, column1, 1 FROM account, (VALUES ('a'), ('b')) WHERE id < 2;
+INSERT INTO doctor SELECT id, column1, 1 FROM account, (VALUES ('a'), ('b')) WHERE id < 2
+ORDER BY id, column1;
 CREATE TABLE total (id INTEGER PRIMARY KEY, n INTEGER NOT NULL);
 INSERT INTO total VALUES (1, 0);
 """
