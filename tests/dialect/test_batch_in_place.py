@@ -169,6 +169,33 @@ def test_violation_changes_nothing(server: RunningServer, is_async: bool, level:
     run(url_of(server), work, is_async=is_async, isolation_level=level)
 
 
+@pytest.mark.filterwarnings("error::pyrqlite.DeterminismWarning")
+def test_indexed_columns_become_required_without_a_warning(server: RunningServer) -> None:
+    def change(batch: Any) -> None:
+        batch.alter_column("size", nullable=False)
+        batch.alter_column("note", nullable=False)
+
+    def work(connection: sa.Connection) -> list[Any]:
+        create(connection)
+        connection.exec_driver_sql("CREATE INDEX sizes ON run (size)")
+        connection.exec_driver_sql("CREATE INDEX notes ON run (note)")
+        connection.commit()
+
+        with pytest.raises(sa.exc.IntegrityError, match=r"NOT NULL.*note"):
+            alter(connection, change)
+        connection.rollback()
+
+        # A failed rebuild leaves this table behind on a SQLite file.
+        connection.exec_driver_sql("DROP TABLE IF EXISTS _alembic_tmp_run")
+        connection.exec_driver_sql("UPDATE run SET note = name")
+        connection.commit()
+
+        alter(connection, change)
+        return describe(connection)
+
+    assert run(url_of(server), work) == run("sqlite://", work)
+
+
 @pytest.mark.every_case
 @pytest.mark.parametrize("other", [INSTANT["add"], COPIES["unique"]], ids=["in place", "copy"])
 def test_dropping_a_column_without_its_index_fails(engine: sa.Engine, other: Change) -> None:

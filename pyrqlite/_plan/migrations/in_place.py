@@ -413,6 +413,12 @@ class _Change:
         if not violations:
             return []
 
+        condition_sql = " OR ".join(violations)
+        if len(violations) > 1:
+            # The plus sign prevents a multi-index OR. No tie-breaker can follow that plan, so the
+            # application would get a DeterminismWarning about SQL that it cannot change.
+            condition_sql = f"+({condition_sql})"
+
         columns_sql = ", ".join(
             quote_name(column.name.text)
             for column in scratch.columns.values()
@@ -420,7 +426,7 @@ class _Change:
         )
         return [
             f"INSERT INTO {quote_name(scratch.name)} SELECT {columns_sql}"
-            f" FROM {quote_name(self._table.name)} WHERE {' OR '.join(violations)} LIMIT 1"
+            f" FROM {quote_name(self._table.name)} WHERE {condition_sql} LIMIT 1"
         ]
 
     def _includes_empty_column(self, names: list[tree.Name]) -> bool:
