@@ -12,8 +12,16 @@ MAIN_TESTS = (
     "tests/model/test_programs.py::test_random_programs",
     # Transactions are serializable.
     "tests/transactions/isolation",
-    "tests/transactions/lifecycle",
-    "tests/transactions/locks",
+    "tests/transactions/lifecycle/test_all_or_nothing.py",
+    "tests/transactions/lifecycle/test_control.py",
+    "tests/transactions/lifecycle/test_no_retry_after_commit.py",
+    "tests/transactions/lifecycle/test_read_only.py",
+    "tests/transactions/lifecycle/test_violations.py",
+    "tests/transactions/locks/test_claims.py",
+    "tests/transactions/locks/test_close_during_commit.py",
+    "tests/transactions/locks/test_database_lock.py",
+    "tests/transactions/locks/test_lock_waits.py",
+    "tests/transactions/locks/test_takeover.py",
     # Requests find the leader, and writes are applied exactly once.
     "tests/unit/cluster",
     "tests/exactly_once",
