@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from typing import TypeVar
 
 from pyrqlite._client_objects.python_functions import Functions
-from pyrqlite._plan.determinism.functional_dependencies import is_aggregate
+from pyrqlite._plan.determinism.row_order.functional_dependencies import is_aggregate
 from pyrqlite._plan.replaced_builtins import operations_in
 from pyrqlite._plan.sandboxing.supported_sql import compared
 from pyrqlite._sql import tree

@@ -9,7 +9,7 @@ from typing import Any, NoReturn
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.implicit_transaction import in_own_transaction
-from pyrqlite._plan.determinism.freeze import unknown_state
+from pyrqlite._plan.determinism.freezing.freeze import unknown_state
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.replaced_builtins import operations_in
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split

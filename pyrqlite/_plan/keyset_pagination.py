@@ -31,7 +31,7 @@ from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import operand_of
 from pyrqlite._plan.binding.where_terms import ScopeEntry, compare_like_parameter, own_entries
-from pyrqlite._plan.determinism.functional_dependencies import is_aggregate
+from pyrqlite._plan.determinism.row_order.functional_dependencies import is_aggregate
 from pyrqlite._protocol.messages import WireResult, WireStatement, first_error, wire_statement
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pyrqlite._plan.determinism.volatile_calls import keep_names
+from pyrqlite._plan.determinism.freezing.volatile_calls import keep_names
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import numbering
 from pyrqlite._sql.statement import Statement

@@ -5,8 +5,12 @@ from __future__ import annotations
 import apsw
 import pytest
 
-from pyrqlite._plan.determinism.scan_order import ServerPlanner, StandaloneQuery, scan_orders
-from pyrqlite._plan.determinism.tied_queries import find_ties
+from pyrqlite._plan.determinism.row_order.scan_order import (
+    ServerPlanner,
+    StandaloneQuery,
+    scan_orders,
+)
+from pyrqlite._plan.determinism.row_order.tied_queries import find_ties
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._sql.planner_statistics import Statistics
 from pyrqlite._sql.statement import parse

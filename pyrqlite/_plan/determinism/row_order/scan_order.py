@@ -16,8 +16,8 @@ from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.lazy_schema_copy import LazySchemaCopy
 from pyrqlite._plan.binding.schema_copy import empty_copy
 from pyrqlite._plan.binding.used_tables import relations_in
-from pyrqlite._plan.determinism.functional_dependencies import Relation
-from pyrqlite._plan.determinism.tied_queries import TiedQuery
+from pyrqlite._plan.determinism.row_order.functional_dependencies import Relation
+from pyrqlite._plan.determinism.row_order.tied_queries import TiedQuery
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.planner_statistics import Statistics

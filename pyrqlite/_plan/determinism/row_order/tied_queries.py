@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import constant_rows, names_in
-from pyrqlite._plan.determinism.functional_dependencies import (
+from pyrqlite._plan.determinism.row_order.functional_dependencies import (
     RelationScope,
     ResolvedQuery,
     has_aggregate,

@@ -17,10 +17,10 @@ from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from typing import NamedTuple
 
-from pyrqlite._plan.determinism.functional_dependencies import Relation
-from pyrqlite._plan.determinism.scan_order import Loop, ScanOrder
-from pyrqlite._plan.determinism.tied_queries import TiedQuery, find_ties
-from pyrqlite._plan.determinism.volatile_calls import keep_names
+from pyrqlite._plan.determinism.freezing.volatile_calls import keep_names
+from pyrqlite._plan.determinism.row_order.functional_dependencies import Relation
+from pyrqlite._plan.determinism.row_order.scan_order import Loop, ScanOrder
+from pyrqlite._plan.determinism.row_order.tied_queries import TiedQuery, find_ties
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Schema, Table

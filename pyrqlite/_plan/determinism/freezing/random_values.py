@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pyrqlite._plan.determinism.volatile_calls import calls_in
+from pyrqlite._plan.determinism.freezing.volatile_calls import calls_in
 from pyrqlite._protocol.error_mapping import refuse_with
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from pyrqlite._plan.determinism.volatile_calls import refusal
+from pyrqlite._plan.determinism.freezing.volatile_calls import refusal
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Column, Schema, Table

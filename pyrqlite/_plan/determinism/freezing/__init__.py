@@ -1,0 +1,1 @@
+"""Replace the clock, random and counter calls of a statement with constants."""
