@@ -19,9 +19,8 @@ import psutil
 import psycopg
 
 import pyrqlite
-from benchmarks.postgres.server import find_programs, postgres
-from benchmarks.servers import rqlited
-from pyrqlite.local_cluster import find_rqlited, how_to_install
+from benchmarks.postgres.server import postgres
+from benchmarks.servers import require_both_servers, rqlited
 
 TABLES = (
     "CREATE TABLE reading (id INTEGER PRIMARY KEY, sensor TEXT NOT NULL, value DOUBLE PRECISION)",
@@ -126,12 +125,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> None:
     """Run the benchmark. Fail if rows are missing."""
-    binary = find_rqlited()
-    programs = find_programs()
-    if binary is None:
-        sys.exit(how_to_install())
-    if programs is None:
-        sys.exit("This benchmark needs PostgreSQL.")
+    binary, programs = require_both_servers()
 
     print(
         LINE.format(

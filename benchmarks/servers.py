@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from pyrqlite.local_cluster import find_rqlited
+from pyrqlite.local_cluster import find_rqlited, how_to_install
 from tests.support.plain_http import send_once
 from tests.support.rqlited import NodeOptions, running_cluster
 
@@ -48,3 +49,18 @@ def best_server(directory: Path, want_embedded: bool = False) -> Iterator[Server
     binary = None if want_embedded else find_rqlited()
     with rqlited(binary, directory) if binary else run_embedded_server(directory) as server:
         yield server
+
+
+def require_both_servers() -> tuple[Path, Path]:
+    """Return the path of rqlited and the folder of PostgreSQL's programs. Exit if one is missing."""
+    # The other benchmarks run without psycopg.
+    from benchmarks.postgres.server import find_programs
+
+    binary = find_rqlited()
+    if binary is None:
+        sys.exit(how_to_install())
+
+    programs = find_programs()
+    if programs is None:
+        sys.exit("This benchmark needs PostgreSQL.")
+    return binary, programs

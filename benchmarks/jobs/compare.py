@@ -16,9 +16,8 @@ from typing import NamedTuple
 import psutil
 
 from benchmarks.jobs import client
-from benchmarks.postgres.server import find_programs, postgres
-from benchmarks.servers import rqlited
-from pyrqlite.local_cluster import find_rqlited, how_to_install
+from benchmarks.postgres.server import postgres
+from benchmarks.servers import require_both_servers, rqlited
 
 # The functions in workloads.py, in the order in which they run.
 JOBS = (
@@ -60,12 +59,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> None:
     """Run the benchmark. Fail if the databases report different counts or store different rows."""
-    binary = find_rqlited()
-    programs = find_programs()
-    if binary is None:
-        sys.exit(how_to_install())
-    if programs is None:
-        sys.exit("This benchmark needs PostgreSQL.")
+    binary, programs = require_both_servers()
 
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))

@@ -30,6 +30,7 @@ from tests.costs.cliffs import CLIFFS, ORM_CLIFFS, SQL_CLIFFS, UNUSED_SUBQUERY
 from tests.costs.database_pair import Counts, DatabasePair, Work, database_pair
 from tests.costs.operations import JOBS, READS, WRITES
 from tests.costs.tenants import Operation, Recorder
+from tests.support.fetch_limits import fetch_limits
 from tests.support.generators.schemas import Schema, literal, random_schema
 from tests.support.generators.statements import Statements
 from tests.support.generators.steps import Step
@@ -77,8 +78,6 @@ def both_sizes(
 @pytest.fixture
 def low_limits(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Lower the driver's limits, most to an eighth, so that 800 rows make a large table."""
-    limits = predicate_queries._PREDICATE_LIMITS._replace(rows=250)
-    monkeypatch.setattr(predicate_queries, "_PREDICATE_LIMITS", limits)
     monkeypatch.setattr(predicate_queries, "MAX_SCALE", 2)
     monkeypatch.setattr(loaded_predicates, "_MAX_PREDICATES", 250)
     monkeypatch.setattr(loaded_predicates, "_MIN_LIST", 2)
@@ -88,9 +87,8 @@ def low_limits(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(table_cache, "_FETCHES_BEFORE_COPY", 10**9)  # too large to copy
     monkeypatch.setattr(next_keys, "_MAX_AGE_SECONDS", -1)  # as on a slow network
 
-    predicate_queries.limits_for.cache_clear()
-    yield
-    predicate_queries.limits_for.cache_clear()
+    with fetch_limits(250):
+        yield
 
 
 @pytest.fixture

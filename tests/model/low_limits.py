@@ -12,7 +12,8 @@ from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange
 from pyrqlite._plan.sandboxing.scans import Scans
 from pyrqlite._sandbox import key_sets, loaded_predicates
 from pyrqlite._transaction.log.statement_log import StatementLog
-from pyrqlite._transaction.workspace import predicate_queries, workspace
+from pyrqlite._transaction.workspace import workspace
+from tests.support.fetch_limits import fetch_limits
 
 # The paths that fetch fewer rows or narrow a read set, as they appear in a run's counts.
 PATHS = (
@@ -28,20 +29,15 @@ PATHS = (
 @contextmanager
 def lowered_limits() -> Iterator[None]:
     """Treat a few values as a long list, and a few rows as too many to fetch."""
-    limits = predicate_queries._PREDICATE_LIMITS._replace(rows=5)
     with (
         mock.patch.multiple(
             loaded_predicates, _MAX_PREDICATES=4, _MIN_LIST=2, _MIN_FIRST_ROWS=1, _LONG_PREFIX=1
         ),
-        mock.patch.object(predicate_queries, "_PREDICATE_LIMITS", limits),
+        fetch_limits(5),
         # Raise the limits after a few dry runs, so that refused writes are tried again.
         mock.patch.object(workspace, "scale_for", lambda cost: 1 if cost < 8000 else 4),
     ):
-        predicate_queries.limits_for.cache_clear()
-        try:
-            yield
-        finally:
-            predicate_queries.limits_for.cache_clear()
+        yield
 
 
 @contextmanager

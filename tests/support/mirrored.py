@@ -10,10 +10,11 @@ import apsw
 import pytest
 
 from pyrqlite import Connection, DatabaseError, events
-from pyrqlite._plan.conflicts.predicate import FetchLimits, Row
-from pyrqlite._transaction.workspace import predicate_queries, workspace
+from pyrqlite._plan.conflicts.predicate import Row
+from pyrqlite._transaction.workspace import workspace
 from pyrqlite._transaction.workspace.prefetch import KeptRows
 from tests.support.clients import Connect, query
+from tests.support.fetch_limits import fetch_limits
 
 
 def fill(table: str, count: int, cells: str) -> str:
@@ -43,10 +44,20 @@ class Mirrored:
         """The number of dry runs since `begin`."""
         return sum(len(call.dry_runs) for call in self._calls)
 
+    def script(self, sql: str) -> None:
+        """Run a script in both databases."""
+        self.connection.executescript(sql)
+        self.plain.execute(sql).fetchall()
+
+    def run_in_order(self, sql: str, values: Any = ()) -> None:
+        """Assert that a statement returns SQLite's rows in SQLite's order."""
+        cursor = self.connection.execute(sql, values)
+        rows = cursor.fetchall() if cursor.description else []
+        assert rows == self.plain.execute(sql, values).fetchall(), sql
+
     def begin(self, script: str) -> None:
         """Run a setup script, begin a transaction and reset the counts."""
-        self.connection.executescript(script)
-        self.plain.execute(script)
+        self.script(script)
         self.run("BEGIN")
 
         self._calls.clear()
@@ -91,9 +102,6 @@ def both(
 @pytest.fixture
 def low_fetch_limits(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Fetch at most 200 rows per predicate and 2,000 per request, even after many dry runs."""
-    monkeypatch.setattr(predicate_queries, "_PREDICATE_LIMITS", FetchLimits(200, 1 << 20))
-    monkeypatch.setattr(predicate_queries, "_REQUEST_LIMITS", FetchLimits(2000, 16 << 20))
     monkeypatch.setattr(workspace, "scale_for", lambda cost: 1)
-    predicate_queries.limits_for.cache_clear()
-    yield
-    predicate_queries.limits_for.cache_clear()
+    with fetch_limits(200, 2000):
+        yield

@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from typing import NamedTuple
 
+from pyrqlite._plan.binding.index_expressions import expression_tree, qualified_sql
 from pyrqlite._plan.determinism.freezing.volatile_calls import keep_names
 from pyrqlite._plan.determinism.row_order.functional_dependencies import Relation
 from pyrqlite._plan.determinism.row_order.scan_order import Loop, ScanOrder
@@ -24,8 +25,8 @@ from pyrqlite._plan.determinism.row_order.tied_queries import TiedQuery, find_ti
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Schema, Table
-from pyrqlite._sql.statement import Statement, parse
-from pyrqlite._sql.text_edits import Edit, splice, splice_span
+from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.text_edits import Edit, splice
 
 
 class _Term(NamedTuple):
@@ -33,11 +34,6 @@ class _Term(NamedTuple):
 
     sql: str
     is_descending: bool = False
-
-    @property
-    def value(self) -> tree.Expression:
-        query = parse(f"SELECT {self.sql}").tree
-        return next(query.walk(tree.ResultColumn)).value
 
 
 class TieBreaker(NamedTuple):
@@ -90,7 +86,7 @@ def tie_breaker(tied: TiedQuery, order: ScanOrder = None) -> TieBreaker | None:
     terms = []
     values = list(resolved.order)
     for term in (*planned, *keys):
-        value = term.value
+        value = expression_tree(term.sql)
         if not resolved.is_same(value, resolved.closure(values), resolved.collation(value)):
             terms.append(term)
             values.append(value)
@@ -155,11 +151,7 @@ def _indexed_expression(relation: Relation, table: Table, name: str, place: int)
         return None
 
     value = index.definition.columns[place].value
-    edits = []
-    for reference in value.walk(tree.Reference):
-        if column := table.column(reference.name.folded):
-            edits.append(Edit(reference.start, reference.stop, _qualified(relation, column.name)))
-    return splice_span(index.sql, value.start, value.stop, edits)
+    return qualified_sql(value, index, table, relation.name)
 
 
 def _collated(relation: Relation, table: Table, name: str, collation: str) -> str:

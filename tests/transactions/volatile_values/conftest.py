@@ -1,0 +1,3 @@
+"""Provide the comparison with plain SQLite."""
+
+from tests.support.mirrored import both as both
