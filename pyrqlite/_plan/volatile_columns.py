@@ -28,11 +28,11 @@ from pyrqlite._plan.binding.cascades import (
     fired_by,
     side_effects,
 )
+from pyrqlite._plan.binding.column_values import inserted_columns
 from pyrqlite._plan.binding.used_tables import relations_in, used_tables, views_in
 from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL
 from pyrqlite._plan.conflicts.read_set_completeness import VOLATILE
 from pyrqlite._plan.determinism.freezing.defaults import omitted_defaults, replaces_null
-from pyrqlite._plan.keys.key_injection import inserted_columns
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.pragma import shows_connection

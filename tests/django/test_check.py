@@ -22,7 +22,7 @@ def warnings() -> list[str]:
 
 def test_errors_are_warnings_and_migrate_runs(shop: Any, url: str) -> None:
     def write() -> Any:
-        trigger = "CREATE TRIGGER IF NOT EXISTS stamp AFTER INSERT ON t BEGIN UPDATE t SET a = time(); END"
+        trigger = "CREATE TRIGGER IF NOT EXISTS stamp AFTER INSERT ON t BEGIN UPDATE t SET a = changes(); END"
         sent = ["CREATE TABLE IF NOT EXISTS t (a)", trigger]
         return post(url, "/db/execute?raft_index&noparse", sent)["raft_index"]
 

@@ -20,7 +20,7 @@ NOISY_WRITES = [
     "INSERT INTO noise VALUES ('{t}', random())",
     "INSERT INTO noise VALUES ('{t}', hex(randomblob(4)))",
     "INSERT INTO noise (source) VALUES ('{t}')",
-    "INSERT INTO noise SELECT '{t}', random() FROM ranked LIMIT 1",
+    "INSERT INTO noise SELECT '{t}', random() FROM (SELECT 1 FROM ranked LIMIT 1)",
 ]
 GENERATED_COLUMN = "ALTER TABLE {t} ADD COLUMN room INT AS (data ->> 'a')"
 ADDITIONS = {

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from rqlite_embedded import EmbeddedServer, Options
+from tests.programs.expected_warnings import unexpected_warnings
 from tests.programs.running import (
     FOREIGN_KEY_WARNING,
     PAGE,
@@ -22,6 +23,14 @@ from tests.programs.running import (
 from tests.support.pages import reader, steps
 from tests.support.rqlited import NodeOptions, RqlitedCluster
 from tests.support.servers import ClusterFactory
+
+
+@pytest.fixture(autouse=True)
+def only_expected_warnings(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[None]:
+    """Fail if any of the test's processes has printed a warning that is not listed."""
+    yield
+    for log in tmp_path.rglob("process-*.log"):
+        assert unexpected_warnings(request.path.stem, log.read_text()) == []
 
 
 @pytest.fixture(params=["embedded", pytest.param("cluster", marks=pytest.mark.cluster)])

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.result_columns import MAX_ARGUMENTS
-from pyrqlite._plan.binding.system_table_names import VERSIONS
+from pyrqlite._plan.binding.system_table_names import PREAMBLE
 from pyrqlite._plan.packing.packed_query import unpack_rows
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._protocol.messages import Rows
@@ -31,8 +31,6 @@ from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Column, Schema, Table, View, written_table
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.errors import NotSupportedError
-
-PREAMBLE = f"DELETE FROM {VERSIONS} WHERE 0 RETURNING 1;"
 
 
 @dataclass(frozen=True)

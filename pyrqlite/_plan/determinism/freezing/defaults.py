@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from pyrqlite._plan.determinism.freezing.volatile_calls import refusal
+from pyrqlite._protocol.error_mapping import refuse_with
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Column, Schema, Table
@@ -44,13 +45,22 @@ def expand_defaults(statement: Statement, schema: Schema) -> Statement:
         return statement
 
     if isinstance(write, tree.Insert):
-        edits = [*_replace_inserted_nulls(write, table), *_add_omitted(write, table)]
+        edits = default_edits(write, table)
     else:
         edits = list(_replace_assigned_nulls(write, table))
 
     if not edits:
         return statement
     return parse(splice(statement.text, edits))
+
+
+def default_edits(insert: tree.Insert, table: Table) -> list[Edit]:
+    """Return the edits that write out an INSERT's volatile DEFAULTs."""
+    return [
+        *_replace_inserted_nulls(insert, table),
+        *_add_omitted(insert, table),
+        *_replace_selected_nulls(insert, table),
+    ]
 
 
 def _may_use_defaults(write: tree.Unknown, schema: Schema) -> bool:
@@ -158,6 +168,34 @@ def _replace_inserted_nulls(insert: tree.Insert, table: Table) -> Iterator[Edit]
         for row in insert.rows:
             if place < len(row.items):
                 yield from _or_default(row.items[place], column)
+
+
+def _replace_selected_nulls(insert: tree.Insert, table: Table) -> Iterator[Edit]:
+    """Wrap the query, whose columns may be a `*`, in another one that replaces its NULLs."""
+    columns: list[Column | None] = list(table.insertable)
+    if insert.columns:
+        columns = list(map(table.column, insert.columns.folded))
+
+    names = [f"c{place}" for place in range(len(columns) + len(omitted_defaults(insert, table)))]
+    values = list(names)
+    for place, column in enumerate(columns):
+        if column and replaces_null(table, column, insert.resolution):
+            is_random = column.default_source & Volatility.RANDOM
+            default = _refuse_null(table, column) if is_random else _default(column)
+            values[place] = f"coalesce(c{place}, {default})"
+
+    query = insert.query
+    if query and values != names:
+        yield Edit(query.start, query.start, f"WITH _pyrqlite_q({', '.join(names)}) AS (")
+        yield Edit(query.stop, query.stop, f") SELECT {', '.join(values)} FROM _pyrqlite_q WHERE 1")
+
+
+def _refuse_null(table: Table, column: Column) -> str:
+    name = f"{table.name}.{column.name}".replace("'", "''")
+    return refuse_with(
+        f"REPLACE would turn a NULL into the random DEFAULT of {name}, which differs between nodes: "
+        "supply a value, or leave the column out"
+    )
 
 
 def _replace_assigned_nulls(update: tree.Update, table: Table) -> Iterator[Edit]:

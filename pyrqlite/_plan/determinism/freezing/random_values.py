@@ -29,7 +29,7 @@ MANY_ROWS = (
     "on every node: generate the values in the application and bind them"
 )
 
-_Loop = tree.Update | tree.Select  # a construct that evaluates its expressions once per row
+Loop = tree.Update | tree.Select  # a construct that evaluates its expressions once per row
 
 
 def guard_random_values(statement: Statement) -> Statement:
@@ -41,10 +41,7 @@ def guard_random_values(statement: Statement) -> Statement:
     if not randoms or statement.kind is StatementKind.READ:
         return statement
 
-    loops: dict[tree.FunctionCall, _Loop | None] = {}
-    for part, loop in _parts(statement.tree):
-        for call in _single_calls(part):
-            loops[call] = loop
+    loops = loops_of_calls(statement.tree)
     if any(call not in loops for call in randoms):
         raise NotSupportedError(MANY_ROWS)
 
@@ -52,11 +49,16 @@ def guard_random_values(statement: Statement) -> Statement:
     edits: list[Edit] = []
     for loop in counted_loops:
         if loop is not None:
-            edits += _allow_one_row(statement, loop)
+            edits += allow_one_row(statement, loop)
 
     if not edits:
         return statement
     return parse_once(splice(statement.text, edits))
+
+
+def loops_of_calls(root: tree.AstNode) -> dict[tree.FunctionCall, Loop | None]:
+    """Map the calls whose evaluations can be counted to their loops (see `_parts`)."""
+    return {call: loop for part, loop in _parts(root) for call in _single_calls(part)}
 
 
 def has_one_row(insert: tree.Insert) -> bool:
@@ -67,7 +69,7 @@ def has_one_row(insert: tree.Insert) -> bool:
     return False
 
 
-def _parts(root: tree.AstNode) -> Iterator[tuple[tree.AstNode, _Loop | None]]:
+def _parts(root: tree.AstNode) -> Iterator[tuple[tree.AstNode, Loop | None]]:
     """Yield (clause, loop) for each clause of a write whose evaluations can be counted.
 
     `loop` is the UPDATE or SELECT that evaluates the clause for each row, or None if the clause is
@@ -135,8 +137,10 @@ def _single_calls(part: tree.AstNode) -> set[tree.FunctionCall]:
     return calls
 
 
-def _allow_one_row(statement: Statement, loop: _Loop) -> list[Edit]:
-    """Return the edits that append the guard to WHERE.
+def allow_one_row(
+    statement: Statement, loop: Loop, one: str = "1", message: str = MANY_ROWS
+) -> list[Edit]:
+    """Return the edits that append the guard to WHERE. It is off while the SQL `one` is NULL.
 
     The guard goes after the SQL that it copies, so the placeholders keep their numbers.
     """
@@ -156,7 +160,7 @@ def _allow_one_row(statement: Statement, loop: _Loop) -> list[Edit]:
     where = loop.where
     if where:
         count += f" WHERE {statement.numbered(where.start, where.stop)}"
-    test = f"CASE WHEN ({count}) > 1 THEN {refuse_with(MANY_ROWS)} ELSE 1 END"
+    test = f"CASE WHEN ({count}) > {one} THEN {refuse_with(message)} ELSE 1 END"
 
     if where:
         return [Edit(where.start, where.start, "("), Edit(where.stop, where.stop, f") AND {test}")]

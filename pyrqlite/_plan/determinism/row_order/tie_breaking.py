@@ -4,7 +4,8 @@ When rows tie, SQLite picks whichever it finds first, which depends on each node
 
 >>> schema = make_schema("CREATE TABLE job(id INTEGER PRIMARY KEY, priority)")
 >>> delete = parse("DELETE FROM job WHERE id = (SELECT id FROM job ORDER BY priority LIMIT 1)")
->>> print(break_ties(delete, schema).text)
+>>> from pyrqlite._plan.determinism.row_order.tied_queries import find_ties
+>>> print(break_ties(delete, find_ties(delete.tree, schema)).text)
 DELETE FROM job WHERE id = (SELECT id FROM job ORDER BY priority, "job"."id" LIMIT 1)
 
 The added terms spell out the order in which SQLite would find the rows anyway (`scan_order.py`).
@@ -21,10 +22,10 @@ from pyrqlite._plan.binding.index_expressions import expression_tree, qualified_
 from pyrqlite._plan.determinism.freezing.volatile_calls import keep_names
 from pyrqlite._plan.determinism.row_order.functional_dependencies import Relation
 from pyrqlite._plan.determinism.row_order.scan_order import Loop, ScanOrder
-from pyrqlite._plan.determinism.row_order.tied_queries import TiedQuery, find_ties
+from pyrqlite._plan.determinism.row_order.tied_queries import TiedQuery
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
-from pyrqlite._sql.schema import Schema, Table
+from pyrqlite._sql.schema import Table
 from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.text_edits import Edit, splice
 
@@ -44,19 +45,20 @@ class TieBreaker(NamedTuple):
 
 
 def break_ties(
-    statement: Statement, schema: Schema, orders: Sequence[ScanOrder] = (), *, copies: bool = True
+    statement: Statement,
+    ties: Sequence[TiedQuery],
+    orders: Sequence[ScanOrder] = (),
+    *,
+    copies: bool = True,
 ) -> Statement:
     """Append a unique key to each ambiguous sort order in a write, where possible.
 
-    `orders` has the plans of the queries from `find_ties`. Without them, only the tables' keys are
-    appended. If `copies` is false, a query is left alone if the write inserts all its rows.
+    `ties` comes from `find_ties`, and `orders` has the plans of those queries. Without plans, only the
+    tables' keys are appended. If `copies` is false, a query is left alone if the write inserts all its
+    rows.
     """
-    root = statement.tree
-    if not isinstance(root, tree.Write | tree.CreateTableAs):
-        return statement
-
     edits = []
-    for tied, order in zip_longest(find_ties(root, schema), orders):
+    for tied, order in zip_longest(ties, orders):
         if tied.is_copy and not copies:
             continue
         if breaker := tie_breaker(tied, order):
@@ -64,6 +66,7 @@ def break_ties(
     if not edits:
         return statement
 
+    root = statement.tree
     if isinstance(root, tree.CreateTableAs):
         unnamed = [column for column in root.query.walk(tree.ResultColumn) if not column.alias]
         edits += keep_names(unnamed, edits)

@@ -34,7 +34,7 @@ class TiedQuery(NamedTuple):
 
 
 def find_ties(root: tree.AstNode, schema: Schema) -> list[TiedQuery]:
-    """Return the queries of a write, trigger or view whose order is ambiguous, and matters."""
+    """Return the queries of a write whose order is ambiguous, and matters."""
     if not (root.has(tree.From) or root.has(tree.Limit)):
         return []
 
@@ -56,9 +56,11 @@ def may_choose_rows(statement: Statement) -> bool:
 
 
 def copies_rows(statement: Statement) -> bool:
-    """Return whether an INSERT or a CREATE TABLE ... AS has a query with a FROM clause."""
+    """Return whether an INSERT or a CREATE TABLE ... AS reads a table, a view or a subquery."""
     root = statement.tree
-    return isinstance(root, tree.Insert | tree.CreateTableAs) and root.has(tree.From)
+    return isinstance(root, tree.Insert | tree.CreateTableAs) and (
+        root.has(tree.From) or root.has(tree.TableRef)
+    )
 
 
 # Where the order of rows matters

@@ -1,0 +1,122 @@
+"""Derive the text to store for a trigger.
+
+>>> schema = make_schema('''
+...     CREATE TABLE t(a); CREATE TABLE log(a, day DEFAULT CURRENT_DATE);
+...     CREATE TRIGGER audit AFTER INSERT ON t BEGIN INSERT INTO log(a) VALUES (new.a); END
+... ''')
+>>> print(pin(schema.triggers_by_name["audit"], schema).sql)
+CREATE TRIGGER audit AFTER INSERT ON t BEGIN INSERT INTO log(a/*pyrqlite*/, "day"/*pyrqlite*/)
+VALUES (new.a/*pyrqlite*/, coalesce(date((SELECT ...)), CURRENT_DATE)/*pyrqlite*/); END
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from pyrqlite._plan.determinism.freezing.defaults import default_edits, omitted_defaults
+from pyrqlite._plan.determinism.pinning.clock_calls import clock_edits
+from pyrqlite._plan.determinism.pinning.random_calls import random_edits
+from pyrqlite._sql import tree
+from pyrqlite._sql.marked_text import original_text, with_insertions
+from pyrqlite._sql.schema import Schema, Trigger
+from pyrqlite._sql.statement import parse_once
+from pyrqlite._sql.text_edits import Edit
+from pyrqlite._sql.volatile_functions import EXTENSION_CLOCKS, Volatility, sources_of
+from pyrqlite.errors import NotSupportedError
+
+
+class PinnedTrigger(NamedTuple):
+    """A trigger in the form that the server should store."""
+
+    sql: str | None = None  # None if the trigger stays as it was written
+    needs: Volatility = Volatility.NONE  # the inputs that it reads from the request
+    # The inputs that each node would still read itself, apart from the trigger's own counter calls.
+    unpinned: Volatility = Volatility.NONE
+    may_refuse: bool = False  # see `RandomEdits`
+
+
+def pin(trigger: Trigger, schema: Schema) -> PinnedTrigger:
+    """Write out the DEFAULTs that a trigger's INSERTs use, and pin its clock and random calls."""
+    pinned: PinnedTrigger = schema.keep(_pin, trigger, schema)
+    return pinned
+
+
+def text_to_create(sql: str) -> str:
+    """Pin a CREATE TRIGGER statement as far as that is possible without the schema."""
+    original = original_text(sql)  # it may come from another tool's dump
+    return _pin(Trigger("", "", original), Schema()).sql or original
+
+
+def _pin(trigger: Trigger, schema: Schema) -> PinnedTrigger:
+    root: tree.AstNode = trigger.definition
+    if isinstance(root, tree.Unknown):
+        return PinnedTrigger(unpinned=_possible_sources(trigger, schema))
+
+    sql = trigger.sql
+    needs = Volatility.NONE
+    may_refuse = False
+
+    edits, unpinned = _default_edits(root, schema)
+    if edits:
+        sql = with_insertions(sql, edits)
+        root = parse_once(sql).tree
+
+    sources = sources_of(root)
+    unpinned |= sources & Volatility.ZONE
+    if any(call.function in EXTENSION_CLOCKS for call in root.walk(tree.FunctionCall)):
+        unpinned |= Volatility.CLOCK
+
+    if sources & Volatility.RANDOM:
+        draws = random_edits(parse_once(sql), schema)
+        if draws is None:
+            unpinned |= Volatility.RANDOM
+        else:
+            sql = with_insertions(sql, draws.edits)
+            root = parse_once(sql).tree
+            needs |= Volatility.RANDOM
+            may_refuse = draws.may_refuse
+
+    if edits := clock_edits(sql, root):
+        sql = with_insertions(sql, edits)
+        needs |= Volatility.CLOCK
+
+    # The insertions may exceed the parser's depth limit, or meet a comment that equals a mark.
+    if isinstance(root, tree.Unknown) or (needs and original_text(sql) != trigger.sql):
+        return PinnedTrigger(unpinned=_possible_sources(trigger, schema))
+    return PinnedTrigger(sql if needs else None, needs, unpinned, may_refuse)
+
+
+def _default_edits(trigger: tree.AstNode, schema: Schema) -> tuple[list[Edit], Volatility]:
+    """Return the edits that write out volatile DEFAULTs, and the inputs that cannot be pinned."""
+    edits: list[Edit] = []
+    unpinned = Volatility.NONE
+    for insert in trigger.walk(tree.Insert):
+        table = schema.table(insert.target.name.folded)
+        if table is None:
+            continue
+
+        sources = Volatility.NONE
+        for column in omitted_defaults(insert, table):
+            sources |= column.default_source
+        unpinned |= sources & Volatility.STATE
+
+        cores = insert.query.cores if insert.query else []
+        is_distinct = any(isinstance(core, tree.Select) and core.is_distinct for core in cores)
+        if is_distinct and sources & Volatility.RANDOM:  # it would make equal rows distinct
+            unpinned |= Volatility.RANDOM
+            continue
+
+        try:
+            edits += default_edits(insert, table)
+        except NotSupportedError:
+            unpinned |= Volatility.RANDOM
+    return edits, unpinned
+
+
+def _possible_sources(trigger: Trigger, schema: Schema) -> Volatility:
+    """Return the inputs that a trigger may read, itself or through any DEFAULT."""
+    sources = trigger.sources & ~Volatility.STATE
+    for table in filter(None, map(schema.table, trigger.inserts)):
+        for column in table.columns:
+            sources |= column.default_source
+    return sources

@@ -1,0 +1,128 @@
+"""A stand-in for a node that applies the Raft log a day late, with other random numbers."""
+
+from __future__ import annotations
+
+import json
+import re
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from typing import Any
+from urllib.parse import parse_qs, urlsplit
+
+import apsw
+
+from tests.support.plain_http import post, send_once
+from tests.support.proxy import Message, Proxy
+
+_DELAY_SECONDS = 90_061.5  # so that every part of a date and time differs
+_UNIX_EPOCH = 210_866_760_000_000  # in milliseconds since the start of the Julian period
+_TABLES = """
+    SELECT name, wr FROM pragma_table_list
+    WHERE schema = 'main' AND type IN ('table', 'virtual') AND name NOT GLOB 'sqlite_stat*'
+"""
+
+
+class SQLiteClock(apsw.VFS):
+    """Makes the connections that are opened with `vfs=name` read `clock`, in Unix seconds."""
+
+    def __init__(self, name: str, clock: Callable[[], float]) -> None:
+        super().__init__(name, "")
+        self._clock = clock
+
+    def xCurrentTimeInt64(self) -> int:
+        return round(self._clock() * 1000) + _UNIX_EPOCH
+
+
+_LATE_CLOCK = SQLiteClock("late", lambda: time.time() + _DELAY_SECONDS)
+
+
+class Twin(Proxy):
+    """A proxy that also runs each write request on its own SQLite database."""
+
+    def __init__(self, url: str) -> None:
+        super().__init__(url)
+        self.server_url = url
+        self.database = apsw.Connection(":memory:", vfs="late")
+        self._order = threading.Lock()
+
+        [result] = post(url, "/db/query", ["PRAGMA foreign_keys"])["results"]
+        [[has_foreign_keys]] = result["values"]
+        self.database.pragma("foreign_keys", has_foreign_keys)
+
+    def forward(self, message: Message) -> bytes:
+        target = urlsplit(message.target)
+        with self._order:
+            if target.path == "/db/load":
+                _load(self.database, message.body)
+            elif target.path in ("/db/execute", "/db/request"):
+                is_atomic = "transaction" in parse_qs(target.query, keep_blank_values=True)
+                self._apply(target.path, json.loads(message.body), is_atomic=is_atomic)
+            return super().forward(message)
+
+    def get(self, target: str) -> tuple[int, bytes]:
+        if not target.startswith("/db/backup"):
+            return super().get(target)
+        response = send_once(self.server_url, "GET", target)
+        return response.status, response.body
+
+    def run_without_driver(self, sql: str) -> None:
+        """Run SQL as another program would."""
+        [result] = post(self.url, "/db/execute?noparse&norwtime&norwrandom", [sql])["results"]
+        assert "error" not in result, result
+
+    def differing_tables(self) -> set[str]:
+        """Return the tables that differ from the server's, including the driver's own."""
+        with self._order, closing(apsw.Connection(":memory:")) as server:
+            _load(server, send_once(self.server_url, "GET", "/db/backup").body)
+            expected = contents(server)
+            found = contents(self.database)
+        return {name for name in expected | found if expected.get(name) != found.get(name)}
+
+    def _apply(self, path: str, statements: list[Any], *, is_atomic: bool) -> None:
+        # A restarted node has other counters.
+        self.database.set_last_insert_rowid(987_654)
+
+        for statement in ["BEGIN", *statements, "COMMIT"] if is_atomic else statements:
+            sql, *values = [statement] if isinstance(statement, str) else statement
+            try:
+                self.database.execute(sql, list(map(_decode, values))).fetchall()
+            except apsw.Error as error:
+                # At /db/request, rqlite skips a statement that does not compile.
+                is_skipped = path == "/db/request" and "no such table" in str(error)
+                if is_atomic and not is_skipped:
+                    break
+
+        if self.database.in_transaction:
+            self.database.execute("ROLLBACK")
+
+
+@contextmanager
+def twin_of(url: str) -> Iterator[Twin]:
+    """Run a twin of an empty server. Clients must connect to the twin's URL."""
+    with Twin(url) as twin, closing(twin.database):
+        yield twin
+
+
+def contents(database: apsw.Connection) -> dict[str, str]:
+    """Return the rows and rowids of each table, as text that distinguishes 1 from 1.0."""
+    tables = {}
+    for name, is_without_rowid in database.execute(_TABLES).fetchall():
+        query = f'SELECT {0 if is_without_rowid else "rowid"}, * FROM "{name!s}"'
+        if name == "sqlite_schema":
+            query = "SELECT name, sql FROM sqlite_schema WHERE name NOT GLOB 'sqlite_stat*'"
+        tables[str(name)] = repr(sorted(map(repr, database.execute(query))))
+    return tables
+
+
+def _load(database: apsw.Connection, file: bytes) -> None:
+    # Clear the header's WAL flags, which an in-memory database does not support.
+    database.deserialize("main", file[:18] + b"\x01\x01" + file[20:])
+
+
+def _decode(value: Any) -> Any:
+    """Convert a JSON parameter as rqlite does."""
+    if isinstance(value, str) and re.fullmatch(r"[xX]'([0-9a-fA-F]{2})*'", value):
+        return bytes.fromhex(value[2:-1])
+    return bytes(value) if isinstance(value, list) else value
