@@ -95,3 +95,17 @@ print(Customer.objects.create(name="e").pk)
 def test_initial_data_leaves_no_gap() -> None:
     command = [sys.executable, "-c", INITIAL_DATA]
     assert int(subprocess.check_output(command, cwd=Path(__file__).parents[2], timeout=120)) == 5
+
+
+def test_key_from_a_trigger_is_final(shop: Any) -> None:
+    shop.cursor().execute(
+        "CREATE TRIGGER identify AFTER INSERT ON shop_customer BEGIN"
+        " UPDATE shop_customer SET name = hex(randomblob(8)) WHERE id = new.id; END"
+    )
+
+    class Case(test.TestCase):
+        def runTest(self) -> None:
+            customer = Customer.objects.get(pk=create("Ada"))
+            assert Customer.objects.get(name=customer.name) == customer
+
+    run_three_times(Case)

@@ -88,6 +88,12 @@ RANDOM_SHAPES = {
     "integers": stamp("printf('%016x%016x', random(), random())"),
     "random default": trigger("INSERT INTO outbox (what) VALUES (date()), (new.n)"),
     "children": trigger(f"UPDATE part SET at = {TOKEN} WHERE item = new.id"),
+    "named value": stamp(f"(SELECT u || '-' || u FROM (SELECT {TOKEN} AS u))"),
+    "named value for each row": trigger(
+        f"UPDATE part SET at = (SELECT uuid || '-' || u FROM (SELECT {TOKEN} AS u))"
+    ),
+    "default of a rowid": "DROP TABLE trail;"
+    "CREATE TABLE trail (id INTEGER PRIMARY KEY DEFAULT (random()), what);" + AUDIT,
     "one value for all": trigger(f"UPDATE part SET at = (SELECT {TOKEN})"),
     "composite key": trigger(f"UPDATE tally SET at = {TOKEN} WHERE kind = 'x' AND n = new.id"),
     "update from": trigger(f"UPDATE part SET at = {TOKEN} FROM item WHERE item.id = part.item"),

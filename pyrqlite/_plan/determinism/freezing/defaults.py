@@ -93,7 +93,12 @@ def omitted_defaults(insert: tree.Insert, table: Table) -> list[Column]:
         return []
 
     listed = insert.columns.folded if insert.columns else ()
-    volatile = (column for column in table.insertable if column.default_source)
+    # SQLite ignores the DEFAULT of an INTEGER PRIMARY KEY.
+    volatile = (
+        column
+        for column in table.insertable
+        if column.default_source and column is not table.rowid_column
+    )
     return [column for column in volatile if fold(column.name) not in listed]
 
 
@@ -144,7 +149,7 @@ def _refuse_random(table: Table, omitted: list[Column]) -> None:
 
 def replaces_null(table: Table, column: Column, resolution: str) -> bool:
     """Return whether REPLACE substitutes a volatile DEFAULT for NULL in this column."""
-    if not (column.not_null and column.default_source):
+    if not (column.not_null and column.default_source) or column is table.rowid_column:
         return False
     if resolution:
         return resolution == "REPLACE"

@@ -128,13 +128,20 @@ def _filters_by_alias(select: tree.Select) -> bool:
 def _single_calls(part: tree.AstNode) -> set[tree.FunctionCall]:
     """Return the function calls that run at most once each time a clause is evaluated.
 
-    Calls inside a subquery that has FROM or WITH are left out, because they may run for many rows.
+    Calls inside a subquery that may have several rows are left out.
     """
     calls = set(part.walk(tree.FunctionCall))
     for query in part.walk(tree.Query):
-        if query.has(tree.From) or query.with_:
+        if query.with_ or (query.has(tree.From) and _may_have_several_rows(query)):
             calls.difference_update(query.walk(tree.FunctionCall))
     return calls
+
+
+def _may_have_several_rows(query: tree.Query) -> bool:
+    """Return False for a query such as `SELECT substr(u, 2) FROM (SELECT hex(random()) AS u)`."""
+    if query.has(tree.TableRef) or query.has(tree.Values):
+        return True
+    return any(part.operators for part in query.walk(tree.Query))
 
 
 def allow_one_row(

@@ -13,7 +13,6 @@ from pyrqlite._plan.binding.used_tables import relations_in
 from pyrqlite._plan.determinism.pinning.trigger_text import pin
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Schema, Trigger
-from pyrqlite._sql.volatile_functions import Volatility
 
 
 class Renewal(NamedTuple):
@@ -67,10 +66,15 @@ def recreate_triggers(table: str, schema: Schema) -> list[str]:
     return [*drops, *texts.values()]
 
 
-def dependent_triggers(schema: Schema) -> list[str]:
-    """Return the folded names of the pinned triggers that DDL on another table can make outdated."""
+def dependent_triggers(old: Schema, new: Schema) -> list[str]:
+    """Return the folded names of the pinned triggers that may use a table which has changed."""
+    changed = []
+    for name, table in old.tables.items():
+        if name not in new.tables or new.tables[name].sql != table.sql:
+            changed.append(name)
+
     return [
         fold(trigger.name)
-        for trigger in schema.pinned_triggers
-        if trigger.inserts or trigger.sources & Volatility.RANDOM
+        for trigger in new.pinned_triggers
+        if any(map(trigger.may_mention, changed))
     ]

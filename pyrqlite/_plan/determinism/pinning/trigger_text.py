@@ -54,12 +54,14 @@ def _pin(trigger: Trigger, schema: Schema) -> PinnedTrigger:
 
     sql = trigger.sql
     needs = Volatility.NONE
+    subqueries: dict[str, str] = {}
     may_refuse = False
 
     edits, unpinned = _default_edits(root, schema)
+    sql = with_insertions(sql, edits)
+    statement = parse_once(sql)
     if edits:
-        sql = with_insertions(sql, edits)
-        root = parse_once(sql).tree
+        root = statement.tree
 
     sources = sources_of(root)
     unpinned |= sources & Volatility.ZONE
@@ -67,18 +69,24 @@ def _pin(trigger: Trigger, schema: Schema) -> PinnedTrigger:
         unpinned |= Volatility.CLOCK
 
     if sources & Volatility.RANDOM:
-        draws = random_edits(parse_once(sql), schema)
+        draws = random_edits(statement, schema)
         if draws is None:
             unpinned |= Volatility.RANDOM
         else:
             sql = with_insertions(sql, draws.edits)
-            root = parse_once(sql).tree
             needs |= Volatility.RANDOM
+            subqueries = draws.subqueries
             may_refuse = draws.may_refuse
 
-    if edits := clock_edits(sql, root):
-        sql = with_insertions(sql, edits)
-        needs |= Volatility.CLOCK
+    if sources & Volatility.CLOCK:
+        if needs:
+            root = parse_once(sql).tree
+        if edits := clock_edits(sql, root):
+            sql = with_insertions(sql, edits)
+            needs |= Volatility.CLOCK
+
+    for placeholder, subquery in subqueries.items():
+        sql = sql.replace(placeholder, subquery)
 
     # The insertions may exceed the parser's depth limit, or meet a comment that equals a mark.
     if isinstance(root, tree.Unknown) or (needs and original_text(sql) != trigger.sql):
