@@ -1,7 +1,7 @@
 """Later commits still reach every node after a write has failed on only some nodes.
 
 The trigger reads `total_changes()`, which a restart resets. The write therefore behaves differently
-on a restarted node, as it would if the trigger read a clock.
+on a restarted node, as it would on a node whose rows another program has made different.
 """
 
 from __future__ import annotations
@@ -12,14 +12,12 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
+from pyrqlite._plan.determinism import static_rewrites
 from tests.determinism.workload import DONE, connect_to_cluster, stored_transactions
 from tests.support.node_contents import execute, replay, rows, snapshot, wait_for_replication
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning"),
-]
+pytestmark = pytest.mark.cluster
 
 MANY = 1000  # the number of changes on each node before the restart
 SCHEMA = (
@@ -32,6 +30,12 @@ SCHEMA = (
     "SELECT i FROM n",
 )
 WRITE = "INSERT INTO watched VALUES (1)"
+
+
+@pytest.fixture(autouse=True)
+def without_refusals(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the driver send writes that fire such a trigger."""
+    monkeypatch.setattr(static_rewrites, "write_refusals", lambda *_: iter(()))
 
 
 def diverge_follower(cluster: RqlitedCluster, refused: str) -> RqlitedNode:
