@@ -27,7 +27,7 @@ from pyrqlite._replica.replica_reader import (
     errors_of_files,
     errors_of_queries,
 )
-from pyrqlite._runtime.fork_safety import start_thread
+from pyrqlite._runtime.threads import start_thread
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite._transport.wakeup import Wakeup
 

@@ -22,9 +22,6 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
-from pyrqlite._runtime.context import uses_gevent
-from pyrqlite._runtime.logging import pending_records
-
 if TYPE_CHECKING or sys.version_info >= (3, 12):
     from functools import cached_property as cached_property
 else:
@@ -145,8 +142,8 @@ def _resume_threads() -> None:
 
 _pid = os.getpid()
 _noticing = threading.Lock()
-# Under gevent, the driver's threads are greenlets, which would keep running in a forked child.
-_greenlets: weakref.WeakSet[Any] = weakref.WeakSet()
+# Callbacks that reset a module's state in the child, before the objects of `with_lock` are reset.
+after_fork: list[Callable[[], None]] = []
 
 
 def notice_fork() -> None:
@@ -169,9 +166,8 @@ def _after_fork() -> None:
     else:
         _barriers.clear()
 
-    pending_records.clear()  # the parent emits them
-    while _greenlets:
-        _greenlets.pop().kill(block=False)
+    for reset in after_fork:
+        reset()
 
     for owner, in_child in list(_owners.items()):
         owner._lock = threading.RLock()
@@ -185,24 +181,3 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(
         before=_stop_threads, after_in_parent=_resume_threads, after_in_child=_after_fork
     )
-
-
-def start_thread(name: str, function: Callable[..., object], *arguments: object) -> bool:
-    """Start a daemon thread. Return False if the process is exiting or at its thread limit."""
-    if sys.is_finalizing():  # in a `__del__`; Python 3.11 would wait for the thread forever
-        return False
-
-    if uses_gevent():
-        # A patched Thread would print a KeyError when it is killed in a child.
-        def run() -> None:
-            threading.current_thread().name = name
-            function(*arguments)
-
-        _greenlets.add(sys.modules["gevent"].spawn(run))
-        return True
-
-    try:
-        threading.Thread(target=function, args=arguments, name=name, daemon=True).start()
-    except RuntimeError:  # Python 3.12 also refuses new threads in `atexit` callbacks
-        return False
-    return True

@@ -30,12 +30,10 @@ def test_the_plugins_import_only_themselves() -> None:
         "print(*sys.modules.keys() - before)"
     )
     packages = {plugin.partition(".")[0] for plugin in plugins}
-    # `fork_safety` guards lazy imports against forks, so it and its own imports cannot be lazy.
+    # `fork_safety` guards lazy imports against forks, so it cannot be lazy.
     assert set(loaded) == plugins | packages | {
         "pyrqlite._runtime",
-        "pyrqlite._runtime.context",
         "pyrqlite._runtime.fork_safety",
-        "pyrqlite._runtime.logging",
     }
 
 
