@@ -296,7 +296,7 @@ class _QueryScans(Scans):
 
     def _is_for_server(self, condition: tree.Expression, scope: Scope) -> bool:
         try:
-            check_supported(condition)
+            check_supported(condition, self._schema)
         except NeedsServer:
             return False
 

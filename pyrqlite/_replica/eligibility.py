@@ -42,7 +42,7 @@ def text_for_replica(statement: Statement, schema: Schema) -> str:
         raise NeedsServer("the driver cannot parse the query")
 
     for node in _with_definitions(query, schema):
-        check_supported(node)
+        check_supported(node, schema)
         if any(call.function in CLOCK_KEYWORDS for call in node.walk(tree.FunctionCall)):
             raise NeedsServer("the query reads the clock")
         if node is not query and any(True for _ in _pattern_operands(node)):

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 import pyrqlite
+import pyrqlite.sqlite3
 from pyrqlite import dbapi2, sqlite3
 from tests.support.servers import RunningServer
 from tests.support.sqlite3_comparison import Compare
@@ -146,3 +147,12 @@ def test_fetch_without_a_result_set_has_the_conventional_message() -> None:
         cursor = connection.execute("CREATE TABLE t (a)")
         with pytest.raises(pyrqlite.ProgrammingError, match="no results to fetch"):
             cursor.fetchmany(2)
+
+
+@pytest.mark.parametrize("sql", ["SELECT 1", "SELECT 1 WHERE 0", "PRAGMA user_version"])
+def test_rowcount_after_a_query(server: RunningServer, sql: str) -> None:
+    with closing(pyrqlite.sqlite3.connect(server.url)) as connection:
+        cursor = connection.execute(sql)
+        cursor.fetchall()
+
+        assert cursor.rowcount == -1

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import shlex
+import sqlite3
+from contextlib import closing
+from pathlib import Path
 
 import pytest
 
@@ -15,6 +18,11 @@ PYTHON = "env PYTHONWARNINGS=ignore"
 TICKETS = f"{PYTHON} python {shlex.quote(str(SCENARIOS / 'trac_tickets.py'))}"
 
 
+def tickets_in(backup: Path) -> str:
+    with closing(sqlite3.connect(backup)) as connection:
+        return str(connection.execute("SELECT id, summary FROM ticket").fetchall())
+
+
 def test_an_upgrade(compare: ScenarioComparison, foreign_keys: bool) -> None:
     def scenario(site: ScenarioSite) -> list[str]:
         def admin(command: str) -> str:
@@ -24,10 +32,14 @@ def test_an_upgrade(compare: ScenarioComparison, foreign_keys: bool) -> None:
         admin("initenv Garden sqlite:db/trac.db")
         site.run(f"{TICKETS} make")
         site.kill_leader()
+        upgrade = admin("upgrade")
+        admin("hotcopy copy")
         return [
-            admin("upgrade"),
+            upgrade,
             admin("milestone rename milestone1 spring"),
             site.run(f"{TICKETS} show"),
+            tickets_in(site.folder / "copy/db/trac.db"),
+            *map(tickets_in, site.folder.glob("project/db/*.bak")),  # the upgrade's own backup
             admin("permission list anonymous"),
             site.query("SELECT * FROM enum ORDER BY type, name"),
             site.query("SELECT type, name, sql FROM sqlite_master ORDER BY name"),

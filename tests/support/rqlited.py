@@ -120,6 +120,7 @@ class NodeOptions:
     Args:
         users: Enables authentication. At least one user must have the "all" permission.
         raft_timeout: The heartbeat, election and leader lease timeout. Short for fast startup.
+        zone: The value of `TZ`.
         extra: Additional command-line flags.
     """
 
@@ -127,6 +128,7 @@ class NodeOptions:
     users: tuple[User, ...] = ()
     tls: TLSFiles | None = None
     raft_timeout: str = "100ms"
+    zone: str = "UTC"
     extra: tuple[str, ...] = ()
 
     def flags(self, binary: Path, directory: Path) -> list[str]:
@@ -250,7 +252,7 @@ class RqlitedNode:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                env={**os.environ, "TZ": "UTC"},
+                env={**os.environ, "TZ": self.options.zone},
             )
 
     def wait_answering(self, seconds: float = READY_SECONDS) -> None:

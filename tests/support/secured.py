@@ -217,7 +217,7 @@ def running_secured_cluster(
 
     flags = ("-node-verify-client",) if client_certificates else ()
     users = (*guide_users(), *more_users)
-    options = NodeOptions(foreign_keys, users, tls, raft_timeout, flags)
+    options = NodeOptions(foreign_keys, users, tls, raft_timeout, extra=flags)
 
     with ExitStack() as stack:
         cluster = SecuredCluster(binary, directory, options, stack)

@@ -80,3 +80,15 @@ def test_other_statements_stay() -> None:
 def test_an_incomplete_pattern(sql: str) -> None:
     with pytest.raises(NotSupportedError, match="incomplete input"):
         with_case_sensitive_like(parse(sql))
+
+
+def test_control_characters_match_only_themselves(databases: list[sqlite3.Connection]) -> None:
+    sql = r"SELECT ? LIKE ? ESCAPE '\'"
+    changed = with_case_sensitive_like(parse(sql)).text
+    parts = ["", "\1", "\2", "\3", "\4", "\5", "%", r"\%", r"\_", "\\\\", "\\\1"]
+    patterns = [first + second for first in parts for second in parts]
+
+    for pattern in patterns:
+        for text in (*patterns, "_", "\\"):
+            expected = databases[0].execute(sql, (text, pattern)).fetchone()
+            assert databases[1].execute(changed, (text, pattern)).fetchone() == expected

@@ -21,7 +21,13 @@ from pyrqlite._sql.marked_text import original_text, with_insertions
 from pyrqlite._sql.schema import Schema, Trigger
 from pyrqlite._sql.statement import parse_once
 from pyrqlite._sql.text_edits import Edit
-from pyrqlite._sql.volatile_functions import EXTENSION_CLOCKS, Volatility, sources_of
+from pyrqlite._sql.volatile_functions import (
+    EXTENSION_CLOCKS,
+    Volatility,
+    local_now,
+    needs_node_zone,
+    sources_of,
+)
 from pyrqlite.errors import NotSupportedError
 
 
@@ -64,9 +70,13 @@ def _pin(trigger: Trigger, schema: Schema) -> PinnedTrigger:
         root = statement.tree
 
     sources = sources_of(root)
-    unpinned |= sources & Volatility.ZONE
-    if any(call.function in EXTENSION_CLOCKS for call in root.walk(tree.FunctionCall)):
-        unpinned |= Volatility.CLOCK
+    if needs_node_zone(root):
+        unpinned |= Volatility.ZONE
+    for call in root.walk(tree.FunctionCall):
+        if call.function in EXTENSION_CLOCKS:
+            unpinned |= Volatility.CLOCK
+        if local_now(call):
+            needs |= Volatility.ZONE
 
     if sources & Volatility.RANDOM:
         draws = random_edits(statement, schema)
@@ -79,7 +89,7 @@ def _pin(trigger: Trigger, schema: Schema) -> PinnedTrigger:
             may_refuse = draws.may_refuse
 
     if sources & Volatility.CLOCK:
-        if needs:
+        if subqueries:
             root = parse_once(sql).tree
         if edits := clock_edits(sql, root):
             sql = with_insertions(sql, edits)
