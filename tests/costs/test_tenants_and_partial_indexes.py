@@ -26,6 +26,11 @@ INSERT INTO sale SELECT i, 1 + (i >= 2150), i / 5, i, 's' || i, NULL, 0 FROM s;
 UPDATE sale SET deleted = 1, slug = 's8' WHERE id = 9;
 UPDATE sale SET deleted = 1 WHERE id = 10;
 """
+MEMBERS = """
+CREATE TABLE member (id INTEGER PRIMARY KEY, email TEXT, state, paid);
+CREATE INDEX by_email ON member (email);
+INSERT INTO member VALUES (1, 'a', 1, 1), (2, 'a', 0, 1);
+"""
 WRITE = "UPDATE sale SET n = 1, at = at + 1 WHERE id IN (4, 2170)"
 JOIN = "SELECT sale.id, n, name FROM sale JOIN buyer ON buyer.id = buyer WHERE"
 RANGES = [
@@ -162,6 +167,35 @@ def test_lookup_in_a_partial_index_conflicts(
     client.execute(f"{JOIN} {where}")
     client.execute("UPDATE buyer SET name = 'new' WHERE id = 499")
     rival.execute(write)
+
+    with pytest.raises(SerializationError):
+        client.commit()
+
+
+@pytest.mark.every_case
+@pytest.mark.usefixtures("short_transactions")
+@pytest.mark.parametrize(
+    ("index", "search"),
+    [
+        ("(id) WHERE state = 1", "WHERE email = 'a' AND state = 1"),
+        ("(email, id) WHERE state = 1", "WHERE email = 'a' AND state = 1"),
+        ("(email) WHERE state = 1 AND paid", "WHERE email = 'a' AND paid"),
+        (
+            "(email) WHERE state = 1",
+            "LEFT JOIN buyer ON buyer.id = member.id AND state = 1 WHERE email = 'a'",
+        ),
+    ],
+    ids=["other column", "more columns", "half of the condition", "outer join"],
+)
+def test_partial_index_of_another_lookup_hides_no_conflict(
+    client: Connection, rival: Connection, index: str, search: str
+) -> None:
+    client.executescript(f"{MEMBERS} CREATE UNIQUE INDEX part ON member {index}")
+
+    client.execute(f"SELECT member.id, paid FROM member {search}")
+    client.execute(WRITE)
+    assignment = "paid = 2" if index.startswith("(email)") else "state = 1"
+    rival.execute(f"UPDATE member SET {assignment} WHERE id = 2")
 
     with pytest.raises(SerializationError):
         client.commit()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, SerializationError
+from pyrqlite._transaction.workspace import workspace
 from tests.support.mirrored import Mirrored, fill
 
 KEYS = ["INTEGER PRIMARY KEY", "INTEGER PRIMARY KEY AUTOINCREMENT", "TEXT PRIMARY KEY"]
@@ -81,6 +82,24 @@ def test_results_match_sqlite(both: Mirrored, key: str, name: str) -> None:
     both.begin(prices(key) + setup)
     for sql in (*statements, READ, "COMMIT", "SELECT rowid, * FROM price"):
         both.run(sql)
+
+
+def test_cascade_returns_to_the_sandbox_with_higher_limits(
+    both: Mirrored, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Treating the table as simply emptied would leave its large child on the server for good."""
+    monkeypatch.setattr(workspace, "scale_for", lambda cost: 2 if cost else 1)
+    both.begin(f"""
+        {prices()}
+        CREATE TABLE tag (id INTEGER PRIMARY KEY, price INT REFERENCES price ON DELETE CASCADE);
+        {fill("tag", 3000, "i, iif(i = 1, 7, NULL)")}
+    """)
+
+    both.run(EMPTY)
+    for key in range(1, 11):
+        both.run("SELECT * FROM tag WHERE id = ?", key)
+
+    assert both.dry_runs <= 2
 
 
 def test_empty_batch_deletes_nothing(both: Mirrored) -> None:

@@ -18,6 +18,10 @@ ADD = "INSERT INTO line (n) VALUES (6)"
 WRITES = {
     "computed_null": ("", "INSERT INTO line VALUES (nullif(1, 1), 1)"),
     "returning": ("", "INSERT INTO line VALUES (nullif(1, 1), 1) RETURNING *"),
+    "returning_from_trigger": (
+        f"CREATE TRIGGER g BEFORE UPDATE ON line BEGIN {ADD}; SELECT RAISE(IGNORE) FROM line WHERE id > 2; END",
+        "UPDATE line SET n = sqlite_version() RETURNING *",
+    ),
     "select": ("", "INSERT OR IGNORE INTO line (n) SELECT n + 1 FROM line ORDER BY id"),
     "mixed": ("", "INSERT INTO line VALUES (-5, 5), (NULL, 6)"),
     "two_names": ("", "INSERT INTO line (id, rowid, n) VALUES (7, NULL, 5)"),
@@ -74,7 +78,7 @@ def test_commit_stores_the_keys_that_were_seen(
     client.execute("BEGIN")
     with client.pipeline() if name == "pipeline" else nullcontext():
         cursor = client.execute(write)
-    if name != "returning":
+    if "RETURNING" not in write:
         cursor = client.execute("SELECT * FROM line WHERE sqlite_version() > ''")  # a dry run
     expected = cursor.fetchall()
 

@@ -75,6 +75,38 @@ def test_values_compare_as_in_sqlite(both: Mirrored, padding: int) -> None:
     assert both.dry_runs == 0
 
 
+@pytest.mark.parametrize("value", [0.1 + 0.2, float("inf"), "a\0b"])
+def test_value_that_json_cannot_carry(both: Mirrored, value: float | str) -> None:
+    both.begin(PARCELS)
+    both.run("UPDATE parcel SET code = ? WHERE id = 500", value)
+    both.run("COMMIT")
+
+    both.run("BEGIN")
+    both.run(f"DELETE FROM parcel WHERE code IN {marks(21)} RETURNING id", value, *range(20))
+
+
+@nodes_only
+def test_key_that_a_list_found_free_is_watched(client: Connection, other: Connection) -> None:
+    other.executescript(f"""
+        {TABLE} {fill("parcel", 30, "i, 1, i, 0")}
+        CREATE UNIQUE INDEX once ON parcel (shop, code);
+        CREATE TABLE label (shop, code);
+        CREATE TABLE scan (id INTEGER PRIMARY KEY);
+        CREATE TRIGGER mark AFTER INSERT ON scan BEGIN
+            UPDATE parcel SET n = 1 WHERE code IN {tuple(range(20))};
+        END
+    """)
+    client.execute("BEGIN")
+    client.execute("INSERT INTO scan VALUES (1)")  # fetches more rows than the list has values
+    client.execute("INSERT INTO parcel VALUES (40, 2, 1, 0)")
+
+    other.execute("INSERT INTO parcel VALUES (41, 2, 1, 0)")
+    other.execute("INSERT INTO label VALUES (1, 2)")
+
+    with pytest.raises(SerializationError):  # the label belongs to the other client's parcel
+        client.execute("SELECT * FROM label")
+
+
 @nodes_only
 def test_batch_with_short_lists_shares_a_statement(client: Connection, other: Connection) -> None:
     other.executescript(PARCELS + INDEX)
