@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from functools import cache
 
 _MOMENTS = (1_768_000_000, 1_784_000_000)  # in 2026
 # Two result columns with a node's offsets from UTC, in seconds.
@@ -11,7 +12,12 @@ OFFSETS = ", ".join(f"unixepoch({at}, 'unixepoch', 'localtime') - {at}" for at i
 
 
 def own_zone() -> str:
-    """Describe this process's time zone."""
+    """Describe this process's time zone, which Django's setup changes with `time.tzset`."""
+    return _own_zone(time.tzname, time.timezone)
+
+
+@cache
+def _own_zone(*cache_key: object) -> str:
     return zone_name([time.localtime(moment).tm_gmtoff for moment in _MOMENTS])
 
 

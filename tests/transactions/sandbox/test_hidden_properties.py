@@ -161,7 +161,7 @@ def test_on_a_replica(connect: Connect, other: Connection, tmp_path: Path, value
     assert [sql for sql in queries if result(local, sql) != result(other, sql)] == []
 
 
-@pytest.mark.parametrize("default", ["0.00", "-1.50", "1e2", "0.5", "007"])
+@pytest.mark.parametrize("default", ["0.00", "-1.50", "1e2", "1e-05", "-0.0", "0.5", "007"])
 def test_added_default_on_a_replica(
     connect: Connect, other: Connection, tmp_path: Path, default: str
 ) -> None:
