@@ -87,6 +87,24 @@ def test_error_tracker_sees_the_warning(
     assert tracked[-1].getMessage().endswith("began with: SELECT 4711")
 
 
+@pytest.mark.parametrize("begin", ["BEGIN", "BEGIN IMMEDIATE"])
+def test_warning_explains_escalation(
+    server: RunningServer,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    begin: str,
+) -> None:
+    with closing(pyrqlite.connect(server.url)) as holder:
+        holder.executescript("CREATE TABLE job (id INTEGER PRIMARY KEY)")
+        holder.execute(begin)
+        for key in range(11):
+            holder.execute("SELECT id FROM job WHERE id = ? FOR UPDATE", [key])
+        monkeypatch.setattr(lock_queue, "SLOW_SECONDS", 0)
+        holder.rollback()
+
+    assert ("after ten row locks" in caplog.messages[-1]) == (begin == "BEGIN")
+
+
 def test_long_statement_is_shortened(
     server: RunningServer, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
