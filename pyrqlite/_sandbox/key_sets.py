@@ -7,19 +7,59 @@ of an IN list would even scan the table, which SQLite scans once for the whole l
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
 from itertools import chain, product
 from math import prod
 
 import apsw
 
-from pyrqlite._plan.conflicts.predicate import KeySet, Predicate, Row, TableLayout
+from pyrqlite._plan.conflicts.predicate import Key, KeySet, Predicate, Row, TableLayout
 from pyrqlite._plan.packing.bulk_insert import to_json
+from pyrqlite._runtime.compact_rows import CompactRows
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite.types import Value
 
 MIN_KEYS = 100
+_BUCKETS = 8191
+
+
+class HeldKeys:
+    """The keys that a sandbox has loaded in batches. A set would take 200 bytes for each.
+
+    A key is a line of text in the bucket for its hash. `repr` escapes line breaks.
+    """
+
+    def __init__(self) -> None:
+        self.batches: list[tuple[int, Sequence[Key]]] = []
+        self._shapes: dict[tuple[str, tuple[str, ...]], int] = {}
+        self._buckets: defaultdict[int, str] = defaultdict(str)
+
+    def add(self, table: str, columns: tuple[str, ...], keys: Sequence[Key]) -> None:
+        """Add a batch of keys."""
+        shape = self._shapes.setdefault((table, columns), len(self._shapes))
+        self.batches.append((shape, keys))
+        for key in keys:
+            line = f"\n{shape}{key!r}"
+            self._buckets[hash(line) % _BUCKETS] += line
+
+    def has(self, table: str, columns: tuple[str, ...], key: Row) -> bool:
+        """Return whether a batch contains this key, with the same types."""
+        shape = self._shapes.get((table, columns))
+        if shape is None:
+            return False
+        line = f"\n{shape}{key!r}"
+        return line in self._buckets[hash(line) % _BUCKETS]
+
+    def truncate(self, length: int) -> None:
+        """Keep only the first `length` batches."""
+        while len(self.batches) > length:
+            shape, keys = self.batches.pop()
+            for key in keys:
+                line = f"\n{shape}{key!r}"
+                number = hash(line) % _BUCKETS
+                self._buckets[number] = self._buckets[number].replace(line, "", 1)
 
 
 def can_merge(keys: Sequence[Row]) -> bool:
@@ -33,7 +73,9 @@ def can_merge(keys: Sequence[Row]) -> bool:
     return True
 
 
-def merged_predicate(layout: TableLayout, key_set: KeySet) -> Predicate:
+def merged_predicate(
+    layout: TableLayout, key_set: KeySet, *, is_compact: bool = False
+) -> Predicate:
     """Return the predicate for the rows that have any of these keys, which `can_merge` accepts."""
     identity = [quote_name(name) for name in layout.identity_columns]
     selected = ", ".join(f"t.{name}" for name in identity)
@@ -49,6 +91,8 @@ def merged_predicate(layout: TableLayout, key_set: KeySet) -> Predicate:
         f"CROSS JOIN {quote_name(layout.name)} AS t ON {join_terms(' AND ', terms)})"
     )
 
+    if is_compact:
+        key_set = KeySet(key_set.columns, CompactRows(key_set.keys))
     return Predicate(layout.name, values=(text,), condition=condition, key_set=key_set)
 
 

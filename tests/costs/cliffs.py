@@ -235,12 +235,6 @@ CLIFFS: dict[str, list[Cliff | SqlCliff]] = {
     "a recursive CTE": [
         Cliff("descendants", descend_by_level),
     ],
-    "a condition on a view": [
-        SqlCliff(
-            "SELECT * FROM receipt WHERE email = 'e7'",
-            ("SELECT at, sale.n, email FROM sale JOIN buyer ON <join> WHERE email = 'e7'",),
-        ),
-    ],
     "a subquery that SQLite would skip, as in an upsert with no conflict": [
         SqlCliff(
             f"INSERT INTO audit VALUES (9001, 0) ON CONFLICT (id) {UNUSED_SUBQUERY} FROM sale)"

@@ -78,3 +78,23 @@ def test_rows_in_a_file_are_validated(url: str, changed: str, conflicts: bool) -
             one.commit()
         total = other.execute("SELECT sum(n) FROM file").fetchone()
         assert total == (0 if conflicts else 18,)
+
+
+IMPORT = """
+import sys, tracemalloc, pyrqlite
+connection = pyrqlite.connect(sys.argv[1])
+connection.executescript("CREATE TABLE item (id INTEGER PRIMARY KEY, code TEXT UNIQUE, n)")
+for start in range(0, 30_000, 1000):
+    if start == 20_000:
+        tracemalloc.start()
+    rows = [(f"code {n}", n) for n in range(start, start + 1000)]
+    connection.executemany("INSERT INTO item (code, n) VALUES (?, ?)", rows)
+print(tracemalloc.get_traced_memory()[0] // 10_000)
+"""
+
+
+@pytest.mark.own_process
+def test_import_keeps_no_objects_for_each_row(url: str) -> None:
+    bytes_per_row = int(subprocess.check_output([sys.executable, "-c", IMPORT, url], timeout=600))
+
+    assert bytes_per_row < 450

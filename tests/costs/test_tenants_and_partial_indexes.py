@@ -201,6 +201,55 @@ def test_partial_index_of_another_lookup_hides_no_conflict(
         client.commit()
 
 
+@pytest.mark.parametrize("state", ["draft", "live"])
+def test_lookup_with_a_bound_condition_scans_nothing(state: str) -> None:
+    with counted_server() as (url, counter), closing(pyrqlite.connect(url)) as connection:
+        connection.executescript(f"""
+            {SCRIPT} ALTER TABLE sale ADD state TEXT DEFAULT '{state}'; DELETE FROM sale WHERE id = 9;
+            CREATE UNIQUE INDEX drafts ON sale (slug) WHERE state = 'draft';
+            CREATE UNIQUE INDEX published ON sale (slug) WHERE state = 'live';
+        """)
+
+        def look_up() -> None:
+            with connection.transaction():
+                query = "SELECT id FROM sale WHERE slug = ? AND state = ?"
+                assert connection.execute(query, ["s8", state]).fetchall() == [(8,)]
+
+        look_up()
+        assert counter.steps(look_up) < 1000
+
+
+@pytest.mark.every_case
+@pytest.mark.usefixtures("short_transactions")
+@pytest.mark.parametrize(
+    ("constant", "test", "bound"),
+    [
+        ("'open'", "= ?", "done"),
+        ("'open'", "IN ('open', ?)", "done"),
+        ("'done'", "<> ?", "done"),
+        ("'DONE'", "= ? COLLATE NOCASE", "DONE"),
+    ],
+)
+def test_bound_value_outside_the_partial_index_conflicts(
+    client: Connection, rival: Connection, constant: str, test: str, bound: str
+) -> None:
+    client.executescript(f"""
+        CREATE TABLE task (id INTEGER PRIMARY KEY, name TEXT, state TEXT, n);
+        CREATE INDEX by_name ON task (name);
+        CREATE UNIQUE INDEX part ON task (name) WHERE state = {constant};
+        INSERT INTO task (name, state) VALUES ('a', 'open'), ('a', 'done'), ('a', 'DONE')
+    """)
+
+    rows = client.execute(f"SELECT id, n FROM task WHERE name = 'a' AND state {test}", [bound])
+    [(indexed,)] = rival.execute(f"SELECT id FROM task WHERE state = {constant}")
+    outside = next(key for key, _ in rows if key != indexed)
+    client.execute(WRITE)
+    rival.execute("UPDATE task SET n = 1 WHERE id = ?", [outside])
+
+    with pytest.raises(SerializationError):
+        client.commit()
+
+
 @pytest.mark.usefixtures("short_transactions")
 def test_quoted_string_in_a_partial_index(client: Connection, rival: Connection) -> None:
     client.executescript("""

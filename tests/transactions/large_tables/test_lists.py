@@ -203,3 +203,15 @@ def test_subquery_in_values_sees_own_writes(both: Mirrored) -> None:
     both.begin(TABLE + fill("parcel", 20, "i, i, 0, 0"))
     both.run("UPDATE parcel SET n = 9 WHERE id = 1")
     both.run("SELECT id FROM parcel WHERE code IN (VALUES ((SELECT n FROM parcel WHERE id = 1)))")
+
+
+def test_very_long_list_of_pairs_is_not_sent(both: Mirrored) -> None:
+    """The server would compile its numbered placeholders in quadratic time."""
+    both.begin(TABLE + fill("parcel", 20, "i, i, i + 1, 0"))
+    both.run("UPDATE parcel SET n = 9 WHERE id = 2")
+    sent = count_requests(both.connection)
+
+    pairs = ", ".join(["(?, ?)"] * 2500)
+    both.run(f"SELECT * FROM parcel WHERE (code, shop) IN (VALUES {pairs})", *range(5000))
+
+    assert not any("?5000" in str(request.body) for request in sent.requests)

@@ -11,7 +11,7 @@ are the same row.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -186,16 +186,19 @@ class ResolvedQuery:
             self.sources = select.from_.sources
         self.relations = [_relation(source, self.scope) for source in self.sources]
 
+        # The analysis of one query asks the same questions many times.
+        self._column_refs: dict[tree.Expression, RelationColumn | None] = {}
+        self._closures: dict[tuple[object, ...], Closure] = {}
+
     # Names
 
     def column_ref(self, expression: tree.Expression) -> RelationColumn | None:
         """Resolve an expression to a FROM column, ignoring COLLATE, or return None."""
-        reference = _without_collation(expression)
-        if not isinstance(reference, tree.Reference):
-            return None
-
-        matches = self._candidates(reference)
-        return matches[0] if len(matches) == 1 else None
+        if expression not in self._column_refs:
+            reference = _without_collation(expression)
+            matches = self._candidates(reference) if isinstance(reference, tree.Reference) else []
+            self._column_refs[expression] = matches[0] if len(matches) == 1 else None
+        return self._column_refs[expression]
 
     def _candidates(self, reference: tree.Reference) -> list[RelationColumn]:
         matches = []
@@ -319,14 +322,25 @@ class ResolvedQuery:
         return conditions
 
     def requires(self, condition: tree.Expression) -> bool:
-        """Return whether the query's conditions include each part of `condition`, as written."""
+        """Return whether the query's conditions include `condition`, as written."""
         own = {self._signature(term) for term, only in self.conditions if only is None}
-        return all(self._signature(term) in own for term in tree.conjuncts(condition))
+        return self._signature(condition) in own
 
     def closure(
-        self, terms: Iterable[tree.Expression], not_null: Iterable[RelationColumn] = ()
+        self, terms: Sequence[tree.Expression], not_null: Sequence[RelationColumn] = ()
     ) -> Closure:
-        """Return everything that two rows agree on, given that they agree on `terms`."""
+        """Return everything that two rows agree on, given that they agree on `terms`.
+
+        The result is cached, so it must not be modified.
+        """
+        key = (*terms, *not_null)
+        if key not in self._closures:
+            self._closures[key] = self._compute_closure(terms, not_null)
+        return self._closures[key]
+
+    def _compute_closure(
+        self, terms: Sequence[tree.Expression], not_null: Sequence[RelationColumn]
+    ) -> Closure:
         closure = Closure(not_null=set(not_null))
         for term in terms:
             closure.terms.add(self._signature(term))
@@ -418,6 +432,9 @@ class ResolvedQuery:
 
         The expression's values are compared under `collation`.
         """
+        if isinstance(value, tree.Literal | tree.Parameter):
+            return True
+
         column_ref = self.column_ref(value)
         if column_ref is not None:
             return closure.has(column_ref, collation)
@@ -517,7 +534,7 @@ class ResolvedQuery:
         return False
 
     def is_unique(
-        self, terms: Sequence[tree.Expression], not_null: Iterable[RelationColumn] = ()
+        self, terms: Sequence[tree.Expression], not_null: Sequence[RelationColumn] = ()
     ) -> bool:
         """Return whether `terms` uniquely identify a result row."""
         select = self.query.select

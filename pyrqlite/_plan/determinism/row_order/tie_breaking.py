@@ -88,7 +88,7 @@ def tie_breaker(tied: TiedQuery, order: ScanOrder = None) -> TieBreaker | None:
 
     terms = []
     values = list(resolved.order)
-    for term in (*planned, *keys):
+    for term in dict.fromkeys((*planned, *keys)):
         value = expression_tree(term.sql)
         if not resolved.is_same(value, resolved.closure(values), resolved.collation(value)):
             terms.append(term)
@@ -96,6 +96,9 @@ def tie_breaker(tied: TiedQuery, order: ScanOrder = None) -> TieBreaker | None:
 
     if not resolved.is_unique(values):
         return None
+    if tied.is_copy and order == () and not resolved.order:
+        # Without this term, SQLite may give up the indexes of an OR and scan the table in key order.
+        terms.insert(0, _Term("NULL"))
     return TieBreaker(_append(resolved.query, terms), follows_plan=set(terms) <= set(planned))
 
 

@@ -202,7 +202,9 @@ def _has_one_plan(resolved: ResolvedQuery, *, is_searched: bool = False) -> bool
         if isinstance(core, tree.Values) or not resolved.scope.reads_stored_rows(core):
             continue
 
-        part = ResolvedQuery(tree.Query(None, [core], (), [], None), resolved.scope)
+        part = resolved
+        if resolved.query.operators:
+            part = ResolvedQuery(tree.Query(None, [core], (), [], None), resolved.scope)
         if part.is_unique(()):
             continue
         if len(part.relations) != 1 or isinstance(part.sources[0].relation, tree.From):
