@@ -7,7 +7,13 @@ import re
 from pyrqlite import errors
 
 # The start of each warning, by test module. docs/programs.md explains them.
-EXPECTED: dict[str, tuple[str, ...]] = {}
+EXPECTED: dict[str, tuple[str, ...]] = {
+    "test_dbt": ("DeterminismWarning: a write uses the rowid of history,",),
+    "test_dlt": (
+        "DeterminismWarning: a write uses the rowid of orders",
+        "NotReplicatedWarning: writes to the attached file",
+    ),
+}
 
 _CATEGORIES = "|".join(name for name in errors.__all__ if re.fullmatch(r"\w+Warning", name))
 
