@@ -210,12 +210,19 @@ SLOW = {
         "counter": replace(COUNTER, first=(TOUCH.format("2001, 2002"),)),
         "outbox of two rows": replace(FAST["outbox"], first=(TOUCH.format("2001, 2002"),)),
     },
+    "an earlier write to several rows, whose trigger updates its own row, "
+    "but is a `BEFORE` trigger, has a subquery or compares the key with `IS`": {
+        "before": replace(own_row("1"), ddl=own_row("1").ddl.replace("AFTER", "BEFORE")),
+        "subquery": own_row("(SELECT date('now'))"),
+        "is": own_row("1", "id IS ROW.id"),
+    },
     "an earlier `UPDATE ... FROM` of many rows": {"update from": Feature(first=(UPDATE_FROM,))},
     "a constraint with `ON CONFLICT FAIL`": {
         "fail": Feature(columns=", u UNIQUE ON CONFLICT FAIL")
     },
     "assigning a column that a foreign key of the same table refers to": {"tree": NATURAL_TREE},
-    "a query on a view, without the database lock or with a date function, `LIKE`, `GLOB`, `substr` or `format`": {
+    "a query on a view, without the database lock "
+    "or with a date function, `LIKE`, `GLOB`, `substr`, `printf` or `format`": {
         "view": VIEW,
         "view with dates": replace(
             FAST["view under the lock"], ddl="CREATE VIEW listed AS SELECT title, date(n) FROM doc"
