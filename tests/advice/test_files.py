@@ -39,7 +39,7 @@ import shutil
 import sqlite3
 
 sqlite3.connect("app.db").close()
-shutil.copy("local.db", "app.db")
+shutil.{function}("local.db", "app.db")
 sqlite3.connect("app.db").close()
 """
 CRASH_IN_A_TRANSACTION = """
@@ -170,10 +170,13 @@ def test_extensions_and_schema_differ(rqlited_binary: Path, tmp_path: Path) -> N
         assert_rows(cluster, "SELECT rowid FROM point", [(1,)])
 
 
-def test_load_a_file_written_while_redirected(cluster: RqlitedCluster, tmp_path: Path) -> None:
+@pytest.mark.parametrize("function", ["copy", "move"])
+def test_load_a_file_written_while_redirected(
+    cluster: RqlitedCluster, tmp_path: Path, function: str
+) -> None:
     route = f"app.db={cluster.leader().url}"
     command = [sys.executable, "-m", "pyrqlite", "run", "--database", route, "--"]
-    command += [sys.executable, "-c", REPLACE_THE_PLACEHOLDER]
+    command += [sys.executable, "-c", REPLACE_THE_PLACEHOLDER.format(function=function)]
     with closing(sqlite3.connect("local.db")) as database:
         database.execute("CREATE TABLE note (text)")
 
