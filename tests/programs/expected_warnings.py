@@ -22,11 +22,3 @@ def unexpected_warnings(module: str, output: str) -> list[str]:
     """Return the driver's warnings in a program's output that are not listed for its test module."""
     found = re.findall(rf"\b(?:{_CATEGORIES}): .*", output)
     return [warning for warning in found if not warning.startswith(EXPECTED.get(module, ()))]
-
-
-def without_expected_warnings(output: str) -> str:
-    """Remove the listed warnings and their source lines, for a comparison with plain SQLite."""
-    for starts in EXPECTED.values():
-        for start in starts:
-            output = re.sub(rf"\S+: {re.escape(start)}.*\n  .*\n", "", output)
-    return output
