@@ -14,6 +14,7 @@ from pyrqlite._cluster.failover import _Failover, send_request
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import (
+    DeadlineExceeded,
     NodeSkipped,
     NodeUnresponsive,
     NotSent,
@@ -435,6 +436,44 @@ class TestNoResponse:
             )
             == 1
         )
+
+
+class TestTimedOutDryRuns:
+    SILENCE = ResponseLost("silence", timed_out=True)
+
+    def send(self, nodes: Nodes) -> None:
+        known = make_cluster()
+        known.nodes.set_leader(known.nodes.seeds[0])
+        request = WRITE._replace(kind=RequestKind.REPEATABLE_WRITE, may_delay_writes=True)
+        nodes.play(send_request(known, request))
+
+    @pytest.mark.parametrize("follower", [NodeState(silent=True), NodeState(contact=0, seconds=0)])
+    def test_busy_leader_does_not_get_it_again(self, follower: NodeState) -> None:
+        fake_cluster = FakeCluster({"a": NodeState(silent=True), "b": follower, "c": follower})
+        nodes = Nodes(self.SILENCE, OK, together=fake_cluster.together)
+
+        with pytest.raises(OperationalError, match=r"may still be running.*recover") as raised:
+            self.send(nodes)
+        assert "`timeout`" not in str(raised.value)
+        assert [sent.request.path for sent in nodes.sent] == ["/db/execute", "/db/query"]
+
+    def test_deadline_after_a_redirect_does_not_blame_the_quorum(self) -> None:
+        late = DeadlineExceeded("late")
+        replies = [redirect("http://b:4001"), self.SILENCE, late, late]
+        with pytest.raises(OperationalError, match="may still be running"):
+            self.send(Nodes(*replies, together=lambda _: []))
+
+    def test_failover_does_not_wait_for_the_old_leader(self) -> None:
+        fake_cluster = FakeCluster({"b": NodeState(leads=True, term=3), "c": NodeState(term=3)})
+        nodes = Nodes(self.SILENCE, OK, together=fake_cluster.together)
+        self.send(nodes)
+        assert nodes.hosts == ["a", "b"]
+
+    def test_it_is_resent_if_the_node_serves_no_read(self) -> None:
+        fake_cluster = FakeCluster({"b": NodeState(contact=0, seconds=0)})
+        nodes = Nodes(self.SILENCE, self.SILENCE, OK, together=fake_cluster.together)
+        self.send(nodes)
+        assert nodes.hosts == ["a", "a", "b"]
 
 
 class TestReads:
