@@ -111,7 +111,7 @@ def _project(
     with sandbox.with_tables(None, ()):
         staged = sandbox.stage(len(places), inputs)
         query = projection.for_server.variant(f"SELECT {projection.select_list} FROM ({staged})")
-        columns, results = sandbox.execute(query, arranged(query, values), client.must_stop)
+        columns, results = sandbox.execute(query, arranged(query, values), session.must_stop)
 
     rows = [
         tuple(projection.merge(row, places, result))

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future
+from functools import partial
 from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, TypeVar
@@ -27,9 +27,8 @@ from pyrqlite._replica.replica_reader import (
     errors_of_files,
     errors_of_queries,
 )
-from pyrqlite._runtime.threads import start_thread
-from pyrqlite._transport.sans_io import Flow, Sleep
-from pyrqlite._transport.wakeup import Wakeup
+from pyrqlite._transport.background import call_in_thread
+from pyrqlite._transport.sans_io import Flow
 
 if TYPE_CHECKING:
     import apsw
@@ -42,7 +41,6 @@ _MAX_OPEN = 100
 _MAX_IDLE = 16
 # Each cancellation check must acquire the GIL, so a background query checks infrequently.
 _STEPS_IN_THREAD = 1_000_000
-_WAIT_SECONDS = 0.1
 
 
 class ReplicaSnapshot(ReplicaReader):
@@ -120,28 +118,11 @@ class ReplicaSnapshot(ReplicaReader):
             if replica_result is not None or not _are_slow(reads):
                 return replica_result
 
-        done = Wakeup[None]()
-        result = Future[ReplicaResult | None]()
-
-        def work() -> None:
-            try:
-                result.set_result(self._run(self._query_without_limit, reads))
-            except BaseException as error:  # the flow raises it
-                result.set_exception(error)
-            done.set_result(None)
-
         self._is_in_thread = True
-        try:
-            if not start_thread("pyrqlite query", work):
-                work()
-            while not done.done():
-                yield Sleep(_WAIT_SECONDS, done)
-        except BaseException:  # a cancellation or a deadline stops the query too
-            self.close()
-            raise
-
+        query = partial(self._run, self._query_without_limit, reads)
+        result = yield from call_in_thread("pyrqlite query", query, stop=self.close)
         self._is_in_thread = False
-        return result.result()
+        return result
 
     def _query_all(
         self, connection: apsw.Connection, reads: Sequence[ReplicaRead]

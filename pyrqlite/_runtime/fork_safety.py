@@ -78,10 +78,15 @@ class _Barrier:
         # would block each other on gevent's replacement for `threading.RLock`.
         self.lock = NativeRLock()
         self.seconds = seconds
+        self.is_awaited = False  # a fork is waiting for the lock
 
     def close(self) -> bool:
         """Acquire the barrier's lock before a fork. Return False on a timeout."""
-        return self.lock.acquire(timeout=self.seconds)
+        try:
+            self.is_awaited = True
+            return self.lock.acquire(timeout=self.seconds)
+        finally:
+            self.is_awaited = False
 
 
 class _ForkThreadState(threading.local):
@@ -111,6 +116,23 @@ def fork_barrier(seconds: float = _FORK_SECONDS) -> AbstractContextManager[objec
         with _forking:
             _barriers.add(weakref.ref(barrier, _barriers.discard))
     return barrier.lock
+
+
+def pause_for_fork() -> None:
+    """Inside `fork_barrier`, let a waiting fork proceed, and return when it is done.
+
+    The caller must hold no lock that the child could need.
+    """
+    barrier = _thread.barrier
+    if barrier is None or not barrier.is_awaited:
+        return
+
+    try:
+        barrier.lock.release()
+        with _forking:  # the forking thread holds this lock until the fork is done
+            return
+    finally:
+        barrier.lock.acquire()
 
 
 # Callbacks that run before a fork, once other threads have stopped. Each returns the locks that it

@@ -35,6 +35,11 @@ def start_thread(name: str, function: Callable[..., object], *arguments: object)
     return True
 
 
+def yield_to_greenlets() -> None:
+    """Let gevent run its other greenlets."""
+    sys.modules["gevent"].sleep(0.001)  # with 0, gevent may skip its sockets and timers
+
+
 def _kill_greenlets() -> None:
     """Unlike threads, greenlets would keep running in a forked child."""
     while _greenlets:

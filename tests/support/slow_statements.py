@@ -1,7 +1,8 @@
-"""Observe the timeouts of requests, and lose their responses."""
+"""Observe requests and their timeouts, and lose their responses."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -24,6 +25,21 @@ def record_timeouts(monkeypatch: pytest.MonkeyPatch, text: str) -> set[float | N
 
     monkeypatch.setattr(_SEND, send)
     return timeouts
+
+
+def record_requests(
+    monkeypatch: pytest.MonkeyPatch, before: Callable[[Request], object] = lambda _: None
+) -> list[Request]:
+    """Return a list that collects the requests with SQL, and call `before` ahead of each."""
+    requests = []
+
+    def send(cluster: Any, request: Request) -> Any:
+        requests.append(request)
+        before(request)
+        return send_request(cluster, request)
+
+    monkeypatch.setattr(_SEND, send)
+    return requests
 
 
 def lose_responses(monkeypatch: pytest.MonkeyPatch, text: str) -> None:

@@ -48,7 +48,7 @@ def test_a_row_without_its_parent_leaves_keys_enforced_and_statements_compiled()
     def load_and_update(key: int) -> SandboxRun:
         assert not isinstance(update, str)
         sandbox.load(Predicate("shelf", ("id",), (key,)), [(key, 1)])
-        return sandbox.run(update, [(key,)], range(0), {}, deadline=float("inf"))
+        return sandbox.run(update, [(key,)], range(0), {}, on_progress=lambda: None)
 
     sandbox._sqlite.authorizer = authorize
     assert load_and_update(1).missing

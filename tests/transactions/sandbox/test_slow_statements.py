@@ -1,0 +1,261 @@
+"""A slow statement stays in the sandbox, where it can be stopped."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from itertools import count
+from unittest import mock
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection, OperationalError, SerializationError, aio, sqlite3
+from pyrqlite._runtime import fork_safety
+from pyrqlite._sandbox import transaction_sandbox
+from pyrqlite._transaction.log import digest
+from pyrqlite._transaction.workspace import statement_watch, workspace
+from pyrqlite._transaction.workspace.statement_watch import StatementWatch
+from pyrqlite.events import Call
+from tests.support.clients import Connect
+from tests.support.rqlited import wait_until
+from tests.support.servers import RunningServer
+
+FIRST_WRITE = "UPDATE t SET a = 0 WHERE id = 1"
+PAIRS = "FROM t, t AS rival WHERE rival.a > t.a"
+PAIR_COUNT = 300 * 299 // 2
+QUERY = f"SELECT count(*) {PAIRS}"
+WRITE = f"UPDATE t SET a = ({QUERY}) WHERE id = 2"
+each_statement = pytest.mark.parametrize("sql", [QUERY, WRITE], ids=["query", "write"])
+
+
+@pytest.fixture(autouse=True)
+def _rows(other: Connection) -> None:
+    other.executemany("INSERT INTO t VALUES (?, ?, '{}')", [(n, n) for n in range(1, 301)])
+
+
+@pytest.fixture
+def _in_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(statement_watch, "_SECONDS_IN_LOOP", 0)
+
+
+def reasons(calls: list[Call]) -> list[str]:
+    return [reason for call in calls for reason in call.dry_runs]
+
+
+def stored(connection: Connection) -> list[int]:
+    return [a for (a,) in connection.execute("SELECT a FROM t WHERE id < 3")]
+
+
+@contextmanager
+def while_running(action: Callable[[], object]) -> Iterator[None]:
+    """Call `action` whenever a statement in the sandbox reports progress."""
+    check = StatementWatch.check
+
+    def act_and_check(watch: StatementWatch) -> None:
+        action()
+        check(watch)
+
+    with mock.patch.object(StatementWatch, "check", act_and_check):
+        yield
+
+
+def test_slow_write_needs_no_dry_run(
+    client: Connection, other: Connection, calls: list[Call]
+) -> None:
+    triples = "SELECT count(*) FROM t x, t y, t z WHERE z.id <= 20 AND x.a + y.a + z.a > 0"
+    client.execute(f"UPDATE t SET a = ({triples}) WHERE id = 2")
+    client.commit()
+    assert stored(other) == [1, 1_800_000]
+    assert reasons(calls) == []
+
+
+@each_statement
+@pytest.mark.parametrize("option", ["timeout", "deadline"])
+def test_time_limit_stops_statement_and_keeps_transaction(
+    connect: Connect, other: Connection, calls: list[Call], sql: str, option: str
+) -> None:
+    connection = connect(**{"timeout": None, option: 600})
+    connection.execute(FIRST_WRITE)
+
+    times = count(time.monotonic(), 1000)
+    clock = mock.patch.object(statement_watch, "monotonic", side_effect=times)
+    with clock, pytest.raises(OperationalError, match=f"on the client.*`{option}`"):
+        connection.execute(sql)
+
+    assert connection.execute(QUERY).fetchone() == (PAIR_COUNT,)
+    connection.commit()
+    assert stored(other) == [0, 2]
+    assert reasons(calls) == []
+
+
+@pytest.mark.parametrize(("sql", "expected"), [(QUERY, [0, 2]), (WRITE, [1, 2])])
+def test_interrupt_rolls_back_only_for_a_write(
+    server: RunningServer, sql: str, expected: list[int]
+) -> None:
+    with closing(sqlite3.connect(server.url)) as connection:
+        connection.execute(FIRST_WRITE)
+        with (
+            while_running(connection.interrupt),
+            pytest.raises(OperationalError, match=r"^interrupted"),
+        ):
+            connection.execute(sql)
+
+        connection.commit()
+        assert stored(connection) == expected
+
+
+@each_statement
+def test_ctrl_c(server: RunningServer, calls: list[Call], sql: str) -> None:
+    with closing(pyrqlite.connect(server.url)) as connection:
+        connection.execute(FIRST_WRITE)
+        with (
+            while_running(mock.Mock(side_effect=KeyboardInterrupt)),
+            pytest.raises(KeyboardInterrupt),
+        ):
+            connection.execute(sql)
+
+        connection.rollback()
+        assert stored(connection) == [1, 2]
+    assert reasons(calls) == []
+
+
+@pytest.mark.usefixtures("_in_thread")
+def test_statements_move_to_a_thread(
+    server: RunningServer, other: Connection, calls: list[Call]
+) -> None:
+    threads = set()
+
+    async def main() -> None:
+        async with aio.connect(server.url) as connection:
+            await connection.execute(FIRST_WRITE)
+            cursor = await connection.execute(QUERY)
+            assert await cursor.fetchone() == (PAIR_COUNT,)
+            for number in range(6):
+                await connection.execute(f"UPDATE t SET b = ({QUERY}) + {number} WHERE id = 2")
+            await connection.execute(WRITE)
+
+    with while_running(lambda: threads.add(threading.current_thread().name)):
+        asyncio.run(main())
+    assert "pyrqlite statement" in threads
+    assert stored(other) == [0, PAIR_COUNT]
+    assert reasons(calls) == []
+
+
+@each_statement
+@pytest.mark.usefixtures("_in_thread")
+def test_transaction_continues_beside_a_cancelled_thread(
+    server: RunningServer, other: Connection, sql: str
+) -> None:
+    is_running = threading.Event()
+    may_continue = threading.Event()
+    checks = []
+
+    def hold_thread() -> None:
+        if threading.current_thread().name == "pyrqlite statement":
+            checks.append(threading.current_thread())
+            is_running.set()
+            may_continue.wait(60)
+
+    async def main() -> None:
+        async with aio.connect(server.url) as connection:
+            await connection.execute(FIRST_WRITE)
+            task = asyncio.ensure_future(connection.execute(sql))
+            assert await asyncio.to_thread(is_running.wait, 60)
+
+            task.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await task
+            cursor = await connection.execute("UPDATE t SET a = a + 5 WHERE id < 3 RETURNING a")
+            assert await cursor.fetchall() == [(5,), (7,)]
+
+    with while_running(hold_thread):
+        asyncio.run(main())
+        may_continue.set()
+        checks[0].join()
+    assert len(checks) == 1, "the thread has stopped at once"
+    assert stored(other) == [5, 7]
+
+
+def test_statement_pauses_for_a_fork(server: RunningServer) -> None:
+    has_forked = []
+    seen = []
+
+    def fork() -> None:
+        fork_safety._stop_threads()
+        has_forked.append(True)
+        fork_safety._resume_threads()
+
+    def start_fork() -> None:
+        barrier = fork_safety._thread.barrier
+        assert barrier is not None
+        if not seen:
+            thread.start()
+            wait_until(lambda: barrier.is_awaited, what="a waiting fork")
+        seen.append(bool(has_forked))
+
+    thread = threading.Thread(target=fork)
+    with pyrqlite.connect(server.url) as connection:
+        connection.execute(FIRST_WRITE)
+        with while_running(start_fork):
+            assert connection.execute(QUERY).fetchone() == (PAIR_COUNT,)
+
+    thread.join()
+    assert seen[:2] == [False, True]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("sql", "dry_runs"),
+    [
+        ("SELECT max(substr(b, 1)) FROM t", 1),
+        (
+            "WITH s(n) AS (SELECT min(a) FROM t UNION ALL SELECT n + 1 FROM s WHERE n < 300) "
+            "SELECT max(substr('{}', 1, n)) FROM s",
+            0,
+        ),
+    ],
+    ids=["plain", "recursive"],
+)
+def test_many_guarded_calls(
+    client: Connection, calls: list[Call], monkeypatch: pytest.MonkeyPatch, sql: str, dry_runs: int
+) -> None:
+    monkeypatch.setattr(transaction_sandbox, "_MAX_GUARDED_CALLS", 100)
+    client.execute(FIRST_WRITE)
+    assert client.execute(sql).fetchall() == [("{}",)]
+    assert reasons(calls) == ["it takes too long to run locally"] * dry_runs
+
+
+@pytest.mark.parametrize("columns", ["t.*, rival.*", "zeroblob(200)"])
+def test_huge_result_is_stopped(
+    client: Connection, calls: list[Call], monkeypatch: pytest.MonkeyPatch, columns: str
+) -> None:
+    monkeypatch.setattr(transaction_sandbox, "_MAX_RESULT_BYTES", 5_000_000)
+    client.execute(FIRST_WRITE)
+    with pytest.raises(OperationalError, match="its result takes more than"):
+        client.execute(f"SELECT {columns} {PAIRS}")
+
+    assert len(client.execute(f"SELECT t.a {PAIRS}").fetchall()) == PAIR_COUNT
+    client.commit()
+    assert reasons(calls) == []
+
+
+@pytest.mark.parametrize("order", ["", "ORDER BY a"])
+def test_large_result_is_validated(
+    client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch, order: str
+) -> None:
+    monkeypatch.setattr(workspace, "_MAX_ROWS_HASHED_AT_ONCE", 100)
+    monkeypatch.setattr(digest, "_ROWS_PER_STEP", 70)
+
+    def commit_after(change: str) -> None:
+        client.execute(FIRST_WRITE)
+        client.execute(f"SELECT a FROM t {order}")
+        other.execute(change)
+        client.commit()
+
+    commit_after("UPDATE t SET a = 303 - a WHERE id IN (3, 300)")
+    with pytest.raises(SerializationError):
+        commit_after("UPDATE t SET a = 151 WHERE id = 150")
