@@ -229,7 +229,8 @@ class Admin:
             tables: The names of the tables to dump. Requires `fmt="sql"`. Defaults to all tables.
             progress: Called as `progress(bytes_written, total_bytes)`. The total is None if
                 unknown.
-            node: Back up this node instead of the leader. Its data may be stale.
+            node: Back up this node instead of the leader. Its data may be stale. A warning is
+                logged if the node may not have replayed its Raft log after a restart.
             timeout: The request timeout in seconds, which also limits the wait for another backup
                 of the same node. Defaults to the connection's timeout.
 

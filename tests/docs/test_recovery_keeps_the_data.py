@@ -30,7 +30,7 @@ DATA = """
 def test_one_node_is_left(has_restarted: bool, rqlited_binary: Path, tmp_path: Path) -> None:
     http, raft = free_port(), free_port()
     addresses = [f"127.0.0.{number}:{http}" for number in (1, 2, 3)]
-    save, list_nodes, wait, verify = files("recover.md", "bash")[5:]
+    save, list_nodes, wait, verify = files("recover.md", "bash")[-4:]
 
     def here(text: str) -> str:
         text = text.replace(":4001 ", f":{http} ").replace(":4002", f":{raft}")

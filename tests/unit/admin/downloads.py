@@ -19,6 +19,8 @@ def _empty_database() -> bytes:
 
 
 PAGE = _empty_database()
+# A backup of a given node first requests its status.
+HEALTHY = Reply(200, b'{"store": {"raft": {"commit_index": 58, "fsm_pending": 0}}}')
 
 
 def download_responder(body: bytes) -> Callable[[Node, Request], Reply]:

@@ -13,7 +13,7 @@ from pyrqlite._transport.sans_io import ResponseLost
 from pyrqlite.admin._backup import backup_and_load
 from pyrqlite.admin._backup.backup_and_load import BackupFormat, backup
 from tests.support.canned_nodes import Nodes, Reply, session
-from tests.unit.admin.downloads import PAGE, download_responder
+from tests.unit.admin.downloads import HEALTHY, PAGE, download_responder
 
 CONFLICT = b'CAS conflict: currently held by owner "backup" for 2.3s\n'
 FORWARDED = [
@@ -29,6 +29,10 @@ REFUSALS = [
 TARGETS = [None, "http://c:1"]
 
 
+def status_replies(at: str | None) -> list[Reply]:
+    return [HEALTHY] if at else []
+
+
 def download(nodes: Nodes, at: str | None, timeout: float | None) -> bytes:
     """Run a backup on a clock that advances only when the driver sleeps."""
     file = io.BytesIO()
@@ -42,7 +46,7 @@ def download(nodes: Nodes, at: str | None, timeout: float | None) -> bytes:
 @pytest.mark.parametrize("at", TARGETS)
 @pytest.mark.parametrize("refusal", REFUSALS)
 def test_backup_waits(refusal: bytes, at: str | None) -> None:
-    nodes = Nodes(*[Reply(500, refusal)] * 6, download_responder(PAGE))
+    nodes = Nodes(*status_replies(at), *[Reply(500, refusal)] * 6, download_responder(PAGE))
     assert download(nodes, at, 5) == PAGE
     assert nodes.slept == [0.1, 0.2, 0.4, 0.8, 1, 1]
 
@@ -50,7 +54,7 @@ def test_backup_waits(refusal: bytes, at: str | None) -> None:
 @pytest.mark.parametrize("at", TARGETS)
 @pytest.mark.parametrize("refusal", REFUSALS)
 def test_wait_ends_at_the_timeout(refusal: bytes, at: str | None) -> None:
-    nodes = Nodes(*[Reply(500, refusal)] * 20)
+    nodes = Nodes(*status_replies(at), *[Reply(500, refusal)] * 20)
     with pytest.raises(OperationalError, match=r"another backup is running.*after 5 s") as caught:
         download(nodes, at, 5)
     assert caught.value.http_status == 500
@@ -71,9 +75,10 @@ def test_refusal_without_a_reason_is_not_retried_forever(refusal: bytes) -> None
 
 def test_other_failures_are_not_retried() -> None:
     nodes = Nodes(Reply(500, b"pre-backup snapshot failed: no space left on device"))
-    with pytest.raises(OperationalError, match="no space left"):
+    with pytest.raises(OperationalError, match="no space left") as caught:
         download(nodes, None, 5)
     assert nodes.slept == []
+    assert "Recover from" not in str(caught.value)
 
 
 @pytest.mark.parametrize("at", TARGETS)
@@ -83,3 +88,4 @@ def test_timeout_that_is_shorter_than_the_wait_of_the_node(timeout: float, at: s
     with pytest.raises(OperationalError) as caught:
         download(Nodes(*[silence] * 3), at, timeout)
     assert ("another backup is running" in str(caught.value)) == (timeout == 5)
+    assert "Recover from a statement that does not end" in str(caught.value)

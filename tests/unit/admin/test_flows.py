@@ -39,7 +39,7 @@ from tests.support.canned_nodes import (
     results,
     session,
 )
-from tests.unit.admin.downloads import PAGE, download_responder
+from tests.unit.admin.downloads import HEALTHY, PAGE, download_responder
 
 OK = Reply(200, b"")
 REPLAYED = results({"values": [[1]]})  # answers the read that precedes a backup
@@ -310,10 +310,10 @@ class TestBackup:
         assert nodes.hosts == ["a", "a", "b"]
 
     def test_backup_from_a_given_node(self) -> None:
-        nodes = Nodes(download_responder(PAGE))
+        nodes = Nodes(HEALTHY, download_responder(PAGE))
         form = {"fmt": "sql", "tables": ("a b", "ü&")}
         nodes.play(self.flow(session(), io.BytesIO(), "http://c:1", **form))
-        assert nodes.sent[0].request.target == ("/db/backup?fmt=binary&noleader")
+        assert nodes.sent[1].request.target == ("/db/backup?fmt=binary&noleader")
 
     def test_interrupted_download_restarts_on_another_node(self) -> None:
         file, nodes = io.BytesIO(), Nodes(REPLAYED, cut(b"x" * 600), download_responder(PAGE))
@@ -323,7 +323,7 @@ class TestBackup:
     @pytest.mark.parametrize("at", [None, "http://c:1"])
     def test_interrupted_download_raises(self, at: str | None) -> None:
         tries = 1 if at else 2  # the first attempt may have used a stale connection
-        read = [] if at else [REPLAYED]
+        read = [HEALTHY] if at else [REPLAYED]
         error = failure(self.flow(session(), io.BytesIO(), at), *read, *[cut(PAGE)] * tries)
         assert isinstance(error, OperationalError)
         assert "reset" in str(error)
