@@ -13,7 +13,10 @@ from pyrqlite._plan.packing.packed_query import count_query
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._protocol.endpoints import QUERY, TIME_LIMIT_MARGIN
 from pyrqlite._protocol.messages import wire_statement
+from pyrqlite._sql import tree
+from pyrqlite._transaction.log.log_entries import Write
 from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transaction.workspace.predicate_queries import MAX_LIMITS
 from pyrqlite._transport.sans_io import Flow, RequestKind
 from pyrqlite.errors import OperationalError
 
@@ -25,13 +28,23 @@ _ENDPOINT = QUERY._replace(level="weak", accepts_replay=True)
 
 def needs_trial(transaction: Transaction, prepared: Prepared) -> bool:
     """Return whether a query may be slow, and has yet to finish a trial in this transaction."""
-    # After DDL, the committed schema may lack the index that makes the query fast.
-    if transaction.log.changes_schema:
-        return False
-
     plan = prepared.completed
     assert type(plan) is ReadPlan
-    return plan.combines_tables and not transaction.dry_runs.has_tried(prepared.original.text)
+    if not plan.combines_rows or transaction.dry_runs.has_tried(prepared.original.text):
+        return False
+
+    tables = plan.rw_sets.wide.tables
+    return not any(_may_speed_up(write, tables) for write in transaction.log.writes)
+
+
+def _may_speed_up(write: Write, tables: frozenset[str]) -> bool:
+    """Return whether a write makes the committed `tables` useless for predicting a query's time."""
+    if write.definition is not None:  # it may have added the index that the query needs
+        return not isinstance(write.definition.tree, tree.CreateTable | tree.CreateVirtualTable)
+
+    # After a smaller write, a query that is slow in its trial can still use the sandbox.
+    is_large = write.rowcount > MAX_LIMITS.rows and write.plan.statement.verb != "INSERT"
+    return is_large and not tables.isdisjoint(write.rw_sets.written)
 
 
 def is_quick(transaction: Transaction, prepared: Prepared, options: CallOptions) -> Flow[bool]:
@@ -52,8 +65,7 @@ def require_finish(
     if not (yield from _finishes(transaction, prepared, seconds, timeout)):
         raise OperationalError(
             "the query timed out in a trial on the committed rows, and was stopped. Its dry run "
-            "would delay all writes in the cluster: make the query faster, or run it before the "
-            "transaction's first write or after the commit"
+            "would delay all writes in the cluster: make the query faster, or commit before you run it"
         )
 
 

@@ -1,7 +1,7 @@
 """Stop a slow statement in the sandbox, and keep the rest of the process running meanwhile.
 
 A statement stays in the sandbox however long it takes, because nothing could stop its dry run.
-SQLite calls a `StatementWatch` about once per millisecond. Signal handlers run in that call too.
+SQLite calls a `StatementWatch` every few milliseconds. Signal handlers run in that call too.
 
 rule                                                without it
 
@@ -67,11 +67,12 @@ class StatementWatch:
         return call_in_thread("pyrqlite statement", work, self.stop)
 
     def check(self) -> None:
-        """Raise OperationalError or BlocksLoop if the statement must not continue."""
+        """Raise DatabaseError or BlocksLoop if the statement must not continue."""
         pause_for_fork()
         now = monotonic()
         self._check_limits(now)
 
+        self._session.check_open()
         if self._is_stopped:
             raise statement_error("interrupted")
         if self._is_in_thread:
@@ -99,5 +100,6 @@ class StatementWatch:
         if timeout is not None and now - self._began >= timeout:
             raise OperationalError(
                 f"a statement of this transaction timed out after {timeout:g} s on the client, and "
-                "was stopped: make the statement faster, or increase `timeout`"
+                "was stopped: make the statement faster, run a query before the transaction's first "
+                "write, or increase `timeout`"
             )

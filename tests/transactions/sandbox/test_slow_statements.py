@@ -33,7 +33,8 @@ each_statement = pytest.mark.parametrize("sql", [QUERY, WRITE], ids=["query", "w
 
 
 @pytest.fixture(autouse=True)
-def _rows(other: Connection) -> None:
+def _rows(other: Connection, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(transaction_sandbox, "_INSTRUCTIONS_PER_TICK", 100_000)
     other.executemany("INSERT INTO t VALUES (?, ?, '{}')", [(n, n) for n in range(1, 301)])
 
 
@@ -106,6 +107,22 @@ def test_interrupt_rolls_back_only_for_a_write(
 
         connection.commit()
         assert stored(connection) == expected
+
+
+def test_close_stops_statement(server: RunningServer, other: Connection) -> None:
+    connection = pyrqlite.connect(server.url)
+    checks = []
+
+    def close_in_thread() -> None:
+        thread = threading.Thread(target=connection.close)
+        thread.start()
+        thread.join()
+        checks.append(thread)
+
+    with while_running(close_in_thread), pytest.raises(pyrqlite.Error, match="closed"):
+        connection.execute(WRITE)
+    assert len(checks) == 1
+    assert stored(other) == [1, 2]
 
 
 @each_statement
@@ -229,14 +246,14 @@ def test_many_guarded_calls(
     assert reasons(calls) == ["it takes too long to run locally"] * dry_runs
 
 
-@pytest.mark.parametrize("columns", ["t.*, rival.*", "zeroblob(200)"])
+@pytest.mark.parametrize("sql", [f"SELECT * {PAIRS}", "SELECT zeroblob(20000) FROM t"])
 def test_huge_result_is_stopped(
-    client: Connection, calls: list[Call], monkeypatch: pytest.MonkeyPatch, columns: str
+    client: Connection, calls: list[Call], monkeypatch: pytest.MonkeyPatch, sql: str
 ) -> None:
     monkeypatch.setattr(transaction_sandbox, "_MAX_RESULT_BYTES", 5_000_000)
     client.execute(FIRST_WRITE)
     with pytest.raises(OperationalError, match="its result takes more than"):
-        client.execute(f"SELECT {columns} {PAIRS}")
+        client.execute(sql)
 
     assert len(client.execute(f"SELECT t.a {PAIRS}").fetchall()) == PAIR_COUNT
     client.commit()
@@ -247,8 +264,8 @@ def test_huge_result_is_stopped(
 def test_large_result_is_validated(
     client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch, order: str
 ) -> None:
-    monkeypatch.setattr(workspace, "_MAX_ROWS_HASHED_AT_ONCE", 100)
-    monkeypatch.setattr(digest, "_ROWS_PER_STEP", 70)
+    monkeypatch.setattr(workspace, "_MAX_BYTES_HASHED_AT_ONCE", 100)
+    monkeypatch.setattr(digest, "_BYTES_PER_STEP", 7000)
 
     def commit_after(change: str) -> None:
         client.execute(FIRST_WRITE)

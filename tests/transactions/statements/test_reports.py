@@ -8,6 +8,7 @@ import apsw
 import pytest
 
 from pyrqlite import Connection, OperationalError, SerializationError
+from pyrqlite._plan.conflicts.predicate import FetchLimits
 from pyrqlite._plan.packing.packed_query import count_query
 from pyrqlite._protocol.endpoints import EXECUTE, REQUEST, parameters_of
 from pyrqlite._sql.statement import parse
@@ -141,6 +142,24 @@ class TestTrials:
     def test_no_trial_after_ddl(self, client: Connection, requests: list[Request]) -> None:
         client.execute("CREATE INDEX by_cents ON sale (cents)")
         client.execute("SELECT count(*) + 4242 FROM memo, sale")
+        assert paths(requests) == [DRY_RUN]
+
+    def test_trial_after_a_new_table(self, client: Connection, requests: list[Request]) -> None:
+        client.execute("CREATE TABLE IF NOT EXISTS sale (id)")
+        client.execute("SELECT count(*) + 4242 FROM memo, sale")
+        assert paths(requests) == [READ, DRY_RUN]
+
+    def test_trial_for_a_window(self, client: Connection, requests: list[Request]) -> None:
+        client.execute(SEARCH[0])
+        client.execute("SELECT count(*) OVER (ORDER BY body) + 4242 FROM memo")
+        assert paths(requests) == [READ, DRY_RUN]
+
+    def test_no_trial_after_a_very_large_delete(
+        self, client: Connection, requests: list[Request], monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        monkeypatch.setattr(trial_read, "MAX_LIMITS", FetchLimits(rows=50, bytes=1000))
+        client.execute("DELETE FROM sale WHERE id > 5")
+        assert client.execute(VIEW).fetchall() == [(4243,)]
         assert paths(requests) == [DRY_RUN]
 
     def test_error_on_committed_rows_is_ignored(

@@ -457,6 +457,14 @@ class TestTimedOutDryRuns:
         assert "`timeout`" not in str(raised.value)
         assert [sent.request.path for sent in nodes.sent] == ["/db/execute", "/db/query"]
 
+    def test_gateway_timeout_counts_if_the_status_is_blocked(self) -> None:
+        with pytest.raises(OperationalError, match=r"504.*may still be running"):
+            self.send(Nodes(Reply(504), self.SILENCE, OK))
+
+        nodes = Nodes(Reply(504), OK, OK)
+        self.send(nodes)
+        assert [sent.request.path for sent in nodes.sent[1:]] == ["/status", "/db/execute"]
+
     def test_deadline_after_a_redirect_does_not_blame_the_quorum(self) -> None:
         late = DeadlineExceeded("late")
         replies = [redirect("http://b:4001"), self.SILENCE, late, late]
