@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from pyrqlite._plan.determinism.pinning import clock_calls
 from pyrqlite.admin import Diagnosis, check
 from pyrqlite.admin._diagnosis.server_assumptions import BEHAVIOURS
 from rqlite_embedded._api import statements
@@ -18,6 +19,7 @@ from rqlite_embedded._wire.body import RequestStatement
 from rqlite_embedded._wire.results import ExecuteResult
 from tests.admin.check.staged import Stage, kinds
 from tests.support.plain_http import post
+from tests.support.rqlited import RqlitedNode
 from tests.support.servers import NodeFactory
 
 Fault = Callable[[pytest.MonkeyPatch], None]
@@ -141,8 +143,25 @@ def test_forwarding_follower_fails_the_redirect_probe(healthy_cluster: Stage) ->
     assert failed_behaviours(healthy_cluster.check()) == ["redirect"]
 
 
+def test_rewritten_trigger_is_advice(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    url = stage.add(fk=True, fsync="off").server.url
+    replace_in_statements(r"/\*pyrqlite\*/", "")(monkeypatch)
+
+    assert kinds(check(url)) == {"voters": False, "behaviour": False}
+    assert state(url) == [None, [[1, 0]]]
+
+
+@pytest.mark.rqlited
+def test_probe_notices_a_trigger_that_rqlite_can_parse(
+    rqlited_node: RqlitedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(clock_calls, "_TIME", clock_calls._TIME.replace("[n]", "n"))
+
+    assert any("copied triggers" in item.problem for item in check(rqlited_node.url).findings)
+
+
 def test_each_probe_has_a_fault_and_passes_without_it(healthy_cluster: Stage) -> None:
-    assert {name for name, _ in FAULTS} | {"redirect"} == set(NAMES)
+    assert {name for name, _ in FAULTS} | {"redirect", "copied triggers"} == set(NAMES)
     diagnosis = healthy_cluster.check()
     assert (list(diagnosis.probes), diagnosis.findings) == (NAMES, ())
 
