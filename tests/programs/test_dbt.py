@@ -1,4 +1,4 @@
-"""dbt builds a view, a table and an incremental model that stages rows in a temporary table."""
+"""dbt builds views, tables and an incremental model. One table reads a view with a clock."""
 
 from __future__ import annotations
 
@@ -30,6 +30,7 @@ def test_an_incremental_model(compare: ScenarioComparison, foreign_keys: bool) -
             first,
             build(10),
             site.query("SELECT * FROM total ORDER BY shop"),
+            site.query("SELECT * FROM overdue ORDER BY id"),
             site.query("SELECT type, name, sql FROM sqlite_master ORDER BY name"),
         ]
 
