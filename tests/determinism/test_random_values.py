@@ -1,7 +1,4 @@
-"""Rows never share a random value.
-
-Writes in scripts are not split, so they may match at most one row.
-"""
+"""Rows never share a random value."""
 
 from __future__ import annotations
 
@@ -54,15 +51,9 @@ def test_write_matching_zero_one_or_two_rows(
             connection.commit()
             assert count_tokens(other) == count
             add_accounts(other, name)
-        if mode != "script":
-            run(sql)
-            connection.commit()
-            assert count_tokens(other) == (2 if sql.startswith("UPDATE") else 3)
-            return
-        with pytest.raises(NotSupportedError, match="bind them"):
-            run(sql)
-    assert count_tokens(other) == 1
-    assert other.execute("SELECT token FROM account WHERE name = 'b'").fetchall() == [(None,)]
+        run(sql)
+        connection.commit()
+        assert count_tokens(other) == (2 if sql.startswith("UPDATE") else 3)
 
 
 @pytest.mark.parametrize("autocommit", [True, False])

@@ -18,16 +18,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pyrqlite._plan.determinism.freezing.volatile_calls import calls_in
-from pyrqlite._protocol.error_mapping import refuse_with
+from pyrqlite._protocol.error_mapping import MANY_ROWS, RandomRowsError, refuse_with
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._sql.text_edits import Edit, splice
-from pyrqlite.errors import NotSupportedError
-
-MANY_ROWS = (
-    "in a multi-row write, a random function or random DEFAULT would produce a different value "
-    "on every node: generate the values in the application and bind them"
-)
 
 Loop = tree.Update | tree.Select  # a construct that evaluates its expressions once per row
 
@@ -43,7 +37,7 @@ def guard_random_values(statement: Statement) -> Statement:
 
     loops = loops_of_calls(statement.tree)
     if any(call not in loops for call in randoms):
-        raise NotSupportedError(MANY_ROWS)
+        raise RandomRowsError(MANY_ROWS)
 
     counted_loops = {loops[call] for call in randoms}
     edits: list[Edit] = []

@@ -1,0 +1,106 @@
+"""A script that gives existing rows random IDs has SQLite's result, or stores nothing."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection, IntegrityError, NotSupportedError
+from pyrqlite._engine import script
+from pyrqlite._transaction.statements.dispatch import execute_in
+from tests.support.clients import query
+from tests.support.node_contents import differing_tables, wait_for_replication
+from tests.support.rqlited import NodeOptions
+from tests.support.servers import ClusterFactory
+
+SCHEMA = """
+    CREATE TABLE shop (id INTEGER PRIMARY KEY, code);
+    CREATE TABLE till (shop REFERENCES shop ON DELETE CASCADE);
+    INSERT INTO shop (id) VALUES (1), (2), (3);
+    INSERT INTO till SELECT id FROM shop
+"""
+BACKFILL = "UPDATE shop SET code = lower(hex(randomblob(16)))"
+COPY = """
+    CREATE TABLE next (id INTEGER PRIMARY KEY, code DEFAULT (randomblob(8)));
+    INSERT INTO next (id) SELECT id FROM shop
+"""
+REBUILD = f"{COPY}; DROP TABLE shop; ALTER TABLE next RENAME TO shop"
+SCRIPTS = {
+    "cascade before the drop": f"REPLACE INTO shop VALUES (1, 0); {REBUILD}",
+    "version": f"BEGIN; {BACKFILL}; SELECT 1;; PRAGMA user_version = 7; COMMIT; -- end",
+    "new column": "ALTER TABLE shop ADD uid; UPDATE shop SET uid = random(); UPDATE shop SET code = uid",
+    "refill": f"""
+        BEGIN; PRAGMA defer_foreign_keys = ON; PRAGMA foreign_keys = OFF;
+        {COPY}; DELETE FROM shop; INSERT INTO shop (id, code) SELECT * FROM next; DROP TABLE next;
+        PRAGMA foreign_keys = ON; COMMIT
+    """,
+}
+SUMMARY = """
+    SELECT count(*), count(DISTINCT code), (SELECT count(*) FROM till), user_version
+    FROM shop, pragma_user_version
+"""
+
+
+@pytest.fixture
+def connection(fk_server: str) -> Iterator[Connection]:
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as opened:
+        opened.executescript(SCHEMA)
+        yield opened
+
+
+@pytest.mark.parametrize("name", SCRIPTS)
+def test_result_matches_sqlite(connection: Connection, name: str) -> None:
+    connection.isolation_level = "DEFERRED"
+    connection.executescript(SCRIPTS[name])
+
+    with closing(sqlite3.connect(":memory:")) as oracle:
+        oracle.executescript(f"{SCHEMA}; {SCRIPTS[name]}")
+        assert query(connection, SUMMARY) == oracle.execute(SUMMARY).fetchall()
+
+
+def test_failure_stores_nothing(connection: Connection) -> None:
+    start = f"DELETE FROM till; PRAGMA user_version = 7; {BACKFILL}"
+    with pytest.raises(IntegrityError):
+        connection.executescript(f"{start}; INSERT INTO shop (id) VALUES (4), (1)")
+    for sql in ("INSERT INTO till VALUES (last_insert_rowid())", "ANALYZE"):
+        with pytest.raises(NotSupportedError, match="bind them"):
+            connection.executescript(f"{start}; {sql}")
+
+    assert query(connection, SUMMARY) == [(3, 0, 3, 0)]
+
+
+def test_other_writers(
+    connection: Connection, fk_server: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A row that arrives after the copy is kept, and no thread or task can join the transaction."""
+    pending = ["INSERT INTO shop (id) VALUES (4); INSERT INTO till VALUES (4)"]
+
+    def interfere(session: Any, transaction: Any, statement: Any, *rest: Any) -> Any:
+        assert session.is_shared()
+        if statement.verb == "DROP" and pending:
+            with closing(pyrqlite.connect(fk_server)) as rival:
+                rival.executescript(pending.pop())
+        return execute_in(session, transaction, statement, *rest)
+
+    monkeypatch.setattr(script, "execute_in", interfere)
+    connection.executescript(
+        f"BEGIN; PRAGMA foreign_keys = OFF; {REBUILD}; PRAGMA foreign_keys = ON; COMMIT"
+    )
+
+    assert query(connection, SUMMARY) == [(4, 4, 4, 0)]
+
+
+@pytest.mark.cluster
+def test_nodes_stay_equal(cluster_factory: ClusterFactory) -> None:
+    cluster = cluster_factory(options=NodeOptions(raft_timeout="1s", foreign_keys=True))
+    with closing(pyrqlite.connect(cluster.leader().url, isolation_level=None)) as connection:
+        connection.executescript(SCHEMA)
+        for text in SCRIPTS.values():
+            connection.executescript(text)
+            wait_for_replication(cluster)
+            assert differing_tables(cluster) == set()

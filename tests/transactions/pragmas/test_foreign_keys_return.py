@@ -1,0 +1,133 @@
+"""Enforcement returns after a transaction that turns foreign keys off and on."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from typing import Any
+
+import pytest
+from sqlalchemy import create_engine
+
+import pyrqlite
+from pyrqlite import Connection, IntegrityError, SerializationError
+from tests.support.clients import query
+
+OFF = "PRAGMA foreign_keys = OFF"
+ON = "PRAGMA foreign_keys = ON"
+ORPHAN = "INSERT INTO till VALUES (9)"
+REPLACE = "REPLACE INTO shop (id) VALUES (1)"
+REBUILD = """
+    CREATE TABLE next (id INTEGER PRIMARY KEY, name);
+    INSERT INTO next SELECT * FROM shop;
+    DROP TABLE shop;
+    ALTER TABLE next RENAME TO shop
+"""
+Run = Callable[[Connection, str], object]
+
+
+def one_by_one(connection: Connection, script: str) -> None:
+    for sql in script.split(";"):
+        connection.execute(sql)
+
+
+each_way = pytest.mark.parametrize("run", [one_by_one, Connection.executescript])
+
+
+@pytest.fixture
+def connection(fk_server: str) -> Iterator[Connection]:
+    """A connection that follows `-fk`. The only child row must survive the test."""
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as opened:
+        opened.executescript("""
+            CREATE TABLE shop (id INTEGER PRIMARY KEY, name);
+            CREATE TABLE till (shop REFERENCES shop ON DELETE CASCADE);
+            INSERT INTO shop VALUES (1, 'a');
+            INSERT INTO till VALUES (1)
+        """)
+        yield opened
+        assert query(opened, "SELECT * FROM till") == [(1,)]
+
+
+def assert_enforced(connection: Connection) -> None:
+    with pytest.raises(IntegrityError, match="FOREIGN KEY"):
+        connection.execute(ORPHAN)
+
+
+@each_way
+def test_series_of_migrations(connection: Connection, run: Run) -> None:
+    for migration in (
+        f"BEGIN; {OFF}; {REBUILD}; {ON}; {REPLACE}; COMMIT",
+        f"BEGIN; {OFF}; {REPLACE}; {ON}; COMMIT",
+        f"BEGIN; {REBUILD}; COMMIT",
+        REBUILD,
+        f"BEGIN; {OFF}; ROLLBACK",
+    ):
+        run(connection, migration)
+        assert_enforced(connection)
+
+
+@each_way
+def test_on_in_a_later_transaction(connection: Connection, run: Run) -> None:
+    run(connection, f"BEGIN; {OFF}; COMMIT")
+    run(connection, f"BEGIN; {OFF}; {REPLACE}; ROLLBACK")
+    run(connection, f"BEGIN; {ON}; {OFF}; COMMIT")
+    run(connection, f"BEGIN; {REPLACE}; {ON}; COMMIT")
+    assert_enforced(connection)
+
+
+@each_way
+def test_failure_between_off_and_on(connection: Connection, run: Run) -> None:
+    with pytest.raises(IntegrityError, match="UNIQUE"):
+        run(connection, f"BEGIN; {OFF}; INSERT INTO shop VALUES (1, 'b'); {ON}; COMMIT")
+    connection.rollback()
+    assert_enforced(connection)
+
+
+def test_rest_of_a_script_is_checked(connection: Connection) -> None:
+    with pytest.raises(IntegrityError, match="FOREIGN KEY"):
+        connection.executescript(f"BEGIN; {OFF}; {REBUILD}; {ON}; COMMIT; {ORPHAN}")
+
+
+def test_retry_starts_with_the_same_setting(connection: Connection, fk_server: str) -> None:
+    attempt = f"BEGIN; SELECT name FROM shop; {REPLACE}; {ON}"
+    one_by_one(connection, f"BEGIN; {OFF}; COMMIT; {attempt}")
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as rival:
+        rival.execute("UPDATE shop SET name = 'b'")
+    with pytest.raises(SerializationError):
+        connection.commit()
+    connection.rollback()
+
+    one_by_one(connection, f"{attempt}; COMMIT")
+    assert_enforced(connection)
+
+
+@each_way
+@pytest.mark.usefixtures("connection")
+def test_chosen_setting_stays_off(fk_server: str, run: Run) -> None:
+    choices: list[tuple[dict[str, Any], str]] = [
+        ({"autocommit": True}, OFF),
+        ({}, OFF),
+        ({}, f"{OFF}; {OFF}; {REPLACE}; {ON}; COMMIT"),
+        ({}, f"{OFF}; {REPLACE}; ROLLBACK; {REPLACE}; {ON}; COMMIT"),
+        ({"foreign_keys": False}, "SELECT 1"),
+        ({"isolation_level": "DEFERRED"}, "SELECT 1"),
+    ]
+    for options, setup in choices:
+        with closing(pyrqlite.connect(fk_server, **options)) as chosen:
+            one_by_one(chosen, setup)
+            run(chosen, f"BEGIN; {OFF}; {REPLACE}; {ON}; COMMIT; {REPLACE}")
+            chosen.commit()
+
+
+@pytest.mark.usefixtures("connection")
+def test_pooled_connection(fk_server: str) -> None:
+    engine = create_engine("rqlite://", creator=lambda: pyrqlite.connect(fk_server))
+    for end in ("commit", "rollback", "commit"):
+        with engine.connect() as pooled:
+            for sql in f"{OFF}; {REBUILD}; {ON}".split(";"):
+                pooled.exec_driver_sql(sql)
+            getattr(pooled, end)()
+
+        with engine.connect() as pooled:
+            assert pooled.exec_driver_sql("PRAGMA foreign_keys").scalar() == 1
+    engine.dispose()
