@@ -3,75 +3,79 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import closing
+from dataclasses import replace
 from importlib.util import find_spec
 from typing import Any
-from urllib.parse import quote, urlencode
+from urllib.parse import parse_qsl, quote, urlencode
 
 from django.db.backends.base.client import BaseDatabaseClient
 from django.db.utils import NotSupportedError
 
+from django_rqlite import shell
+from pyrqlite import Connection
 from pyrqlite.errors import hides_locals
-from pyrqlite.node import Node
-from pyrqlite.options import TLS_OPTIONS, Options, split_password
+from pyrqlite.options import make_options
 
 _TLS = ("ca_cert", "client_cert", "client_key", "insecure")
 
 
 class DatabaseClient(BaseDatabaseClient):
-    """Starts Harlequin if it is installed, otherwise rqlite's own shell, `rqlite`."""
+    """Runs SQL through the driver, because the `rqlite` shell can make the nodes differ."""
 
-    executable_name = "rqlite"
+    executable_name = "harlequin"
+
+    @hides_locals
+    def runshell(self, parameters: Sequence[str]) -> None:
+        """Start Harlequin on a terminal. Otherwise, run the SQL in `parameters` or the input."""
+        if sys.stdin.isatty() and find_spec("harlequin") is not None:
+            super().runshell(parameters)
+            return
+
+        # As in SQLite's shell, statements commit at once, and DROP TABLE keeps child rows.
+        # A replica would download the whole database for one session.
+        options = make_options(**self.connection.get_connection_params())
+        options = replace(options, isolation_level=None, foreign_keys=None, replica=None)
+
+        with closing(Connection(options)) as connection:
+            if parameters:
+                shell.run_script(connection, [f"{sql}\n;" for sql in parameters])
+            elif sys.stdin.isatty():
+                shell.interact(connection)
+            else:
+                shell.run_script(connection, sys.stdin)
 
     @classmethod
     @hides_locals
     def settings_to_cmd_args_env(
         cls, settings_dict: Mapping[str, Any], parameters: Iterable[str]
     ) -> tuple[list[str], dict[str, str] | None]:
-        """Return the shell's command line and environment variables.
-
-        Raises NotSupportedError if a password is set and Harlequin is not installed, because the
-        `rqlite` shell would expose the password on its command line.
-        """
+        """Return Harlequin's command line and environment variables."""
         from django_rqlite.settings import connection_parameters
 
         params = connection_parameters(settings_dict)
         target = str(params.get("target", ""))
-        if find_spec("harlequin") is not None and not target.startswith(":memory:"):
-            command = [sys.executable, "-m", "harlequin", "-a", "rqlite", *parameters]
-            return command, _environment(target or _url(params), params.get("password"))
-
-        if target:
+        if target.startswith(":memory:"):
             raise NotSupportedError(
                 "dbshell cannot connect to an in-process database. Start a standalone server with "
-                "python -m rqlite_embedded, and set HOST and PORT to its address."
-            )
-        if params.get("password"):
-            raise NotSupportedError(
-                "dbshell: the rqlite shell would expose the password to other users on its command "
-                "line. Install Harlequin instead: pip install harlequin"
+                "python -m rqlite_embedded, and set NAME to its URL."
             )
 
-        node = _nodes(params)[0]
-        host, _, port = node.netloc.rpartition(":")
-        args = [cls.executable_name, "-H", host, "-p", port, "-s", node.scheme]
-        if params.get("user"):
-            args += ["-u", f"{params['user']}:"]
-        if params.get("ca_cert"):
-            args += ["-c", str(params["ca_cert"])]
-        if params.get("insecure"):
-            args.append("-i")
-        return [*args, *parameters], None
+        command = [sys.executable, "-m", "harlequin", "-a", "rqlite", *parameters]
+        return command, _environment(params)
 
 
-def _environment(target: str, password: str | Callable[[], str] | None) -> dict[str, str]:
+def _environment(params: Mapping[str, Any]) -> dict[str, str]:
     """Return the environment variables for Harlequin.
 
     The password goes in RQLITE_PASSWORD, not the URL, because tools redact variables by name.
     """
+    target = str(params.get("target", ""))
+    password = params.get("password")
     if not target.startswith("file:"):
-        target, url_password = split_password(target)
-        password = url_password or password
+        password = make_options(**params).password
+        target = _url(params)
 
     environment = {"RQLITE_URL": target}
     if password:
@@ -79,22 +83,18 @@ def _environment(target: str, password: str | Callable[[], str] | None) -> dict[
     return environment
 
 
-def _nodes(params: Mapping[str, Any]) -> list[Node]:
-    names = ("scheme", "host", "port", *TLS_OPTIONS)
-    options = Options(**{name: params[name] for name in names if name in params})
-    return options.nodes()
-
-
 def _url(params: Mapping[str, Any]) -> str:
     """Return the cluster URL, including the user name and TLS options."""
-    nodes = _nodes(params)
-    authority = ",".join(node.netloc for node in nodes)
-    if params.get("user"):
-        user = quote(str(params["user"]), safe="")
-        authority = f"{user}@{authority}"
+    options = make_options(**params)
+    authority = ",".join(node.netloc for node in options.nodes())
+    if options.user:
+        authority = f"{quote(options.user, safe='')}@{authority}"
 
-    url = f"{nodes[0].scheme}://{authority}"
-    options = {name: params[name] for name in ("name", *_TLS) if params.get(name)}
-    if options:
-        url += f"/?{urlencode(options)}"
+    own_query = str(params.get("target", "")).partition("?")[2]
+    query = dict(parse_qsl(own_query, keep_blank_values=True))
+    query |= {name: params[name] for name in ("name", *_TLS) if params.get(name)}
+
+    url = f"{options.scheme}://{authority}"
+    if query:
+        url += f"/?{urlencode(query)}"
     return url

@@ -1,0 +1,140 @@
+"""`dbshell` runs typed and piped SQL through the driver."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from unittest import mock
+
+import pytest
+from django.core.management import CommandError, call_command
+
+import pyrqlite
+from pyrqlite import Connection
+from tests.support.clients import query
+from tests.support.django_project.databases import use
+
+Capture = pytest.CaptureFixture[str]
+
+SCHEMA = """
+    CREATE TABLE shop (id INTEGER PRIMARY KEY, token);
+    CREATE TABLE till (shop REFERENCES shop ON DELETE CASCADE);
+    INSERT INTO shop (id) VALUES (1);
+    INSERT INTO till VALUES (1);
+"""
+MIGRATION = """
+    BEGIN; -- a rebuild; it's first
+    CREATE TABLE next (id INTEGER PRIMARY KEY, token TEXT); INSERT INTO next SELECT * FROM shop;
+    DROP TABLE shop; ALTER TABLE next
+        RENAME TO shop;
+    COMMIT;
+    /*
+    DELETE FROM till;
+    */
+    CREATE TRIGGER draw AFTER INSERT ON shop BEGIN
+        UPDATE shop SET token = hex(randomblob(8)) WHERE id = new.id;
+    END;
+    INSERT INTO shop (id) VALUES (2), (3);
+    SELECT count(DISTINCT token), 'a;%', NULL, x'ff' FROM shop;
+"""
+
+
+@pytest.fixture(autouse=True)
+def database(url: str) -> Iterator[Connection]:
+    use("default", url)
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        connection.executescript(SCHEMA)
+        yield connection
+    use("default", ":memory:")
+
+
+def pipe(sql: str) -> None:
+    with mock.patch("sys.stdin", io.StringIO(sql)):
+        call_command("dbshell")
+
+
+def type_lines(*lines: str | type[KeyboardInterrupt]) -> None:
+    with (
+        mock.patch("django_rqlite.client.find_spec", return_value=None),
+        mock.patch("sys.stdin", mock.Mock(isatty=lambda: True)),
+        mock.patch("builtins.input", side_effect=[*lines, EOFError]),
+    ):
+        call_command("dbshell")
+
+
+@pytest.mark.parametrize("source", ["piped", "typed", "argument"])
+def test_migration(database: Connection, capsys: Capture, source: str) -> None:
+    if source == "piped":
+        pipe(MIGRATION)
+    elif source == "typed":
+        type_lines(*MIGRATION.splitlines())
+    else:
+        call_command("dbshell", MIGRATION)
+
+    assert capsys.readouterr().out == "2|a;%||X'FF'\n"
+    assert query(database, "SELECT * FROM till") == [(1,)]
+
+
+def test_foreign_keys_can_be_enabled(database: Connection) -> None:
+    pipe("PRAGMA foreign_keys = ON;\nDELETE FROM shop")
+
+    assert query(database, "SELECT * FROM till") == []
+
+
+def test_options_for_the_application_are_ignored(
+    url: str, database: Connection, tmp_path: Path
+) -> None:
+    use("default", f"{url}?isolation_level=SERIALIZABLE", replica=tmp_path / "a", foreign_keys=True)
+
+    pipe(MIGRATION)
+
+    assert query(database, "SELECT * FROM till") == [(1,)]
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("rest", "message"),
+    [
+        ("INSERT INTO shop (id) VALUES (1);\nCOMMIT;", "UNIQUE"),
+        ("SELECT '\0';\nCOMMIT;", "null character"),
+        ("SELECT 'a;\nCOMMIT;", "unrecognized token"),
+        ("", "without COMMIT"),
+    ],
+)
+def test_failed_script_is_rolled_back(database: Connection, rest: str, message: str) -> None:
+    with pytest.raises(CommandError, match=message):
+        pipe(f"BEGIN;\nDELETE FROM till;\n{rest}")
+
+    assert query(database, "SELECT * FROM till") == [(1,)]
+
+
+def test_typed_error_skips_the_rest_of_its_line(database: Connection, capsys: Capture) -> None:
+    type_lines(
+        "BEGIN; DELETE FROM till; SELECT x; COMMIT;", ".tables", "SELECT count(*) FROM till;"
+    )
+
+    printed = capsys.readouterr()
+    assert printed.out == "0\n"
+    assert "no such column" in printed.err
+    assert "without COMMIT" in printed.err
+    assert query(database, "SELECT * FROM till") == [(1,)]
+
+
+def test_ctrl_c_and_ctrl_d_discard_an_unfinished_statement(database: Connection) -> None:
+    unfinished = "DELETE FROM till"
+
+    type_lines(
+        "BEGIN; INSERT INTO till VALUES (1);", unfinished, KeyboardInterrupt, "COMMIT;", unfinished
+    )
+
+    assert query(database, "SELECT * FROM till") == [(1,), (1,)]
+
+
+def test_interrupted_statement_ends_its_transaction(database: Connection, capsys: Capture) -> None:
+    with mock.patch("django_rqlite.shell._format_value", side_effect=KeyboardInterrupt):
+        type_lines("BEGIN; DELETE FROM till;", "SELECT 1;", "INSERT INTO till VALUES (1);")
+
+    assert "rolled back" in capsys.readouterr().err
+    assert query(database, "SELECT * FROM till") == [(1,), (1,)]
