@@ -35,7 +35,7 @@ STATES = f"SELECT status, count(*) FROM {TABLE} GROUP BY status"
 SETTINGS = """
 INSTALLED_APPS = ["django_tasks_db"]
 TASKS = {"default": {"BACKEND": "django_tasks_db.DatabaseBackend"}}
-DATABASES = {"default": {"ENGINE": "django_rqlite", "HOST": "%s"}}
+DATABASES = {"default": {"ENGINE": "django_rqlite", "NAME": "http://%s"}}
 """
 JOBS = """
 from django.tasks import task

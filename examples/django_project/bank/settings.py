@@ -6,7 +6,7 @@ HOSTS = os.environ.get("RQLITE_HOSTS", "")
 DATABASES = {
     "default": {
         "ENGINE": "django_rqlite",
-        **({"HOST": HOSTS} if HOSTS else {"NAME": os.environ.get("BANK_FILE", "bank.db")}),
+        "NAME": f"http://{HOSTS}" if HOSTS else os.environ.get("BANK_FILE", "bank.db"),
     }
 }
 SECRET_KEY = os.environ.get("SECRET_KEY", "only for trying it out")
