@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 import pyrqlite
-from tests.support.meter import measure
+from tests.support.meter import calls_of
 
 ADD = "INSERT INTO t VALUES (?, ?)"
 
@@ -35,12 +35,12 @@ def test_rollback_cost_is_independent_of_transaction_length(
                 connection.execute("RELEASE s")
 
         loop(0, 5)
-        early = measure(lambda: loop(5, 10))
+        early = calls_of(lambda: loop(5, 10))
         loop(10, 100)
-        late = measure(lambda: loop(100, 105))
+        late = calls_of(lambda: loop(100, 105))
         connection.commit()
         assert connection.execute("SELECT count(*) FROM t").fetchall() == [(105,)]
-        assert late.calls <= 1.05 * early.calls, (early.calls, late.calls)
+        assert late <= 1.05 * early, (early, late)
 
 
 def test_an_undone_result_may_change_at_read_committed(url: str) -> None:

@@ -29,7 +29,6 @@ class Cost:
     """The measured cost of a workload."""
 
     requests: list[events.SentRequest] = field(default_factory=list)
-    calls: int = 0  # Python function calls; unlike CPU time, independent of machine load
 
     @property
     def entries(self) -> int:
@@ -65,10 +64,17 @@ def measure(work: Callable[[], object]) -> Cost:
 
     events.listeners.append(record)
     try:
-        cost.calls = calls_of(work)
+        work()
     finally:
         events.listeners.remove(record)
     return cost
+
+
+def _with_calls(work: Callable[[], object]) -> tuple[Cost, int]:
+    """Also count function calls, which `measure` omits because tracing them is slow."""
+    calls: list[int] = []
+    cost = measure(lambda: calls.append(calls_of(work)))
+    return cost, calls[0]
 
 
 def assert_linear(
@@ -79,9 +85,9 @@ def assert_linear(
     The ranges passed to `loop` are disjoint and stay below `2 * size`.
     """
     loop(range(1, 3))  # load the schema and cache the plans
-    small = measure(lambda: loop(range(3, 3 + size // 4)))
-    large = measure(lambda: loop(range(size, 2 * size)))
+    small, small_calls = _with_calls(lambda: loop(range(3, 3 + size // 4)))
+    large, large_calls = _with_calls(lambda: loop(range(size, 2 * size)))
     # Each reservation has twice as many keys as the last.
     assert large.entries <= entries + 3 * reserves_keys, large.entries
     assert large.bytes <= 5 * small.bytes, (small.bytes, large.bytes)
-    assert large.calls <= 5 * small.calls, (small.calls, large.calls)
+    assert large_calls <= 5 * small_calls, (small_calls, large_calls)
