@@ -2,7 +2,8 @@
 
 The tests come from the source distribution of the installed Django version, which pip downloads
 into .cache/ on first use. By default, only the labels that a database backend must pass are run.
-`--quick` runs a subset in half the time, and `--all` runs every label that uses a database.
+`--quick` runs a subset in half the time, and `--slow` runs the remaining default labels.
+`--all` runs every label that uses a database.
 """
 
 from __future__ import annotations
@@ -120,6 +121,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.django.suite", description=__doc__)
     parser.add_argument("labels", nargs="*", metavar="LABEL")
     parser.add_argument("--quick", action="store_true", help="the labels of `make test-more`")
+    parser.add_argument("--slow", action="store_true", help="the labels of `make test-slow`")
     parser.add_argument("--all", action="store_true", help="all labels that use a database")
     parser.add_argument(
         "--url", action="append", default=[], help="a server to use and to empty; give two"
@@ -136,6 +138,8 @@ def main(arguments: list[str] | None = None) -> int:
         groups = (MINIMUM + OTHERS).split()
     elif given.quick:
         groups = QUICK.strip().splitlines()
+    elif given.slow:
+        groups = [label for label in MINIMUM.split() if label not in QUICK.split()]
     else:
         groups = MINIMUM.split()
 

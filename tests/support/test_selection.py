@@ -61,10 +61,17 @@ def collect(folder: Path, *arguments: str, rqlited: str = "") -> tuple[set[str],
 
 
 def test_cases_option_partitions_the_tests(tmp_path: Path) -> None:
-    one, printed = collect(tmp_path, "--cases=one")
+    (tmp_path / "pytest.ini").write_text("[pytest]\ntestpaths = test_some.py test_other.py")
+    (tmp_path / "test_other.py").write_text("def test_other(): ...")
+    (tmp_path / "conftest.py").write_text(
+        "from tests.support import selection\nselection.MAIN_TESTS = ['test_some.py']"
+    )
+
+    one, printed = collect(tmp_path, "--cases=one", "--main")
     others, _ = collect(tmp_path, "--cases=others", "-prandom_order", "--random-order")
-    assert (len(one), len(others), len(one | others)) == (4, 5, 9)
-    assert "test_alone" in others
+
+    assert (len(one), len(others), len(one | others)) == (4, 6, 10)
+    assert {"test_alone", "test_other"} < others
     assert {"test_whole[0]", "test_whole[1]", "test_on[embedded]"} < one
     assert "2 (no rqlited on PATH or in RQLITED_PATH), 1 (no moon)" in printed
 
