@@ -251,6 +251,20 @@ def test_bound_value_outside_the_partial_index_conflicts(
 
 
 @pytest.mark.usefixtures("short_transactions")
+def test_bound_value_that_the_index_excludes_conflicts(
+    client: Connection, rival: Connection
+) -> None:
+    client.executescript(f"{MEMBERS} CREATE UNIQUE INDEX part ON member (email) WHERE state <> 0")
+
+    client.execute("SELECT paid FROM member WHERE email = 'a' AND state = ?", [0])
+    client.execute(WRITE)
+    rival.execute("UPDATE member SET paid = 2 WHERE id = 2")
+
+    with pytest.raises(SerializationError):
+        client.commit()
+
+
+@pytest.mark.usefixtures("short_transactions")
 def test_quoted_string_in_a_partial_index(client: Connection, rival: Connection) -> None:
     client.executescript("""
         CREATE UNIQUE INDEX quoted ON buyer (name) WHERE deleted = "a";

@@ -7,6 +7,7 @@ import pytest
 from pyrqlite import Connection, IntegrityError, SerializationError
 from tests.support.clients import Connect, count_requests, query
 from tests.support.io_modes import asyncio_is_slow
+from tests.transactions.with_replica import nodes_only
 
 io_mode = asyncio_is_slow
 INSERTS = ["INSERT INTO t(a) VALUES (1)", "INSERT INTO t VALUES (NULL, 1, 'x')", "INSERT INTO t DEFAULT VALUES",
@@ -136,6 +137,22 @@ def test_a_taken_key_of_a_later_row_is_a_conflict(
     with pytest.raises(SerializationError):
         client.commit()
     assert query(other, "SELECT id, a FROM t") == [(key, 9)]
+
+
+@nodes_only
+def test_key_that_another_client_computes_conflicts_early(
+    client: Connection, other: Connection
+) -> None:
+    """Otherwise, the new row would appear to have the children of the other client's row."""
+    client.execute("BEGIN")
+    key = client.execute("INSERT INTO t(a) VALUES (1)").lastrowid
+
+    other.execute("INSERT INTO t(id) SELECT ?", (key,))
+    other.execute("INSERT INTO u(name) VALUES (?)", (f"child of {key}",))
+
+    with pytest.raises(SerializationError):
+        client.execute("SELECT name FROM u")
+    client.rollback()
 
 
 @pytest.mark.parametrize("autocommit", [False, True])

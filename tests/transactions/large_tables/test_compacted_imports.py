@@ -13,7 +13,7 @@ from pyrqlite import Connection, SerializationError
 from pyrqlite._runtime.compact_rows import CompactRows
 from pyrqlite._sandbox import loaded_predicates
 from pyrqlite._transaction import transaction
-from tests.support.mirrored import Mirrored
+from tests.support.mirrored import Mirrored, fill
 
 TABLE = """
     CREATE TABLE item (id INTEGER PRIMARY KEY, code TEXT UNIQUE, value);
@@ -81,6 +81,15 @@ def test_key_of_an_earlier_batch_conflicts(both: Mirrored, other: Connection) ->
     other.execute("INSERT INTO item VALUES (3, 'c20', 0)")
     with pytest.raises(SerializationError):
         both.connection.commit()
+
+
+@pytest.mark.usefixtures("compacts_at_once")
+def test_keys_of_two_tables_are_kept_apart(both: Mirrored) -> None:
+    both.begin(f"{TABLE}; CREATE TABLE tag (id INTEGER PRIMARY KEY); {fill('tag', 600, 'i')}")
+    add_batch(both, 10)
+    both.connection.executemany("INSERT INTO tag VALUES (?)", [[key] for key in range(700, 820)])
+
+    both.run("SELECT * FROM tag WHERE id = 20")
 
 
 def test_small_transaction_compacts_nothing(both: Mirrored) -> None:

@@ -82,6 +82,30 @@ def test_trigger_that_depends_on_more_runs_on_the_server(
     both.run(READ)
 
 
+def test_trigger_updates_the_same_rowid_in_another_table(both: Mirrored) -> None:
+    counters = "CREATE TABLE counter (id INTEGER PRIMARY KEY, saves);" + fill(
+        "counter", 600, "i, 0"
+    )
+    both.begin(
+        counters + docs(TEXT, "UPDATE counter SET saves = saves + 1 WHERE rowid = new.rowid")
+    )
+
+    both.run("UPDATE doc SET n = 0 WHERE id = '7'")
+    both.run("SELECT * FROM counter WHERE id IN (7, 8)")
+
+
+def test_key_of_old_and_new_values_finds_another_row(both: Mirrored) -> None:
+    both.begin(f"""
+        {docs(COMPOSITE)}
+        CREATE TRIGGER moved AFTER UPDATE OF shop ON doc BEGIN
+            UPDATE doc SET v = v + 1 WHERE shop = old.shop AND id = new.id;
+        END
+    """)
+
+    both.run("UPDATE doc SET shop = 8, id = 67 WHERE shop = 7 AND id = 7")
+    both.run(READ)
+
+
 @pytest.mark.parametrize("key", [ROWID, TEXT])
 def test_version_that_was_seen_conflicts(both: Mirrored, other: Connection, key: str) -> None:
     both.begin(docs(key, "UPDATE doc SET v = v + 1 WHERE rowid = new.rowid"))
