@@ -35,6 +35,8 @@ QUERIES = (
     f"SELECT id, name FROM item WHERE (id, '{NOW_TEXT}') IN main.aged",
     "SELECT aged.id, x.seen FROM aged JOIN main.aged AS x USING (id) ORDER BY 1 LIMIT 1",
     "SELECT main.aged.id, main.aged.seen FROM main.aged ORDER BY main.aged.seen LIMIT 1",
+    "SELECT main.latest.id, seen FROM item AS latest JOIN aged USING (id)",
+    "SELECT (SELECT main.later.id FROM (SELECT 9 AS id) later), seen FROM item later JOIN aged USING (id)",
     "SELECT aged.id, seen FROM item JOIN (aged) USING (id)",
     "SELECT aged.id, seen FROM item JOIN (main.aged) USING (id)",
     'SELECT 1, "(SELECT max(seen) FROM main.aged)" FROM latest',
