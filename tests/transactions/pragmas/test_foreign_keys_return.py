@@ -83,6 +83,17 @@ def test_failure_between_off_and_on(connection: Connection, run: Run) -> None:
     assert_enforced(connection)
 
 
+@pytest.mark.parametrize("start", [OFF, "SELECT 1"])
+def test_retry_of_an_implicit_transaction(connection: Connection, start: str) -> None:
+    connection.autocommit = False
+    with pytest.raises(IntegrityError, match="UNIQUE"):
+        one_by_one(connection, f"{OFF}; {REBUILD}; INSERT INTO shop VALUES (1, 'b'); {ON}")
+    connection.rollback()
+
+    one_by_one(connection, f"{start}; {REPLACE}; {REBUILD}; {ON}; COMMIT")
+    assert_enforced(connection)
+
+
 def test_rest_of_a_script_is_checked(connection: Connection) -> None:
     with pytest.raises(IntegrityError, match="FOREIGN KEY"):
         connection.executescript(f"BEGIN; {OFF}; {REBUILD}; {ON}; COMMIT; {ORPHAN}")
@@ -109,6 +120,7 @@ def test_chosen_setting_stays_off(fk_server: str, run: Run) -> None:
         ({}, OFF),
         ({}, f"{OFF}; {OFF}; {REPLACE}; {ON}; COMMIT"),
         ({}, f"{OFF}; {REPLACE}; ROLLBACK; {REPLACE}; {ON}; COMMIT"),
+        ({}, f"{OFF}; {REBUILD}; COMMIT"),
         ({"foreign_keys": False}, "SELECT 1"),
         ({"isolation_level": "DEFERRED"}, "SELECT 1"),
     ]
