@@ -45,7 +45,7 @@ def interact(connection: Connection) -> None:
         import_module("readline")  # gives `input` line editing and a history
 
     _report(_HELP)
-    _report("As in SQLite's shell, foreign keys are off until you run PRAGMA foreign_keys = ON.")
+    _report("On nodes with -fk, foreign keys are enforced, and deletes can cascade.")
 
     while True:
         try:

@@ -83,6 +83,19 @@ def test_foreign_keys_can_be_enabled(database: Connection) -> None:
     assert query(database, "SELECT * FROM till") == []
 
 
+def test_foreign_keys_match_the_greeting(database: Connection, capsys: Capture) -> None:
+    type_lines("DELETE FROM shop;")
+
+    assert "deletes can cascade" in capsys.readouterr().err
+    assert query(database, "SELECT * FROM till") == []
+
+
+def test_foreign_keys_can_be_disabled(database: Connection) -> None:
+    pipe("PRAGMA foreign_keys = OFF;\nDELETE FROM shop")
+
+    assert query(database, "SELECT * FROM till") == [(1,)]
+
+
 def test_options_for_the_application_are_ignored(
     url: str, database: Connection, tmp_path: Path
 ) -> None:
