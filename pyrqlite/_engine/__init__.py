@@ -12,6 +12,7 @@ functions return flows, which are generators that yield requests for the sync or
 | implicit_transaction  | transactions that the driver begins for a statement or script  |
 | script                | `executescript`                                                |
 | script_counters       | `last_insert_rowid()` and `changes()` inside a script          |
+| script_schema         | the schema after a script's DDL, without a dry run             |
 | stream                | reading large results in batches                               |
 | pragma_emulation      | per-connection PRAGMAs                                         |
 | deferred_foreign_keys | `PRAGMA defer_foreign_keys` set before a transaction begins    |

@@ -362,3 +362,20 @@ class TestTLS:
         )
         with pytest.raises(OperationalError):
             connection.execute("SELECT 1")
+
+
+def test_if_not_exists_with_one_permission(
+    node_with_users: RqlitedNode, connect_autocommit: ConnectTo
+) -> None:
+    ensure = "CREATE TABLE IF NOT EXISTS ensured (a)"
+    reader = connect_autocommit(node_with_users.url, user="reader", password=PASSWORD)
+    writer = connect_autocommit(node_with_users.url, user="writer", password=PASSWORD)
+    with pytest.raises(AccessDeniedError):
+        reader.execute(ensure)
+
+    writer.execute(ensure)
+    writer.executescript(ensure)
+    reader.execute(ensure)
+    writer.execute("DROP TABLE IF EXISTS ensured")
+    with pytest.raises(AccessDeniedError):
+        reader.execute(ensure)

@@ -8,6 +8,7 @@ import pytest
 
 from pyrqlite.local_cluster import find_rqlited
 from rqlite_embedded import EmbeddedServer, Options
+from tests.support.connections import connect_autocommit as connect_autocommit
 from tests.support.fake_clock import FakeClock
 from tests.support.rqlited import NodeOptions, running_node
 from tests.support.servers import reset_server

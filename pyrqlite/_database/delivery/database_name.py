@@ -56,6 +56,11 @@ def record(session: Session) -> list[WireStatement]:
     return [[_RECORD, _PREFIX + name]]
 
 
+def is_stored_query(name: str) -> WireStatement:
+    """Return a query that is true if `name` is the stored database name."""
+    return [f"SELECT EXISTS (SELECT 1 FROM {VERSIONS} WHERE name = ?)", _PREFIX + name]
+
+
 def raise_other_name(session: Session, results: Sequence[WireResult]) -> None:
     """Raise ProgrammingError if a result shows that the database's name is not the expected name."""
     if session.options.name is None:

@@ -133,6 +133,10 @@ def test_statements(connection: Connection, sql: str) -> None:
 )
 def test_autocommit_statements(connection: Connection, sql: str) -> None:
     connection.autocommit = True
+    # After a real change, even DDL that changes nothing is sent as a write.
+    connection.execute("CREATE TABLE added (a)")
+    connection.execute("DROP TABLE IF EXISTS added")
+
     carried = count_requests(connection)
     connection.execute(sql)
     expect_writes_first(carried)

@@ -1,0 +1,105 @@
+"""A script that alternates DDL and writes needs one dry run, and still pins its triggers."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from pyrqlite import Connection, DatabaseError
+from tests.support.clients import query
+from tests.support.connections import ConnectTo
+from tests.support.meter import measure
+from tests.support.simulated_processes import as_process
+
+DAY = "2001-09-09"
+SCHEMA = """
+CREATE TABLE item (id INTEGER PRIMARY KEY, n, code);
+CREATE INDEX by_code ON item (code);
+CREATE TABLE trail (item, at DEFAULT CURRENT_DATE);
+CREATE TRIGGER audit AFTER UPDATE ON item BEGIN INSERT INTO trail (item) VALUES (new.id); END;
+CREATE TRIGGER again AFTER UPDATE ON item BEGIN INSERT INTO trail (item) VALUES (-new.id); END;
+INSERT INTO item VALUES (1, 0, 'a'), (2, 0, 'b');
+"""
+# This takes the script's first dry run.
+START = "CREATE TABLE IF NOT EXISTS step (n); INSERT INTO step VALUES (1);"
+UPDATE = "UPDATE item SET n = n + 1 WHERE id = 1;"
+MIGRATION = [
+    "ALTER TABLE item ADD COLUMN price",
+    "ALTER TABLE trail RENAME at TO day",
+    "ALTER TABLE trail RENAME TO history",
+    "ALTER TABLE history RENAME TO trail",
+    "CREATE TABLE tag (name, made DEFAULT CURRENT_DATE); INSERT INTO tag (name) VALUES ('new')",
+    "CREATE TRIGGER tagged AFTER INSERT ON trail BEGIN INSERT INTO tag (name) VALUES (new.item); END",
+    "ALTER TABLE item DROP COLUMN price",
+    "DROP TABLE trail; CREATE TABLE trail (item, since DEFAULT CURRENT_DATE)",
+]
+ONLY_ON_SERVER = [
+    "CREATE TABLE copy AS SELECT * FROM item; INSERT INTO copy (id) VALUES (9)",
+    "PRAGMA legacy_alter_table = ON; ALTER TABLE trail RENAME TO old;"
+    "PRAGMA legacy_alter_table = OFF; CREATE TABLE trail (item, at DEFAULT CURRENT_DATE)",
+]
+
+
+@pytest.fixture
+def client(url: str, connect_autocommit: ConnectTo) -> Connection:
+    connection = connect_autocommit(url, clock=lambda: 1e9)
+    connection.executescript(SCHEMA)
+    return connection
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("first", "is_tracked"),
+    [([], False), ([], True), (ONLY_ON_SERVER, False)],
+    ids=["plain", "tracked", "server"],
+)
+def test_migration(client: Connection, first: list[str], is_tracked: bool) -> None:
+    if is_tracked:
+        client.admin.track()
+    script = START + "".join(f"{ddl}; {UPDATE}" for ddl in [*first, *MIGRATION])
+    cost = measure(lambda: client.executescript(script))
+    assert sum(sent.target.startswith("/db/request") for sent in cost.requests) == 1 + len(first)
+
+    with closing(sqlite3.connect(":memory:")) as oracle:
+        oracle.executescript((SCHEMA + script).replace("CURRENT_DATE", repr(DAY)))
+        for table in ("item", "trail", "tag"):
+            sql = f"SELECT * FROM {table} ORDER BY rowid"
+            assert query(client, sql) == oracle.execute(sql).fetchall()
+
+
+def test_failed_ddl_stores_nothing(client: Connection) -> None:
+    for ddl, message in [
+        ("ALTER TABLE item ADD COLUMN n", "duplicate column"),
+        ("CREATE UNIQUE INDEX by_n ON item (n)", "UNIQUE constraint"),
+    ]:
+        with pytest.raises(DatabaseError, match=message):
+            client.executescript(f"{START} {ddl}; INSERT INTO item (n) VALUES (5)")
+    assert query(client, "SELECT * FROM sqlite_schema WHERE name = 'step'") == []
+
+
+def test_table_of_another_client(
+    client: Connection, url: str, connect_autocommit: ConnectTo
+) -> None:
+    client.execute(UPDATE)
+    other = connect_autocommit(url, **as_process(1))
+    other.execute("CREATE TABLE tag (name, made DEFAULT CURRENT_DATE)")
+
+    client.executescript(f"""{START}
+        CREATE TABLE IF NOT EXISTS tag (name, made);
+        INSERT INTO tag (name) VALUES ('new')
+    """)
+    assert query(client, "SELECT * FROM tag") == [("new", DAY)]
+
+
+def test_feed_reloads_only_the_altered_table(client: Connection) -> None:
+    client.admin.track()
+    changes = list(client.changes(follow=False))
+    for ddl in [
+        "ALTER TABLE trail RENAME at TO day",
+        "DROP TRIGGER again; ALTER TABLE trail ADD COLUMN who",
+    ]:
+        client.executescript(f"{START} {ddl}; {UPDATE}")
+        changes = list(client.changes(after=changes[-1].position, follow=False))
+        assert [change.is_reset for change in changes if change.table == "item"] == [False], ddl
