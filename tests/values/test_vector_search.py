@@ -14,6 +14,7 @@ from sqlalchemy import create_engine
 import pyrqlite
 from pyrqlite.admin._verify import verify
 from rqlite_embedded import EmbeddedServer, Options
+from tests.support.meter import measure
 from tests.support.pages import steps
 from tests.support.rqlited import NodeOptions, running_cluster
 
@@ -102,6 +103,21 @@ def test_the_guide(scheme: str, url: str) -> None:
     }
     for block in EXAMPLES[1:]:
         exec(block, names)
+
+
+def test_the_guides_import_sends_linear_bytes(url: str) -> None:
+    note = ("word " * 400, [1, 2, 3])
+    with closing(pyrqlite.connect(url)) as connection:
+        names: dict[str, Any] = {"connection": connection}
+        exec(EXAMPLES[1], names)
+
+        small = measure(lambda: names["import_notes"]([note] * 30))
+        large = measure(lambda: names["import_notes"]([note] * 150))
+
+        assert large.bytes <= 5.5 * small.bytes
+        assert large.bytes <= 4 * 150 * len(note[0])
+        pairs = connection.execute("SELECT count(*) FROM note JOIN note_vector USING (id)")
+        assert pairs.fetchone() == (183,)
 
 
 @pytest.mark.parametrize("level", ["AUTOCOMMIT", "SERIALIZABLE", "IMMEDIATE"])
