@@ -670,6 +670,7 @@ class CreateVirtualTable(Create):
 
     module: Name
     names: list[Name]  # all words and strings in the arguments, whose syntax is module-specific
+    options: dict[str, str]  # the unquoted value of each `name = value`, by folded name
 
 
 @_node

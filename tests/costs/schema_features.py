@@ -122,6 +122,8 @@ FAST = {
     "strict, without rowid": Feature(key=TEXT, options="STRICT, WITHOUT ROWID"),
     "fts5 triggers": Feature(search_triggers("id"), last=(SEARCH,)),
     "fts5 triggers, text key": Feature(search_triggers("rowid"), key=TEXT),
+    "fts5 insert": Feature(FTS5, after_save=("INSERT INTO search VALUES (:title)",)),
+    "fts5 replace": Feature(FTS5, after_save=(f"REPLACE {INDEX_TITLE}",)),
     "fts4 triggers": Feature(
         "CREATE VIRTUAL TABLE search USING fts4(title);"
         + on_change("REPLACE INTO search (docid, title) VALUES (ROW.id, ROW.title)")
@@ -170,9 +172,7 @@ FAST = {
 }
 
 SLOW = {
-    "a statement that writes to or searches a full-text index": {
-        "insert": Feature(FTS5, after_save=("INSERT INTO search VALUES (:title)",)),
-        "replace": Feature(FTS5, after_save=(f"REPLACE {INDEX_TITLE}",)),
+    "a statement on a full-text index, other than an FTS5 append": {
         "delete and insert": Feature(
             FTS5, after_save=("DELETE FROM search WHERE rowid = :id", f"INSERT {INDEX_TITLE}")
         ),

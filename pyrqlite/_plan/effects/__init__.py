@@ -4,5 +4,6 @@ change_counters    `last_insert_rowid()`, `changes()` and `total_changes()`
 on_conflict        what SQLite would undo after a violated constraint or a RAISE
 foreign_key_uses   whether `PRAGMA foreign_keys` matters to a statement
 dump_order         whether a script is a dump that inserts child rows before their parents
+search_inserts     whether an INSERT into an FTS5 index can fail only on a duplicate rowid
 pragma_effects     whether `recursive_triggers` or `case_sensitive_like` matters to a statement
 """

@@ -145,6 +145,16 @@ class TokenReader:
             name = self.name()
         return self.span(first, tree.ObjectName(schema, name))
 
+    def remaining_options(self) -> dict[str, str]:
+        """Return each `name = value` among the remaining tokens, without consuming them."""
+        options = {}
+        for index in range(self.position, len(self.tokens)):
+            name = self.tokens[index - 1]
+            if self.words[index] == "=" and name.kind in _NAME_KINDS:
+                value = self.tokens[index + 1]
+                options[fold(name.name)] = value.name if value.kind in _NAME_KINDS else value.text
+        return options
+
     def remaining_names(self) -> list[tree.Name]:
         """Consume all remaining tokens and return the words, quoted names and strings."""
         rest = self.tokens[self.position : -len(_END)]

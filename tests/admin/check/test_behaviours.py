@@ -151,6 +151,14 @@ def test_rewritten_trigger_is_advice(stage: Stage, monkeypatch: pytest.MonkeyPat
     assert state(url) == [None, [[1, 0]]]
 
 
+def test_rejected_document_is_advice(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    url = stage.add(fk=True, fsync="off").server.url
+    replace_in_statements(r"\(1, 0.5\)", "(1, json('rejected'))")(monkeypatch)
+
+    assert kinds(check(url)) == {"voters": False, "behaviour": False}
+    assert state(url) == [None, [[1, 0]]]
+
+
 @pytest.mark.rqlited
 def test_probe_notices_a_trigger_that_rqlite_can_parse(
     rqlited_node: RqlitedNode, monkeypatch: pytest.MonkeyPatch
@@ -161,7 +169,7 @@ def test_probe_notices_a_trigger_that_rqlite_can_parse(
 
 
 def test_each_probe_has_a_fault_and_passes_without_it(healthy_cluster: Stage) -> None:
-    assert {name for name, _ in FAULTS} | {"redirect", "copied triggers"} == set(NAMES)
+    assert {name for name, _ in FAULTS} | {"redirect", "copied triggers", "full text"} == set(NAMES)
     diagnosis = healthy_cluster.check()
     assert (list(diagnosis.probes), diagnosis.findings) == (NAMES, ())
 

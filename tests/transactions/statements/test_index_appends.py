@@ -1,0 +1,240 @@
+"""Repeated INSERTs into an FTS5 index skip their dry runs, and still have SQLite's results."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import closing
+from typing import Any
+
+import apsw
+import pytest
+
+import pyrqlite.aio
+from pyrqlite import Connection, DatabaseError, IntegrityError, SerializationError, hooks
+from tests.support.clients import Connect, query
+from tests.support.io_modes import sync_only
+from tests.support.meter import measure
+from tests.support.servers import RunningServer
+from tests.support.waiting import Clock
+
+SCHEMA = """
+CREATE TABLE note (id INTEGER PRIMARY KEY, body TEXT, tag TEXT);
+CREATE VIRTUAL TABLE search USING fts5(body, tag UNINDEXED);
+INSERT INTO search (rowid, body) VALUES (4, 'old'), (30, 'older');
+"""
+GIVEN = "INSERT INTO search (rowid, body) VALUES (?, 'red')"
+GENERATED = "INSERT INTO search (body) VALUES (?)"
+REPLACE = GIVEN.replace("INSERT", "REPLACE")
+MATCHES = "SELECT rowid FROM search('red OR old') ORDER BY 1"
+# SQL, followed by the parameter of each execution. A list stands for `executemany`.
+Step = tuple[Any, ...]
+io_mode = sync_only  # an asyncio cursor cannot fetch a generated `lastrowid`
+pytestmark = pytest.mark.usefixtures("fake_clock")
+
+
+@pytest.fixture
+def schema_script() -> str:
+    return SCHEMA
+
+
+def recreate(options: str) -> list[Step]:
+    create = f"CREATE VIRTUAL TABLE search USING fts5(body, tag UNINDEXED, {options})"
+    return [("DROP TABLE search",), (create,)]
+
+
+def on_sqlite(plain: apsw.Connection, sql: str, value: Any) -> object:
+    try:
+        with plain:
+            plain.executemany(sql, zip(value) if isinstance(value, list) else [[value]])
+            count = plain.changes()
+    except apsw.Error:
+        return "error"
+
+    if isinstance(value, list):
+        return len(value)
+    return (count, plain.last_insert_rowid()) if count else None
+
+
+def on_driver(client: Connection, sql: str, value: Any) -> object:
+    try:
+        if isinstance(value, list):
+            return client.executemany(sql, zip(value)).rowcount
+        cursor = client.execute(sql, [value])
+        return (cursor.rowcount, cursor.lastrowid) if cursor.rowcount else None
+    except DatabaseError:
+        return "error"
+
+
+def compare(client: Connection, steps: Sequence[Step]) -> None:
+    with closing(apsw.Connection(":memory:")) as plain:
+        plain.execute(f"{SCHEMA} BEGIN")
+        client.execute("BEGIN")
+
+        for sql, *values in steps:
+            if not values:
+                plain.execute(sql)
+                client.execute(sql)
+            for value in values:
+                assert on_driver(client, sql, value) == on_sqlite(plain, sql, value), (sql, value)
+
+        client.commit()
+        assert query(client, MATCHES) == plain.execute(MATCHES).fetchall()
+
+
+RISING = range(31, 61)
+FALLING = range(30, 0, -1)
+LOOPS: dict[str, list[Step]] = {
+    "given": [(GIVEN, *RISING)],
+    "generated": [(GENERATED, *["red", None, 0.5, b"\0\xff", "a\0b", "x'00'", 1e999] * 4)],
+    "refill": [("DELETE FROM search WHERE rowid > 4",), (GENERATED, *RISING)],
+    "replace": [(REPLACE, *FALLING, [3, 3])],
+    "batches": [(GIVEN, *[[2 * n + 1, 2 * n] for n in RISING])],
+    "two rows": [("INSERT INTO search VALUES ('red', ?), ('red', 0.5)", *RISING)],
+    "contentless": [*recreate("CONTENT = ''"), (GIVEN, *FALLING)],
+    "external": [*recreate("content=note"), (GIVEN, *FALLING)],
+    "tokenizer": [*recreate("tokenize='porter ascii', prefix=2"), (GIVEN, *RISING)],
+    "column like an option": [*recreate("content, contentless"), (REPLACE, *FALLING)],
+}
+TRIGGER = f"CREATE TRIGGER added AFTER INSERT ON note BEGIN {GIVEN.replace('?', 'new.id')}; END"
+TRAPS: dict[str, list[Step]] = {
+    "duplicate": [(GIVEN, 2, 3, 4, 31, 32, 32, [33, 33], [34, 32], 34)],
+    "no integer": [(GIVEN, 31, "31", 32, "x", 33, None, 34, 35, 35.0)],
+    "savepoint": [
+        ("SAVEPOINT s",),
+        ("DELETE FROM search",),
+        (GIVEN, 5, 6),
+        ("ROLLBACK TO s",),
+        (GIVEN, 30),
+    ],
+    "undone rowids": [
+        (GENERATED, 1),
+        ("SAVEPOINT s",),
+        (GENERATED, 2),
+        ("ROLLBACK TO s",),
+        (GENERATED, "red"),
+    ],
+    "trigger": [(TRIGGER,), (GIVEN, 31), ("INSERT INTO note (id) VALUES (32)",), (GIVEN, 32)],
+    "expression": [("INSERT INTO search (body) VALUES (json(?))", "[]", "[]", "wrong")],
+    "ignore": [(GIVEN.replace("INSERT", "INSERT OR IGNORE"), 31, 32, 32)],
+    "command": [("INSERT INTO search (search) VALUES (?)", ["optimize"], ["wrong"])],
+    "ignored replace": [*recreate("content='', contentless_unindexed=1"), (REPLACE, 1, 2, 2)],
+    "abbreviation": [*recreate("cont='', contentless_u=1"), (REPLACE, 1, 2, 2)],
+    "shadow index": [("CREATE UNIQUE INDEX once ON search_content (c0)",), (GENERATED, 1, 2, 2)],
+    "shadow write": [
+        (GENERATED, 1),
+        ("INSERT INTO search_content (id) VALUES (50)",),
+        (GENERATED, "red"),
+    ],
+}
+
+
+@pytest.mark.parametrize("name", LOOPS)
+def test_loop_needs_few_dry_runs(client: Connection, name: str) -> None:
+    assert measure(lambda: compare(client, LOOPS[name])).entries <= 10
+
+
+@pytest.mark.parametrize("name", TRAPS)
+def test_repetition_has_sqlites_result(client: Connection, name: str) -> None:
+    compare(client, TRAPS[name])
+
+
+@pytest.mark.parametrize("value", ["\ud800", 2**63], ids=["surrogate", "overflow"])
+def test_invalid_parameter_fails_at_its_statement(client: Connection, value: object) -> None:
+    client.execute(GENERATED, ["red"])
+
+    with pytest.raises((UnicodeError, OverflowError, DatabaseError)):
+        client.execute(GENERATED, [value])
+    with pytest.raises((UnicodeError, OverflowError, DatabaseError)):
+        client.executemany(GENERATED, [["red"], [value]])
+
+    client.commit()
+    assert query(client, MATCHES) == [(4,), (31,)]
+
+
+@pytest.mark.parametrize("level", ["SERIALIZABLE", "READ COMMITTED"])
+@pytest.mark.parametrize(
+    "script",
+    [
+        "INSERT INTO search (rowid) VALUES (32)",
+        "DROP TABLE search; CREATE VIRTUAL TABLE search USING fts5(title)",
+    ],
+    ids=["rowid", "DDL"],
+)
+def test_rival_causes_a_conflict(connect: Connect, level: str, script: str) -> None:
+    client = connect(isolation_level=level)
+    rival = connect(autocommit=True, process=1)
+    client.execute(GIVEN, [31])
+    rival.executescript(script)
+
+    with pytest.raises(SerializationError), client:
+        client.execute(GIVEN, [32])
+
+    assert query(rival, "SELECT * FROM search('red')") == []
+
+
+@pytest.mark.parametrize("level", ["SERIALIZABLE", "READ COMMITTED"])
+def test_counted_rowids_are_validated(connect: Connect, other: Connection, level: str) -> None:
+    client = connect(isolation_level=level)
+    assert [client.execute(GENERATED, ["red"]).lastrowid for _ in range(2)] == [31, 32]
+    other.execute(GENERATED, ["rival"])
+
+    with pytest.raises(SerializationError):
+        client.commit()
+
+
+def test_revalidation_ends_the_series(client: Connection, other: Connection) -> None:
+    client.execute("BEGIN")
+    client.execute(GIVEN, [31])
+    other.execute(GIVEN, [32])
+    assert query(client, MATCHES) == [(4,), (31,), (32,)]
+
+    with pytest.raises(IntegrityError):
+        client.execute(GIVEN, [32])
+    client.commit()
+
+
+def test_undone_duplicate_is_validated(client: Connection, other: Connection) -> None:
+    client.execute(GIVEN, [31])
+    other.execute(GIVEN, [32])
+
+    client.execute("SAVEPOINT attempt")
+    client.execute(GIVEN, [32])
+    client.execute("ROLLBACK TO attempt")
+
+    with pytest.raises(SerializationError):
+        client.commit()
+
+
+def test_lapsed_lock_ends_the_series(client: Connection, connect: Connect, clock: Clock) -> None:
+    hooks.allow_lock_lapse(client, True)
+    client.execute("BEGIN")
+    hooks.lock_database(client)
+    client.execute(GIVEN, [31])
+
+    clock.now = 11
+    connect(autocommit=True, process=1).execute(GIVEN, [33])
+
+    client.execute(GIVEN, [32])
+    with pytest.raises(IntegrityError):
+        client.execute(GIVEN, [33])
+
+    client.commit()
+    assert query(client, MATCHES) == [(4,), (31,), (32,), (33,)]
+
+
+def test_loop_lets_other_tasks_run(server: RunningServer) -> None:
+    async def index() -> None:
+        connection = await pyrqlite.aio.connect(server.url)
+        await connection.executescript(SCHEMA)
+
+        turns: list[int] = []
+        for number in range(5):
+            asyncio.get_running_loop().call_soon(turns.append, number)
+            await connection.execute(GENERATED, [number])
+            assert number in turns
+
+        await connection.commit()
+        await connection.close()
+
+    asyncio.run(index())
