@@ -47,6 +47,7 @@ _TRAITS = {
     "json json_patch jsonb": "sandbox text no_real",
     "json_array json_object json_quote": "sandbox text no_real nests",
     "json_insert json_replace json_set": "sandbox text no_real nests",
+    "jsonb_patch jsonb_set": "sandbox",  # on an old server, like concat_ws
     "json_remove": "sandbox no_real",
     "json_group_array": "sandbox text no_real aggregate nests",
     "json_group_object": "sandbox aggregate nests",  # on an old server, like concat_ws
