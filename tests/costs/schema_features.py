@@ -151,6 +151,7 @@ FAST = {
         columns=""", j DEFAULT '{}' CHECK (json_valid(j) AND title NOT LIKE '%!' AND title GLOB '?*'),
             a AS (j ->> 'a'), folded AS (lower(title)) STORED"""
     ),
+    "random trigger": history("hex(randomblob(16))"),
     "random default": Feature(columns=", token UNIQUE DEFAULT (lower(hex(randomblob(16))))"),
     "clock default": Feature(columns=", at DEFAULT CURRENT_TIMESTAMP"),
     "local time default": Feature(columns=", at DEFAULT (datetime('now', 'localtime'))"),
@@ -184,8 +185,13 @@ SLOW = {
             + on_change("REPLACE INTO box VALUES (ROW.id, ROW.n, ROW.n)")
         ),
     },
-    "a trigger that stores a random value, including through a `DEFAULT`": {
-        "random": history("hex(randomblob(16))"),
+    "a write that fires random triggers more than once, or a trigger that draws for rows that it "
+    "does not select by primary key": {
+        "two random triggers": Feature(
+            history("random()").ddl
+            + """;CREATE TABLE drawn (n); CREATE TRIGGER draw AFTER INSERT ON doc
+            BEGIN INSERT INTO drawn VALUES (random()); END"""
+        ),
     },
     "a trigger that stores the rowid of a table without an `INTEGER PRIMARY KEY`": {
         "audit by rowid": replace(history("ROW.rowid"), key=TEXT),

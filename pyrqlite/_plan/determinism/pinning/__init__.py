@@ -17,6 +17,7 @@ trigger reads its *inputs* from rows of the version table. `docs/protocol.md` sh
 | recreate all of a table's triggers, in order | their firing order would change | renewal |
 | follow the stored texts through uncommitted DDL | a migration would store an old DEFAULT | write_pins |
 | under the database lock, each write has its own inputs | its values would change at commit | write_pins |
+| in other transactions, it still has its own key | its random values would change at commit | write_pins |
 
 The rest of the driver sees triggers as they were written (`_sql/marked_text.py`). Only schema
 fingerprints use the stored text, so a write fails if its triggers are no longer pinned.

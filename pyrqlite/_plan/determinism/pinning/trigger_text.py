@@ -11,6 +11,7 @@ VALUES (new.a/*pyrqlite*/, coalesce(date((SELECT ...)), CURRENT_DATE)/*pyrqlite*
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import NamedTuple
 
 from pyrqlite._plan.determinism.freezing.defaults import default_edits, omitted_defaults
@@ -45,6 +46,18 @@ def pin(trigger: Trigger, schema: Schema) -> PinnedTrigger:
     """Write out the DEFAULTs that a trigger's INSERTs use, and pin its clock and random calls."""
     pinned: PinnedTrigger = schema.keep(_pin, trigger, schema)
     return pinned
+
+
+def local_form(trigger: Trigger, schema: Schema) -> Trigger:
+    """Return a trigger that draws the pinned trigger's random values in the sandbox."""
+    if Volatility.RANDOM not in pin(trigger, schema).needs:
+        return trigger
+
+    edits, _ = _default_edits(trigger.definition, schema)
+    sql = with_insertions(trigger.sql, edits)
+    draws = random_edits(parse_once(sql), schema, is_local=True)
+    assert draws is not None
+    return replace(trigger, sql=with_insertions(sql, draws.edits))
 
 
 def text_to_create(sql: str) -> str:
