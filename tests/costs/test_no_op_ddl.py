@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 import sqlite3
+import subprocess
+import sys
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
@@ -11,7 +13,13 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from pyrqlite import Connection, DatabaseError, NotSupportedError, ProgrammingError
+from pyrqlite import (
+    Connection,
+    DatabaseError,
+    NotSupportedError,
+    ProgrammingError,
+    SerializationError,
+)
 from tests.support.clients import query
 from tests.support.connections import ConnectTo
 from tests.support.meter import measure
@@ -27,6 +35,8 @@ SCHEMA = [
     "CREATE TRIGGER IF NOT EXISTS kept BEFORE DELETE ON visit BEGIN SELECT RAISE(IGNORE); END",
     "CREATE VIRTUAL TABLE IF NOT EXISTS words USING fts5 (line)",
     "DROP TABLE IF EXISTS obsolete",
+    "CREATE TABLE IF NOT EXISTS main.visit (n)",
+    "DROP INDEX IF EXISTS MAIN.obsolete",
 ]
 INSERT = "INSERT INTO visit (page) VALUES ('/')"
 METHODS = ("execute", "executescript")
@@ -174,3 +184,73 @@ def test_new_child_between_drops_affects_the_counters(client: Connection) -> Non
     client.execute("DROP TABLE visit")
     with suppress(NotSupportedError):
         assert query(client, "SELECT changes()") == [(2,)]
+
+
+def test_transaction_causes_no_reload(client: Connection, other: Connection) -> None:
+    client.autocommit = False
+    for sql in SCHEMA:
+        client.execute(sql)
+
+    assert measure(client.commit).entries == 0
+    assert not client.in_transaction
+    assert len(measure(partial(other.execute, INSERT)).requests) == 1
+
+
+def test_table_dropped_before_the_commit(client: Connection, other: Connection) -> None:
+    client.autocommit = False
+    client.execute(TABLE)
+    other.execute("DROP TABLE visit")
+
+    with suppress(SerializationError):
+        client.commit()
+        assert query(other, "SELECT * FROM visit") == []
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("read", ["SELECT * FROM tag", "PRAGMA table_info(tag)"])
+def test_commit_still_validates_reads(client: Connection, other: Connection, read: str) -> None:
+    client.autocommit = False
+    client.execute("CREATE TABLE IF NOT EXISTS tag (name)")
+    query(client, read)
+    other.executescript("CREATE TABLE tag (label); INSERT INTO tag VALUES ('new')")
+
+    with pytest.raises(SerializationError):
+        client.commit()
+
+
+def test_migration_is_always_sent(client: Connection) -> None:
+    client.execute("BEGIN")
+    with client.migration():
+        client.execute(TABLE)
+
+    assert measure(client.commit).entries > 0
+
+
+def test_commit_releases_locks(client: Connection, other: Connection) -> None:
+    other.execute("BEGIN IMMEDIATE")
+    other.execute(TABLE)
+    other.commit()
+
+    client.execute(INSERT)
+
+
+def test_commit_after_query_only(client: Connection) -> None:
+    client.autocommit = False
+    client.execute("DROP VIEW IF EXISTS pages")
+    client.execute("PRAGMA query_only = ON")
+    client.commit()
+
+    assert query(client, "SELECT * FROM sqlite_schema WHERE name = 'pages'") == []
+
+
+@pytest.mark.usefixtures("other")
+def test_short_process_stays_light(url: str) -> None:
+    script = f"""
+import sys, pyrqlite.events
+sent = []
+pyrqlite.events.listeners.append(lambda call: sent.extend(call.requests))
+pyrqlite.connect({url!r}, autocommit=True).execute({TABLE!r})
+assert 1 <= sum(request.target.startswith("/db/") for request in sent) <= 2
+assert "apsw" not in sys.modules
+"""
+    subprocess.run([sys.executable, "-c", script], check=True)

@@ -1,4 +1,4 @@
-"""A script that alternates DDL and writes needs one dry run, and still pins its triggers."""
+"""A script that alternates DDL and writes needs few dry runs, and still pins its triggers."""
 
 from __future__ import annotations
 
@@ -22,8 +22,9 @@ CREATE TRIGGER audit AFTER UPDATE ON item BEGIN INSERT INTO trail (item) VALUES 
 CREATE TRIGGER again AFTER UPDATE ON item BEGIN INSERT INTO trail (item) VALUES (-new.id); END;
 INSERT INTO item VALUES (1, 0, 'a'), (2, 0, 'b');
 """
-# This takes the script's first dry run.
-START = "CREATE TABLE IF NOT EXISTS step (n); INSERT INTO step VALUES (1);"
+# After this many dry runs, the driver predicts the schema. START takes them all.
+DRY_RUNS = 4
+START = "CREATE TABLE IF NOT EXISTS step (n); INSERT INTO step VALUES (1);" * DRY_RUNS
 UPDATE = "UPDATE item SET n = n + 1 WHERE id = 1;"
 MIGRATION = [
     "ALTER TABLE item ADD COLUMN price",
@@ -60,7 +61,8 @@ def test_migration(client: Connection, first: list[str], is_tracked: bool) -> No
         client.admin.track()
     script = START + "".join(f"{ddl}; {UPDATE}" for ddl in [*first, *MIGRATION])
     cost = measure(lambda: client.executescript(script))
-    assert sum(sent.target.startswith("/db/request") for sent in cost.requests) == 1 + len(first)
+    dry_runs = sum(sent.target.startswith("/db/request") for sent in cost.requests)
+    assert dry_runs == DRY_RUNS + len(first)
 
     with closing(sqlite3.connect(":memory:")) as oracle:
         oracle.executescript((SCHEMA + script).replace("CURRENT_DATE", repr(DAY)))
@@ -103,3 +105,50 @@ def test_feed_reloads_only_the_altered_table(client: Connection) -> None:
         client.executescript(f"{START} {ddl}; {UPDATE}")
         changes = list(client.changes(after=changes[-1].position, follow=False))
         assert [change.is_reset for change in changes if change.table == "item"] == [False], ddl
+
+
+def test_reads_after_recreation(
+    client: Connection, url: str, connect_autocommit: ConnectTo
+) -> None:
+    def column_name() -> str:
+        description = client.execute("SELECT code FROM item WHERE id = 1").description
+        assert description is not None
+        return description[0][0]
+
+    def read_in_transaction() -> None:
+        with client.transaction():
+            column_name()
+
+    for _ in range(3):
+        client.executescript(f"DROP TABLE item; DROP TABLE trail; {SCHEMA}")
+        client.execute(UPDATE)
+        column_name()
+        assert len(measure(column_name).requests) == 1
+        assert len(measure(read_in_transaction).requests) == 1
+
+    other = connect_autocommit(url, **as_process(1))
+    other.execute("ALTER TABLE item RENAME code TO CODE")
+    assert column_name() == "CODE"
+
+
+def test_recreated_triggers_fire_in_their_new_order(client: Connection) -> None:
+    insert = "INSERT INTO sale VALUES (1)"
+    read = "SELECT steps FROM summary WHERE id = 1"
+    for names in [("bill", "ship"), ("ship", "bill")] * 2:
+        script = """
+            DROP TABLE IF EXISTS sale;
+            DROP TABLE IF EXISTS summary;
+            CREATE TABLE sale (id INTEGER PRIMARY KEY);
+            CREATE TABLE summary (id INTEGER PRIMARY KEY, steps);
+            INSERT INTO summary VALUES (1, '');
+        """
+        for name in names:
+            script += f"""CREATE TRIGGER {name} AFTER INSERT ON sale BEGIN
+                UPDATE summary SET steps = steps || '{name}' WHERE id = 1;
+            END;"""
+        client.executescript(script)
+
+        with closing(sqlite3.connect(":memory:")) as oracle, client.transaction():
+            oracle.executescript(script + insert)
+            client.execute(insert)
+            assert query(client, read) == oracle.execute(read).fetchall()

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pyrqlite._database.delivery import database_name
-from pyrqlite._database.state.session import CallOptions, Session, send_statements
+from pyrqlite._database.state.session import Session, send_statements
 from pyrqlite._database.system_tables.version_table import SCHEMA_VERSION
 from pyrqlite._protocol.endpoints import query_endpoint
 from pyrqlite._protocol.messages import WireStatement, first_error
@@ -29,7 +29,9 @@ from pyrqlite.errors import AccessDeniedError
 _ENDPOINT = query_endpoint("linearizable", is_transaction=True)
 
 
-def can_skip(session: Session, statements: Sequence[Statement], options: CallOptions) -> Flow[bool]:
+def can_skip(
+    session: Session, statements: Sequence[Statement], timeout: float | None
+) -> Flow[bool]:
     """Like `is_no_op`, but return False without a read during a series of real changes."""
     if not all(map(_no_op_query, statements)):
         return False
@@ -37,14 +39,16 @@ def can_skip(session: Session, statements: Sequence[Statement], options: CallOpt
     cache = session.database.schema_cache
     if cache.continue_ddl_series():
         return False
-    if (yield from is_no_op(session, statements, options)):
+    if (yield from is_no_op(session, statements, timeout)):
         return True
 
     cache.begin_ddl_series()
     return False
 
 
-def is_no_op(session: Session, statements: Sequence[Statement], options: CallOptions) -> Flow[bool]:
+def is_no_op(
+    session: Session, statements: Sequence[Statement], timeout: float | None
+) -> Flow[bool]:
     """Return whether a read shows that all `statements` are valid DDL that would change nothing."""
     conditions: list[WireStatement] = []
     for statement in statements:
@@ -62,7 +66,7 @@ def is_no_op(session: Session, statements: Sequence[Statement], options: CallOpt
     queries = [*conditions, *explained, SCHEMA_VERSION]
     try:
         batch_result = yield from send_statements(
-            session, _ENDPOINT, queries, options.timeout, RequestKind.READ
+            session, _ENDPOINT, queries, timeout, RequestKind.READ
         )
     except AccessDeniedError:
         return False
@@ -90,14 +94,18 @@ def _no_op_query(statement: Statement) -> str | None:
         return None
 
     match statement.tree:
-        case tree.Create(if_not_exists=True, kind=kind, name=tree.ObjectName(None, name)):
+        case tree.Create(if_not_exists=True, kind=kind, name=target) if _is_in_main(target):
             # An extension's NOCASE may equate names that are different to SQLite.
-            collation = "NOCASE" if name.text.isascii() else "BINARY"
-            objects = _objects_named(name, collation)
+            collation = "NOCASE" if target.name.text.isascii() else "BINARY"
+            objects = _objects_named(target.name, collation)
             return f"SELECT EXISTS ({objects} AND type = {quote_string(kind)})"
-        case tree.Drop(if_exists=True, name=tree.ObjectName(None, name)):
-            return f"SELECT NOT EXISTS ({_objects_named(name, 'NOCASE')})"
+        case tree.Drop(if_exists=True, name=target) if _is_in_main(target):
+            return f"SELECT NOT EXISTS ({_objects_named(target.name, 'NOCASE')})"
     return None
+
+
+def _is_in_main(name: tree.ObjectName) -> bool:
+    return name.schema is None or name.schema.folded == "main"
 
 
 def _objects_named(name: tree.Name, collation: str) -> str:
