@@ -1,8 +1,8 @@
 """Find the schema after a script's DDL without running the script on the server again.
 
 A dry run repeats the script so far, so one after each DDL statement would take quadratic time. The
-first dry run is still needed, because the cached schema may lack another client's tables. After a
-few dry runs, a sandbox continues from the latest result.
+first dry run is still needed, because the cached schema may lack another client's tables. A sandbox
+then continues from its result.
 """
 
 from __future__ import annotations

@@ -201,9 +201,8 @@ def test_table_dropped_before_the_commit(client: Connection, other: Connection) 
     client.execute(TABLE)
     other.execute("DROP TABLE visit")
 
-    with suppress(SerializationError):
+    with pytest.raises(SerializationError):
         client.commit()
-        assert query(other, "SELECT * FROM visit") == []
 
 
 @pytest.mark.every_case

@@ -1,4 +1,4 @@
-"""A script that alternates DDL and writes needs few dry runs, and still pins its triggers."""
+"""A script that alternates DDL and writes needs one dry run, and still pins its triggers."""
 
 from __future__ import annotations
 
@@ -22,9 +22,8 @@ CREATE TRIGGER audit AFTER UPDATE ON item BEGIN INSERT INTO trail (item) VALUES 
 CREATE TRIGGER again AFTER UPDATE ON item BEGIN INSERT INTO trail (item) VALUES (-new.id); END;
 INSERT INTO item VALUES (1, 0, 'a'), (2, 0, 'b');
 """
-# After this many dry runs, the driver predicts the schema. START takes them all.
-DRY_RUNS = 4
-START = "CREATE TABLE IF NOT EXISTS step (n); INSERT INTO step VALUES (1);" * DRY_RUNS
+# This takes the script's first dry run.
+START = "CREATE TABLE IF NOT EXISTS step (n); INSERT INTO step VALUES (1);"
 UPDATE = "UPDATE item SET n = n + 1 WHERE id = 1;"
 MIGRATION = [
     "ALTER TABLE item ADD COLUMN price",
@@ -62,7 +61,7 @@ def test_migration(client: Connection, first: list[str], is_tracked: bool) -> No
     script = START + "".join(f"{ddl}; {UPDATE}" for ddl in [*first, *MIGRATION])
     cost = measure(lambda: client.executescript(script))
     dry_runs = sum(sent.target.startswith("/db/request") for sent in cost.requests)
-    assert dry_runs == DRY_RUNS + len(first)
+    assert dry_runs == 1 + len(first)
 
     with closing(sqlite3.connect(":memory:")) as oracle:
         oracle.executescript((SCHEMA + script).replace("CURRENT_DATE", repr(DAY)))
@@ -105,6 +104,13 @@ def test_feed_reloads_only_the_altered_table(client: Connection) -> None:
         client.executescript(f"{START} {ddl}; {UPDATE}")
         changes = list(client.changes(after=changes[-1].position, follow=False))
         assert [change.is_reset for change in changes if change.table == "item"] == [False], ddl
+
+
+def test_short_script_does_not_copy_a_large_schema(client: Connection) -> None:
+    client.executescript(";".join(f"CREATE TABLE extra{n} (a)" for n in range(30)))
+
+    cost = measure(lambda: client.executescript(START * 2))
+    assert sum(sent.target.startswith("/db/request") for sent in cost.requests) == 2
 
 
 def test_reads_after_recreation(
