@@ -52,6 +52,17 @@ def test_queries_after_a_large_write_do_not_warn(indexer: Connection) -> None:
         assert indexer.execute("SELECT count(*) FROM search").fetchone() == (2,)
 
 
+def test_loading_and_indexing_a_few_tables_does_not_warn(indexer: Connection) -> None:
+    tables = ["author", "book", "review", "shop", "sale"]
+    for table in tables:
+        indexer.executescript(f"CREATE TABLE {table} (code INT, note TEXT)")
+
+    rows = [(code, "x" * 4000) for code in range(100)]
+    for table in tables:
+        indexer.executemany(f"INSERT INTO {table} VALUES (?, ?)", rows)
+        indexer.execute(f"CREATE UNIQUE INDEX {table}_code ON {table} (code)")
+
+
 @pytest.mark.parametrize("remedy", ["commit", "executemany", "pipeline"])
 def test_remedy_sends_linear_bytes(indexer: Connection, remedy: str) -> None:
     rows = [["x" * 20_000]] * 30
