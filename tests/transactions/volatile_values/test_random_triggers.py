@@ -184,10 +184,42 @@ def test_dry_runs_omit_keys_until_a_value_is_read(client: Connection, other: Con
     for key in range(50):
         client.execute(ADD, [key])
 
+    assert query(client, "SELECT count(*), max(team) FROM invite") == [(50, 1)]
+
     cost = measure(lambda: client.execute("INSERT INTO invite (id) VALUES (-2), (-3)"))
     assert cost.entries == 1
     assert cost.bytes < 50 * 250
     commit_and_compare(client)
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT * FROM invite",
+        "SELECT link FROM invite",
+        "SELECT secret FROM pending",
+        "SELECT code FROM invite_search",
+        "SELECT body FROM words",
+        "SELECT code FROM reminder",
+    ],
+)
+def test_value_that_is_read_indirectly(client: Connection, other: Connection, sql: str) -> None:
+    other.executescript(f"""
+        ALTER TABLE invite ADD link AS ('/join/' || code);
+        CREATE VIEW pending AS SELECT code AS secret FROM invite;
+        CREATE VIRTUAL TABLE invite_search USING fts5(code, content=invite, content_rowid=id);
+        CREATE TABLE reminder (code);
+        CREATE TRIGGER copy AFTER UPDATE ON invite BEGIN
+            INSERT INTO words VALUES (new.code);
+            INSERT INTO reminder VALUES (new.code);
+        END;
+        {TOKEN}
+    """)
+    client.execute("INSERT INTO invite (id) VALUES (1), (2)")
+    before = query(client, sql)
+
+    client.commit()
+    assert query(client, sql) == before
 
 
 def test_rival_cannot_move_a_value_that_was_read(client: Connection, other: Connection) -> None:
