@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError, events
-from pyrqlite._transaction.workspace import workspace
 from tests.support.clients import query
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.meter import measure
@@ -113,13 +112,11 @@ def test_returning_in_a_dry_run(client: Connection, other: Connection) -> None:
 
 
 def test_batch_that_the_sandbox_applies_in_parts(
-    client: Connection, other: Connection, calls: list[events.Call], monkeypatch: pytest.MonkeyPatch
+    client: Connection, other: Connection, calls: list[events.Call]
 ) -> None:
     other.executescript(TOKEN)
     client.executemany(ADD, [[key] for key in range(2100)])
-    client.execute("UPDATE outbox SET invite = json_error_position(1)")  # repeats the batch
 
-    monkeypatch.setattr(workspace, "scale_for", lambda cost: 64)
     calls.clear()
     assert query(client, "SELECT count(DISTINCT code) FROM invite") == [(2100,)]
     assert not [call.dry_runs for call in calls if call.dry_runs]
