@@ -111,6 +111,20 @@ def test_returning_in_a_dry_run(client: Connection, other: Connection) -> None:
     assert code in commit_and_compare(client)
 
 
+def test_batch_skips_the_cipher_until_its_values_are_read(
+    client: Connection, other: Connection
+) -> None:
+    other.executescript(TOKEN)
+    codes = "SELECT code FROM invite ORDER BY code"
+
+    assert measure(lambda: client.executemany(ADD, [[key] for key in range(60)])).entries == 1
+    assert measure(lambda: query(client, codes)).entries == 0
+
+    before = query(client, codes)
+    client.commit()
+    assert query(other, codes) == before
+
+
 def test_batch_that_the_sandbox_applies_in_parts(
     client: Connection, other: Connection, calls: list[events.Call]
 ) -> None:
