@@ -17,14 +17,17 @@ from pyrqlite import (
     Connection,
     DatabaseError,
     NotSupportedError,
+    OperationalError,
     ProgrammingError,
     SerializationError,
 )
+from pyrqlite._transport import sans_io
 from tests.support.clients import query
 from tests.support.connections import ConnectTo
 from tests.support.meter import measure
 from tests.support.rqlited import wait_until
 from tests.support.simulated_processes import as_process
+from tests.support.slow_statements import record_requests
 
 TABLE = "CREATE TABLE IF NOT EXISTS visit (id INTEGER PRIMARY KEY, page TEXT)"
 INDEX = "CREATE INDEX IF NOT EXISTS by_page ON visit (page)"
@@ -66,6 +69,18 @@ def test_one_read_and_no_reload(client: Connection, other: Connection) -> None:
 
     for connection in (client, other):
         assert len(measure(partial(connection.execute, INSERT)).requests) == 1
+
+
+def test_write_follows_a_read_that_timed_out(
+    client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def time_out(request: sans_io.Request) -> None:
+        if b"EXPLAIN" in (request.body or b""):
+            raise OperationalError("the request timed out")
+
+    record_requests(monkeypatch, time_out)
+    client.execute("CREATE TABLE IF NOT EXISTS tag (name)")
+    assert query(other, "SELECT * FROM tag") == []
 
 
 def test_opposite_change_by_another_client(client: Connection, other: Connection) -> None:

@@ -24,7 +24,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_string
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.sans_io import Flow, RequestKind
-from pyrqlite.errors import AccessDeniedError
+from pyrqlite.errors import AccessDeniedError, OperationalError
 
 _ENDPOINT = query_endpoint("linearizable", is_transaction=True)
 
@@ -68,7 +68,11 @@ def is_no_op(
         batch_result = yield from send_statements(
             session, _ENDPOINT, queries, timeout, RequestKind.READ
         )
-    except AccessDeniedError:
+    except OperationalError as error:
+        # A write needs no `query` permission, and is resent after a timeout. It would not help
+        # after the more specific errors, such as NoLeaderError.
+        if type(error) not in (AccessDeniedError, OperationalError):
+            raise
         return False
 
     results = batch_result.results
