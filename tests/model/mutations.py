@@ -77,8 +77,11 @@ def untracked_change_after(write: str) -> Program:
     program = history(
         "serializable", f"0 {write}", "0 SELECT sum(n) FROM t", f"shell {RAISE}", "0 commit"
     )
-    audit = "CREATE TRIGGER a AFTER UPDATE ON t BEGIN INSERT INTO noise VALUES ('t', random()); END"
-    return program._replace(setup=(*SETUP, NOISE, audit), tracks=False)
+
+    # Two random triggers keep the write out of the sandbox, so that the read needs a dry run.
+    body = "AFTER UPDATE ON t BEGIN INSERT INTO noise VALUES ('t', random()); END"
+    audits = (f"CREATE TRIGGER a {body}", f"CREATE TRIGGER b {body}")
+    return program._replace(setup=(*SETUP, NOISE, *audits), tracks=False)
 
 
 def make_race_program(own: str, rival: str, *ddl: str) -> Program:
