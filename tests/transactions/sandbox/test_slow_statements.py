@@ -198,8 +198,8 @@ def test_transaction_continues_beside_a_cancelled_thread(
 
 
 def test_statement_pauses_for_a_fork(server: RunningServer) -> None:
-    has_forked = []
-    seen = []
+    has_forked: list[bool] = []
+    seen: list[bool] = []
 
     def fork() -> None:
         fork_safety._stop_threads()

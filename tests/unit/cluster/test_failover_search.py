@@ -467,9 +467,9 @@ class TestTimedOutDryRuns:
 
     def test_deadline_after_a_redirect_does_not_blame_the_quorum(self) -> None:
         late = DeadlineExceeded("late")
-        replies = [redirect("http://b:4001"), self.SILENCE, late, late]
+        nodes = Nodes(redirect("http://b:4001"), self.SILENCE, late, late, together=lambda _: [])
         with pytest.raises(OperationalError, match="may still be running"):
-            self.send(Nodes(*replies, together=lambda _: []))
+            self.send(nodes)
 
     def test_failover_does_not_wait_for_the_old_leader(self) -> None:
         fake_cluster = FakeCluster({"b": NodeState(leads=True, term=3), "c": NodeState(term=3)})
