@@ -20,6 +20,7 @@ from pyrqlite._transport.sans_io import (
     NotSent,
     Request,
     RequestKind,
+    Response,
     ResponseLost,
     SendAll,
     SendResult,
@@ -459,11 +460,17 @@ class TestTimedOutDryRuns:
 
     def test_gateway_timeout_counts_if_the_status_is_blocked(self) -> None:
         with pytest.raises(OperationalError, match=r"504.*may still be running"):
-            self.send(Nodes(Reply(504), self.SILENCE, OK))
+            self.send(Nodes(Reply(504), OK, together=lambda _: []))
 
-        nodes = Nodes(Reply(504), OK, OK)
+    def test_gateway_timeout_on_one_frozen_node_is_resent(self) -> None:
+        def round_robin(probes: SendAll) -> list[SendResult]:
+            frozen, *others = [send.node for send in probes.sends]
+            healthy = [SendResult(node, Response(200, {}, b"{}", node), 0) for node in others]
+            return [SendResult(frozen, self.SILENCE, 0), *healthy]
+
+        nodes = Nodes(Reply(504), OK, together=round_robin)
         self.send(nodes)
-        assert [sent.request.path for sent in nodes.sent[1:]] == ["/status", "/db/execute"]
+        assert [sent.request.path for sent in nodes.sent] == ["/db/execute", "/db/execute"]
 
     def test_deadline_after_a_redirect_does_not_blame_the_quorum(self) -> None:
         late = DeadlineExceeded("late")
