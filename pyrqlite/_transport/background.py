@@ -15,14 +15,22 @@ from pyrqlite._transport.wakeup import Wakeup
 
 T = TypeVar("T")
 
-_WAIT_SECONDS = 0.1
+_WAIT_SECONDS = 0.02
 
 
-def call_in_thread(name: str, function: Callable[[], T], stop: Callable[[], object]) -> Flow[T]:
+def call_in_thread(
+    name: str,
+    function: Callable[[], T],
+    stop: Callable[[], object],
+    pause: Callable[[], float] = lambda: 0.0,
+) -> Flow[T]:
     """Call `function` in a new thread, and return its result or raise its exception.
 
     If the wait is interrupted, `stop` is called, and must make the function end soon. The thread
     is not joined, because it does not exist in a forked child.
+
+    `pause` is called regularly during the wait. It returns the seconds for which to block the event
+    loop, so that the thread gets the GIL.
     """
     done = Wakeup[None]()
     result = Future[T]()
@@ -39,6 +47,8 @@ def call_in_thread(name: str, function: Callable[[], T], stop: Callable[[], obje
             work()
         while not done.done():
             yield Sleep(_WAIT_SECONDS, done)
+            if not done.done() and (seconds := pause()) > 0:
+                done.wait(seconds)
     except BaseException:
         stop()
         raise

@@ -76,7 +76,7 @@ def _finishes(
     batch_result = yield from send_statements(
         transaction.session,
         _ENDPOINT._replace(time_limit=seconds),
-        [wire_statement(count_query(prepared.statement), prepared.values)],
+        [wire_statement(count_query(prepared.statement.text), prepared.values)],
         timeout,
         RequestKind.READ,
         needs_own_writes=False,

@@ -8,6 +8,9 @@ rule                                                without it
 Under asyncio, a slow statement starts again in a   Other tasks would wait, and could not cancel it.
 thread.
 
+A busy event loop pauses until that thread has      The thread would wait for the GIL at each row and
+had as much CPU time.                               function call, and could take 50 times as long.
+
 Under gevent, a statement yields to other           The lock's heartbeats would stop, and its lease
 greenlets.                                          would expire.
 
@@ -18,7 +21,7 @@ A statement pauses for a fork.                      The fork would wait, and mig
 from __future__ import annotations
 
 from collections.abc import Callable
-from time import monotonic
+from time import monotonic, thread_time
 from typing import TypeVar
 
 from pyrqlite._database.state.session import Session, statement_timeout
@@ -52,6 +55,11 @@ class StatementWatch:
         self._is_in_thread = False
         self._is_stopped = False
 
+        # The CPU seconds of the statement's thread, and the values at the loop's last pause.
+        self._thread_cpu = 0.0
+        self._thread_cpu_at_pause = 0.0
+        self._loop_cpu_at_pause = 0.0
+
     def stop(self) -> None:
         """Make the statement end at its next check. Any thread may call this."""
         self._is_stopped = True
@@ -64,7 +72,20 @@ class StatementWatch:
                 return run()
 
         self._is_in_thread = True
-        return call_in_thread("pyrqlite statement", work, self.stop)
+        self._loop_cpu_at_pause = thread_time()
+        return call_in_thread("pyrqlite statement", work, self.stop, self._next_pause)
+
+    def _next_pause(self) -> float:
+        """Return how much more CPU time the loop has used than the thread, since the last call."""
+        self._check_limits(monotonic())  # one row can keep the thread from its own check
+
+        loop_cpu = thread_time()
+        thread_cpu = self._thread_cpu
+        lead = (loop_cpu - self._loop_cpu_at_pause) - (thread_cpu - self._thread_cpu_at_pause)
+
+        self._loop_cpu_at_pause = loop_cpu
+        self._thread_cpu_at_pause = thread_cpu
+        return min(lead, _SECONDS_IN_LOOP)
 
     def check(self) -> None:
         """Raise DatabaseError or BlocksLoop if the statement must not continue."""
@@ -76,6 +97,7 @@ class StatementWatch:
         if self._is_stopped:
             raise statement_error("interrupted")
         if self._is_in_thread:
+            self._thread_cpu = thread_time()
             return  # the waiting flow calls the application's progress handler
 
         must_stop = self._session.must_stop

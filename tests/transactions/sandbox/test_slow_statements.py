@@ -19,6 +19,7 @@ from pyrqlite._sandbox import transaction_sandbox
 from pyrqlite._transaction.log import digest
 from pyrqlite._transaction.workspace import statement_watch, workspace
 from pyrqlite._transaction.workspace.statement_watch import StatementWatch
+from pyrqlite._transport.wakeup import Wakeup
 from pyrqlite.events import Call
 from tests.support.clients import Connect
 from tests.support.rqlited import wait_until
@@ -33,8 +34,7 @@ each_statement = pytest.mark.parametrize("sql", [QUERY, WRITE], ids=["query", "w
 
 
 @pytest.fixture(autouse=True)
-def _rows(other: Connection, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(transaction_sandbox, "_INSTRUCTIONS_PER_TICK", 100_000)
+def _rows(other: Connection) -> None:
     other.executemany("INSERT INTO t VALUES (?, ?, '{}')", [(n, n) for n in range(1, 301)])
 
 
@@ -197,6 +197,60 @@ def test_transaction_continues_beside_a_cancelled_thread(
     assert stored(other) == [5, 7]
 
 
+@pytest.mark.usefixtures("_in_thread")
+def test_timeout_ends_the_wait_for_a_thread_that_reports_no_progress(
+    server: RunningServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    may_continue = threading.Event()
+
+    def hold_thread() -> None:
+        if threading.current_thread().name == "pyrqlite statement":
+            monkeypatch.setattr(statement_watch, "monotonic", lambda: time.monotonic() + 1000)
+            assert may_continue.wait(60)
+
+    async def main() -> None:
+        async with aio.connect(server.url) as connection:
+            await connection.execute(FIRST_WRITE)
+            with pytest.raises(OperationalError, match="timed out after 60 s on the client"):
+                await connection.execute(QUERY)
+
+    with while_running(hold_thread):
+        asyncio.run(main())
+        may_continue.set()
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("loop_cpu", "thread_cpu", "pauses"),
+    [(0.125, 0.125, []), (0.125, 0, [0.125]), (9, 0, [0.25])],
+    ids=["equal shares", "starved thread", "long turn"],
+)
+def test_busy_loop_pauses_for_the_thread(
+    client: Connection, loop_cpu: float, thread_cpu: float, pauses: list[float]
+) -> None:
+    watch = StatementWatch(client._session, timeout=None)
+    has_checked = threading.Event()
+    may_end = threading.Event()
+
+    def statement() -> None:
+        watch.check()
+        has_checked.set()
+        may_end.wait(60)
+
+    cpu_times = [0, thread_cpu, loop_cpu]
+    with (
+        mock.patch.object(statement_watch, "thread_time", side_effect=cpu_times),
+        mock.patch.object(Wakeup, "wait") as wait,
+        closing(watch.in_thread(statement)) as flow,
+    ):
+        next(flow)
+        assert has_checked.wait(60)
+        next(flow)
+
+    may_end.set()
+    assert [call.args[0] for call in wait.call_args_list] == pauses
+
+
 def test_statement_pauses_for_a_fork(server: RunningServer) -> None:
     has_forked: list[bool] = []
     seen: list[bool] = []
@@ -244,6 +298,43 @@ def test_many_guarded_calls(
     client.execute(FIRST_WRITE)
     assert client.execute(sql).fetchall() == [("{}",)]
     assert reasons(calls) == ["it takes too long to run locally"] * dry_runs
+
+
+def test_recursive_query_with_many_guarded_calls_leaves_once_it_has_ended(
+    client: Connection, calls: list[Call], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(transaction_sandbox, "_MAX_GUARDED_CALLS_IF_RECURSIVE", 100)
+    client.execute(FIRST_WRITE)
+
+    report = """
+        WITH days(day) AS (SELECT ? UNION ALL SELECT date(day, '+1 day') FROM days LIMIT 3)
+        SELECT day, (SELECT count(*) FROM t WHERE date(a * 1000, 'unixepoch') = day) FROM days;
+    """
+    rows = client.execute(report, ["1970-01-01"]).fetchall()
+    client.commit()
+
+    assert rows == [("1970-01-01", 86), ("1970-01-02", 86), ("1970-01-03", 87)]
+    assert reasons(calls)[0] == "it takes too long to run locally"
+
+
+def test_recursion_that_an_own_write_makes_slow_never_leaves(
+    client: Connection, calls: list[Call], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(transaction_sandbox, "_MAX_GUARDED_CALLS_IF_RECURSIVE", 100)
+    client.execute("UPDATE t SET a = 1000000 WHERE id = 1")
+
+    countdown = """
+        WITH s(n) AS (SELECT a FROM t WHERE id = 1 UNION ALL SELECT n - 1 FROM s WHERE n > 0)
+        SELECT max(substr(n, 1, 1)) FROM s
+    """
+    # The timeout comes long after the limit on calls, but before the query ends.
+    times = count(time.monotonic(), 1)
+    clock = mock.patch.object(statement_watch, "monotonic", side_effect=times)
+    with clock, pytest.raises(OperationalError, match="timed out after 60 s on the client"):
+        client.execute(countdown)
+
+    client.commit()
+    assert reasons(calls) == []
 
 
 @pytest.mark.parametrize("sql", [f"SELECT * {PAIRS}", "SELECT zeroblob(20000) FROM t"])

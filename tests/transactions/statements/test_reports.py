@@ -226,7 +226,7 @@ class TestTrials:
         rows = sqlite.execute(query).fetchall()
         expected = len(calls)
         calls.clear()
-        assert sqlite.execute(count_query(parse(query))).get == len(rows)
+        assert sqlite.execute(count_query(parse(query).text)).get == len(rows)
         assert len(calls) == expected
 
 
