@@ -112,6 +112,28 @@ def test_retry_starts_with_the_same_setting(connection: Connection, fk_server: s
     assert_enforced(connection)
 
 
+def test_conflict_of_an_implicit_transaction(connection: Connection, fk_server: str) -> None:
+    connection.autocommit = False
+    one_by_one(connection, f"{OFF}; SELECT name FROM shop; {REPLACE}; {ON}")
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as rival:
+        rival.execute("UPDATE shop SET name = 'b'")
+    with pytest.raises(SerializationError):
+        connection.commit()
+    connection.rollback()
+
+    assert_enforced(connection)
+    connection.rollback()
+
+
+def test_rollback_to_a_savepoint(connection: Connection) -> None:
+    one_by_one(connection, f"BEGIN; SAVEPOINT s; {OFF}; {REPLACE}; ROLLBACK TO s; COMMIT")
+    assert_enforced(connection)
+
+    one_by_one(connection, f"BEGIN; {OFF}; SAVEPOINT s; ROLLBACK TO s; COMMIT")
+    one_by_one(connection, f"BEGIN; {REPLACE}; {ON}; COMMIT")
+    assert_enforced(connection)
+
+
 @each_way
 @pytest.mark.usefixtures("connection")
 def test_chosen_setting_stays_off(fk_server: str, run: Run) -> None:
