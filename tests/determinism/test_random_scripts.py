@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from pyrqlite import Connection, IntegrityError, NotSupportedError
+from pyrqlite import Connection, IntegrityError, NotSupportedError, OperationalError
 from pyrqlite._engine import script
 from pyrqlite._transaction.statements.dispatch import execute_in
 from tests.support.clients import query
@@ -77,13 +77,16 @@ def test_failure_stores_nothing(connection: Connection) -> None:
 def test_other_writers(
     connection: Connection, fk_server: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A row that arrives after the copy is kept, and no thread or task can join the transaction."""
+    """No row can arrive after the copy, and no thread or task can join the transaction."""
     pending = ["INSERT INTO shop (id) VALUES (4); INSERT INTO till VALUES (4)"]
 
     def interfere(session: Any, transaction: Any, statement: Any, *rest: Any) -> Any:
         assert session.is_shared()
         if statement.verb == "DROP" and pending:
-            with closing(pyrqlite.connect(fk_server)) as rival:
+            with (
+                closing(pyrqlite.connect(fk_server, lock_timeout=0.01)) as rival,
+                pytest.raises(OperationalError, match="locked"),
+            ):
                 rival.executescript(pending.pop())
         return execute_in(session, transaction, statement, *rest)
 
@@ -92,7 +95,24 @@ def test_other_writers(
         f"BEGIN; PRAGMA foreign_keys = OFF; {REBUILD}; PRAGMA foreign_keys = ON; COMMIT"
     )
 
-    assert query(connection, SUMMARY) == [(4, 4, 4, 0)]
+    assert not pending
+    assert query(connection, SUMMARY) == [(3, 3, 3, 0)]
+
+
+@pytest.mark.parametrize(
+    "rest", ["CREATE UNIQUE INDEX codes ON shop (code)", "ALTER TABLE shop ADD x"]
+)
+def test_backfill_that_fires_a_clock_trigger(connection: Connection, rest: str) -> None:
+    connection.executescript("""
+        ALTER TABLE shop ADD updated_at;
+        CREATE TRIGGER touch AFTER UPDATE OF code ON shop BEGIN
+            UPDATE shop SET updated_at = CURRENT_TIMESTAMP WHERE id = new.id;
+        END
+    """)
+    connection.executescript(f"{BACKFILL}; {rest}")
+
+    assert query(connection, SUMMARY) == [(3, 3, 3, 0)]
+    assert query(connection, "SELECT count(datetime(updated_at)) FROM shop") == [(3,)]
 
 
 @pytest.mark.cluster
