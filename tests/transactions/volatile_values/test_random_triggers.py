@@ -111,6 +111,44 @@ def test_returning_in_a_dry_run(client: Connection, other: Connection) -> None:
     assert code in commit_and_compare(client)
 
 
+DECIDED = {
+    "USING": (
+        on_invite("UPDATE invite SET code = abs(random()) % 2 WHERE id = new.id")
+        + "CREATE TABLE arm (code, label); INSERT INTO arm VALUES (0, 'a'), (1, 'b')",
+        "SELECT id, label FROM invite JOIN arm USING (code) ORDER BY id",
+    ),
+    "WHEN": (
+        f"""{TOKEN}
+        CREATE TRIGGER split AFTER UPDATE OF code ON invite WHEN new.code < '8' BEGIN
+            UPDATE invite SET team = 2 WHERE id = new.id;
+        END""",
+        "SELECT id, team FROM invite",
+    ),
+    "INSTEAD OF": (
+        on_invite("INSERT INTO mail VALUES (new.id, random())")
+        + """
+        CREATE VIEW mail AS SELECT invite AS a, code AS b FROM outbox;
+        CREATE TRIGGER post INSTEAD OF INSERT ON mail BEGIN
+            INSERT INTO outbox VALUES (new.a, new.b);
+        END""",
+        "SELECT * FROM outbox",
+    ),
+}
+
+
+@pytest.mark.parametrize("shape", DECIDED)
+def test_commit_stores_what_a_draw_has_decided(
+    client: Connection, other: Connection, shape: str
+) -> None:
+    script, report = DECIDED[shape]
+    other.executescript(script)
+    client.executemany(ADD, [[key] for key in range(60)])
+
+    before = query(client, report)
+    client.commit()
+    assert query(other, report) == before
+
+
 def test_batch_skips_the_cipher_until_its_values_are_read(
     client: Connection, other: Connection
 ) -> None:
