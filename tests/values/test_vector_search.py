@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -118,6 +119,45 @@ def test_the_guides_import_sends_linear_bytes(url: str) -> None:
         assert large.bytes <= 4 * 150 * len(note[0])
         pairs = connection.execute("SELECT count(*) FROM note JOIN note_vector USING (id)")
         assert pairs.fetchone() == (183,)
+
+
+@pytest.mark.parametrize(("notes", "batch"), [(0, 1), (0, 100), (600, 1)])
+def test_loop_is_warned_early_and_the_remedy_works(url: str, notes: int, batch: int) -> None:
+    add_note = "INSERT INTO page (body) VALUES (?)"
+    add_vector = "INSERT INTO page_vector (e) VALUES (?)"
+    body = "word " * 400
+    vectors = [[bytes(4 * 384)]] * batch
+
+    def loop() -> None:
+        connection.executemany(add_note, [[body]] * notes)
+        for _ in range(100):
+            if batch == 1:
+                assert connection.execute(add_note, [body]).lastrowid
+            connection.executemany(add_vector, vectors)
+
+    def loop_until_warned() -> None:
+        remedy = f"run {add_vector!r} with one executemany() after the loop"
+        with pytest.raises(pyrqlite.PerformanceWarning, match=re.escape(remedy)):
+            loop()
+
+    def follow_remedy() -> None:
+        for _ in range(20):
+            assert connection.execute(add_note, [body]).lastrowid
+        connection.executemany(add_vector, vectors * 20)
+        connection.commit()
+
+    with closing(pyrqlite.connect(url)) as connection:
+        connection.executescript("""
+            DROP TABLE IF EXISTS page;
+            DROP TABLE IF EXISTS page_vector;
+            CREATE TABLE page (id INTEGER PRIMARY KEY, body);
+            CREATE VIRTUAL TABLE page_vector USING vec0(e float[384])
+        """)
+        assert measure(loop_until_warned).bytes < 10_000_000
+        connection.rollback()
+
+        assert measure(follow_remedy).entries < 10
+        assert connection.execute("SELECT count(*) FROM page_vector").fetchone() == (20 * batch,)
 
 
 @pytest.mark.parametrize("level", ["AUTOCOMMIT", "SERIALIZABLE", "IMMEDIATE"])
