@@ -30,7 +30,7 @@ from pyrqlite._database.prepare import Prepared
 from pyrqlite._plan.effects.search_inserts import SearchInsert, search_insert
 from pyrqlite._protocol.messages import WireResult
 from pyrqlite._sql.identifiers import quote_name
-from pyrqlite._sql.schema import written_table
+from pyrqlite._sql.schema import writes_virtual_table
 from pyrqlite._transaction.log.log_entries import AppendState, Write, last_write_to
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow, Sleep
@@ -45,8 +45,7 @@ class Append(NamedTuple):
 
 def as_append(prepared: Prepared) -> Append | None:
     """Return the write as an append, or None if it always needs a dry run."""
-    table = written_table(prepared.completed.statement, prepared.schema)
-    if table is None or table.kind != "virtual":
+    if not writes_virtual_table(prepared.completed.statement, prepared.schema):
         return None  # without parsing the frozen statement
 
     insert = search_insert(prepared.frozen, prepared.schema)
