@@ -99,14 +99,19 @@ def test_rest_of_a_script_is_checked(connection: Connection) -> None:
         connection.executescript(f"BEGIN; {OFF}; {REBUILD}; {ON}; COMMIT; {ORPHAN}")
 
 
-def test_retry_starts_with_the_same_setting(connection: Connection, fk_server: str) -> None:
-    attempt = f"BEGIN; SELECT name FROM shop; {REPLACE}; {ON}"
-    one_by_one(connection, f"BEGIN; {OFF}; COMMIT; {attempt}")
-    with closing(pyrqlite.connect(fk_server, autocommit=True)) as rival:
+def fail_with_conflict(connection: Connection, url: str) -> None:
+    """Change the shops from another connection, so that the open transaction cannot commit."""
+    with closing(pyrqlite.connect(url, autocommit=True)) as rival:
         rival.execute("UPDATE shop SET name = 'b'")
     with pytest.raises(SerializationError):
         connection.commit()
     connection.rollback()
+
+
+def test_retry_starts_with_the_same_setting(connection: Connection, fk_server: str) -> None:
+    attempt = f"BEGIN; SELECT name FROM shop; {REPLACE}; {ON}"
+    one_by_one(connection, f"BEGIN; {OFF}; COMMIT; {attempt}")
+    fail_with_conflict(connection, fk_server)
 
     one_by_one(connection, f"{attempt}; COMMIT")
     assert_enforced(connection)
@@ -115,11 +120,7 @@ def test_retry_starts_with_the_same_setting(connection: Connection, fk_server: s
 def test_conflict_of_an_implicit_transaction(connection: Connection, fk_server: str) -> None:
     connection.autocommit = False
     one_by_one(connection, f"{OFF}; SELECT name FROM shop; {REPLACE}; {ON}")
-    with closing(pyrqlite.connect(fk_server, autocommit=True)) as rival:
-        rival.execute("UPDATE shop SET name = 'b'")
-    with pytest.raises(SerializationError):
-        connection.commit()
-    connection.rollback()
+    fail_with_conflict(connection, fk_server)
 
     assert_enforced(connection)
     connection.rollback()
