@@ -13,7 +13,13 @@ from itertools import count
 from pathlib import Path
 
 from tests.model.batches import batch_program
-from tests.model.histories import STEPS, random_program, small_programs, with_replica
+from tests.model.histories import (
+    STEPS,
+    random_program,
+    reader_program,
+    small_programs,
+    with_replica,
+)
 from tests.model.jobs import job_program
 from tests.model.large_tables import large_program, tied_program
 from tests.model.program import Program
@@ -41,6 +47,7 @@ def main() -> int:
     parser.add_argument("--ties", action="store_true", help="writes that choose among tied rows")
     parser.add_argument("--batches", action="store_true", help="imports in chunks")
     parser.add_argument("--low-limits", action="store_true", help="jobs, with lowered fetch limits")
+    parser.add_argument("--readers", action="store_true", help="readers whose results change")
     parser.add_argument("--replica", action="store_true", help="the clients read a replica")
     parser.add_argument(
         "--shrink", type=int, default=sys.maxsize, help="differences to shrink per kind"
@@ -64,6 +71,8 @@ def main() -> int:
         generate = batch_program
     elif options.low_limits:
         generate = job_program
+    elif options.readers:
+        generate = reader_program
     generated = (generate(seed, options.steps) for seed in count(options.seed))
     programs: Iterable[Program] = small_programs() if options.small else generated
     if options.replica:

@@ -201,23 +201,86 @@ SMALL_WRITES = [
 ]
 
 
+def _small_setup(account: str, action: str, *more: str) -> tuple[str, ...]:
+    """Return the statements that create and fill one of SMALL_SCHEMAS."""
+    return (
+        f"CREATE TABLE account {account}",
+        f"CREATE TABLE orders (id INTEGER PRIMARY KEY, parent_id INT REFERENCES account (id) {action})",
+        *COMMON,
+        *more,
+        "INSERT INTO account VALUES (1, 'a', 1), (2, 'b', 2)",
+        "INSERT INTO orders VALUES (1, 1)",
+    )
+
+
 def small_programs() -> Iterator[Program]:
     """Yield every two-statement transaction, with every concurrent write after either statement."""
     alphabet = SMALL_READS + SMALL_WRITES
     firsts = [[sql] for sql in alphabet]
     firsts += [["SAVEPOINT s", sql, "ROLLBACK TO s"] for sql in SMALL_WRITES]
-    for account, action, *more in SMALL_SCHEMAS:
-        setup = (
-            f"CREATE TABLE account {account}",
-            f"CREATE TABLE orders (id INTEGER PRIMARY KEY, parent_id INT REFERENCES account (id) {action})",
-            *COMMON,
-            *more,
-            "INSERT INTO account VALUES (1, 'a', 1), (2, 'b', 2)",
-            "INSERT INTO orders VALUES (1, 1)",
-        )
+    for schema in SMALL_SCHEMAS:
+        setup = _small_setup(*schema)
         for first, second, other, place in product(firsts, alphabet, SMALL_WRITES, (-2, -1)):
             # The last write makes the commit depend on what was only read.
             own = [*first, second, "INSERT INTO counter VALUES ('done', 1)"]
             steps = [Step(0, "execute", sql) for sql in own]
             steps.insert(place, Step(1, "execute", other))
             yield Program(setup, (Step(0, "begin"), *steps, Step(0, "commit")), ("autocommit",) * 2)
+
+
+FLAGS = ("CREATE TABLE flag (id INTEGER PRIMARY KEY, n)", "INSERT INTO flag VALUES (1, 0), (2, 0)")
+LATER_READS = [
+    *SMALL_READS,
+    "SELECT * FROM orders WHERE parent_id = 1",
+    "SELECT * FROM orders WHERE id = 1",
+    "SELECT * FROM orders o JOIN account a ON a.id = parent_id WHERE o.id = 1",
+    "SELECT n FROM orders JOIN account USING (id) WHERE id = 1",
+    "WITH own AS (SELECT n FROM account WHERE id = 1) SELECT * FROM own",
+    "SELECT * FROM account WHERE id IN (2, 3)",
+    "SELECT * FROM counter",
+    "SELECT n FROM flag WHERE id = 2",
+]
+# These bring back the rows that SMALL_WRITES remove, or make rows stop matching a search.
+FURTHER_WRITES = [
+    "INSERT OR IGNORE INTO account VALUES (1, 'a', 1), (2, 'b', 2)",
+    "REPLACE INTO orders VALUES (1, 1)",
+    "UPDATE orders SET parent_id = NULL WHERE id = 1",
+    "DELETE FROM account WHERE id = 3",
+    "UPDATE flag SET n = n + 1 WHERE id = 2",
+]
+
+
+def reader_program(seed: int, length: int = STEPS) -> Program:
+    """Return transactions that go on reading after another client has changed one of their results."""
+    random = Random(seed)
+    writes = SMALL_WRITES + FURTHER_WRITES * 2
+    steps: list[Step] = []
+
+    def run(sql: str, client: int = 0) -> None:
+        steps.append(Step(client, "execute", sql))
+
+    while len(steps) < length:
+        steps.append(Step(0, "begin"))
+        if random.random() < 0.3:
+            run(random.choice(LATER_READS))
+        run("SELECT n FROM flag WHERE id = 1")
+        run("UPDATE flag SET n = n + 1 WHERE id = 1", client=1)
+
+        for _ in range(random.randint(1, 4)):
+            if random.random() < 0.6:
+                run(random.choice(writes), client=1)
+            if random.random() < 0.1:
+                run("SAVEPOINT s")
+            run(random.choice(LATER_READS))
+
+        if random.random() < 0.3:
+            run("SAVEPOINT t")
+            run(random.choice(writes))
+            if random.random() < 0.4:
+                run("ROLLBACK TO t")
+        steps += [Step(0, "commit"), Step(0, "rollback")]
+
+    setup = (*_small_setup(*SMALL_SCHEMAS[seed % len(SMALL_SCHEMAS)]), *FLAGS)
+    if random.random() < 0.5:
+        setup += ("CREATE INDEX by_parent ON orders (parent_id)",)
+    return Program(setup, tuple(steps), ("autocommit",) * 2, asyncio=random.random() < 0.1)
