@@ -99,6 +99,7 @@ LOOPS: dict[str, list[Step]] = {
 TRIGGER = f"CREATE TRIGGER added AFTER INSERT ON note BEGIN {GIVEN.replace('?', 'new.id')}; END"
 TRAPS: dict[str, list[Step]] = {
     "duplicate": [(GIVEN, 2, 3, 4, 31, 32, 32, [33, 33], [34, 32], 34)],
+    "unordered batch": [(GIVEN, [31, 32], [34, 33], 34)],
     "no integer": [(GIVEN, 31, "31", 32, "x", 33, None, 34, 35, 35.0)],
     "savepoint": [
         ("SAVEPOINT s",),
@@ -137,6 +138,22 @@ def test_loop_needs_few_dry_runs(client: Connection, name: str) -> None:
 @pytest.mark.parametrize("name", TRAPS)
 def test_repetition_has_sqlites_result(client: Connection, name: str) -> None:
     compare(client, TRAPS[name])
+
+
+def test_last_rowid_after_batches_with_given_rowids(client: Connection) -> None:
+    link = "INSERT INTO note (body) VALUES (last_insert_rowid())"
+    links = "SELECT body FROM note ORDER BY id"
+
+    with closing(apsw.Connection(":memory:")) as plain:
+        plain.execute(SCHEMA)
+        for batch in ([40, 50], [60, 70], [90, 80]):
+            plain.executemany(GIVEN, zip(batch))
+            plain.execute(link)
+            client.executemany(GIVEN, zip(batch))
+            client.execute(link)
+
+        client.commit()
+        assert query(client, links) == plain.execute(links).fetchall()
 
 
 @pytest.mark.parametrize("value", ["\ud800", 2**63], ids=["surrogate", "overflow"])
