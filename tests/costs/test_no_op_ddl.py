@@ -95,6 +95,30 @@ def test_opposite_change_by_another_client(client: Connection, other: Connection
         client.execute(INSERT)
 
 
+def test_same_change_by_another_client(client: Connection, other: Connection) -> None:
+    """A write that was planned with the old schema would be rejected, and then sent again."""
+    index = "CREATE UNIQUE INDEX IF NOT EXISTS once ON visit (page, id)"
+    other.execute(index)
+    client.execute(index)
+
+    assert measure(partial(client.execute, INSERT)).entries == 1
+
+
+def test_first_key_of_a_table_that_another_client_has_recreated(
+    client: Connection, other: Connection
+) -> None:
+    other.execute("DROP TABLE visit")
+    other.execute(TABLE)
+
+    with closing(sqlite3.connect(":memory:")) as oracle:
+        for sql in (TABLE, "BEGIN", INSERT, "COMMIT"):
+            client.execute(sql)
+            oracle.execute(sql)
+
+        keys = "SELECT id FROM visit"
+        assert query(client, keys) == oracle.execute(keys).fetchall()
+
+
 def test_invalid_statements_still_fail(client: Connection) -> None:
     invalid = [
         "CREATE INDEX IF NOT EXISTS by_page ON nowhere (page)",
