@@ -144,6 +144,7 @@ def test_chosen_setting_stays_off(fk_server: str, run: Run) -> None:
         ({}, f"{OFF}; {OFF}; {REPLACE}; {ON}; COMMIT"),
         ({}, f"{OFF}; {REPLACE}; ROLLBACK; {REPLACE}; {ON}; COMMIT"),
         ({}, f"{OFF}; {REBUILD}; COMMIT"),
+        ({}, f"{OFF}; BEGIN; {REPLACE}; {ON}; COMMIT"),
         ({"foreign_keys": False}, "SELECT 1"),
         ({"isolation_level": "DEFERRED"}, "SELECT 1"),
     ]
