@@ -74,6 +74,20 @@ def test_failure_stores_nothing(connection: Connection) -> None:
     assert query(connection, SUMMARY) == [(3, 0, 3, 0)]
 
 
+def test_dump_with_children_first_is_refused(connection: Connection) -> None:
+    """Its foreign key check is a query, which a transaction's commit would not include."""
+    dump = """
+        CREATE TABLE drawer (safe REFERENCES safe, code DEFAULT (randomblob(8)));
+        INSERT INTO drawer (safe) SELECT id FROM shop;
+        CREATE TABLE safe (id INTEGER PRIMARY KEY);
+        INSERT INTO safe VALUES (1), (2)
+    """
+    with pytest.raises(NotSupportedError, match="bind them"):
+        connection.executescript(dump)
+
+    assert query(connection, "SELECT * FROM sqlite_schema WHERE name IN ('drawer', 'safe')") == []
+
+
 def test_other_writers(
     connection: Connection, fk_server: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
