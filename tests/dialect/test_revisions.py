@@ -184,6 +184,28 @@ def test_revisions_run_without_env_py(
         assert (traffic.locks, traffic.is_locked) == (1, False)
 
 
+@pytest.mark.every_case
+@pytest.mark.parametrize("has_env_py", [True, False])
+def test_a_failed_revision_undoes_its_alter(
+    tmp_path: Path, connection: Connection, has_env_py: bool
+) -> None:
+    config = project(tmp_path, connection, "add fail")
+    scripts = ScriptDirectory.from_config(config)
+
+    def upgrade() -> None:
+        if has_env_py:
+            command.upgrade(config, "b")
+        else:
+            environment = EnvironmentContext(config, scripts)
+            environment.configure(connection, fn=lambda heads, _: scripts._upgrade_revs("b", heads))
+            environment.run_migrations()
+
+    with pytest.raises(ZeroDivisionError), connection.begin():
+        upgrade()
+
+    assert list(connection.exec_driver_sql("SELECT * FROM sale").keys()) == ["id", "note"]
+
+
 def test_an_empty_version_table_takes_no_extra_lock(
     tmp_path: Path, connection: Connection, writer: Writer
 ) -> None:
