@@ -10,7 +10,7 @@ import apsw
 
 import pyrqlite
 from pyrqlite import quote_name
-from pyrqlite._replica.replica_reader import POSITION
+from pyrqlite._plan.binding.system_table_names import POSITION
 from tests.feed.consumer import open_serialized, user_tables
 from tests.support.clients import query
 from tests.support.replica_sites import replica_of

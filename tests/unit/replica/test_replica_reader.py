@@ -15,9 +15,9 @@ from typing import Any
 import apsw
 import pytest
 
-from pyrqlite._plan.binding.system_table_names import VERSIONS, create
+from pyrqlite._plan.binding.system_table_names import POSITION, VERSIONS, create
 from pyrqlite._replica import replica_reader
-from pyrqlite._replica.replica_reader import POSITION, ReplicaReader, ReplicaState
+from pyrqlite._replica.replica_reader import ReplicaReader, ReplicaState
 from pyrqlite._runtime import fork_safety
 from pyrqlite._sql.parameters import bind
 from pyrqlite._sql.statement import ParameterizedStatement, parse
