@@ -295,8 +295,9 @@ class Admin:
                 seconds per megabyte.
 
         Raises:
-            ~pyrqlite.ProgrammingError: A transaction is open, or the file is too large or is not a
-                complete SQLite database or SQL script. Nothing was sent.
+            ~pyrqlite.ProgrammingError: A transaction is open, or the file is too large, is a copy
+                of a local replica, or is not a complete SQLite database or SQL script. Nothing was
+                sent.
             ~pyrqlite.NotSupportedError: The script would permanently change the server's connection
                 state. Nothing was sent.
             ~pyrqlite.OutcomeUnknownError: The response was lost. The message describes the possible
@@ -335,8 +336,8 @@ class Admin:
                 seconds per megabyte.
 
         Raises:
-            ~pyrqlite.ProgrammingError: A transaction is open, or the file is not a complete SQLite
-                database. Nothing was sent.
+            ~pyrqlite.ProgrammingError: A transaction is open, or the file is a copy of a local
+                replica or is not a complete SQLite database. Nothing was sent.
             ~pyrqlite.OperationalError: The node is not the leader of a single-node cluster.
             ~pyrqlite.OutcomeUnknownError: The node may have either the old or the new data. Boot it
                 again before another node joins, even if it shows the new data.
