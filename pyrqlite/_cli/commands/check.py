@@ -20,11 +20,16 @@ def add_commands(commands: Commands) -> None:
     parser.add_argument(
         "--no-probes",
         action="store_true",
-        help="read-only mode: skip the compatibility checks and the check for lost writes",
+        help="skip the compatibility checks, so that at most two Raft entries are written",
     )
     # The flag's former name, which scripts may still use.
     parser.add_argument(
         "--no-trials", action="store_true", dest="no_probes", help=argparse.SUPPRESS
+    )
+    parser.add_argument(
+        "--read-only",
+        action="store_true",
+        help="write nothing: skip the compatibility checks and the check for lost writes",
     )
     parser.add_argument(
         "--wait",
@@ -41,6 +46,7 @@ def _check(options: argparse.Namespace) -> int:
         options.url,
         password=password_of(options.url),
         probes=not options.no_probes,
+        read_only=options.read_only,
         wait=options.wait,
     )
     print(diagnosis)

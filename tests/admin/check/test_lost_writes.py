@@ -1,0 +1,52 @@
+"""The command that the production checklist runs every minute finds a node that skips writes."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+import pyrqlite
+from pyrqlite._cli import main
+from tests.support.node_contents import rows, wait_for_replication
+from tests.support.servers import ClusterFactory
+
+pytestmark = pytest.mark.cluster
+
+
+def test_node_that_has_kept_the_database_lock(
+    cluster_factory: ClusterFactory, capsys: pytest.CaptureFixture[str]
+) -> None:
+    cluster = cluster_factory()
+    leader = cluster.leader()
+    damaged = cluster.followers()[0]
+
+    def run_check(flag: str) -> tuple[int, int]:
+        """Return the exit status, and the number of new Raft entries."""
+        before = leader.status("store.raft.last_log_index")
+        status = main(["check", flag, leader.url])
+        return status, leader.status("store.raft.last_log_index") - before
+
+    with closing(pyrqlite.connect(leader.url, autocommit=True)) as connection:
+        connection.executescript("CREATE TABLE sale (cents)")
+        connection.execute("BEGIN IMMEDIATE")
+        connection.execute("INSERT INTO sale VALUES (1)")
+        connection.commit()
+        wait_for_replication(cluster)
+        assert run_check("--no-probes") == (0, 2)
+
+        # A node that misses such a commit keeps its ticket.
+        with closing(sqlite3.connect(damaged.directory / "data" / "db.sqlite")) as file:
+            file.executescript("""
+                INSERT INTO _pyrqlite_tickets VALUES (1, '*', 1, 0, 0);
+                UPDATE _pyrqlite_versions SET n = 1 WHERE name = '='
+            """)
+        connection.execute("INSERT INTO sale VALUES (2)")
+
+    wait_for_replication(cluster)
+    assert rows(damaged, "SELECT cents FROM sale") == [(1,)]
+
+    assert run_check("--read-only") == (0, 0)
+    assert run_check("--no-probes") == (1, 2)
+    assert f"than others: {damaged.raft_address}." in " ".join(capsys.readouterr().out.split())
