@@ -115,7 +115,8 @@ class StatementWatch:
         if now >= self._session.call_deadline:
             raise OperationalError(
                 "the deadline was exceeded while a statement of this transaction was running on "
-                "the client: make the statement faster, or increase `deadline`"
+                "the client: make the statement faster, run a query before the transaction's first "
+                "write, or increase `deadline`"
             )
 
         timeout = statement_timeout(self._session, self._timeout)
