@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pyrqlite._plan.determinism.freezing.volatile_calls import keep_names
 from pyrqlite._sql import tree
+from pyrqlite._sql.column_names import keep_names
 from pyrqlite._sql.parameters import numbering
 from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.text_edits import Edit, splice

@@ -92,3 +92,20 @@ def test_control_characters_match_only_themselves(databases: list[sqlite3.Connec
         for text in (*patterns, "_", "\\"):
             expected = databases[0].execute(sql, (text, pattern)).fetchone()
             assert databases[1].execute(changed, (text, pattern)).fetchone() == expected
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT name LIKE 'a%', like('A%', name), name NOT LIKE 'x' ESCAPE '!', name FROM t",
+        "SELECT * FROM (SELECT name LIKE 'a%' /* first */, name LIKE 'A%' AS named FROM t)",
+        "SELECT (SELECT name LIKE 'a%' FROM t) + 1",
+        "UPDATE t SET name = name RETURNING name LIKE 'a%'",
+    ],
+)
+def test_column_names(databases: list[sqlite3.Connection], sql: str) -> None:
+    theirs = databases[0].execute(sql)
+    ours = databases[1].execute(with_case_sensitive_like(parse(sql)).text)
+
+    assert (ours.description, ours.fetchall()) == (theirs.description, theirs.fetchall())

@@ -15,9 +15,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pyrqlite._plan.determinism.freezing.volatile_calls import keep_names, unnamed_results
 from pyrqlite._protocol.error_mapping import refuse_with
 from pyrqlite._sql import tree
+from pyrqlite._sql.column_names import keep_names, unnamed_results
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite._sql.text_edits import Edit, splice

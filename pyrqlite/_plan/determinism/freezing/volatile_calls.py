@@ -2,9 +2,6 @@
 
 A statement that the driver cannot parse cannot be rewritten. If it is a write that may contain a
 volatile call, it is rejected here, because nodes could store different values.
-
-SQLite names an unaliased result column after its SQL text. `keep_names` preserves that name across
-a rewrite.
 """
 
 from __future__ import annotations
@@ -14,9 +11,8 @@ from dataclasses import dataclass
 
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.column_names import unnamed_results
 from pyrqlite._sql.statement import Statement, StatementKind
-from pyrqlite._sql.text_edits import Edit
 from pyrqlite._sql.volatile_functions import (
     Volatility,
     bare,
@@ -121,35 +117,3 @@ def _only_times(statement: Statement, calls: Iterable[tree.FunctionCall]) -> fro
 
     others = {mark.number for mark in statement.placeholders.all if mark.start not in numbers}
     return frozenset(numbers.values()) - others
-
-
-def unnamed_results(root: tree.AstNode) -> list[tree.ResultColumn]:
-    """Return the unaliased result columns whose names the application can see.
-
-    This excludes the columns of the SELECT in an INSERT ... SELECT.
-    """
-    stored: set[tree.AstNode] = set()
-    if isinstance(root, tree.Insert) and root.query:
-        for core in root.query.cores:
-            stored.update(core.children())
-
-    columns = root.walk(tree.ResultColumn)
-    return [column for column in columns if not column.alias and column not in stored]
-
-
-def keep_names(
-    unnamed: Iterable[tree.ResultColumn], changed: Sequence[Edit | tree.AstNode]
-) -> list[Edit]:
-    """Return edits that alias each rewritten result column to its original name.
-
-    >>> from pyrqlite._sql.text_edits import splice
-    >>> statement = parse("SELECT random()")
-    >>> edits = [Edit(7, 15, "42")]
-    >>> splice(statement.text, edits + keep_names(unnamed_results(statement.tree), edits))
-    'SELECT 42 AS "random()"'
-    """
-    return [
-        Edit(result.stop, result.stop, f" AS {quote_name(result.label)}")
-        for result in unnamed
-        if any(result.start <= part.start < result.stop for part in changed)
-    ]

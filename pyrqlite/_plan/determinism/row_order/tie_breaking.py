@@ -19,11 +19,11 @@ from itertools import zip_longest
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.index_expressions import expression_tree, qualified_sql
-from pyrqlite._plan.determinism.freezing.volatile_calls import keep_names
 from pyrqlite._plan.determinism.row_order.functional_dependencies import Relation
 from pyrqlite._plan.determinism.row_order.scan_order import Loop, ScanOrder
 from pyrqlite._plan.determinism.row_order.tied_queries import TiedQuery
 from pyrqlite._sql import tree
+from pyrqlite._sql.column_names import keep_names
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Table
 from pyrqlite._sql.statement import Statement

@@ -1,0 +1,45 @@
+"""Preserve the names of result columns across a rewrite.
+
+SQLite names an unaliased result column after its SQL text, so an edit would change its name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.text_edits import Edit
+
+
+def unnamed_results(root: tree.AstNode) -> list[tree.ResultColumn]:
+    """Return the unaliased result columns whose names the application can see.
+
+    This excludes the columns of the SELECT in an INSERT ... SELECT.
+    """
+    stored: set[tree.AstNode] = set()
+    if isinstance(root, tree.Insert) and root.query:
+        for core in root.query.cores:
+            stored.update(core.children())
+
+    columns = root.walk(tree.ResultColumn)
+    return [column for column in columns if not column.alias and column not in stored]
+
+
+def keep_names(
+    unnamed: Iterable[tree.ResultColumn], changed: Sequence[Edit | tree.AstNode]
+) -> list[Edit]:
+    """Return edits that alias each rewritten result column to its original name.
+
+    >>> from pyrqlite._sql.statement import parse
+    >>> from pyrqlite._sql.text_edits import splice
+    >>> statement = parse("SELECT random()")
+    >>> edits = [Edit(7, 15, "42")]
+    >>> splice(statement.text, edits + keep_names(unnamed_results(statement.tree), edits))
+    'SELECT 42 AS "random()"'
+    """
+    return [
+        Edit(result.stop, result.stop, f" AS {quote_name(result.label)}")
+        for result in unnamed
+        if any(result.start <= part.start < result.stop for part in changed)
+    ]
