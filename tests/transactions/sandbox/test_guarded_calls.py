@@ -1,0 +1,107 @@
+"""Guarded functions give the node's result for awkward arguments, wherever the call stands."""
+
+from __future__ import annotations
+
+from collections import Counter
+from random import Random
+
+import pytest
+
+from pyrqlite import Connection, DatabaseError
+from pyrqlite.events import Call
+from tests.support.io_modes import sync_only
+from tests.support.properties import SCALE
+
+io_mode = sync_only
+
+TEXTS = ["", "a", "A", "abc", "a\0b", "é", "a%", "[a]", " 12", "x" * 300]
+BLOBS = [b"", b"a", b"abc", b"a%", b"*", b"2024-02-30", b"%d"]
+NUMBERS = [0, 1, -1, 2, 1.0, 2.5, 0.1 + 0.2, 2**31, 2**63 - 1]
+ANYTHING: list[object] = [None, *TEXTS, *BLOBS, *BLOBS, *NUMBERS]
+PATTERNS: list[object] = ["%", "_", "a%", "A%", "*", "?", "a*", "[^a]*", b"a", b"*", None]
+FORMATS: list[object] = ["%s", "%d", "%.2f", "%.17f", "%5q", "%e", "%j", ""]
+TIMES: list[object] = ["2024-02-29", "2023-02-29", "2024-04-31 24:00", "23:59:59.9996", 0, 1.0, b""]
+MODIFIERS: list[object] = ["+1 month", "start of day", "unixepoch", "end of month", "weekday -1"]
+TIME_FORMATS: list[object] = ["%Y-%m", "%s", "%J", "%g", "%f"]
+
+# Each call, with the values to choose from for its arguments.
+CALLS: dict[str, list[list[object]]] = {
+    "{0} LIKE {1}": [ANYTHING, PATTERNS],
+    "{0} NOT GLOB {1}": [ANYTHING, PATTERNS],
+    "like({1}, {0}, '!')": [ANYTHING, PATTERNS],
+    "{0} || '' LIKE {1}": [ANYTHING, PATTERNS],
+    "(SELECT {0}) GLOB {1}": [ANYTHING, PATTERNS],
+    "substr({0}, {1})": [ANYTHING, ANYTHING],
+    "substring(substr({0}, 9), {1}, 1)": [ANYTHING, [*NUMBERS]],
+    "printf({0}, {1})": [FORMATS, ANYTHING],
+    "datetime({0}, {1})": [TIMES, MODIFIERS],
+    "strftime({0}, {1})": [TIME_FORMATS, TIMES],
+}
+# Each place has a definition, and statements whose last result is compared.
+PLACES = {
+    "result": ("", ["SELECT {call}, typeof({call}) FROM t"]),
+    "condition": ("", ["SELECT count(*) FROM t WHERE {call}"]),
+    "join": ("", ["SELECT u.id FROM t JOIN u ON u.id = t.id WHERE {call}"]),
+    "first row": ("", ["SELECT id FROM t WHERE {call} ORDER BY id LIMIT 1"]),
+    "recursion": (
+        "",
+        [
+            "WITH r(n, v) AS (SELECT 0, 0 UNION ALL SELECT n + 1, {call} FROM r, t WHERE n < 2) "
+            "SELECT v FROM r"
+        ],
+    ),
+    "write": ("", ["UPDATE t SET c = {call} WHERE id = 1", "SELECT c FROM t"]),
+    "trigger": (
+        "CREATE TRIGGER g AFTER UPDATE ON u BEGIN UPDATE t SET c = {call} WHERE id = 1; END",
+        ["UPDATE u SET n = 1 WHERE id = 1", "SELECT c FROM t"],
+    ),
+    "own view": ("", ["CREATE VIEW v AS SELECT {call} AS x FROM t", "SELECT x FROM v"]),
+}
+RESET = """
+    DROP VIEW IF EXISTS v;
+    DROP TABLE t;
+    DROP TABLE u;
+    CREATE TABLE t (id INTEGER PRIMARY KEY, a, b, c);
+    CREATE TABLE u (id INTEGER PRIMARY KEY, n);
+    INSERT INTO u VALUES (1, 0);
+"""
+
+
+def outcome(connection: Connection, statements: list[str]) -> str:
+    """Run the statements, and describe the last one's result or the first error."""
+    try:
+        for sql in statements:
+            cursor = connection.execute(sql)
+        names = [column[0] for column in cursor.description or ()]
+        return repr((names, cursor.fetchall()))
+    except DatabaseError as error:
+        return repr(error)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("place", PLACES)
+def test_result_equals_the_nodes(
+    client: Connection, other: Connection, calls: list[Call], place: str
+) -> None:
+    random = Random(f"{place} {SCALE}")
+    definition, templates = PLACES[place]
+    paths: Counter[str] = Counter()
+
+    for template, choices in [*CALLS.items()] * round(2 * SCALE):
+        call = template.format("a", "b")
+        arguments = [random.choice(values) for values in choices]
+        statements = [sql.format(call=call) for sql in templates]
+        other.executescript(RESET + definition.format(call=call))
+        other.execute("INSERT INTO t VALUES (1, ?, ?, NULL)", arguments)
+
+        calls.clear()
+        client.execute("BEGIN IMMEDIATE")
+        client.execute("UPDATE t SET c = 0")
+        seen = outcome(client, statements)
+        paths["dry run" if any(event.dry_runs for event in calls) else "sandbox"] += 1
+        client.rollback()
+
+        assert seen == outcome(other, statements), (call, arguments)
+
+    assert paths["dry run"] > 0
+    assert paths["sandbox"] > 0
