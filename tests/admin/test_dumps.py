@@ -18,6 +18,7 @@ import pyrqlite.sqlite3
 from pyrqlite import Connection, IntegrityError, NotSupportedError, ProgrammingError, aio
 from pyrqlite._sql.literals import string_literal
 from pyrqlite.admin._backup.sql_dump import _check_virtual_tables, _DumpObject
+from tests.support.clients import count_requests
 from tests.support.connections import ConnectTo
 from tests.support.io_modes import IOMode
 from tests.support.rqlited import NodeOptions, version_of, wait_until
@@ -95,6 +96,21 @@ def test_restores_equal_data(
     connection.executescript(WRITES)
     for query in QUERIES:
         assert connection.execute(query).fetchall() == oracle.execute(query).fetchall()
+
+
+@pytest.mark.since(8, 42, reason="unistr() came with SQLite 3.50")
+def test_dump_with_unistr_is_sent_once(
+    server: RunningServer, connect_autocommit: ConnectTo
+) -> None:
+    connection = connect_autocommit(server.url)
+    inserts = "INSERT INTO note VALUES(unistr('a\\u000ab'));\n" * 20
+    sent = count_requests(connection)
+
+    load(connection, f"BEGIN TRANSACTION;\nCREATE TABLE note (body);\n{inserts}COMMIT;\n")
+
+    assert sent.paths.count("/db/load") == 1
+    assert len(sent.paths) < 10
+    assert connection.execute("SELECT body FROM note").fetchall() == [("a\nb",)] * 20
 
 
 def test_iterdump() -> None:
