@@ -16,7 +16,7 @@ io_mode = sync_only
 
 TEXTS = ["", "a", "A", "abc", "a\0b", "é", "a%", "[a]", " 12", "x" * 300]
 BLOBS = [b"", b"a", b"abc", b"a%", b"*", b"2024-02-30", b"%d"]
-NUMBERS = [0, 1, -1, 2, 1.0, 2.5, 0.1 + 0.2, 2**31, 2**63 - 1]
+NUMBERS = [0, 1, -1, 2, 1.0, 2.5, 0.1 + 0.2, 2**31, 2**63 - 1, -(2**31), -(2**63)]
 ANYTHING: list[object] = [None, *TEXTS, *BLOBS, *BLOBS, *NUMBERS]
 PATTERNS: list[object] = ["%", "_", "a%", "A%", "*", "?", "a*", "[^a]*", b"a", b"*", None]
 FORMATS: list[object] = ["%s", "%d", "%.2f", "%.17f", "%5q", "%e", "%j", ""]
