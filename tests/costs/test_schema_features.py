@@ -1,4 +1,4 @@
-"""A loop of saves needs a dry run for each row only beside the features that limits.md lists."""
+"""A loop of saves needs a dry run for each row only beside the features that transaction-costs.md lists."""
 
 from __future__ import annotations
 
@@ -93,8 +93,8 @@ def test_listed_feature_needs_dry_runs(url: str, both: Mirrored, name: str) -> N
 
 
 def test_slow_features_are_documented() -> None:
-    page = (Path(__file__).parents[2] / "docs/limits.md").read_text(encoding="utf-8")
-    section = page.partition("### Loops that need dry runs")[2].partition("\n#")[0]
+    page = (Path(__file__).parents[2] / "docs/transaction-costs.md").read_text(encoding="utf-8")
+    section = page.partition("\n## Loops that need dry runs")[2].partition("\n#")[0]
     _heading, *documented = re.findall(r"^\| (.+) \| .+ \|$", section, re.MULTILINE)
 
     assert documented == list(SLOW)

@@ -223,8 +223,8 @@ def test_orm_workarounds(recorder: Recorder, index: str, analyze: bool) -> None:
 
 
 def test_cliffs_are_documented() -> None:
-    page = (Path(__file__).parents[2] / "docs/limits.md").read_text(encoding="utf-8")
-    section = page.partition("### What a transaction fetches")[2].partition("\n#")[0]
+    page = (Path(__file__).parents[2] / "docs/transaction-costs.md").read_text(encoding="utf-8")
+    section = page.partition("\n## What a transaction fetches")[2].partition("\n#")[0]
     documented = dict(re.findall(r"^\| (.+) \| .+ \| (.+) \|$", section, re.MULTILINE))
     del documented["construct"]  # the heading
 
