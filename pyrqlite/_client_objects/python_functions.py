@@ -96,12 +96,12 @@ class _Aggregate:
         self._factory = factory
         self._object = None
 
-    def step(self, *values: Value) -> None:
+    def step(self, *values: Any) -> None:
         if self._object is None:
             self._object = _guarded(self._factory, _METHOD_FAILED.format("__init__"))
         self._run("step", *values)
 
-    def inverse(self, *values: Value) -> None:
+    def inverse(self, *values: Any) -> None:
         self._run("inverse", *values)
 
     def value(self) -> Value:

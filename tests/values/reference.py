@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Any
 
 import apsw
 import apsw.ext
@@ -39,7 +40,7 @@ class Reference:
         self.connection.config(apsw.SQLITE_DBCONFIG_DQS_DDL, 1)
 
     def run(self, sql: str, values: Sequence[Value] = ()) -> list[tuple[Value, ...]]:
-        rows: list[tuple[Value, ...]] = self.connection.execute(sql, values).fetchall()
+        rows: list[Any] = self.connection.execute(sql, values).fetchall()
         return rows
 
     def load(self, made: Database) -> None:

@@ -126,7 +126,12 @@ def test_tables_created_by_other_clients_need_one_statement() -> None:
 )
 def test_rows_by_key(sql: str, is_by_key: bool) -> None:
     runner = QueryRunner(LocalNode("CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT, b REAL)"))
-    rows = [(1, "x", 1.0), (2, b"\x00", float("inf")), (3, None, "text"), (4, '["41"]', -2.5)]
+    rows: list[tuple[Any, ...]] = [
+        (1, "x", 1.0),
+        (2, b"\x00", float("inf")),
+        (3, None, "text"),
+        (4, '["41"]', -2.5),
+    ]
     runner.local.database.executemany("INSERT INTO t VALUES (?, ?, ?)", [*rows, (5, "x", 1)])
     for key in range(1, 7):
         expected = runner.local.database.execute(sql, (key,)).fetchall()

@@ -37,7 +37,10 @@ def test_published_vector(database: apsw.Connection) -> None:
     for i in range(26):
         words.append(((words[i] >> 8 | words[i] << 24) + keys[i]) % 2**32 ^ i)
         keys.append((keys[i] << 3 | keys[i] >> 29) % 2**32 ^ words[-1])
-    inputs = [(TRIGGER_KEY, ",".join(map(str, keys))), (TRIGGER_COUNTER, 0x3B726574)]
+    inputs: list[tuple[str, str | int]] = [
+        (TRIGGER_KEY, ",".join(map(str, keys))),
+        (TRIGGER_COUNTER, 0x3B726574),
+    ]
     database.executemany(f"INSERT INTO {VERSIONS} VALUES (?, ?)", inputs)
 
     block = encrypt([0x7475432D], [], "printf('%08x %08x', x, y)")
