@@ -26,7 +26,8 @@ from benchmarks.ratios import Ratio, times_faster
 from benchmarks.replica.picture import FRESHNESS, NO_REPLICA, REPLICA, draw
 from benchmarks.replica.proxy import with_latency
 from benchmarks.servers import rqlited
-from pyrqlite._database.state.session import Session, send_query
+from pyrqlite._database.delivery.send import send_query
+from pyrqlite._database.state.session import Session
 from pyrqlite._feed import log_reader
 from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite.events import Call, listeners

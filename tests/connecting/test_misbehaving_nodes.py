@@ -18,7 +18,7 @@ import tenacity
 from pyrqlite import Connection, OperationalError
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.discovery import find_leader
-from pyrqlite._database.state.session import send_statements
+from pyrqlite._database.delivery.send import send_statements
 from pyrqlite._protocol.endpoints import EXECUTE
 from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import Request, RequestKind, Response

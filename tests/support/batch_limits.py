@@ -11,7 +11,7 @@ from pyrqlite._plan.conflicts import predicate_ranges
 from pyrqlite._sandbox import key_sets
 from pyrqlite._transaction import dry_run_cost
 from pyrqlite._transaction.log import log_entries
-from pyrqlite._transaction.statements import speculative_execution, transaction_write
+from pyrqlite._transaction.statements import in_sandbox, transaction_write
 from pyrqlite._transaction.workspace import workspace
 from pyrqlite._transaction.workspace.predicate_queries import scale_for
 
@@ -19,9 +19,9 @@ from pyrqlite._transaction.workspace.predicate_queries import scale_for
 @contextmanager
 def large_batches_above(rows: int) -> Iterator[None]:
     """Make a batch of more than `rows` rows count as large, and scale the other limits to match."""
-    factor = speculative_execution._MAX_RUNS // rows
+    factor = in_sandbox._MAX_RUNS // rows
     scaled = [
-        (speculative_execution, "_MAX_RUNS", 1),
+        (in_sandbox, "_MAX_RUNS", 1),
         (transaction_write, "_SLICE", min(2, rows)),
         (key_sets, "MIN_KEYS", 2),
         (predicate_ranges, "MAX_BUCKETS", 2),
@@ -32,6 +32,6 @@ def large_batches_above(rows: int) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         for module, name, minimum in scaled:
             patch.setattr(module, name, max(minimum, getattr(module, name) // factor))
-        for module in (speculative_execution, workspace):
+        for module in (in_sandbox, workspace):
             patch.setattr(module, "scale_for", lambda cost: scale_for(cost * factor))
         yield

@@ -10,7 +10,8 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from pyrqlite._database.state.session import Session, send_query, send_statements
+from pyrqlite._database.delivery.send import send_query, send_statements
+from pyrqlite._database.state.session import Session
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._protocol.endpoints import QUERY
 from pyrqlite._protocol.messages import WireResult, WireStatement

@@ -16,7 +16,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pyrqlite._database.delivery import database_name
-from pyrqlite._database.state.session import Session, send_statements
+from pyrqlite._database.delivery.send import send_statements
+from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables.version_table import SCHEMA_VERSION
 from pyrqlite._protocol.endpoints import query_endpoint
 from pyrqlite._protocol.messages import WireStatement, first_error

@@ -14,9 +14,10 @@ from __future__ import annotations
 from typing import NoReturn
 
 from pyrqlite._database.delivery.dry_run import dry_run
+from pyrqlite._database.delivery.send import send_query
 from pyrqlite._database.prepare import Prepared
 from pyrqlite._database.schema_loader import current_schema, learn_columns
-from pyrqlite._database.state.session import CursorResult, Session, send_query
+from pyrqlite._database.state.session import CursorResult, Session
 from pyrqlite._plan.binding.result_columns import EXACT, HEX, with_long_reals
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
 from pyrqlite._plan.packing.captured_returning import Capture

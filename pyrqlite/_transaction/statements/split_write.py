@@ -10,8 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 
+from pyrqlite._database.delivery.send import send_query
 from pyrqlite._database.prepare import Rows, prepare
-from pyrqlite._database.state.session import CallOptions, CursorResult, Session, send_query
+from pyrqlite._database.state.session import CallOptions, CursorResult, Session
 from pyrqlite._plan.binding.where_terms import is_found_by_key
 from pyrqlite._plan.conflicts.predicate import Row
 from pyrqlite._plan.effects.change_counters import changing_call

@@ -20,7 +20,8 @@ Only `Transaction.check_consistent` records a snapshot, so an implicit transacti
 
 from __future__ import annotations
 
-from pyrqlite._database.state.session import Session, send_query
+from pyrqlite._database.delivery.send import send_query
+from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables import version_table
 from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL, ConflictRange
 from pyrqlite._transaction.log.log_entries import LoggedStatement, Source

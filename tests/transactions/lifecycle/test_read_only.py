@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from pyrqlite import Connection, Error, NotSupportedError, OperationalError, SerializationError
-from pyrqlite._database.state.session import send_repeatable
+from pyrqlite._database.delivery.send import send_repeatable
 from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE
 from pyrqlite._sql import statement
 from pyrqlite._sql.tokenizer import Token

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pyrqlite import Connection, hooks
+from pyrqlite._database.delivery.send import send_repeatable
 from pyrqlite._database.state.lock_queue import Ticket
-from pyrqlite._database.state.session import send_repeatable
 from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._transport.sans_io import Request

@@ -28,7 +28,7 @@ def sent_bodies(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
         bodies.append(dumps(wire_statements))
         return bodies[-1]
 
-    monkeypatch.setattr("pyrqlite._database.state.session.dumps", record)
+    monkeypatch.setattr("pyrqlite._database.delivery.send.dumps", record)
     return bodies
 
 
