@@ -65,8 +65,8 @@ def test_supported_calls_match_rqlited(rqlited_node: Any) -> None:
 def test_february_29_is_local_in_leap_years() -> None:
     for year in range(1601, 2400):
         day = f"{year}-02-29"
-        is_local = is_supported_call("strftime", ["%F", f"{day} 12:24:24"], day)
-        assert is_local == calendar.isleap(year)
+        is_supported = is_supported_call("strftime", ["%F", f"{day} 12:24:24"], day)
+        assert is_supported == calendar.isleap(year)
 
 
 @pytest.mark.parametrize("argument", ["?1", "read_at", "'2026-01-01 24:00'"])

@@ -66,7 +66,7 @@ def _reload(session: Session, transaction: Transaction, name: str) -> Flow[None]
         raise NeedsServer(f"it is larger than {MAX_BYTES // 1_000_000} MB")
 
     entry = log.statements[-1]
-    if not entry.is_local:  # otherwise, the table was no longer stale
+    if not entry.is_in_sandbox:  # otherwise, the table was no longer stale
         transaction.workspace_for(schema).add_reload(entry, layout, result.rows)
 
 

@@ -164,7 +164,7 @@ def test_refused_commit_fails_until_the_next_transaction(
     client.execute("INSERT INTO plain VALUES (7, 0)")
     transaction = client._session.transaction
     assert transaction is not None
-    assert transaction.log.writes[0].is_local  # a conflict does not cause dry runs
+    assert transaction.log.writes[0].is_in_sandbox  # a conflict does not cause dry runs
     client.commit()
     assert query(other, "SELECT * FROM plain") == [(7, 0)]
 

@@ -75,7 +75,7 @@ def test_another_client_moves_a_changed_row_into_a_read(
         client.commit()
 
 
-def test_nothing_runs_locally_after_a_write_in_unknown_sql(
+def test_nothing_runs_in_the_sandbox_after_a_write_in_unknown_sql(
     client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     other.execute("INSERT INTO t VALUES (1, 0, '')")

@@ -48,14 +48,14 @@ def pin(trigger: Trigger, schema: Schema) -> PinnedTrigger:
     return pinned
 
 
-def local_form(trigger: Trigger, schema: Schema) -> Trigger:
+def sandbox_form(trigger: Trigger, schema: Schema) -> Trigger:
     """Return a trigger that draws the pinned trigger's random values in the sandbox."""
     if Volatility.RANDOM not in pin(trigger, schema).needs:
         return trigger
 
     edits, _ = _default_edits(trigger.definition, schema)
     sql = with_insertions(trigger.sql, edits)
-    draws = random_edits(parse_once(sql), schema, is_local=True)
+    draws = random_edits(parse_once(sql), schema, for_sandbox=True)
     assert draws is not None
     return replace(trigger, sql=with_insertions(sql, draws.edits))
 
