@@ -5,6 +5,17 @@ each statement.
 
     plan                 `ReadPlan` and `WritePlan`, the planner's main interface
     fallback             exceptions that hand a statement over to the server
+    stable_column_names  rewrites SQL while preserving result column names
+    binding/             name resolution for tables, columns, views and triggers
+    conflicts/           read sets and write sets
+    determinism/         rewrites that make a statement produce the same result on every node
+    effects/             side effects of writes: counters, foreign keys, ON CONFLICT, PRAGMAs
+    keys/                primary key allocation for new rows
+    packing/             lossless JSON encoding of parameters and results
+    sandboxing/          whether the client's SQLite can run a statement, and which rows it needs
+
+Special cases, which an ordinary transaction does not use:
+
     write_splitting      splits a write into a query and a write with constant rows
     keyset_pagination    splits a large query into pages
     row_locks            lock names, and the queries behind SKIP LOCKED and NOWAIT
@@ -12,15 +23,7 @@ each statement.
     volatile_columns     the data that such a value can reach, which a commit cannot recheck
     replaced_builtins    functions and collations overridden by a server extension
     catalog_filter       hides the driver's objects from queries of `sqlite_master`
-    stable_column_names  rewrites SQL while preserving result column names
-    binding/             name resolution for tables, columns, views and triggers
-    conflicts/           read sets and write sets
-    determinism/         rewrites that make a statement produce the same result on every node
-    effects/             side effects of writes: counters, foreign keys, ON CONFLICT, PRAGMAs
-    keys/                primary key allocation for new rows
     migrations/          table changes that copy no rows, and conversions to a new column type
-    packing/             lossless JSON encoding of parameters and results
-    sandboxing/          whether the client's SQLite can run a statement, and which rows it needs
 
 In the doctests, `parse` is `_sql.statement.parse`, and `make_schema` builds a `Schema` from DDL.
 `tests/docs/test_doctests.py` provides both.

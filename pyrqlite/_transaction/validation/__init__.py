@@ -2,7 +2,10 @@
 
 - `commit`: sends the writes, guarded by an assertion that the read set is unchanged.
 - `validate`: reruns statements and compares their results to rule out false conflicts.
+- `deferred_rowids`: resolves rowids that SQLite generates only at commit.
+
+Special cases, which an ordinary transaction does not use:
+
 - `reader_snapshot`: keeps a transaction that has only read at its snapshot after a result changes.
 - `related_keys`: finds the foreign keys that the commit of a migration must check.
-- `deferred_rowids`: resolves rowids that SQLite generates only at commit.
 """
