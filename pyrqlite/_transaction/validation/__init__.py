@@ -1,4 +1,4 @@
-"""The validation and write phases of optimistic concurrency control.
+"""Validate a transaction's results, and commit its writes.
 
 - `commit`: sends the writes, guarded by an assertion that the read set is unchanged.
 - `validate`: reruns statements and compares their results to rule out false conflicts.
