@@ -9,6 +9,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite._cli import main
+from pyrqlite.admin._diagnosis.lost_writes import find_lost_writes
+from pyrqlite.admin._diagnosis.survey import take_survey
 from tests.support.node_contents import rows, wait_for_replication
 from tests.support.servers import ClusterFactory
 
@@ -34,7 +36,8 @@ def test_node_that_has_kept_the_database_lock(
         connection.execute("INSERT INTO sale VALUES (1)")
         connection.commit()
         wait_for_replication(cluster)
-        assert run_check("--no-probes") == (0, 2)
+        # A write would make rqlited's -auto-backup copy the idle database again.
+        assert run_check("--no-probes") == (0, 0)
 
         # A node that misses such a commit keeps its ticket.
         with closing(sqlite3.connect(damaged.directory / "data" / "db.sqlite")) as file:
@@ -50,3 +53,19 @@ def test_node_that_has_kept_the_database_lock(
     assert run_check("--read-only") == (0, 0)
     assert run_check("--no-probes") == (1, 2)
     assert f"than others: {damaged.raft_address}." in " ".join(capsys.readouterr().out.split())
+
+
+def test_busy_nodes_are_compared_at_one_log_position(cluster_factory: ClusterFactory) -> None:
+    """Otherwise, a node that has lost a write could have the same count as the nodes that lag."""
+    cluster = cluster_factory()
+    leader = cluster.leader()
+
+    with closing(pyrqlite.connect(leader.url, autocommit=True)) as connection:
+        connection.execute("CREATE TABLE sale (cents)")
+        survey = take_survey(connection, wait=30)
+        connection.execute("INSERT INTO sale VALUES (1)")
+        wait_for_replication(cluster)
+
+        before = leader.status("store.raft.last_log_index")
+        assert list(find_lost_writes(survey)) == []
+        assert leader.status("store.raft.last_log_index") == before + 2
