@@ -69,3 +69,18 @@ def test_busy_nodes_are_compared_at_one_log_position(cluster_factory: ClusterFac
         before = leader.status("store.raft.last_log_index")
         assert list(find_lost_writes(survey)) == []
         assert leader.status("store.raft.last_log_index") == before + 2
+
+
+def test_write_that_misses_the_log_is_only_advice(cluster_factory: ClusterFactory) -> None:
+    cluster = cluster_factory()
+    leader = cluster.leader()
+
+    with closing(pyrqlite.connect(leader.url, autocommit=True)) as connection:
+        connection.execute("CREATE TABLE sale (cents)")
+        survey = take_survey(connection, wait=30)
+        leader.kill()
+
+        survey.wait = 0.5
+        [finding] = find_lost_writes(survey)
+
+    assert (finding.kind, finding.is_error) == ("uncounted", False)
