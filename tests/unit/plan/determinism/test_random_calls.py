@@ -88,3 +88,34 @@ def test_rows_of_a_join_get_distinct_values(database: apsw.Connection) -> None:
     blobs = database.execute("SELECT a FROM drawn").get
     halves = {half for blob in blobs for half in (blob[:8], blob[8:])}
     assert len(halves) == 2 * 8 * 8 * 2
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("event", ["INSERT", "UPDATE", "DELETE"])
+@pytest.mark.parametrize(
+    ("step", "distinct"),
+    [
+        ("INSERT INTO drawn SELECT random() FROM t AS old", 3),
+        ("INSERT INTO drawn SELECT random() FROM t AS NEW WHERE new.id = new.id", 3),
+        ("INSERT INTO drawn SELECT random() FROM json_each('[1, 2, 3]') AS new", 3),
+        ("INSERT INTO drawn SELECT (SELECT random() WHERE old.id) FROM old", 3),
+        ("INSERT INTO drawn SELECT (SELECT random()) FROM old", 1),
+        ("UPDATE old SET a = random(); INSERT INTO drawn SELECT a FROM old", 3),
+    ],
+)
+def test_table_with_the_name_of_a_trigger_row(
+    database: apsw.Connection, event: str, step: str, distinct: int
+) -> None:
+    pin_triggers(
+        database,
+        f"""
+        CREATE TABLE t (id INTEGER PRIMARY KEY, a); INSERT INTO t (id) VALUES (1), (2), (3);
+        CREATE TABLE old (id INTEGER PRIMARY KEY, a); INSERT INTO old SELECT * FROM t;
+        CREATE TABLE job (n); CREATE TABLE drawn (a);
+        CREATE TRIGGER draw AFTER {event} ON job BEGIN {step}; END;
+        """,
+    )
+
+    database.execute("INSERT INTO job VALUES (1); UPDATE job SET n = 2; DELETE FROM job")
+
+    assert database.execute("SELECT count(*), count(DISTINCT a) FROM drawn").get == (3, distinct)
