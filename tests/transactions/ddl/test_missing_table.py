@@ -13,11 +13,12 @@ from tests.support.io_modes import sync_only
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
 
-@pytest.mark.parametrize(
-    ("level", "last"), [("weak", "strong"), ("auto", "strong"), ("none", "none")]
-)
-def test_read_level_that_confirms_missing_table(other: Connection, level: Any, last: str) -> None:
+@pytest.mark.parametrize(("level", "waits"), [("weak", 1), ("auto", 1), ("none", 0)])
+def test_trivial_read_confirms_missing_table(other: Connection, level: Any, waits: int) -> None:
     sent = count_requests(other)
     with pytest.raises(ProgrammingError, match="no such table"):
         other.execute("SELECT count(*) FROM missing", level=level)
-    assert sent.requests[-1].parameters["level"] == last
+
+    strong = [request for request in sent.requests if request.parameters.get("level") == "strong"]
+    assert [request.body for request in strong].count(b'["SELECT 1"]') == waits
+    assert not any(b"missing" in (request.body or b"") for request in strong)
