@@ -139,3 +139,25 @@ def test_reader_waits_only_a_second_for_its_lock(
     assert 1 <= clock.now < 2
     assert tickets(writer) == 1
     writer.rollback()
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("value", ["1", "02", "true", "Yes", "ON", "0", "false", "no", "maybe", ""])
+def test_immutable_is_read_only(
+    writer: pyrqlite.Connection, server: RunningServer, tmp_path: Path, value: str
+) -> None:
+    def try_write(module: Any, name: str) -> str:
+        uri = f"file:{tmp_path}/{name}?immutable={value}"
+        with closing(module.connect(uri, uri=True, isolation_level=None)) as connection:
+            try:
+                connection.execute(UPDATE)
+            except standard.OperationalError as error:
+                return error.sqlite_errorname
+        return "stored"
+
+    with closing(standard.connect(tmp_path / "plain.db")) as plain:
+        plain.execute("CREATE TABLE counter (n)")
+    expected = try_write(standard, "plain.db")
+
+    with sqlite3.redirect(tmp_path / "app.db", server.url):
+        assert try_write(sqlite3, "app.db") == expected
