@@ -14,7 +14,7 @@ import subprocess
 import sys
 import traceback
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -180,3 +180,29 @@ def test_child_gets_the_password_only_in_password_variables(
     )
     assert done.stdout == "(7,)\n[]\n", done.stderr
     assert "never opened" not in done.stderr
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_no_command_line_keeps_the_password(address: str, tmp_path: Path) -> None:
+    program = "import sqlite3; print(*sqlite3.connect('a.db').execute('SELECT 7')); input()"
+    route = f"{tmp_path}/a.db=http://app:{SECRET}@{address}"
+    run = ["-m", "pyrqlite", "run", "--database", route, "--"]
+
+    with subprocess.Popen(
+        [sys.executable, "-u", *run, sys.executable, "-u", "-c", program],
+        cwd=tmp_path,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as application:
+        assert application.stdout is not None
+        assert application.stdout.readline() == "(7,)\n"
+
+        command_lines = []
+        for file in Path("/proc").glob("[0-9]*/cmdline"):
+            with suppress(OSError):  # the process has ended
+                command_lines.append(file.read_text(errors="replace"))
+        application.communicate("\n")
+
+    [reporter] = [line for line in command_lines if f"{tmp_path}/a.db" in line]
+    assert SECRET not in reporter
