@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from pyrqlite import Connection
+from pyrqlite import Connection, DatabaseError
 from tests.support.clients import Connect
 from tests.support.io_modes import sync_only
 
@@ -78,4 +80,37 @@ def test_executemany_with_named_parameters_and_clock(filled_connection: Connecti
         (1,),
         (2,),
         (20,),
+    ]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("autocommit", [False, True])
+@pytest.mark.parametrize(
+    ("place", "valid"), [(0, "2026-01-01"), (1, "2026-01-01 00:00:00.000000")], ids=["date", "time"]
+)
+def test_documented_check_keeps_the_clock_from_a_trigger(
+    connect: Connect, autocommit: bool, place: int, valid: str
+) -> None:
+    threat_model = (Path(__file__).parents[3] / "SECURITY.md").read_text(encoding="utf-8")
+    check = re.findall(r"`(CHECK .*?)`", threat_model)[place]
+    connection = connect(autocommit=autocommit)
+    connection.executescript(f"""
+        CREATE TABLE task (due {check});
+        CREATE TABLE reminder (at);
+        CREATE TRIGGER remind BEFORE INSERT ON task BEGIN
+            INSERT INTO reminder VALUES (datetime(NEW.due));
+        END
+    """)
+
+    for verb in ("INSERT", "INSERT OR IGNORE", "REPLACE"):
+        for value in ("now", "NOW", "subsec", b"now"):
+            with pytest.raises(DatabaseError, match="non-deterministic use"):
+                connection.execute(f"{verb} INTO task VALUES (?)", [value])
+            connection.commit()
+
+    connection.executemany("INSERT INTO task VALUES (?)", [[valid], [None]])
+    connection.commit()
+    assert connection.execute("SELECT at FROM reminder").fetchall() == [
+        ("2026-01-01 00:00:00",),
+        (None,),
     ]
