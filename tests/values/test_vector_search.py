@@ -223,3 +223,12 @@ def test_feed_omits_shadow_tables() -> None:
         assert [change.table for change in connection.changes(follow=False)] == ["v_notes"]
         with pytest.raises(pyrqlite.ProgrammingError, match="cannot be tracked"):
             connection.admin.track("v_vector_chunks00")
+
+
+@pytest.mark.parametrize(("kind", "key", "rowid"), [("INTEGER", 7, 7), ("TEXT", "a", 1)])
+def test_insert_with_a_declared_key_sets_the_rowid(kind: str, key: object, rowid: int) -> None:
+    embedded = {"extensions_path": LIBRARY}
+    with closing(pyrqlite.connect(":memory:", autocommit=True, embedded=embedded)) as connection:
+        connection.execute(f"CREATE VIRTUAL TABLE v USING vec0(id {kind} PRIMARY KEY, e float[2])")
+        assert connection.execute("INSERT INTO v VALUES (?, '[1, 0]')", [key]).lastrowid == rowid
+        assert connection.execute("SELECT last_insert_rowid()").fetchall() == [(rowid,)]
