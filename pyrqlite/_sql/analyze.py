@@ -41,8 +41,9 @@ def analysis_sql(statement: Statement) -> str:
         unwanted = _IS_INTERNAL
 
     # An error would skip the reset of the limit, so EXPLAIN raises it before the limit is set.
+    # The first reload makes a restarted node recognize the same shadow tables as the other nodes.
     return (
-        f"{_CHANGE_SCHEMA}; {MAKE_STATISTICS}; EXPLAIN {text}; "
+        f"{_CHANGE_SCHEMA}; {_RELOAD}; {MAKE_STATISTICS}; EXPLAIN {text}; "
         f"PRAGMA analysis_limit = {statement.analysis_limit}; {text}; PRAGMA analysis_limit = 0; "
         f"DELETE FROM sqlite_stat1 WHERE {unwanted}; {_RELOAD}"
     )
