@@ -13,4 +13,5 @@ system_table_names   the names and definitions of the driver's own tables
 Special cases, which an ordinary transaction does not use:
 
 index_expressions    an index's expressions, as a query on its table would spell them
+vector_tables        the tables that a write to `vec0` changes
 """

@@ -1,0 +1,56 @@
+"""Recognize the shadow tables of extensions, in which a virtual table stores its data.
+
+`Table.kind` is no guide. Several modules do not declare their shadow tables, and a node that has
+restarted lists even the declared ones as ordinary tables until its schema changes. A rule by prefix
+would match the application's own tables, so this module lists the names that each module uses.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import Schema
+
+# What follows the virtual table's name and an underscore, by module. These tables are never tracked.
+# A release that changes this list must increment `capture_triggers.FORMAT`, or an older release
+# would keep restoring the triggers that the newer one drops.
+_SUFFIXES = {
+    "hnsw_index": re.compile("config|edges|nodes"),
+    "spellfix1": re.compile("vocab"),
+    "vec0": re.compile(
+        "auxiliary|chunks|info|rowids"
+        "|(diskann_buffer|diskann_nodes|ivf_cells|ivf_centroids|ivf_rowid_map|ivf_vectors"
+        r"|metadatachunks|metadatatext|rescore_chunks|rescore_vectors|vector_chunks|vectors)\d\d"
+    ),
+    "vec1": re.compile("base|config|idx|meta|model"),
+}
+
+
+def extension_shadows(schema: Schema) -> Mapping[str, frozenset[str]]:
+    """Map each virtual table of a listed module to its shadow tables. All names are folded."""
+    shadows: Mapping[str, frozenset[str]] = schema.keep(_find_shadows, schema)
+    return shadows
+
+
+def is_extension_shadow(name: str, schema: Schema) -> bool:
+    """Return whether a folded name is that of a shadow table of a listed module."""
+    return any(name in shadows for shadows in extension_shadows(schema).values())
+
+
+def _find_shadows(schema: Schema) -> Mapping[str, frozenset[str]]:
+    shadows = {}
+    for name, table in schema.tables.items():
+        if table.kind != "virtual" or not isinstance(table.definition, tree.CreateVirtualTable):
+            continue
+        suffixes = _SUFFIXES.get(table.definition.module.folded)
+        if suffixes is None:
+            continue
+
+        prefix = f"{name}_"
+        candidates = (other for other in schema.tables if other.startswith(prefix))
+        shadows[name] = frozenset(
+            other for other in candidates if suffixes.fullmatch(other, len(prefix))
+        )
+    return shadows
