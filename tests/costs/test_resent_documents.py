@@ -11,8 +11,8 @@ import pyrqlite
 from pyrqlite import Connection, PerformanceWarning
 from tests.support.meter import measure
 
-# An expression may fail, so each execution needs a dry run.
-INSERT = "INSERT INTO search (attachment) VALUES (coalesce(?, ''))"
+# A subquery may read any row, so each dry run repeats all earlier writes.
+INSERT = "INSERT INTO search (attachment) VALUES ((SELECT ?))"
 pytestmark = [
     pytest.mark.parametrize("shared_url", [True], ids=["keys_on"], indirect=True),
     pytest.mark.filterwarnings("error::pyrqlite.PerformanceWarning"),

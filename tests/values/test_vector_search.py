@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import re
+import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +18,7 @@ import pyrqlite
 from pyrqlite.admin._verify import verify
 from rqlite_embedded import EmbeddedServer, Options
 from tests.support.meter import measure
-from tests.support.pages import steps
+from tests.support.pages import Step, reader, steps
 from tests.support.rqlited import NodeOptions, running_cluster
 
 sqlite_vec = pytest.importorskip("sqlite_vec")
@@ -106,6 +108,35 @@ def test_the_guide(scheme: str, url: str) -> None:
         exec(block, names)
 
 
+INDEXER = """
+import sqlite3, sqlite_vec
+
+connection = sqlite3.connect("index.db")
+if hasattr(connection, "load_extension"):  # some builds of Python lack it
+    connection.enable_load_extension(True)
+    sqlite_vec.load(connection)
+connection.execute("CREATE VIRTUAL TABLE v USING vec0(id INTEGER PRIMARY KEY, e float[1])")
+for number in (1, 2, 3):
+    connection.execute("INSERT INTO v (e) VALUES (?)", [sqlite_vec.serialize_float32([number])])
+print(connection.execute("SELECT last_insert_rowid()").fetchall())
+connection.commit()
+"""
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="the command is for a POSIX shell")
+def test_the_guides_unedited_program(url: str, tmp_path: Path) -> None:
+    [command] = [step.text for step in steps(GUIDE) if "pyrqlite run" in step.text]
+    (tmp_path / "indexer.py").write_text(INDEXER)
+
+    with reader(tmp_path) as follower:
+        follower.follow(Step("", "sh", command.replace("http://node1:4001,node2:4001", url)))
+        assert follower.printed == "[(3,)]\n"
+
+    with closing(pyrqlite.connect(url)) as connection:
+        nearest = connection.execute("SELECT id FROM v WHERE e MATCH '[1.9]' AND k = 1")
+        assert nearest.fetchall() == [(2,)]
+
+
 def test_the_guides_import_sends_linear_bytes(url: str) -> None:
     note = ("word " * 400, [1, 2, 3])
     with closing(pyrqlite.connect(url)) as connection:
@@ -121,10 +152,103 @@ def test_the_guides_import_sends_linear_bytes(url: str) -> None:
         assert pairs.fetchone() == (183,)
 
 
+@pytest.mark.parametrize(
+    ("key_type", "value", "entries"),
+    [("INTEGER", "?", 12), ("INTEGER", "vec_f32(?)", 72), ("TEXT", "?", 72)],
+)
+def test_loop_by_key_is_linear(url: str, key_type: str, value: str, entries: int) -> None:
+    def index(count: int) -> None:
+        connection.execute("DELETE FROM v WHERE id IN (SELECT id FROM note WHERE body = '')")
+        for _ in range(count):
+            number = connection.execute("INSERT INTO note (body) VALUES ('text')").lastrowid
+            key = str(number) if key_type == "TEXT" else number
+            assert connection.execute("DELETE FROM v WHERE id = ?", [key]).rowcount == 0
+            connection.execute(f"INSERT INTO v VALUES (?, {value})", [key, bytes(1024)])
+        connection.commit()
+
+    with closing(pyrqlite.connect(url)) as connection:
+        connection.executescript(f"""
+            CREATE TABLE note (id INTEGER PRIMARY KEY, body);
+            CREATE VIRTUAL TABLE v USING vec0(id {key_type} PRIMARY KEY, e float[256], chunk_size=8)
+        """)
+        small = measure(lambda: index(15))
+        large = measure(lambda: index(60))
+
+        assert large.bytes <= 4.5 * small.bytes
+        assert large.entries <= entries
+        assert connection.execute("SELECT count(*) FROM v").fetchone() == (75,)
+
+
+@pytest.mark.parametrize(
+    ("good", "bad"),
+    [
+        ([bytes(8), 1], [bytes(12), 1]),
+        ([bytes(8), 1], [None, 1]),
+        ([bytes(8), 1], [bytes(8), 2]),
+        ([bytes(8), 2**32], [bytes(8), 2]),
+        ([bytes(8), 1], [bytes(8), 1.0]),
+        (["[10, 2]", 1], ["[1,2,3]", 1]),
+        ([" [1, 2]", 1], ["1, 2", 1]),
+    ],
+)
+def test_bad_value_fails_at_its_statement(url: str, good: list[Any], bad: list[Any]) -> None:
+    insert = "INSERT INTO v VALUES (?, ?, ?)"
+    with closing(pyrqlite.connect(url)) as connection:
+        connection.executescript("CREATE VIRTUAL TABLE v USING vec0(e float[2], flag BOOLEAN)")
+        for key in (2, 3):
+            connection.execute(insert, [key, *good])
+
+        for row in ([4, *bad], [3, *good]):
+            with pytest.raises(pyrqlite.DatabaseError) as raised:
+                connection.execute(insert, row)
+            assert not isinstance(raised.value, pyrqlite.SerializationError)
+
+        connection.commit()
+        assert connection.execute("SELECT rowid FROM v ORDER BY 1").fetchall() == [(2,), (3,)]
+
+
+@pytest.mark.parametrize("number", [math.nan, math.inf, -math.inf])
+def test_server_checks_a_vector_that_is_not_finite(url: str, number: float) -> None:
+    """Versions after 0.1.9 reject it."""
+
+    def insert(first: float) -> None:
+        with suppress(pyrqlite.OperationalError):
+            vector = sqlite_vec.serialize_float32([first, 0])
+            connection.execute("INSERT INTO v (e) VALUES (?)", [vector])
+
+    with closing(pyrqlite.connect(url)) as connection:
+        connection.executescript("CREATE VIRTUAL TABLE v USING vec0(e float[2])")
+        insert(1)
+        assert measure(lambda: insert(-2)).entries == 0
+        assert measure(lambda: insert(number)).entries == 1
+        connection.commit()
+
+
+@pytest.mark.parametrize("level", ["AUTOCOMMIT", "SERIALIZABLE"])
+def test_lastrowid_with_a_declared_key(url: str, level: str) -> None:
+    with closing(pyrqlite.connect(url, isolation_level=level)) as connection:
+        connection.executescript(
+            "CREATE VIRTUAL TABLE v USING vec0(id INTEGER PRIMARY KEY, e float[2])"
+        )
+        assert connection.execute("INSERT INTO v VALUES (7, '[1, 2]')").lastrowid == 7
+        for key in (8, 9):
+            assert connection.execute("INSERT INTO v (e) VALUES (?)", [bytes(8)]).lastrowid == key
+        connection.commit()
+
+
+def test_shadow_tables_show_own_writes(url: str) -> None:
+    with closing(pyrqlite.connect(url)) as connection:
+        connection.executescript(CREATE)
+        connection.execute(STATEMENTS[0])
+        for table, count in ("v_rowids", 3), ("v_vector_chunks00", 2):
+            assert connection.execute(f"SELECT count(*) FROM {table}").fetchone() == (count,)
+        connection.rollback()
+
+
 @pytest.mark.parametrize(("notes", "batch"), [(0, 1), (0, 100), (600, 1)])
 def test_loop_is_warned_early_and_the_remedy_works(url: str, notes: int, batch: int) -> None:
     add_note = "INSERT INTO page (body) VALUES (?)"
-    add_vector = "INSERT INTO page_vector (e) VALUES (?)"
+    add_vector = "INSERT INTO page_vector (e) SELECT ?"
     body = "word " * 400
     vectors = [[bytes(4 * 384)]] * batch
 
@@ -184,6 +308,34 @@ def test_a_refused_insert_leaves_no_row(level: str, url: str) -> None:
             connection.execute(f"{INSERT} (2, '[0, 1]', 1, 'no year', 'b')")
         connection.commit()
         assert connection.execute("SELECT rowid FROM v").fetchall() == [(1,)]
+
+
+@pytest.mark.parametrize("other", ["v_title", "v_f32"])
+def test_tables_with_a_common_prefix_have_separate_keys(url: str, other: str) -> None:
+    with closing(pyrqlite.connect(url)) as connection:
+        for table in ("v", other):
+            connection.executescript(
+                f"CREATE VIRTUAL TABLE {table} USING vec0(e float[1], chunk_size=8);"
+                f"INSERT INTO {table} VALUES (1, '[1]'), (2, '[2]')"
+            )
+
+        for key in (1, 2):
+            for table in ("v", other):
+                delete = f"DELETE FROM {table} WHERE rowid = ?"
+                assert connection.execute(delete, [key]).rowcount == 1
+        connection.commit()
+        connection.executescript(f"DROP TABLE {other}")
+
+
+def test_column_of_another_type_is_not_the_key(url: str) -> None:
+    with closing(pyrqlite.connect(url)) as connection:
+        connection.executescript(
+            "CREATE VIRTUAL TABLE v USING vec0(id INT64 PRIMARY KEY, e float[1], chunk_size=8);"
+            "INSERT INTO v (id, e) VALUES (70, '[1]'), (80, '[2]')"
+        )
+        for key in (70, 80):
+            assert connection.execute("DELETE FROM v WHERE id = ?", [key]).rowcount == 1
+        connection.commit()
 
 
 def test_a_search_is_validated(url: str) -> None:

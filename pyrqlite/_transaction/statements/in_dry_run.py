@@ -32,7 +32,7 @@ from pyrqlite._transaction.log.log_entries import (
     Source,
     Write,
 )
-from pyrqlite._transaction.statements.index_append import Append, as_append, run_append
+from pyrqlite._transaction.statements.write_by_key import ByKey, as_by_key, run_in_series
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DatabaseError, ProgrammingError
@@ -80,12 +80,12 @@ def write_in_dry_run(
     if not shows_keys:
         earlier = yield from transaction.batches.needed_by(write, transaction.log.writes)
 
-    append = as_append(prepared) if write.has_result else None
+    by_key = as_by_key(prepared) if write.has_result else None
     cursor_result = yield from _run(
-        transaction, write, read_result, keyed, is_certain, earlier, append
+        transaction, write, read_result, keyed, is_certain, earlier, by_key
     )
-    if append and append.rowids and shows_keys:
-        cursor_result.lastrowid = append.rowids[-1]
+    if by_key is not None and shows_keys and cursor_result.rowcount == by_key.inserted_rows:
+        cursor_result.lastrowid = by_key.last_rowid
 
     transaction.add(write)
     return cursor_result
@@ -98,13 +98,14 @@ def _run(
     keyed: KeyedRows,
     is_certain: bool,
     earlier: Sequence[Write] | None = None,
-    append: Append | None = None,
+    by_key: ByKey | None = None,
 ) -> Flow[CursorResult]:
     """Dry-run a write after the buffered writes, store its result in `write` and return it.
 
     `is_certain` means that every successful run has the same result, so the result needs no
     validation. Pipelined writes are not run. For DDL, the request also fetches the new schema.
-    If `earlier` is given, the dry run repeats only those writes. An `append` may need no request.
+    If `earlier` is given, the dry run repeats only those writes. A write `by_key` may repeat fewer,
+    or need no request.
     """
     if not write.has_result:
         return CursorResult()
@@ -116,12 +117,12 @@ def _run(
     changes = SchemaDiffQuery(known) if write.definition else None
     schema_slice = request.extend([changes.wire_statement] if changes else ())
 
-    if append is None:
+    if by_key is None:
         dry_run = yield from transaction.run_after_writes(
             request.wire_statements, earlier, write.runs
         )
     else:
-        dry_run = yield from run_append(transaction, write, append)
+        dry_run = yield from run_in_series(transaction, write, by_key)
     results = dry_run.results[write_slice]
     read = partial(_rows_of, read_results)
 

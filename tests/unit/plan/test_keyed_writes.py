@@ -7,7 +7,7 @@ from contextlib import closing
 import apsw
 import pytest
 
-from pyrqlite._plan.effects.search_inserts import search_insert
+from pyrqlite._plan.effects.keyed_writes import keyed_write
 from pyrqlite._sql.statement import parse
 from tests.support.sqlite_oracle import schema_of
 
@@ -29,6 +29,6 @@ def test_modules_and_tokenizers(module: str, is_accepted: bool) -> None:
         plain.register_fts5_tokenizer("custom", lambda *_: lambda *_: ())
         plain.execute(f"CREATE VIRTUAL TABLE search USING {module}")
 
-        insert = search_insert(parse("INSERT INTO search VALUES (?)"), schema_of(plain))
+        insert = keyed_write(parse("INSERT INTO search VALUES (?)"), schema_of(plain))
 
-    assert (insert is not None) == is_accepted
+    assert (insert is not None and insert.values is not None) == is_accepted

@@ -1,4 +1,7 @@
-"""Repeated INSERTs into an FTS5 index skip their dry runs, and still have SQLite's results."""
+"""Writes by key to an FTS5 index shorten or skip their dry runs, and have SQLite's results.
+
+`tests/values/test_vector_search.py` has the same tests for `vec0`.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +29,8 @@ INSERT INTO search (rowid, body) VALUES (4, 'old'), (30, 'older');
 GIVEN = "INSERT INTO search (rowid, body) VALUES (?, 'red')"
 GENERATED = "INSERT INTO search (body) VALUES (?)"
 REPLACE = GIVEN.replace("INSERT", "REPLACE")
+DELETE = "DELETE FROM search WHERE rowid = ?"
+UPDATE = "UPDATE search SET body = 'blue' WHERE rowid = ?"
 MATCHES = "SELECT rowid FROM search('red OR old') ORDER BY 1"
 # SQL, followed by the parameter of each execution. A list stands for `executemany`.
 Step = tuple[Any, ...]
@@ -53,7 +58,7 @@ def on_sqlite(plain: apsw.Connection, sql: str, value: Any) -> object:
 
     if isinstance(value, list):
         return len(value)
-    return (count, plain.last_insert_rowid()) if count else None
+    return (count, plain.last_insert_rowid()) if count and "INTO" in sql else count
 
 
 def on_driver(client: Connection, sql: str, value: Any) -> object:
@@ -61,7 +66,8 @@ def on_driver(client: Connection, sql: str, value: Any) -> object:
         if isinstance(value, list):
             return client.executemany(sql, zip(value)).rowcount
         cursor = client.execute(sql, [value])
-        return (cursor.rowcount, cursor.lastrowid) if cursor.rowcount else None
+        count = cursor.rowcount
+        return (count, cursor.lastrowid) if count and "INTO" in sql else count
     except DatabaseError:
         return "error"
 
@@ -89,6 +95,7 @@ LOOPS: dict[str, list[Step]] = {
     "generated": [(GENERATED, *["red", None, 0.5, b"\0\xff", "a\0b", "x'00'", 1e999] * 4)],
     "refill": [("DELETE FROM search WHERE rowid > 4",), (GENERATED, *RISING)],
     "replace": [(REPLACE, *FALLING, [3, 3])],
+    "delete first": [step for key in RISING for step in [(DELETE, key), (GIVEN, key)]],
     "batches": [(GIVEN, *[[2 * n + 1, 2 * n] for n in RISING])],
     "two rows": [("INSERT INTO search VALUES ('red', ?), ('red', 0.5)", *RISING)],
     "contentless": [*recreate("CONTENT = ''"), (GIVEN, *FALLING)],
@@ -115,6 +122,32 @@ TRAPS: dict[str, list[Step]] = {
         ("ROLLBACK TO s",),
         (GENERATED, "red"),
     ],
+    "own rows": [(GIVEN, 31, 32), (UPDATE, 33, 32, 4), (DELETE, 33, 32, 32, 30), (GIVEN, 30, 31)],
+    "shared keys": [
+        (GIVEN, 31, 32),
+        ("DELETE FROM search WHERE rowid IN (31, ?)", 4),
+        (GIVEN, [4, 5]),
+        (DELETE, 5, 4, 31),
+    ],
+    "undone delete": [
+        (GIVEN, 31),
+        ("SAVEPOINT s",),
+        (DELETE, 31, 30),
+        ("ROLLBACK TO s",),
+        (DELETE, 40, 41),
+        (GIVEN, 31, 30),
+    ],
+    "generated key": [(DELETE, 50), (GENERATED, "red"), (DELETE, 31, 31)],
+    "other condition": [(GIVEN, 31), (f"{DELETE} AND body = 'no'", 31), (GIVEN, 31)],
+    "new key": [(GIVEN, 31), (UPDATE.replace("body = 'blue'", "rowid = 32"), 4), (GIVEN, 32)],
+    "earlier write": [("DELETE FROM search WHERE rowid > 4",), (DELETE, 4, 30), (GIVEN, 5, 30)],
+    "external rows": [
+        *recreate("content=note"),
+        (DELETE, 1),
+        ("INSERT INTO note (id, body) VALUES (2, 'red')",),
+        (GIVEN, 2),
+        (DELETE, 2),
+    ],
     "trigger": [(TRIGGER,), (GIVEN, 31), ("INSERT INTO note (id) VALUES (32)",), (GIVEN, 32)],
     "expression": [("INSERT INTO search (body) VALUES (json(?))", "[]", "[]", "wrong")],
     "ignore": [(GIVEN.replace("INSERT", "INSERT OR IGNORE"), 31, 32, 32)],
@@ -138,6 +171,38 @@ def test_loop_needs_few_dry_runs(client: Connection, name: str) -> None:
 @pytest.mark.parametrize("name", TRAPS)
 def test_repetition_has_sqlites_result(client: Connection, name: str) -> None:
     compare(client, TRAPS[name])
+
+
+def test_reindexing_sends_linear_bytes(client: Connection) -> None:
+    def reindex(count: int) -> None:
+        for key in range(100, 100 + count):
+            assert client.execute(DELETE, [key]).rowcount == 1
+            client.execute("INSERT INTO search (rowid, body) VALUES (?, ?)", [key, "red " * 500])
+        client.commit()
+
+    client.executemany(GIVEN, zip(range(100, 200)))
+    client.commit()
+    assert measure(lambda: reindex(60)).bytes <= 4.5 * measure(lambda: reindex(15)).bytes
+
+
+def test_retry_after_a_lost_rowid_skips_dry_runs(client: Connection, other: Connection) -> None:
+    client.execute(GIVEN, [31])
+    other.execute(GIVEN, [32])
+    client.execute(GIVEN, [32])
+    with pytest.raises(SerializationError):
+        client.commit()
+    client.rollback()
+
+    client.execute(GIVEN, [33])
+    assert not measure(lambda: client.execute(GIVEN, [34])).requests
+
+
+def test_rival_changes_the_count_of_a_delete(client: Connection, other: Connection) -> None:
+    assert [client.execute(DELETE, [key]).rowcount for key in (4, 31)] == [1, 0]
+    other.execute(GIVEN, [31])
+
+    with pytest.raises(SerializationError):
+        client.commit()
 
 
 def test_last_rowid_after_batches_with_given_rowids(client: Connection) -> None:

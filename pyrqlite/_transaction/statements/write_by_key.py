@@ -1,0 +1,185 @@
+"""Shorten or skip the dry runs of a loop that writes to an FTS5 or `vec0` table by key.
+
+Such a write depends only on the rows with its keys:
+
+- Its dry run repeats the log up to the table's last write before the `KeySeries`, and of the series
+  only the writes to the same keys.
+- It needs no request if its keys are known to be free, and the same SQL has succeeded with values
+  of the same shape. A key is free if the series has deleted it, or if it is above the largest key,
+  which each dry run reads.
+
+Either way, it is logged as the result of a dry run, and is validated in the same way.
+
+rule                                                without it
+
+Any other write to the table ends the series,       It could have changed any key.
+including a trigger's write and DDL.
+
+A repeated write brings the earlier writes to all   Its result would differ, and cause a conflict.
+of its keys.
+
+The largest key is read again after the lock        Another writer's row would cause a conflict
+has lapsed.                                         instead of an IntegrityError.
+
+It is also read again after the previous write      Each skipped dry run would be stale at once, and
+has been revalidated.                               its validation would repeat the whole log.
+
+After a write has failed at the commit, the next    If a later version of the module checked more,
+transaction skips no dry run on `vec0`.             each retry would fail in the same way.
+
+A skipped dry run yields.                           An asyncio loop would starve other tasks.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Hashable
+from typing import Any, NamedTuple
+
+from pyrqlite._database.delivery.dry_run import DryRun
+from pyrqlite._database.prepare import Prepared
+from pyrqlite._plan.effects.keyed_writes import KeyedWrite, keyed_write
+from pyrqlite._protocol.messages import WireResult
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.schema import writes_virtual_table
+from pyrqlite._transaction.log.key_series import KeySeries
+from pyrqlite._transaction.log.log_entries import Write, last_write_to
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transport.sans_io import Flow, Sleep
+
+
+class ByKey(NamedTuple):
+    """A `KeyedWrite` with the keys and shapes that its parameters give."""
+
+    plan: KeyedWrite
+    keys: list[Any]
+    # Each shape includes the SQL. None if only the server can tell whether the values are valid.
+    shapes: set[Hashable] | None
+    inserted_rows: int  # also the rowcount if none of the keys exists
+
+    @property
+    def last_rowid(self) -> int | None:
+        """The rowid of the last inserted row, if the statement gives it."""
+        if self.inserted_rows and self.keys and self.plan.table.key_type is int:
+            return int(self.keys[-1])
+        return None
+
+
+def as_by_key(prepared: Prepared) -> ByKey | None:
+    """Return the write's keys, or None if its dry run must repeat all earlier writes."""
+    if not writes_virtual_table(prepared.completed.statement, prepared.schema):
+        return None  # without parsing the frozen statement
+
+    plan = keyed_write(prepared.frozen, prepared.schema)
+    if plan is None:
+        return None
+
+    keys = [operand.value(row) for row in prepared.rows for operand in plan.keys]
+    if any(type(key) is not plan.table.key_type for key in keys):
+        return None  # SQLite may convert it to another key
+
+    shapes = plan.shapes(prepared.rows)
+    if shapes is not None:
+        shapes = {(prepared.original.text, shape) for shape in shapes}
+    return ByKey(plan, keys, shapes, plan.inserted_rows * len(prepared.rows))
+
+
+def run_in_series(transaction: Transaction, write: Write, by_key: ByKey) -> Flow[DryRun]:
+    """Return the result of a write's dry run, which may be short or need no request."""
+    series = _series_for(transaction, by_key)
+
+    if _is_predictable(transaction, series, by_key):
+        clock = WireResult([], [], [[series.time]])
+        run = DryRun(clock, [WireResult(None, [], [], rows_affected=by_key.inserted_rows)])
+        yield Sleep(0)
+    else:
+        run = yield from _run_short(transaction, series, write, by_key)
+
+    if run.results[-1].error is None:
+        place = len(transaction.log.writes)
+        is_delete = write.plan.statement.verb == "DELETE"
+        write.join_series(series.append(place, by_key.keys, is_delete=is_delete))
+    return run
+
+
+def _series_for(transaction: Transaction, by_key: ByKey) -> KeySeries:
+    """Return the series of the table's previous write, or a new one if it cannot be continued."""
+    table = by_key.plan.table
+    writes = transaction.log.writes
+    previous = last_write_to(table.tables, reversed(writes))
+    if previous is None:
+        return KeySeries(table, start=0)
+
+    position = previous.series_position
+    is_same_table = position is not None and position.series.table == table
+    if position is None or not is_same_table or (by_key.keys and not position.keys):
+        # A generated key could be any key, so a write with given keys starts anew.
+        return KeySeries(table, start=writes.index(previous) + 1)
+
+    series = position.series
+    series.truncate(position.length)
+    _update_time(transaction, series, previous)
+    return series
+
+
+def _update_time(transaction: Transaction, series: KeySeries, previous: Write) -> None:
+    """Forget the ceiling if other clients may have added keys, or record that they have not."""
+    if series.ticket != transaction.lock.ticket_id or series.time != previous.time:
+        series.ceiling = math.inf
+        series.time = previous.time
+        return
+
+    # A result from an earlier time needs a request to be consistent with the other results. The
+    # previous write vouches for its own table, but not for the rows that earlier writes have read.
+    read_set = transaction.log.read_set
+    is_unchanged = read_set.holds_at(read_set.latest) and not read_set.is_possibly_stale(previous)
+    if is_unchanged and series.start == 0:
+        series.time = max(series.time, read_set.latest)
+
+
+def _is_predictable(transaction: Transaction, series: KeySeries, by_key: ByKey) -> bool:
+    """Return whether a write is sure to succeed, and to find no existing row that matters."""
+    if by_key.shapes is None or not by_key.shapes <= series.shapes:
+        return False
+    if series.table.has_vectors and transaction.session.retry_hints.skips_sandbox:
+        return False
+    if not by_key.plan.needs_free_keys:
+        return True
+
+    if by_key.inserted_rows and len(set(by_key.keys)) < len(by_key.keys):
+        return False
+    return all(map(series.is_free, by_key.keys))
+
+
+def _run_short(
+    transaction: Transaction, series: KeySeries, write: Write, by_key: ByKey
+) -> Flow[DryRun]:
+    """Dry-run a write after the writes that can affect it, and record what the server has shown."""
+    writes = transaction.log.writes
+    members = series.needed_for(by_key.keys)
+    earlier = [*writes[: series.start], *(writes[member.place] for member in members)]
+
+    table = series.table
+    statements = list(write.wire_statements)
+    reads_ceiling = table.unique_table and table.key_type is int and by_key.keys
+    if reads_ceiling:
+        statements.append(f"SELECT max(rowid) FROM main.{quote_name(table.unique_table)}")
+
+    run = yield from transaction.run_after_writes(statements, earlier, write.runs)
+    if run.results[-1].error is not None:
+        return run
+
+    series.time = run.time
+    series.ticket = transaction.lock.ticket_id
+    series.ceiling = math.inf
+    if reads_ceiling:
+        # The writes in this dry run may have deleted the largest keys.
+        [[largest]] = run.results[-1].values
+        own_keys = [max(keys) for keys in (by_key.keys, *(member.keys for member in members))]
+        series.ceiling = max(own_keys if largest is None else [largest, *own_keys])
+
+    # OR IGNORE can skip a row without checking its values.
+    rowcount = sum(result.rows_affected for result in run.results[: len(write.wire_statements)])
+    if by_key.shapes is not None and rowcount >= by_key.inserted_rows:
+        series.shapes |= by_key.shapes
+    return run
