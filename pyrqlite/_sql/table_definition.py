@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from pyrqlite._sql import tree
-from pyrqlite._sql.grammar.parser import parse_definition
+from pyrqlite._sql.grammar.parser import parse_definition, parse_table
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite._sql.tokenizer import TokenKind, significant
@@ -112,7 +112,7 @@ class TableDefinition:
     @classmethod
     def parse(cls, sql: str) -> TableDefinition | None:
         """Return the definition, or None if `sql` does not create an ordinary table."""
-        node = parse_definition(sql, tree.CreateTable)
+        node = parse_table(sql)
         if isinstance(node, tree.Unknown):
             return None
         return cls(sql, node)
