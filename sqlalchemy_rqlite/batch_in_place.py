@@ -11,8 +11,6 @@ replace the application's own. This module wraps `BatchOperationsImpl.flush` ins
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from copy import copy
 from functools import cache, wraps
 from typing import TYPE_CHECKING, Any
@@ -20,10 +18,9 @@ from typing import TYPE_CHECKING, Any
 from sqlalchemy import Column, MetaData, Table, select
 from sqlalchemy.schema import CreateIndex, CreateTable
 
-import pyrqlite
 from pyrqlite import hooks, quote_name
 from sqlalchemy_rqlite.batch_copy import needs_conversion
-from sqlalchemy_rqlite.batch_mode import commits_ddl, wait_for
+from sqlalchemy_rqlite.batch_mode import commits_ddl, wait_for, wrapping_errors
 from sqlalchemy_rqlite.batch_reflection import warn_of_losses
 from sqlalchemy_rqlite.reflection import Reflection
 
@@ -87,7 +84,7 @@ def _change_in_place(connection: Connection, rebuild: Any) -> bool:
     driver = dbapi.driver_connection
     commits = not driver.in_transaction and commits_ddl(connection)
 
-    with _wrapping_errors(connection):
+    with wrapping_errors(connection):
         if not driver.in_transaction:
             dbapi.cursor().execute("BEGIN")
 
@@ -163,12 +160,3 @@ def _index_statements(connection: Connection, rebuild: Any) -> list[str]:
     substitute.new_table = table
     indexes = substitute._gather_indexes_from_both_tables()
     return [str(CreateIndex(index).compile(connection)) for index in indexes]
-
-
-@contextmanager
-def _wrapping_errors(connection: Connection) -> Iterator[None]:
-    """Raise the driver's errors as SQLAlchemy's, as if a statement had caused them."""
-    try:
-        yield
-    except pyrqlite.Error as error:
-        connection._handle_dbapi_exception(error, None, None, None, None)

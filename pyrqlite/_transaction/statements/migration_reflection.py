@@ -14,7 +14,9 @@ A query about all tables needs an ORDER BY.         Its rows would not be in the
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import json
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, Any
 
 from pyrqlite._database.prepare import Prepared
 from pyrqlite._database.state.cursor_result import CursorResult
@@ -26,6 +28,9 @@ from pyrqlite._transaction.reflection_cache import OBJECTS, copy_of, run_on_copy
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
 
+if TYPE_CHECKING:
+    from pyrqlite._sandbox.sandbox import Sandbox
+
 
 def reflect_own_schema(transaction: Transaction, prepared: Prepared) -> Flow[CursorResult | None]:
     """Run a statement approved by `can_reflect`, or return None if it needs the server."""
@@ -36,16 +41,8 @@ def reflect_own_schema(transaction: Transaction, prepared: Prepared) -> Flow[Cur
 
     schema = yield from transaction.own_schema()
     tables = _all_tables(schema) if subject is None else _tables_of(subject, schema)
-    rows = [
-        (entry.kind, entry.name, entry.table, entry.sql) for entry in _objects_of(tables, schema)
-    ]
-
-    sandbox = copy_of(rows, transaction.session.database.capabilities.encoding)
-    _, created = sandbox.run(OBJECTS)
-    if not set(created).issuperset(rows):
-        return None
-
-    cursor_result = run_on_copy(sandbox, prepared)
+    sandbox = _copy(transaction, tables, schema)
+    cursor_result = None if sandbox is None else run_on_copy(sandbox, prepared)
     if cursor_result is None:
         return None
 
@@ -57,6 +54,47 @@ def reflect_own_schema(transaction: Transaction, prepared: Prepared) -> Flow[Cur
         used.use(names, used.base)
     used.check()
     return cursor_result
+
+
+def describe_tables(
+    transaction: Transaction, query: str, names: Sequence[str]
+) -> Flow[list[Any] | None]:
+    """Run a query about these tables' definitions. Its parameter is a JSON array of `names`.
+
+    Return None unless all of them are ordinary tables, and no other client has changed them.
+    """
+    import apsw
+
+    transaction.check_usable()
+    schema = yield from transaction.own_schema()
+    tables = list(dict.fromkeys(map(fold, names)))
+    for name in tables:
+        if name not in schema.tables or schema.tables[name].kind != "table":
+            return None
+        if name.startswith(("sqlite_", INTERNAL_PREFIX)):
+            return None
+
+    used = transaction.log.schema
+    used.use(set(tables), used.base)
+    sandbox = _copy(transaction, tables, schema)
+    if sandbox is None or used.has_changed:
+        return None
+
+    try:
+        _, rows = sandbox.run(query, [json.dumps(names)])
+    except apsw.Error:
+        return None
+    return rows
+
+
+def _copy(transaction: Transaction, tables: list[str], schema: Schema) -> Sandbox | None:
+    """Return a database with only these tables, or None if the client cannot create them."""
+    rows = [
+        (entry.kind, entry.name, entry.table, entry.sql) for entry in _objects_of(tables, schema)
+    ]
+    sandbox = copy_of(rows, transaction.session.database.capabilities.encoding)
+    _, created = sandbox.run(OBJECTS)
+    return sandbox if set(created).issuperset(rows) else None
 
 
 def _subject(prepared: Prepared) -> str | None:
