@@ -9,7 +9,7 @@ This is an optional feature. The core uses it only through the `ClientObjects` p
 | modules | purpose |
 |---|---|
 | `routing`, `name_resolution` | decide whether a statement uses client objects |
-| `executor`, `split_executor` | execute statements that use client objects |
+| `executor`, `split_executor`, `upsert` | execute statements that use client objects |
 | `pushdown`, `projection`, `inlined_tables` | push most of a query down to the server |
 | `prefetch_plan`, `constant_folding` | minimize the rows fetched from the cluster |
 | `client_state`, `connection_sandbox` | store a connection's client objects |

@@ -1,0 +1,55 @@
+"""Split the upsert of one row that assigns a Python call, as in `DO UPDATE SET changed = now()`.
+
+SQLite calls the function only if the row conflicts. So the client first tries the INSERT with
+DO NOTHING. If that inserts nothing, it calls the function and sends the upsert with the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set
+from typing import NamedTuple
+
+from pyrqlite._plan.replaced_builtins import operations_in
+from pyrqlite._plan.stable_column_names import rewrite
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import Table
+from pyrqlite._sql.statement import Statement, parse_once
+from pyrqlite._sql.text_edits import Edit
+from pyrqlite._sql.tokenizer import significant
+
+
+class SplitUpsert(NamedTuple):
+    """The statements that replace an upsert."""
+
+    insert: Statement  # with DO NOTHING
+    query: Statement  # computes the assigned values
+    upsert: Statement  # takes those values as additional parameters
+
+
+def split_upsert(write: Statement, table: Table, functions: Set[str]) -> SplitUpsert | None:
+    """Split an upsert with numbered placeholders, or return None if its form is not supported."""
+    assert isinstance(write.tree, tree.Insert)
+    [clause, *others] = write.tree.upserts
+    if others or clause.where or write.calls_state:
+        return None
+
+    # In these cases, an INSERT that inserts nothing need not have met a conflict.
+    has_guard = any(each.fires_on("INSERT") and not each.fires_after for each in table.triggers)
+    if write.tree.resolution == "IGNORE" or table.resolves_conflicts or has_guard:
+        return None
+
+    # SQLite evaluates a new key first, and the other assignments in the order of the columns.
+    single = [each for each in clause.assignments if len(each.columns) == 1]
+    assigned = {table.column(each.columns[0].text): each.value for each in single}
+    values = [assigned[each] for each in table.columns if each in assigned and not each.primary_key]
+    calls = [value for value in values if not functions.isdisjoint(operations_in(value))]
+    if not calls or any(call.has(tree.Reference) or call.has(tree.Query) for call in calls):
+        return None
+
+    *_, update, _ = significant(write.text[: clause.assignments[0].start])  # ends in UPDATE SET
+    insert = rewrite(write, [Edit(update.start, clause.stop, "NOTHING")])
+    query = parse_once(f"SELECT {', '.join(map(write.text_of, calls))}")
+
+    first = write.placeholders.count + 1
+    edits = [Edit(call.start, call.stop, f"?{number}") for number, call in enumerate(calls, first)]
+    return SplitUpsert(insert, query, rewrite(write, edits))

@@ -1,0 +1,133 @@
+"""The upsert of one row can assign a Python call, which runs only when SQLite would run it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from pyrqlite import sqlite3
+from tests.client_objects.steps import define
+from tests.support.clients import Connect
+from tests.support.sqlite3_comparison import Compare
+
+SCHEMA = """
+CREATE TABLE cache (
+    id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT NOT NULL UNIQUE, code UNIQUE,
+    changed TEXT, hits INT DEFAULT 0 CHECK (hits < 50)
+);
+CREATE TRIGGER added AFTER INSERT ON cache BEGIN INSERT INTO log VALUES (new.name); END;
+CREATE TRIGGER changing BEFORE UPDATE ON cache BEGIN INSERT INTO log VALUES (new.changed); END;
+INSERT INTO cache (name, code) VALUES ('old', 1);
+"""
+INSERT = "INSERT INTO cache (name, changed) VALUES (:name, counter())"
+STATE = [
+    "SELECT * FROM cache",
+    "SELECT * FROM log",
+    "SELECT * FROM sqlite_sequence WHERE name = 'cache'",
+    "SELECT counter()",
+]
+
+
+@pytest.fixture(autouse=True)
+def _schema(compare: Compare) -> None:
+    compare(define)
+    compare(lambda connection: connection.executescript(SCHEMA))
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("isolation_level", ["", None], ids=["implicit", "autocommit"])
+@pytest.mark.parametrize(
+    "sql",
+    [
+        f"{INSERT} ON CONFLICT (name) DO UPDATE SET changed = counter()",
+        f"{INSERT} ON CONFLICT DO UPDATE /* update */ SET changed = counter() RETURNING id, changed",
+        f"{INSERT} ON CONFLICT DO UPDATE SET hits = counter(), changed = kinds(counter(), :name, 1.5)",
+        f"{INSERT} ON CONFLICT DO UPDATE SET changed = shout(:name) || '!', hits = hits + 1",
+        f"{INSERT} ON CONFLICT DO UPDATE SET changed = coalesce(NULL, counter(), counter())",
+        f"{INSERT} ON CONFLICT DO UPDATE SET changed = fails(1)",
+        f"{INSERT} ON CONFLICT DO UPDATE SET hits = 50 + counter()",
+        f"{INSERT} ON CONFLICT DO UPDATE SET changed = excluded.changed",
+        "INSERT INTO cache (name, code) VALUES (:name, 1) ON CONFLICT (name) DO UPDATE SET hits = counter()",
+        "INSERT INTO cache (name, hits) VALUES (:name, 50) ON CONFLICT DO UPDATE SET hits = counter()",
+        "REPLACE INTO cache (name, code) VALUES (:name, 1) ON CONFLICT (name) DO UPDATE SET hits = counter()",
+    ],
+)
+def test_same_as_sqlite(compare: Compare, sql: str, isolation_level: str | None) -> None:
+    compare(lambda connection: setattr(connection, "isolation_level", isolation_level))
+
+    for name in "new", "old", "new", "last":
+
+        def upsert(connection: Any, name: str = name) -> Any:
+            cursor = connection.execute(sql, {"name": name})
+            return cursor.fetchall(), cursor.rowcount
+
+        compare(upsert)
+        compare(lambda connection: connection.in_transaction)
+
+    compare(lambda connection: connection.commit())
+    for query in STATE:
+        compare(lambda connection, query=query: connection.execute(query))  # type: ignore[misc]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"{INSERT}, ('old', 1) ON CONFLICT DO UPDATE SET hits = counter()",
+        "INSERT INTO cache (name) SELECT :name WHERE true ON CONFLICT DO UPDATE SET hits = counter()",
+        f"{INSERT} ON CONFLICT DO UPDATE SET hits = hits + counter()",
+        f"{INSERT} ON CONFLICT DO UPDATE SET hits = (SELECT counter() FROM log)",
+        f"{INSERT} ON CONFLICT DO UPDATE SET hits = counter() WHERE hits > 5",
+        f"{INSERT} ON CONFLICT DO UPDATE SET hits = counter(), hits = counter()",
+        f"{INSERT} ON CONFLICT DO UPDATE SET hits = counter(), id = counter()",
+        f"{INSERT} ON CONFLICT DO UPDATE SET (hits, code) = (counter(), 2)",
+        f"{INSERT} ON CONFLICT DO UPDATE SET hits = counter() + last_insert_rowid()",
+        f"{INSERT} ON CONFLICT DO UPDATE SET hits = counter() RETURNING shout(name)",
+        f"{INSERT} ON CONFLICT (code) DO UPDATE SET hits = counter() ON CONFLICT DO NOTHING",
+        "INSERT OR IGNORE INTO cache (name) VALUES (:name) ON CONFLICT DO UPDATE SET hits = counter()",
+        f"""CREATE TRIGGER skip BEFORE INSERT ON cache BEGIN SELECT RAISE(IGNORE); END;\n
+            {INSERT} ON CONFLICT DO UPDATE SET hits = counter()""",
+        """CREATE TABLE tag (name UNIQUE, uses NOT NULL ON CONFLICT IGNORE);\n
+           INSERT INTO tag (name) VALUES (:name) ON CONFLICT DO UPDATE SET uses = counter()""",
+    ],
+)
+def test_other_forms_are_refused(connection: sqlite3.Connection, script: str) -> None:
+    setup, _, sql = script.rpartition(";\n")
+    connection.executescript(setup)
+    before = list(connection.iterdump())
+
+    for name in "new", "old":
+        with pytest.raises(sqlite3.NotSupportedError, match="most ON CONFLICT clauses"):
+            connection.execute(sql, {"name": name})
+
+    connection.commit()
+    assert list(connection.iterdump()) == before
+
+
+def test_executemany_is_refused(connection: sqlite3.Connection) -> None:
+    sql = f"{INSERT} ON CONFLICT DO UPDATE SET hits = counter()"
+    with pytest.raises(sqlite3.NotSupportedError):
+        connection.executemany(sql, [{"name": "old"}, {"name": "new"}])
+
+
+def test_pipeline_is_refused(connect: Connect) -> None:
+    client = connect()
+    client.create_function("counter", 0, lambda: 1)
+    client.execute("BEGIN")
+    with client.pipeline(), pytest.raises(pyrqlite.NotSupportedError):
+        client.execute(f"{INSERT} ON CONFLICT DO UPDATE SET hits = counter()", {"name": "old"})
+    client.rollback()
+
+
+@pytest.mark.parametrize("level", ["SERIALIZABLE", "READ COMMITTED"])
+def test_concurrent_insert_does_not_swallow_the_upsert(connect: Connect, level: str) -> None:
+    client = connect(isolation_level=level)
+    client.create_function("counter", 0, lambda: 7)
+    client.execute(f"{INSERT} ON CONFLICT DO UPDATE SET hits = counter()", {"name": "new"})
+
+    other = connect(autocommit=True)
+    other.execute("INSERT INTO cache (name) VALUES ('new')")
+    with pytest.raises(pyrqlite.SerializationError):
+        client.commit()
