@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import closing
 from random import Random
 
+import apsw
 import pytest
 
 from pyrqlite import Connection, DatabaseError
+from pyrqlite._sandbox import transaction_sandbox
+from pyrqlite._transaction.statements import transaction_write
 from pyrqlite.events import Call
+from tests.support.clients import query
 from tests.support.io_modes import sync_only
 from tests.support.properties import SCALE
+from tests.support.sqlite_oracle import CLOCK, FrozenClock
 
 io_mode = sync_only
 
@@ -105,3 +112,92 @@ def test_result_equals_the_nodes(
 
     assert paths["dry run"] > 0
     assert paths["sandbox"] > 0
+
+
+# The row that these calls see has 'now' in column b.
+SUPPORTED_CALLS = [
+    "date('2024-02-29', '+1 day', 'start of month')",
+    "strftime('%F -%%', '2024-01-15')",
+    "strftime('%Y', 'never')",
+    "strftime()",
+    "typeof(date(b, 'localtime', '+1 day'))",
+    "printf('%.2f', -2e9)",
+]
+UNSUPPORTED_CALLS = [
+    "date('2023-02-29')",
+    "timediff('2024-01-15', '2024-04-31')",
+    "date('2024-01-15', 'end of month')",
+    "date('2024-01-15', '+1 day', 'weekday -1')",
+    "datetime('2024-01-15', '+24:00')",
+    "strftime('%J', '2024-01-15')",
+    "strftime('%Y', '-0001-01-15')",
+    "typeof(date(b, 'localtime', 'end of month'))",
+    "printf('%.17f', 0.1)",
+]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("call", SUPPORTED_CALLS + UNSUPPORTED_CALLS)
+def test_only_an_unsupported_call_needs_the_server_each_time(
+    client: Connection, other: Connection, calls: list[Call], call: str
+) -> None:
+    sql = f"SELECT {call} FROM t"
+    other.execute("INSERT INTO t VALUES (1, 0, 'now')")
+    expected = query(other, sql)
+    client.execute("UPDATE t SET a = 1")
+
+    for _ in range(2):
+        calls.clear()
+        assert query(client, sql) == expected
+        assert any(event.dry_runs for event in calls) == (call in UNSUPPORTED_CALLS)
+
+
+@pytest.fixture
+def sandbox_clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[FrozenClock]:
+    """The clock that the sandbox's date functions read. It starts one second after 1970 began."""
+    evaluate = transaction_sandbox._call
+    monkeypatch.setattr(CLOCK, "milliseconds", 1000)
+
+    with closing(apsw.Connection(":memory:", vfs=CLOCK.NAME)) as frozen:
+        monkeypatch.setattr(
+            transaction_sandbox, "_call", lambda _, *call: evaluate(frozen.cursor(), *call)
+        )
+        yield CLOCK
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("moment", ["now", "NOW", "subsec"])
+def test_each_statement_reads_the_clock_and_its_replay_does_not(
+    client: Connection, other: Connection, sandbox_clock: FrozenClock, moment: str
+) -> None:
+    sql = "SELECT unixepoch(b) FROM t"
+    other.execute("INSERT INTO t VALUES (1, 0, ?)", [moment])
+    client.execute("UPDATE t SET a = a + 1")
+    assert query(client, sql) == [(1,)]
+
+    sandbox_clock.milliseconds = 2000
+    assert query(client, sql) == [(2,)]
+
+    # The changed row makes the commit replay both queries.
+    sandbox_clock.milliseconds = 3000
+    other.execute("UPDATE t SET a = a + 10")
+    client.commit()
+    assert query(other, "SELECT a FROM t") == [(11,)]
+
+
+def test_clock_keyword_in_a_trigger_has_the_time_that_the_commit_stores(
+    client: Connection, other: Connection, calls: list[Call], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stamp = "UPDATE t SET b = CURRENT_TIMESTAMP WHERE id = new.id"
+    other.execute(f"CREATE TRIGGER stamp AFTER UPDATE OF a ON t BEGIN {stamp}; END")
+    other.execute("INSERT INTO t VALUES (1, 0, NULL)")
+    monkeypatch.setattr(transaction_write, "statement_time", lambda *_: 1_000_000)
+    calls.clear()
+
+    client.execute("BEGIN IMMEDIATE")
+    client.execute("UPDATE t SET a = 1")
+    assert query(client, "SELECT b FROM t") == [("1970-01-01 00:00:01",)]
+    assert not any(event.dry_runs for event in calls)
+
+    client.commit()
+    assert query(other, "SELECT b FROM t") == [("1970-01-01 00:00:01",)]
