@@ -120,6 +120,7 @@ SUPPORTED_CALLS = [
     "strftime('%F -%%', '2024-01-15')",
     "strftime('%Y', 'never')",
     "strftime()",
+    "date(0) || time(0)",
     "typeof(date(b, 'localtime', '+1 day'))",
     "printf('%.2f', -2e9)",
 ]
@@ -185,10 +186,16 @@ def test_each_statement_reads_the_clock_and_its_replay_does_not(
     assert query(other, "SELECT a FROM t") == [(11,)]
 
 
-def test_clock_keyword_in_a_trigger_has_the_time_that_the_commit_stores(
-    client: Connection, other: Connection, calls: list[Call], monkeypatch: pytest.MonkeyPatch
+@pytest.mark.every_case
+@pytest.mark.parametrize("now", ["CURRENT_TIMESTAMP", "datetime()"])
+def test_trigger_sees_the_time_that_the_commit_stores(
+    client: Connection,
+    other: Connection,
+    calls: list[Call],
+    monkeypatch: pytest.MonkeyPatch,
+    now: str,
 ) -> None:
-    stamp = "UPDATE t SET b = CURRENT_TIMESTAMP WHERE id = new.id"
+    stamp = f"UPDATE t SET b = {now} WHERE id = new.id"
     other.execute(f"CREATE TRIGGER stamp AFTER UPDATE OF a ON t BEGIN {stamp}; END")
     other.execute("INSERT INTO t VALUES (1, 0, NULL)")
     monkeypatch.setattr(transaction_write, "statement_time", lambda *_: 1_000_000)
