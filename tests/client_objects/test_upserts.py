@@ -106,6 +106,13 @@ def test_other_forms_are_refused(connection: sqlite3.Connection, script: str) ->
     assert list(connection.iterdump()) == before
 
 
+def test_excluded_column_replaces_a_refused_form(compare: Compare) -> None:
+    sql = f"{INSERT} ON CONFLICT DO UPDATE SET changed = coalesce(changed, excluded.changed)"
+    rows = [{"name": "old"}, {"name": "new"}, {"name": "old"}]
+    compare(lambda connection: connection.executemany(sql, rows).rowcount)
+    compare(lambda connection: connection.execute("SELECT name, changed FROM cache ORDER BY id"))
+
+
 def test_executemany_is_refused(connection: sqlite3.Connection) -> None:
     sql = f"{INSERT} ON CONFLICT DO UPDATE SET hits = counter()"
     with pytest.raises(sqlite3.NotSupportedError):
