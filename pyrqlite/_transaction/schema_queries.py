@@ -6,7 +6,8 @@ as `table_info` needs a database in which its table has been created.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+import math
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from pyrqlite._database.prepare import Prepared
@@ -17,7 +18,7 @@ from pyrqlite._plan.replaced_builtins import operations_in
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, words
-from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, SchemaObject
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transaction.log.statement_log import StatementLog
 
@@ -38,7 +39,7 @@ _ROOTPAGE = 3  # column index in sqlite_master
 def may_copy_schema(log: StatementLog) -> bool:
     """Return whether the transaction has run DDL, and a copy of its schema would stay correct."""
     # ANALYZE creates tables without DDL. At READ COMMITTED, statements must see concurrent DDL.
-    return log.changes_schema and log.is_serializable and not log.has_pragma
+    return log.changes_schema and log.is_serializable and not log.has_maintenance
 
 
 def can_reflect(log: StatementLog, prepared: Prepared, capabilities: Capabilities) -> bool:
@@ -60,7 +61,7 @@ def can_reflect(log: StatementLog, prepared: Prepared, capabilities: Capabilitie
         return False
     if any(call.function not in _FUNCTIONS for call in node.walk(tree.FunctionCall)):
         return False
-    if not all(isinstance(value, str) for value in prepared.rows[0]):
+    if not all(isinstance(value, str | int) for value in prepared.rows[0]):
         return False
     return operations_in(node).isdisjoint(capabilities.overridden)
 
@@ -72,7 +73,9 @@ def pragma_subject(prepared: Prepared) -> str | None:
         return fold(node.argument or "")
 
     match list(node.walk(tree.TableRef)):
-        case [tree.TableRef(name, tree.Parentheses([argument]))] if name.folded in _PRAGMA_TABLES:
+        case [tree.TableRef(name, tree.Parentheses([argument, *_]))] if (
+            name.folded in _PRAGMA_TABLES
+        ):
             return _name_in(argument, prepared)
     return None
 
@@ -126,26 +129,26 @@ def _name_in(expression: tree.Expression, prepared: Prepared) -> str | None:
     return fold(value) if isinstance(value, str) else None
 
 
-def list_copy(tables: Iterable[str], schema: Schema, encoding: str) -> Sandbox:
-    """Return a database whose sqlite_master lists these tables. They do not really exist."""
+def list_copy(objects: Iterable[SchemaObject], encoding: str) -> Sandbox:
+    """Return a database whose sqlite_master lists these objects. They do not really exist."""
     from pyrqlite._sandbox.sandbox import Sandbox  # lazy, because it imports apsw
 
     copy = empty_copy(encoding)
     copy.connection.pragma("writable_schema", True)
     with copy.connection:
         insert = "INSERT INTO sqlite_master (type, name, tbl_name, sql) VALUES (?, ?, ?, ?)"
-        copy.connection.executemany(insert, list(_rows_of(tables, schema)))
+        copy.connection.executemany(insert, _rows_of(objects))
     return Sandbox(copy)
 
 
-def table_copy(tables: Iterable[str], schema: Schema, encoding: str) -> Sandbox | None:
-    """Return a database with only these tables, or None if the client cannot create them."""
+def table_copy(objects: Iterable[SchemaObject], encoding: str) -> Sandbox | None:
+    """Return a database with only these objects, or None if the client cannot create them."""
     from pyrqlite._sandbox.sandbox import Sandbox
 
     copy = empty_copy(encoding)
     copy.connection.pragma("writable_schema", True)  # for sqlite_sequence and sqlite_stat1
 
-    rows = list(_rows_of(tables, schema))
+    rows = _rows_of(objects)
     for *_, sql in rows:
         if sql is not None:
             copy.accepts(sql)  # may fail if an earlier statement created the table implicitly
@@ -155,12 +158,16 @@ def table_copy(tables: Iterable[str], schema: Schema, encoding: str) -> Sandbox 
     return sandbox if set(created).issuperset(rows) else None
 
 
-def _rows_of(tables: Iterable[str], schema: Schema) -> Iterator[Sequence[str | None]]:
-    """Yield the tables' rows of sqlite_master without root pages. Omit the driver's triggers."""
+def _rows_of(objects: Iterable[SchemaObject]) -> list[tuple[str, str, str, str | None]]:
+    return [(entry.kind, entry.name, entry.table, entry.sql) for entry in objects]
+
+
+def objects_of(tables: Iterable[str], schema: Schema) -> Iterator[SchemaObject]:
+    """Yield these tables with their indexes and triggers, but without the driver's triggers."""
     for table in tables:
         for entry in schema.objects.get(table, ()):
             if not (entry.kind == "trigger" and entry.name.startswith(INTERNAL_PREFIX)):
-                yield entry.kind, entry.name, entry.table, entry.sql
+                yield entry
 
 
 class FullList:
@@ -169,11 +176,19 @@ class FullList:
     def __init__(self) -> None:
         self._latest: tuple[Schema, Sandbox] | None = None
 
-    def of(self, schema: Schema, encoding: str) -> Sandbox:
-        """Return the copy for `schema`."""
+    def of(self, schema: Schema, committed: Schema | None, encoding: str) -> Sandbox:
+        """Return the copy for `schema`, which the transaction's DDL has made from `committed`."""
         if self._latest is None or self._latest[0] is not schema:
-            self._latest = schema, list_copy(schema.objects, schema, encoding)
+            objects = _oldest_first(schema, committed or Schema())
+            self._latest = schema, list_copy(objects, encoding)
         return self._latest[1]
+
+
+def _oldest_first(schema: Schema, committed: Schema) -> list[SchemaObject]:
+    """Return all objects in the server's order, except for those that were renamed or recreated."""
+    places = {entry.name: entry.place for entry in objects_of(committed.objects, committed)}
+    objects = objects_of(schema.objects, schema)
+    return sorted(objects, key=lambda entry: (places.get(entry.name, math.inf), entry.place))
 
 
 def run_on_copy(sandbox: Sandbox, prepared: Prepared) -> CursorResult | None:
@@ -202,8 +217,6 @@ def _needs_server(sandbox: Sandbox, prepared: Prepared) -> bool:
     _, program = sandbox.run(f"EXPLAIN {prepared.frozen.text}", prepared.rows[0])
     cursors = {cursor for _, opcode, cursor, *_ in program if opcode == "OpenRead"}
     for _, opcode, cursor, column, *_ in program:
-        if opcode == "VOpen":
-            return True
         reads_root_page = opcode == "Column" and column == _ROOTPAGE
         if cursor in cursors and ("Rowid" in opcode or reads_root_page):
             return True

@@ -110,6 +110,7 @@ def test_column_that_only_suits_an_empty_table_fails_at_once(
         ("PRAGMA table_info(history)", "ALTER TABLE history ADD COLUMN late", True),
         ("PRAGMA table_info(late)", "CREATE TABLE late (n)", True),
         ("SELECT name FROM sqlite_master ORDER BY name", "CREATE TABLE late (n)", True),
+        ("SELECT 1 FROM sqlite_master WHERE name = 'late'", "CREATE INDEX late ON job (n)", True),
         ("PRAGMA table_info(history)", "CREATE TABLE late (n)", False),
     ],
 )

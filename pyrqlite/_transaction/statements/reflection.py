@@ -3,12 +3,12 @@
 A dry run would build the transaction's indexes and rewrite its tables again, on every node. The
 transaction already knows its own schema, usually from the sandbox, so the query runs on a copy of
 the definitions that it asks about. A migration does that at once. Other transactions wait until
-they have needed ten dry runs, because any concurrent DDL then becomes a conflict.
+they have needed ten dry runs, because only the server's answer is exact in every detail.
 
 rule                                                without it
 
-The commit asserts the definitions that a query     A migration could act on a table that another
-has asked about.                                    client has since altered.
+The commit asserts the definitions that a query     It could act on a table that another client has
+has asked about, and the names it has searched.     since altered, or given an index.
 
 Before ten dry runs, a query about all tables       Its rows would not be in the server's order.
 needs an ORDER BY.
@@ -29,6 +29,7 @@ from pyrqlite._transaction.schema_queries import (
     can_reflect,
     filtered_name,
     list_copy,
+    objects_of,
     pragma_subject,
     run_on_copy,
     table_copy,
@@ -61,20 +62,21 @@ def reflect_on_copy(
     schema = yield from transaction.own_schema()
     tables = [] if subject is None else _tables_of(subject, schema)
     if argument is not None:
-        copy = table_copy(tables, schema, capabilities.encoding)
+        copy = table_copy(objects_of(tables, schema), capabilities.encoding)
     elif subject is not None:
-        copy = list_copy(tables, schema, capabilities.encoding)
+        copy = list_copy(objects_of(tables, schema), capabilities.encoding)
     else:
-        copy = transaction.full_list.of(schema, capabilities.encoding)
+        copy = transaction.full_list.of(schema, transaction.log.schema.base, capabilities.encoding)
 
     cursor_result = None if copy is None else run_on_copy(copy, prepared)
     if cursor_result is None:
         return None
 
     used = transaction.log.schema
-    if subject is None or transaction.migration is None:
-        used.use_all()  # another client could give a missing name to an index on any table
+    if subject is None:
+        used.use_all()
     else:
+        used.use_search(subject)
         used.use({name for name in tables if not name.startswith(_RESERVED_PREFIXES)}, used.base)
     used.check()
     return cursor_result
@@ -100,7 +102,8 @@ def describe_tables(
 
     used = transaction.log.schema
     used.use(set(tables), used.base)
-    copy = table_copy(tables, schema, transaction.session.database.capabilities.encoding)
+    encoding = transaction.session.database.capabilities.encoding
+    copy = table_copy(objects_of(tables, schema), encoding)
     if copy is None or used.has_changed:
         return None
 
