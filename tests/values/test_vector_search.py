@@ -384,3 +384,16 @@ def test_insert_with_a_declared_key_sets_the_rowid(kind: str, key: object, rowid
         connection.execute(f"CREATE VIRTUAL TABLE v USING vec0(id {kind} PRIMARY KEY, e float[2])")
         assert connection.execute("INSERT INTO v VALUES (?, '[1, 0]')", [key]).lastrowid == rowid
         assert connection.execute("SELECT last_insert_rowid()").fetchall() == [(rowid,)]
+
+
+def test_migration_can_ask_about_a_table_of_the_extension(url: str) -> None:
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        connection.execute(CREATE)
+        queries = ["PRAGMA table_info(v)", "SELECT sql FROM sqlite_master WHERE name = 'v'"]
+        expected = [connection.execute(query).fetchall() for query in queries]
+
+        connection.execute("BEGIN")
+        with connection.migration():
+            connection.execute("CREATE TABLE note (text)")
+        assert [connection.execute(query).fetchall() for query in queries] == expected
+        connection.commit()

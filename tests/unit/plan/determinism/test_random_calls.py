@@ -100,6 +100,10 @@ def test_rows_of_a_join_get_distinct_values(database: apsw.Connection) -> None:
         ("INSERT INTO drawn SELECT random() FROM json_each('[1, 2, 3]') AS new", 3),
         ("INSERT INTO drawn SELECT (SELECT random() WHERE old.id) FROM old", 3),
         ("INSERT INTO drawn SELECT (SELECT random()) FROM old", 1),
+        ("INSERT INTO drawn SELECT (SELECT random() WHERE new.id) FROM t AS new", 3),
+        ("INSERT INTO drawn SELECT (SELECT random() WHERE id) FROM old", 3),
+        ("INSERT INTO drawn SELECT random() | (SELECT 0) FROM old WHERE 1 = 1", 3),
+        ("INSERT INTO drawn SELECT random() FROM old WHERE old.id = abs(old.id)", 3),
         ("UPDATE old SET a = random(); INSERT INTO drawn SELECT a FROM old", 3),
     ],
 )
@@ -119,3 +123,23 @@ def test_table_with_the_name_of_a_trigger_row(
     database.execute("INSERT INTO job VALUES (1); UPDATE job SET n = 2; DELETE FROM job")
 
     assert database.execute("SELECT count(*), count(DISTINCT a) FROM drawn").get == (3, distinct)
+
+
+@pytest.mark.parametrize(
+    ("condition", "rows"), [("new.id = 1", 3), ("id = new.id", 1), ("id = id", 3), ("+id = 1", 1)]
+)
+def test_only_a_condition_on_the_key_means_one_row(
+    database: apsw.Connection, condition: str, rows: int
+) -> None:
+    pin_triggers(
+        database,
+        f"""
+        CREATE TABLE t (id INTEGER PRIMARY KEY, a); INSERT INTO t (id) VALUES (1), (2), (3);
+        CREATE TABLE job (id);
+        CREATE TRIGGER draw AFTER INSERT ON job BEGIN UPDATE t SET a = random() WHERE {condition}; END;
+        """,
+    )
+
+    database.execute("INSERT INTO job VALUES (1)")
+
+    assert database.execute("SELECT count(DISTINCT a) FROM t").get == rows
