@@ -139,6 +139,8 @@ def test_missing_module_names_the_flag(server: RunningServer) -> None:
             sqlite3.OperationalError, match=r"no such module: vec0 .*-extensions-path"
         ):
             connection.execute("CREATE VIRTUAL TABLE near USING vec0(e float[2])")
+        with pytest.raises(sqlite3.OperationalError, match=r"vec_version .*-extensions-path"):
+            connection.execute("SELECT vec_version()")
 
 
 def test_migration_beside_a_trigger_that_writes_vectors(connection: Connection) -> None:
