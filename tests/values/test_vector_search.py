@@ -327,6 +327,63 @@ def test_tables_with_a_common_prefix_have_separate_keys(url: str, other: str) ->
         connection.executescript(f"DROP TABLE {other}")
 
 
+@pytest.mark.parametrize("key_type", ["INTEGER", "TEXT"])
+@pytest.mark.parametrize("is_batch", [False, True], ids=["IN", "executemany"])
+def test_refill_after_one_large_delete_is_linear(url: str, key_type: str, is_batch: bool) -> None:
+    def refill(count: int) -> None:
+        numbers = range(10**15, 10**15 + count)
+        keys = [f"x'{number}'" if key_type == "TEXT" else number for number in numbers]
+        if is_batch:
+            connection.executemany("DELETE FROM v WHERE id = ?", [[key] for key in keys])
+        else:
+            connection.execute(f"DELETE FROM v WHERE id IN ({','.join('?' * count)})", keys)
+
+        assert connection.execute("DELETE FROM v WHERE id = ?", keys[:1]).rowcount == 0
+        for key in keys:
+            assert connection.execute(insert, [key, "[1]"]).rowcount == 1
+        with pytest.raises(pyrqlite.DatabaseError, match="UNIQUE"):
+            connection.execute(insert, [keys[1], "[2]"])
+        connection.commit()
+
+    insert = "INSERT INTO v VALUES (?, ?)"
+    with closing(pyrqlite.connect(url)) as connection:
+        connection.executescript(
+            f"CREATE VIRTUAL TABLE v USING vec0(id {key_type} PRIMARY KEY, e float[1], chunk_size=8)"
+        )
+        small = measure(lambda: refill(12))
+        large = measure(lambda: refill(120))
+
+        assert large.bytes <= 12 * small.bytes
+        assert connection.execute("SELECT count(*) FROM v").fetchone() == (120,)
+
+
+@pytest.mark.parametrize(
+    ("key", "values"),
+    [("+id INTEGER PRIMARY KEY", [7, 7, 9]), ("id TEXT PRIM K", ["a", "b", "b"])],
+)
+def test_unusual_spelling_of_the_key(url: str, key: str, values: list[Any]) -> None:
+    def insert_all(connection: Any) -> list[object]:
+        connection.execute(f"CREATE VIRTUAL TABLE v USING vec0({key}, e float[1])")
+        connection.execute("BEGIN")
+        outcomes = []
+        for value in values:
+            outcomes.append(
+                outcome(connection, f"INSERT INTO v (id, e) VALUES ({value!r}, x'00000000')")
+            )
+            if outcomes[-1] is None:
+                outcomes.append(outcome(connection, "SELECT last_insert_rowid()"))
+        connection.execute("COMMIT")
+        return outcomes
+
+    with (
+        closing(apsw.Connection(":memory:")) as plain,
+        closing(pyrqlite.connect(url, autocommit=True)) as connection,
+    ):
+        plain.enable_load_extension(True)
+        plain.load_extension(LIBRARY)
+        assert insert_all(connection) == insert_all(plain)
+
+
 def test_column_of_another_type_is_not_the_key(url: str) -> None:
     with closing(pyrqlite.connect(url)) as connection:
         connection.executescript(

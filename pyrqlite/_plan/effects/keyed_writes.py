@@ -7,6 +7,7 @@ statement compiles, and whether the table accepts its values, is left to the ser
 from __future__ import annotations
 
 from collections.abc import Hashable, Mapping, Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import Operand, assigned_names, has_subquery, operand_of
@@ -44,7 +45,7 @@ class KeyedTable(NamedTuple):
     key_type: type = int
     has_vectors: bool = False
     stores_rows: bool = True  # false for an FTS5 index with external content or none
-    has_known_checks: bool = True  # an extension's tokenizer may reject any document
+    has_known_checks: bool = True  # an extension's tokenizer or index may reject any write
 
 
 class KeyedWrite(NamedTuple):
@@ -120,28 +121,40 @@ def _keyed_table(table: Table, schema: Schema) -> KeyedTable | None:
         return None
 
     if tables := vec0_tables(table, schema):
-        return _vec0_table(fold(table.name), definition, tables)
+        return _vec0_table(table, definition, tables)
     if definition.module.folded == "fts5" and _KNOWN_OPTIONS.issuperset(definition.options):
         return _fts5_table(fold(table.name), definition, schema)
     return None
 
 
 def _vec0_table(
-    name: str, definition: tree.CreateVirtualTable, tables: frozenset[str]
+    stored: Table, definition: tree.CreateVirtualTable, tables: frozenset[str]
 ) -> KeyedTable | None:
-    table = KeyedTable(name, tables, f"{name}_rowids", has_vectors=True)
-
+    name = fold(stored.name)
     words = [word.folded for word in definition.names]
-    for place in range(2, len(words)):
-        if words[place : place + 2] != ["primary", "key"]:
+    table = KeyedTable(
+        name, tables, f"{name}_rowids", has_vectors=True, has_known_checks=not _has_index(words)
+    )
+
+    for place in range(2, len(words) - 1):
+        column, declared_type, primary, key = words[place - 2 : place + 2]
+        if not ("primary".startswith(primary) and "key".startswith(key)):
             continue
 
-        # With another type, such as INT64, vec0 silently makes it an ordinary column.
-        column, declared_type = words[place - 2 : place]
+        # vec0 accepts abbreviations. It silently makes an ordinary column of an auxiliary one, or
+        # of one with another type, such as INT64.
+        is_auxiliary = stored.sql[: definition.names[place - 2].start].rstrip().endswith("+")
+        if (primary, key) != ("primary", "key") or is_auxiliary:
+            return None
         if declared_type not in _VEC0_KEY_TYPES:
             return None
         return table._replace(key=column, key_type=_VEC0_KEY_TYPES[declared_type])
     return table
+
+
+def _has_index(words: Sequence[str]) -> bool:
+    """Return whether a `vec0` table has INDEXED BY, which can make a missing key an error."""
+    return ("indexed", "by") in pairwise(words)
 
 
 def _fts5_table(name: str, index: tree.CreateVirtualTable, schema: Schema) -> KeyedTable | None:

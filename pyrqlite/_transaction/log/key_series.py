@@ -71,6 +71,16 @@ class KeySeries:
             return members[-1].is_delete
         return isinstance(key, int) and key > self.ceiling
 
+    def deleted_in_bulk(self, keys: Sequence[Value]) -> list[Value] | None:
+        """Return those of `keys` that the series has written, if larger DELETEs were the last to."""
+        deleted = []
+        for key in keys:
+            if members := self._members_with(key):
+                if not members[-1].is_delete or len(members[-1].keys) <= len(keys):
+                    return None
+                deleted.append(key)
+        return deleted
+
     def needed_for(self, keys: Iterable[Value]) -> list[SeriesMember]:
         """Return the writes to `keys`, and the earlier writes that decide their results, in order."""
         needed: dict[int, SeriesMember] = {}

@@ -3,7 +3,7 @@
 Such a write depends only on the rows with its keys:
 
 - Its dry run repeats the log up to the table's last write before the `KeySeries`, and of the series
-  only the writes to the same keys.
+  only the writes to the same keys. Of a large DELETE, it repeats only the part for those keys.
 - It needs no request if its keys are known to be free, and the same SQL has succeeded with values
   of the same shape. A key is free if the series has deleted it, or if it is above the largest key,
   which each dry run reads.
@@ -38,14 +38,17 @@ from typing import Any, NamedTuple
 
 from pyrqlite._database.delivery.dry_run import DryRun
 from pyrqlite._database.prepare import Prepared
-from pyrqlite._plan.effects.keyed_writes import KeyedWrite, keyed_write
-from pyrqlite._protocol.messages import WireResult
+from pyrqlite._plan.effects.keyed_writes import KeyedTable, KeyedWrite, keyed_write
+from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.parameters import apply_templates, bind_stored
 from pyrqlite._sql.schema import writes_virtual_table
+from pyrqlite._sql.statement import parse
 from pyrqlite._transaction.log.key_series import KeySeries
 from pyrqlite._transaction.log.log_entries import Write, last_write_to
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow, Sleep
+from pyrqlite.types import Value
 
 
 class ByKey(NamedTuple):
@@ -155,17 +158,21 @@ def _run_short(
     transaction: Transaction, series: KeySeries, write: Write, by_key: ByKey
 ) -> Flow[DryRun]:
     """Dry-run a write after the writes that can affect it, and record what the server has shown."""
+    table = series.table
     writes = transaction.log.writes
-    members = series.needed_for(by_key.keys)
+    deleted = series.deleted_in_bulk(by_key.keys) if table.has_known_checks else None
+    members = series.needed_for(by_key.keys) if deleted is None else []
     earlier = [*writes[: series.start], *(writes[member.place] for member in members)]
 
-    table = series.table
-    statements = list(write.wire_statements)
+    deletions = [_deletion(table, key) for key in deleted or ()]
+    statements = [*deletions, *write.wire_statements]
     reads_ceiling = table.unique_table and table.key_type is int and by_key.keys
     if reads_ceiling:
         statements.append(f"SELECT max(rowid) FROM main.{quote_name(table.unique_table)}")
 
     run = yield from transaction.run_after_writes(statements, earlier, write.runs)
+    if len(run.results) > len(deletions):  # otherwise, the last result is a deletion's error
+        run = DryRun(run.clock, run.results[len(deletions) :])
     if run.results[-1].error is not None:
         return run
 
@@ -183,3 +190,9 @@ def _run_short(
     if by_key.shapes is not None and rowcount >= by_key.inserted_rows:
         series.shapes |= by_key.shapes
     return run
+
+
+def _deletion(table: KeyedTable, key: Value) -> WireStatement:
+    delete = parse(f"DELETE FROM main.{quote_name(table.name)} WHERE {quote_name(table.key)} = ?")
+    bound = bind_stored([key])
+    return [apply_templates(delete.text, delete.placeholders, bound.templates), *bound.values]
