@@ -22,3 +22,11 @@ def test_trivial_read_confirms_missing_table(other: Connection, level: Any, wait
     strong = [request for request in sent.requests if request.parameters.get("level") == "strong"]
     assert [request.body for request in strong].count(b'["SELECT 1"]') == waits
     assert not any(b"missing" in (request.body or b"") for request in strong)
+
+
+def test_other_errors_need_no_confirmation(other: Connection) -> None:
+    sent = count_requests(other)
+    with pytest.raises(ProgrammingError, match="no such column"):
+        other.execute("SELECT missing FROM t")
+
+    assert "strong" not in [request.parameters.get("level") for request in sent.requests]
