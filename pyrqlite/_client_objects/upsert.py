@@ -15,7 +15,6 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Table
 from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite._sql.text_edits import Edit
-from pyrqlite._sql.tokenizer import significant
 
 
 class SplitUpsert(NamedTuple):
@@ -46,8 +45,7 @@ def split_upsert(write: Statement, table: Table, functions: Set[str]) -> SplitUp
     if not calls or any(call.has(tree.Reference) or call.has(tree.Query) for call in calls):
         return None
 
-    *_, update, _ = significant(write.text[: clause.assignments[0].start])  # ends in UPDATE SET
-    insert = rewrite(write, [Edit(update.start, clause.stop, "NOTHING")])
+    insert = rewrite(write, [Edit(clause.action_start, clause.stop, "NOTHING")])
     query = parse_once(f"SELECT {', '.join(map(write.text_of, calls))}")
 
     first = write.placeholders.count + 1
