@@ -25,7 +25,7 @@ from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
-from pyrqlite._transaction.schema_queries import (
+from pyrqlite._transaction.local_reflection import (
     can_reflect,
     filtered_name,
     list_copy,
