@@ -207,6 +207,32 @@ def test_bad_value_fails_at_its_statement(url: str, good: list[Any], bad: list[A
         assert connection.execute("SELECT rowid FROM v ORDER BY 1").fetchall() == [(2,), (3,)]
 
 
+@pytest.mark.parametrize("verb", ["REPLACE", "INSERT OR REPLACE"])
+def test_replace_of_a_stored_vector_fails_at_its_statement(url: str, verb: str) -> None:
+    replace = f"{verb} INTO v VALUES (?, x'00000000')"
+    with closing(pyrqlite.connect(url)) as connection:
+        connection.executescript("""
+            CREATE VIRTUAL TABLE v USING vec0(e float[1]);
+            INSERT INTO v VALUES (1, '[1]')
+        """)
+        connection.execute(replace, [2])
+        with pytest.raises(pyrqlite.DatabaseError, match="UNIQUE"):
+            connection.execute(replace, [1])
+        connection.commit()
+
+
+def test_count_of_a_delete_is_validated(url: str) -> None:
+    with (
+        closing(pyrqlite.connect(url)) as one,
+        closing(pyrqlite.connect(url, autocommit=True)) as other,
+    ):
+        other.executescript(f"{CREATE}; {STATEMENTS[0]}")
+        assert one.execute("DELETE FROM v WHERE rowid = 9").rowcount == 0
+        other.execute(f"{INSERT} (9, '[1, 0.1]', 1, 2020, 'late')")
+        with pytest.raises(pyrqlite.SerializationError):
+            one.commit()
+
+
 @pytest.mark.parametrize("number", [math.nan, math.inf, -math.inf])
 def test_server_checks_a_vector_that_is_not_finite(url: str, number: float) -> None:
     """Versions after 0.1.9 reject it."""

@@ -137,6 +137,22 @@ TRAPS: dict[str, list[Step]] = {
         (DELETE, 40, 41),
         (GIVEN, 31, 30),
     ],
+    "keys after an undone series": [
+        (GIVEN, 40),
+        ("SAVEPOINT s",),
+        (GIVEN, 41, 42, 43),
+        (DELETE, 40, 42, 41),
+        ("ROLLBACK TO s",),
+        (GIVEN, 44, 44, 40, 41),
+        (DELETE, 42, 43, 44, 40),
+    ],
+    "other statement": [(GIVEN, 31), (GIVEN.replace("body", "missing"), 32), (GIVEN, 32)],
+    "other column": [
+        ("INSERT INTO search (rowid, tag) VALUES (?, 50)", 31, 32),
+        ("DELETE FROM search WHERE tag IN (?)", 49, 50),
+    ],
+    "update or replace": [(UPDATE.replace("UPDATE", "UPDATE OR REPLACE"), 31, 4, 30)],
+    "ignored last row": [(f"{GIVEN}, (4, 'red')".replace("INSERT", "INSERT OR IGNORE"), 31, 32)],
     "generated key": [(DELETE, 50), (GENERATED, "red"), (DELETE, 31, 31)],
     "other condition": [(GIVEN, 31), (f"{DELETE} AND body = 'no'", 31), (GIVEN, 31)],
     "new key": [(GIVEN, 31), (UPDATE.replace("body = 'blue'", "rowid = 32"), 4), (GIVEN, 32)],
@@ -203,6 +219,49 @@ def test_rival_changes_the_count_of_a_delete(client: Connection, other: Connecti
 
     with pytest.raises(SerializationError):
         client.commit()
+
+
+def test_only_a_single_insert_gives_a_lastrowid(client: Connection) -> None:
+    assert client.execute(DELETE, [31]).lastrowid is None
+    assert client.executemany(GIVEN, [[32], [33]]).lastrowid is None
+    client.commit()
+
+
+def test_each_insert_returns_its_row(client: Connection) -> None:
+    for key in (31, 32, 33):
+        assert client.execute(f"{GIVEN} RETURNING body", [key]).fetchall() == [("red",)]
+    client.commit()
+
+
+@pytest.mark.parametrize(
+    ("first", "rival"),
+    [
+        ("SELECT 1", "INSERT INTO search (rowid) VALUES (32)"),
+        (
+            "INSERT INTO search (rowid) SELECT coalesce(max(id), 1) FROM note",
+            "INSERT INTO note (id) VALUES (32)",
+        ),
+    ],
+    ids=["same table", "table that an earlier write has read"],
+)
+def test_later_read_does_not_vouch_for_a_free_key(
+    client: Connection, other: Connection, first: str, rival: str
+) -> None:
+    other.execute("CREATE TABLE tag (name)")
+    client.execute("BEGIN")
+    client.execute(first)
+    client.execute(GIVEN, [31])
+    other.execute(rival)
+    client.execute("SELECT * FROM tag")
+
+    def insert_and_undo() -> None:
+        client.execute("SAVEPOINT attempt")
+        client.execute(GIVEN, [32])
+        client.execute("ROLLBACK TO attempt")
+        client.commit()
+
+    with pytest.raises((IntegrityError, SerializationError)):
+        insert_and_undo()
 
 
 def test_last_rowid_after_batches_with_given_rowids(client: Connection) -> None:
