@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import apsw.sqlite_extra
 import pytest
@@ -13,6 +14,7 @@ import pyrqlite
 from pyrqlite import Connection, NotSupportedError, ProgrammingError, sqlite3
 from pyrqlite._sql.analyze import analysis_sql
 from pyrqlite._sql.statement import parse
+from pyrqlite.admin import verify
 from tests.support.node_contents import post, replay, rows, snapshot, wait_for_replication
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode
 from tests.support.servers import ClusterFactory, RunningServer
@@ -110,6 +112,26 @@ def test_restarted_node_keeps_the_same_statistics(cluster: RqlitedCluster) -> No
     measured = [rows(node, "SELECT tbl FROM sqlite_stat1 ORDER BY 1") for node in cluster.nodes]
     assert ("note",) in measured[0]
     assert measured == [measured[0]] * 3
+
+
+@pytest.mark.cluster
+@pytest.mark.slow
+def test_verify_does_not_advise_tracking_a_shadow_table(
+    cluster: RqlitedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def write_without_the_driver(seconds: float) -> None:
+        statements = [
+            "INSERT INTO note VALUES (2, 'snow')",
+            "INSERT INTO near VALUES ('snow', '[0, 1]', 'weather', 'white')",
+        ]
+        post(cluster.leader(), "/db/execute?transaction", statements)
+
+    monkeypatch.setattr(
+        "pyrqlite.admin._verify.untracked_writes.time",
+        SimpleNamespace(sleep=write_without_the_driver),
+    )
+
+    assert verify(cluster.leader().url, watch=1).untracked == ["note"]
 
 
 @pytest.mark.every_case
