@@ -153,6 +153,12 @@ TRAPS: dict[str, list[Step]] = {
     ],
     "update or replace": [(UPDATE.replace("UPDATE", "UPDATE OR REPLACE"), 31, 4, 30)],
     "ignored last row": [(f"{GIVEN}, (4, 'red')".replace("INSERT", "INSERT OR IGNORE"), 31, 32)],
+    "computed key": [
+        (GIVEN, 31),
+        (GIVEN.replace("?", "? + 1"), 31, 31, 30),
+        (f"{DELETE} + 1", 31, 31),
+        (GIVEN, 32, 31),
+    ],
     "generated key": [(DELETE, 50), (GENERATED, "red"), (DELETE, 31, 31)],
     "other condition": [(GIVEN, 31), (f"{DELETE} AND body = 'no'", 31), (GIVEN, 31)],
     "new key": [(GIVEN, 31), (UPDATE.replace("body = 'blue'", "rowid = 32"), 4), (GIVEN, 32)],
