@@ -98,6 +98,20 @@ def test_restores_equal_data(
         assert connection.execute(query).fetchall() == oracle.execute(query).fetchall()
 
 
+def test_dump_loads_beside_the_table_of_sqlean(
+    server: RunningServer, connect_autocommit: ConnectTo
+) -> None:
+    table = "CREATE TABLE sqlean_define (name text primary key, type text, body text);"
+    connection = connect_autocommit(server.url)
+    load_script(connection, f"{table} INSERT INTO sqlean_define VALUES ('one', 'scalar', '1')")
+    script = dump_sql(connection)
+
+    load_script(connection, table)
+    load(connection, script)
+
+    assert connection.execute("SELECT name FROM sqlean_define").fetchall() == [("one",)]
+
+
 @pytest.mark.since(8, 42, reason="unistr() came with SQLite 3.50")
 def test_dump_with_unistr_is_sent_once(
     server: RunningServer, connect_autocommit: ConnectTo
