@@ -24,7 +24,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import takewhile
 
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import Column, Table
+from pyrqlite._sql.schema import BUILT_IN_COLLATIONS, Column, Table
 from pyrqlite.types import Value
 
 # Values share 1,024 buckets, so that the version table does not grow with the data.
@@ -333,7 +333,7 @@ def has_buckets(table: Table, column: Column | None) -> bool:
         return False
     if fold(column.declared_type) == "any":  # ANY has a different affinity in STRICT tables
         return False
-    return table.collation(column) in ("BINARY", "NOCASE", "RTRIM")
+    return table.collation(column) in BUILT_IN_COLLATIONS
 
 
 def key_partition(table: Table) -> Partition | None:
