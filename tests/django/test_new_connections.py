@@ -33,7 +33,7 @@ def pings_of_connecting(url: str, **options: Any) -> int:
 def test_init_command_runs(url: str) -> None:
     options = {"init_command": "PRAGMA journal_mode=WAL; PRAGMA busy_timeout=1234; "}
     with closing(wrapper(NAME=url, OPTIONS=options)) as connection:
-        connection.creation._delete_everything(url)
+        connection.creation._destroy_test_db(url, 0)
         assert connection.cursor().execute("PRAGMA busy_timeout").fetchone() == (1234,)
 
 
