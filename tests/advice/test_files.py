@@ -218,28 +218,3 @@ def test_rename_a_file_after_a_crash(journal_mode: str) -> None:
 
     with closing(pyrqlite.connect("file:app.db")) as connection:
         assert connection.execute("SELECT * FROM book").fetchall() == BOOKS
-
-
-def test_replica_is_the_last_copy(cluster: RqlitedCluster, tmp_path: Path) -> None:
-    with connect(cluster, replica="replica.db") as reader:
-        assert reader.replica is not None
-        assert reader.replica.wait(timeout=60)
-
-    with connect(cluster) as connection:
-        connection.execute("DELETE FROM author")
-        with pytest.raises(pyrqlite.ProgrammingError, match="is a local replica") as refusal:
-            connection.admin.load("replica.db")
-
-    export, pragma = re.findall("`(.*?)`", str(refusal.value))
-    run_command(export.replace("FILE", "replica.db"))
-    with closing(sqlite3.connect("clean.db")) as clean:
-        clean.execute(pragma)
-    run_command(f"pyrqlite load {cluster.leader().url} clean.db --yes")
-
-    with cascading_writer(cluster, tmp_path):
-        assert_library_is_intact(cluster)
-
-    with connect(cluster, replica="new.db") as reader:
-        assert reader.replica is not None
-        assert reader.replica.wait(timeout=60)
-        assert reader.execute("SELECT * FROM book").fetchall() == BOOKS

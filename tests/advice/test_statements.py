@@ -15,7 +15,6 @@ from tests.support.advice import (
     connect,
     run_command,
 )
-from tests.support.guides import files
 from tests.support.node_contents import execute
 from tests.support.rqlited import RqlitedCluster
 
@@ -47,30 +46,6 @@ def test_move_unique_values(cluster: RqlitedCluster, tmp_path: Path, in_transact
     appended = 12 if in_transaction else 1012
     assert_rows(cluster, "SELECT position FROM shelf ORDER BY id", [(2,), (3,), (appended,)])
     assert_rows(cluster, "SELECT position FROM sign", [(2,), (3,)])
-
-
-def test_backfill_and_purge_in_batches(cluster: RqlitedCluster, tmp_path: Path) -> None:
-    *_, backfill, purge = files("large-databases.md", "python")
-    backfill = backfill[backfill.index('connection.execute("ALTER') : backfill.index("assert ")]
-    purge = purge[: purge.index("assert ")]
-    execute(
-        cluster,
-        "CREATE TABLE event (id INTEGER PRIMARY KEY, day INTEGER)",
-        "CREATE TABLE guest (event INTEGER PRIMARY KEY REFERENCES event ON DELETE CASCADE)",
-    )
-
-    with cascading_writer(cluster, tmp_path), connect(cluster) as connection:
-        connection.executemany(
-            "INSERT INTO event VALUES (?, ?)", [(n, n) for n in range(-1, 11_001)]
-        )
-        connection.execute("INSERT INTO guest SELECT id FROM event ORDER BY id")
-
-        exec(backfill, {"connection": connection})
-        assert_rows(cluster, "SELECT id FROM event WHERE week IS NOT day / 7", [])
-        exec(purge, {"connection": connection})
-
-    assert_rows(cluster, "SELECT id FROM event", [(11_000,)])
-    assert_rows(cluster, "SELECT event FROM guest", [(11_000,)])
 
 
 @pytest.mark.parametrize("add_index", [False, True])

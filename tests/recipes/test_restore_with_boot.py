@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shlex
-import sqlite3
 import subprocess
 from contextlib import closing, suppress
 from pathlib import Path
@@ -15,6 +14,7 @@ import pyrqlite
 from pyrqlite._cli import main
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite.admin._backup import raft_log
+from tests.support.awkward_database import assert_nodes_have, copy_with_wal
 from tests.support.guides import encrypted_nodes, files, systemd_nodes
 from tests.support.pages import Step, reader
 from tests.support.rqlited import free_port, wait_until
@@ -25,16 +25,17 @@ PASSWORD = "change-me-1"
 
 @pytest.mark.slow
 @pytest.mark.cluster
+@pytest.mark.every_case
 @pytest.mark.parametrize("source", ["guide", "printed"])
 def test_restore(
     source: str,
     rqlited_binary: Path,
     tmp_path: Path,
+    original: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """The printed commands run with TLS and users, and without -fk."""
-    monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(raft_log, "MAX_LOAD_BYTES", 1000)
     monkeypatch.setenv("RQLITE_PASSWORD", PASSWORD)
     http = free_port()
@@ -48,8 +49,7 @@ def test_restore(
         file = "Monday's backup.db"
         node_flags = [flags.replace("-fk ", "") for flags in encrypted_nodes()]
         url = f"https://admin:{PASSWORD}@{addresses}?ca_cert=cert.pem&timeout=50"
-    with closing(sqlite3.connect(file)) as backup:
-        backup.executescript("CREATE TABLE sale (name); INSERT INTO sale VALUES ('restored')")
+    copy_with_wal(original, Path(file))
 
     def here(text: str) -> str:
         text = text.replace(":4001", f":{http}").replace(":4002", f":{raft}")
@@ -100,7 +100,5 @@ def test_restore(
             elif shlex.split(line, comments=True):
                 operator.follow(Step("", "sh", line))
 
-        for host in HOSTS:
-            node_url = url.replace(f"{leader}:", f"{host}:")
-            with closing(pyrqlite.connect(node_url, level="none", discovery=False)) as connection:
-                assert connection.execute("SELECT name FROM sale").fetchall() == [("restored",)]
+        node_urls = [url.replace(f"{leader}:", f"{host}:") for host in (leader, *followers)]
+        assert_nodes_have(node_urls, original)

@@ -1,0 +1,1 @@
+"""Follow the recipes that move or rewrite data, and compare everything on every node."""
