@@ -117,6 +117,15 @@ def test_only_kept_tables_are_used_again(site: Site, commands: tuple[str, str]) 
     site.is_refused(test)
 
 
+def test_run_without_keepdb_starts_afresh(site: Site) -> None:
+    site.passes("django test --keepdb")
+    site.execute("INSERT INTO unmanaged VALUES (1)")
+
+    site.run("django test", DIE="1")
+
+    assert site.execute("SELECT * FROM unmanaged") == []
+
+
 def test_killed_run_does_not_block_the_next(site: Site) -> None:
     site.passes("django test --keepdb")
     site.execute("DROP TABLE unmanaged")
