@@ -1,0 +1,122 @@
+"""A quiet process: quiet_client.py URL sync|asyncio
+
+For each line of input, it advances all of its clocks by over a minute, runs that job, and prints a
+`Report` as JSON. The clocks are replaced before the driver is imported, which keeps references to them.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections.abc import Callable, Sequence
+from typing import Any, TypedDict
+
+PAUSE = 70.0
+
+
+class Report(TypedDict):
+    """The probes and requests of one job, each as "URL PATH", and how often it met silence."""
+
+    probes: list[str]
+    background_probes: list[str]
+    requests: list[str]
+    waits: int
+
+
+def empty_report() -> Report:
+    return Report(probes=[], background_probes=[], requests=[], waits=0)
+
+
+class Clocks:
+    def __init__(self) -> None:
+        self.skipped = 0.0
+        for name in ("monotonic", "perf_counter", "time"):
+            setattr(time, name, self._advanced(getattr(time, name)))
+
+    def _advanced(self, real: Callable[[], float]) -> Callable[[], float]:
+        return lambda: real() + self.skipped
+
+
+def record_probes(
+    report: Report, io_operation: Any, results: Sequence[Any], is_enough: bool
+) -> None:
+    awaited = [send for send in io_operation.sends if not send.request.is_background]
+    for send in io_operation.sends:
+        kept = report["probes"] if send in awaited else report["background_probes"]
+        kept.append(f"{send.node} {send.request.path}")
+
+    has_timed_out = not is_enough and len(results) < len(io_operation.sends)
+    has_slow_list = any(
+        b"timeout waiting" in getattr(each.outcome, "body", b"") for each in results
+    )
+    if awaited and (has_timed_out or has_slow_list):
+        report["waits"] += 1
+
+
+def watch_driver(report: Report) -> None:
+    """Make both runners record their probes, and the driver its requests."""
+    from pyrqlite import _runner, events
+    from pyrqlite.aio import _runner as async_runner
+
+    send_in_threads = _runner.send_in_threads
+    send_in_tasks = async_runner._send_all
+
+    def watched(io_operation: Any, verdicts: list[bool]) -> Any:
+        def enough(results: Any) -> bool:
+            verdicts.append(io_operation.enough(results))
+            return verdicts[-1]
+
+        return io_operation._replace(enough=enough)
+
+    def in_threads(io_operation: Any, send: Any) -> Any:
+        verdicts: list[bool] = []
+        results = send_in_threads(watched(io_operation, verdicts), send)
+        record_probes(report, io_operation, results, any(verdicts))
+        return results
+
+    async def in_tasks(io_operation: Any, send: Any) -> Any:
+        verdicts: list[bool] = []
+        results = await send_in_tasks(watched(io_operation, verdicts), send)
+        record_probes(report, io_operation, results, any(verdicts))
+        return results
+
+    def record_requests(call: events.Call) -> None:
+        sent = [each for each in call.requests if each.target.startswith("/db/")]
+        report["requests"] += [f"{each.node} {each.target.partition('?')[0]}" for each in sent]
+
+    _runner.send_in_threads = in_threads
+    async_runner._send_all = in_tasks
+    events.listeners.append(record_requests)
+
+
+def main(url: str, mode: str) -> None:
+    clocks = Clocks()
+    report = empty_report()
+    watch_driver(report)
+
+    from tests.support.io_modes import ASYNCIO, SYNC
+    from tests.support.rqlited import wait_until
+
+    io_mode = ASYNCIO if mode == "asyncio" else SYNC
+    connection = io_mode.connect(url, autocommit=True)
+    capabilities = connection._session.database.capabilities
+
+    for job in sys.stdin:
+        clocks.skipped += PAUSE
+        report.update(empty_report())
+
+        connection.execute("SELECT count(*) FROM visit WHERE id = 1").fetchall()
+        if job == "write\n":
+            with connection.transaction():
+                connection.execute("INSERT INTO visit (client) VALUES (?)", [mode])
+        print(json.dumps(report), flush=True)
+
+        # A real pause is long enough for this.
+        wait_until(lambda: not capabilities.is_list_pending, what="the list of versions arrives")
+
+    connection.close()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
