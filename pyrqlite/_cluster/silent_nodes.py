@@ -21,11 +21,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.leader_probe import STATUS
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.retry_decision import is_backend_down
-from pyrqlite._transport.sans_io import Request, Response, Send
+from pyrqlite._runtime.fork_safety import fork_barrier
+from pyrqlite._transport.sans_io import Background, Request, Response, Send
 from pyrqlite.node import Node
 
 
@@ -44,31 +46,41 @@ def has_silent_member(listed: Iterable[NodeInfo]) -> bool:
     return any("timeout" in str(info.error) for info in listed)
 
 
-def background_probe(node: Node, request: Request, on_response: Callable[[Response], None]) -> Send:
-    """Return a probe for `SendAll` that goes on after the wait, and reports to `on_response`."""
-    return Send(node, request._replace(is_shielded=True, on_response=on_response))
+def background_probe(
+    cluster: Cluster, node: Node, request: Request, on_response: Callable[[Response], None]
+) -> Send:
+    """Return a probe that `SendAll` starts in a thread, and that reports only to `on_response`."""
+
+    def send(node: Node, request: Request) -> Response:
+        with fork_barrier():  # with asyncio, this may be the first use of the blocking transport
+            transport = cluster.open_transport()
+        return transport.send(node, request)
+
+    background = Background(send, on_response)
+    return Send(node, request._replace(is_shielded=True, background=background))
 
 
-def return_check(nodes: NodePool, node: Node) -> Send:
+def return_check(cluster: Cluster, node: Node) -> Send:
     """Return a background probe for an address that has failed.
 
     Another server may have taken the address. The probe therefore has no credentials, and its
     response only ends the backoff.
     """
+    nodes = cluster.nodes
 
     def record_return(response: Response) -> None:
         if not is_backend_down(response):
             nodes.mark_alive(node)
             nodes.configuration = None
 
-    return background_probe(node, STATUS._replace(is_anonymous=True), record_return)
+    return background_probe(cluster, node, STATUS._replace(is_anonymous=True), record_return)
 
 
 def renew_backoffs(nodes: NodePool) -> None:
-    """Keep avoiding the silent nodes, because no caller waits to see their next probe fail.
+    """Keep avoiding the failed nodes, because no caller may wait to see their next probe fail.
 
     Otherwise their backoff would expire during a pause, and a read could be sent to one of them.
     """
     for node in nodes.failing:
-        if node != nodes.leader and not is_awaited(nodes, node):
-            nodes.mark_failed(node, timed_out=True)
+        if node != nodes.leader:
+            nodes.mark_failed(node, timed_out=nodes.has_timed_out(node))

@@ -1,7 +1,8 @@
 """A quiet process: quiet_client.py URL sync|asyncio
 
-For each line of input, it advances all of its clocks by over a minute, runs that job, and prints a
-`Report` as JSON. The clocks are replaced before the driver is imported, which keeps references to them.
+For each line of input, it advances all of its clocks by over a minute, runs that job on a new
+connection, and prints a `Report` as JSON. The clocks are replaced before the driver is imported,
+which keeps references to them.
 """
 
 from __future__ import annotations
@@ -10,6 +11,8 @@ import json
 import sys
 import time
 from collections.abc import Callable, Sequence
+from contextlib import closing
+from functools import partial
 from typing import Any, TypedDict
 
 PAUSE = 70.0
@@ -46,7 +49,7 @@ def record_probes(
         kept = report["probes"] if send in awaited else report["background_probes"]
         kept.append(f"{send.node} {send.request.path}")
 
-    has_timed_out = not is_enough and len(results) < len(io_operation.sends)
+    has_timed_out = not is_enough and len(results) < len(awaited)
     has_slow_list = any(
         b"timeout waiting" in getattr(each.outcome, "body", b"") for each in results
     )
@@ -99,23 +102,25 @@ def main(url: str, mode: str) -> None:
     from tests.support.rqlited import wait_until
 
     io_mode = ASYNCIO if mode == "asyncio" else SYNC
-    connection = io_mode.connect(url, autocommit=True)
-    capabilities = connection._session.database.capabilities
 
     for job in sys.stdin:
         clocks.skipped += PAUSE
         report.update(empty_report())
 
-        connection.execute("SELECT count(*) FROM visit WHERE id = 1").fetchall()
-        if job == "write\n":
-            with connection.transaction():
-                connection.execute("INSERT INTO visit (client) VALUES (?)", [mode])
+        with closing(io_mode.connect(url, autocommit=True)) as connection:
+            connection.execute("SELECT count(*) FROM visit WHERE id = 1").fetchall()
+            if job == "write\n":
+                with connection.transaction():
+                    connection.execute("INSERT INTO visit (client) VALUES (?)", [mode])
+            capabilities = connection._session.database.capabilities
         print(json.dumps(report), flush=True)
 
         # A real pause is long enough for this.
-        wait_until(lambda: not capabilities.is_list_pending, what="the list of versions arrives")
+        wait_until(partial(has_no_pending_list, capabilities), what="the list of versions arrives")
 
-    connection.close()
+
+def has_no_pending_list(capabilities: Any) -> bool:
+    return not capabilities.is_list_pending
 
 
 if __name__ == "__main__":
