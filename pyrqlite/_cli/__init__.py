@@ -11,6 +11,7 @@ import io
 import re
 import sys
 from collections.abc import Sequence
+from functools import partial
 from typing import NoReturn
 
 import pyrqlite
@@ -26,6 +27,7 @@ from pyrqlite._cli.commands import (
     track,
     verify,
 )
+from pyrqlite._cli.exit_codes import exit_code_of
 from pyrqlite._cli.termination import interrupt_on_termination
 
 _MODULES = (run, start_cluster, nodes, check, verify, load, backup, track, changes)
@@ -58,18 +60,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _run(options: argparse.Namespace) -> int:
-    try:
-        return int(options.run(options) or 0)
-    except (pyrqlite.Error, OSError) as error:
-        _print_error(f"{type(error).__name__}: {error}", error)
-        return 1
-    except KeyboardInterrupt as interrupt:
-        _print_error("Interrupted.", interrupt)
-        return 130
-
-
-def _print_error(message: str, error: BaseException) -> None:
-    print(message, *getattr(error, "__notes__", ()), sep="\n", file=sys.stderr)
+    return exit_code_of(partial(options.run, options))
 
 
 class _ArgumentParser(argparse.ArgumentParser):

@@ -1,0 +1,24 @@
+"""Turn a command's outcome into a message and an exit code."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+
+import pyrqlite
+
+
+def exit_code_of(command: Callable[[], int | None]) -> int:
+    """Call a command, and return its exit code: by default 0, 1 on failure, or 130 after Ctrl-C."""
+    try:
+        return int(command() or 0)
+    except (pyrqlite.Error, OSError) as error:
+        _print_error(f"{type(error).__name__}: {error}", error)
+        return 1
+    except KeyboardInterrupt as interrupt:
+        _print_error("Interrupted.", interrupt)
+        return 130
+
+
+def _print_error(message: str, error: BaseException) -> None:
+    print(message, *getattr(error, "__notes__", ()), sep="\n", file=sys.stderr)

@@ -1,0 +1,1 @@
+"""`pyrqlite run --single-instance` runs one application at a time."""
