@@ -24,7 +24,7 @@ def test_truth_table(number: int) -> None:
     if "contended" in state:
         hints.contended_names = frozenset({"account:1"})
     session = Mock(retry_hints=hints)
-    session.mode.locking_policy.writers_lock = "writers lock" in state
+    session.mode.writer_mode.writers_lock = "writers lock" in state
     workspace = Mock() if "has written" in state else None
     log = Mock(savepoints=[], has_only_reads=workspace is None)
     log.is_serializable = state != "READ COMMITTED"
