@@ -58,7 +58,7 @@ def write_split(
         transaction.check_usable()
 
         # Lock first, to see the previous lock holder's writes.
-        yield from transaction.abort_on_conflict(transaction.database_lock.before_write())
+        yield from transaction.abort_on_conflict(transaction.lock_policy.before_write())
         used = yield from _split_of(session, statement)
         cursor_result = yield from run_split(session, transaction, used, rows, run)
 

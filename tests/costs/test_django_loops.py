@@ -14,7 +14,7 @@ from django.core.management import call_command
 from django.db import IntegrityError, transaction
 from django.db.models import F
 
-from pyrqlite._transaction.database_lock import MAX_TICKETS
+from pyrqlite._transaction.lock_policy import MAX_TICKETS
 from tests.costs import catalog
 from tests.support.meter import assert_linear, keys_off_is_slow
 

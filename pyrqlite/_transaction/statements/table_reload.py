@@ -58,7 +58,7 @@ def _reload(session: Session, transaction: Transaction, name: str) -> Flow[None]
     if is_provisional or not log.is_serializable or log.shows_volatile(query.rw_sets.wide):
         raise NeedsServer("its rows may be different at the commit")
 
-    yield from transaction.database_lock.before_reload(transaction.lock_database)
+    yield from transaction.lock_policy.before_reload(transaction.lock_database)
     prepared = prepare(session, query, [()], CallOptions())
     result = yield from read_in(transaction, prepared, CallOptions())
     if not result.rows:

@@ -78,7 +78,7 @@ def refresh_caches(session: Session) -> Flow[None]:
         yield from list_versions(database)
 
 
-class DatabaseLock:
+class LockPolicy:
     """The lock rules of one transaction. Like `ReadPolicy`, it has no reference to the transaction."""
 
     # The application asked for the lock or relies on it, so it never lapses.
