@@ -33,8 +33,8 @@ def check_and_record(
     *,
     waits: bool = True,
 ) -> WireStatement:
-    seen = version_table.assertion(asserted, waits=waits)
-    return version_table.version_bump(written, seen, now, inserted)
+    assertion = version_table.encode_assertion(asserted, waits=waits)
+    return version_table.version_bump(written, assertion, now, inserted)
 
 
 def times(database: Database) -> dict[str, int]:
