@@ -12,7 +12,6 @@ from collections.abc import Callable
 
 from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._client_objects.routing import has_own_ddl, schema_if_allowed
-from pyrqlite._database.prepare import Rows
 from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.implicit_transaction import as_first_statement, in_own_transaction
@@ -21,6 +20,7 @@ from pyrqlite._plan.effects.pragma_effects import RECURSION, with_recursion
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.write_splitting import SplitWrite
 from pyrqlite._sql import tree
+from pyrqlite._sql.parameters import ParameterSets
 from pyrqlite._sql.schema import View, written_table
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.statements.split_write import run_split
@@ -32,11 +32,11 @@ from pyrqlite.errors import NotSupportedError, SerializationError
 def write_split(
     session: EngineSession,
     statement: Statement,
-    rows: Rows,
+    parameter_sets: ParameterSets,
     options: CallOptions,
-    run: Callable[[Statement, Rows], Flow[CursorResult]],
+    run: Callable[[Statement, ParameterSets], Flow[CursorResult]],
 ) -> Flow[CursorResult]:
-    """Split a DML statement and run it for each parameter set in `rows`, atomically.
+    """Split a DML statement and run it for each parameter set, atomically.
 
     The `run` callback executes each resulting query and write, in the session's transaction if one
     is open. Either `run` or the caller must update the connection's change counters.
@@ -60,7 +60,7 @@ def write_split(
         # Lock first, to see the previous lock holder's writes.
         yield from transaction.abort_on_conflict(transaction.lock_policy.before_write())
         used = yield from _split_of(session, statement)
-        cursor_result = yield from run_split(session, transaction, used, rows, run)
+        cursor_result = yield from run_split(session, transaction, used, parameter_sets, run)
 
         # The responses may have revealed that the cached schema was stale.
         current = yield from _split_of(session, statement)
@@ -76,12 +76,12 @@ def write_split(
     # `sqlite3` checks only the first keyword, so WITH ... INSERT does not begin a transaction.
     hides_write = session.mode.is_legacy and begins_with_cte(statement)
     transaction = session.for_statement(writes=not hides_write)
-    if not rows:
+    if not parameter_sets:
         return CursorResult(rowcount=0)
 
     if transaction is None:
         if split.is_of_values:
-            return (yield from run_split(session, None, split, rows, run))
+            return (yield from run_split(session, None, split, parameter_sets, run))
         return (yield from in_own_transaction(session, attempt))
 
     flow = attempt(transaction)

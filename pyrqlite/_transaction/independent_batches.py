@@ -91,7 +91,7 @@ class IndependentBatches:
         import apsw
 
         assert write.bound_plan is not None
-        rows = write.bound_plan.rows
+        parameter_sets = write.bound_plan.parameter_sets
         if _may_mix_keys(write, table):
             return False
 
@@ -103,9 +103,9 @@ class IndependentBatches:
                 self._copies[ddl].connection.execute(f"PRAGMA foreign_keys = 0; BEGIN; {ddl}")
 
             sqlite = self._copies[ddl].connection
-            for start in range(0, len(rows), _ROWS_BEFORE_YIELD):
+            for start in range(0, len(parameter_sets), _ROWS_BEFORE_YIELD):
                 yield Sleep(0)
-                part = rows[start : start + _ROWS_BEFORE_YIELD]
+                part = parameter_sets[start : start + _ROWS_BEFORE_YIELD]
                 sqlite.executemany(write.bound_plan.plan.text, part)
         except apsw.Error:
             return False
@@ -116,7 +116,7 @@ class IndependentBatches:
 
 def _table_of_batch(write: Write) -> Table | None:
     """Return the table of an append, upsert or overwrite, or None for any other write."""
-    if write.bound_plan is None or len(write.bound_plan.rows) == 1:
+    if write.bound_plan is None or len(write.bound_plan.parameter_sets) == 1:
         return None
 
     plan = write.bound_plan.plan
@@ -200,4 +200,4 @@ def _may_mix_keys(write: Write, table: Table) -> bool:
     key = cells[0][fold(table.rowid_column.name)]
     if key == NULL:
         return False
-    return key is None or None in map(key.value, write.bound_plan.rows)
+    return key is None or None in map(key.value, write.bound_plan.parameter_sets)

@@ -61,7 +61,7 @@ def can_reflect(log: StatementLog, prepared: Prepared, capabilities: Capabilitie
         return False
     if any(call.function not in _FUNCTIONS for call in node.walk(tree.FunctionCall)):
         return False
-    if not all(isinstance(value, str | int) for value in prepared.rows[0]):
+    if not all(isinstance(value, str | int) for value in prepared.parameter_sets[0]):
         return False
     return operations_in(node).isdisjoint(capabilities.overridden)
 
@@ -125,7 +125,7 @@ def _selects_whole_rows(core: tree.Select | tree.Values) -> bool:
 
 def _name_in(expression: tree.Expression, prepared: Prepared) -> str | None:
     operand = operand_of(expression)
-    value = None if operand is None else operand.value(prepared.rows[0])
+    value = None if operand is None else operand.value(prepared.parameter_sets[0])
     return fold(value) if isinstance(value, str) else None
 
 
@@ -198,7 +198,7 @@ def run_on_copy(sandbox: Sandbox, prepared: Prepared) -> CursorResult | None:
     try:
         if _needs_server(sandbox, prepared):
             return None
-        columns, rows = sandbox.run(prepared.frozen.text, prepared.rows[0])
+        columns, rows = sandbox.run(prepared.frozen.text, prepared.parameter_sets[0])
     except (apsw.Error, UnicodeDecodeError):
         return None  # let the server produce the error message
 
@@ -214,7 +214,7 @@ def _needs_server(sandbox: Sandbox, prepared: Prepared) -> bool:
 
     # Inspect the bytecode, not the SQL: SQLAlchemy selects `*` in a subquery but uses only three
     # columns.
-    _, program = sandbox.run(f"EXPLAIN {prepared.frozen.text}", prepared.rows[0])
+    _, program = sandbox.run(f"EXPLAIN {prepared.frozen.text}", prepared.parameter_sets[0])
     cursors = {cursor for _, opcode, cursor, *_ in program if opcode == "OpenRead"}
     for _, opcode, cursor, column, *_ in program:
         reads_root_page = opcode == "Column" and column == _ROOTPAGE

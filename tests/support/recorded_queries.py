@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from unittest import mock
 
 from pyrqlite import Cursor
-from pyrqlite._database.prepare import adapt_row
+from pyrqlite._database.prepare import adapt_parameters
 from pyrqlite._plan.plan import plan
 from pyrqlite._sql.statement import parse
 
@@ -37,7 +37,7 @@ def record_queries() -> None:
         result = execute(self, sql, parameters, **options)
         if sql not in seen and (schema := _definitions(self, sql)):
             seen.add(sql)
-            query = (schema, str(sql), tuple(adapt_row(parse(sql), parameters)))
+            query = (schema, str(sql), tuple(adapt_parameters(parse(sql), parameters)))
             Path(folder, f"{os.getpid()}-{len(seen)}").write_bytes(marshal.dumps(query))
         return result
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 import math
 from itertools import chain
 
-from pyrqlite._database.prepare import Rows
 from pyrqlite._database.state.session import CallOptions, Session
 from pyrqlite._plan.plan import Plan, WritePlan
+from pyrqlite._sql.parameters import ParameterSets
 from pyrqlite._sql.schema import written_table
 from pyrqlite._sql.statement import Statement, parse
 
 
-def can_run_by_row(session: Session, plan: Plan, rows: Rows) -> bool:
+def can_run_by_row(session: Session, plan: Plan, parameter_sets: ParameterSets) -> bool:
     """Return whether the rows are independent of each other, and can be sent as JSON."""
     statement = plan.statement
     table = written_table(statement, plan.schema)
@@ -29,13 +29,15 @@ def can_run_by_row(session: Session, plan: Plan, rows: Rows) -> bool:
     if not WritePlan.of(plain, plan.schema).is_packable:
         return False
 
-    reals = [value for value in chain.from_iterable(rows) if type(value) is float]
+    reals = [value for value in chain.from_iterable(parameter_sets) if type(value) is float]
     if not reals:
         return True
     return session.database.capabilities.has_exact_json_reals and all(map(math.isfinite, reals))
 
 
-def as_written(rows: Rows, options: CallOptions) -> tuple[Statement, Rows, CallOptions]:
+def as_written(
+    parameter_sets: ParameterSets, options: CallOptions
+) -> tuple[Statement, ParameterSets, CallOptions]:
     """Return the statement, parameters and options that run `options.multi_row_sql` unchanged."""
-    values = list(chain.from_iterable(rows))
+    values = list(chain.from_iterable(parameter_sets))
     return parse(options.multi_row_sql), [values], options.replace(multi_row_sql="")

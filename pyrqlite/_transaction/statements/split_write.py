@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 
 from pyrqlite._database.delivery.send import send_query
-from pyrqlite._database.prepare import Rows, prepare
+from pyrqlite._database.prepare import prepare
 from pyrqlite._database.state.session import CallOptions, CursorResult, Session
 from pyrqlite._plan.binding.where_terms import is_found_by_key
 from pyrqlite._plan.conflicts.predicate import Row
@@ -25,6 +25,7 @@ from pyrqlite._plan.write_splitting import NullInKey, SplitWrite
 from pyrqlite._protocol.error_mapping import without_values
 from pyrqlite._protocol.messages import wire_statement
 from pyrqlite._sql import tree
+from pyrqlite._sql.parameters import ParameterSets
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.log.digest import size_of
 from pyrqlite._transaction.transaction import Transaction
@@ -32,31 +33,35 @@ from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DatabaseError, OperationalError
 
 # Runs a statement in the transaction, once per parameter set.
-Run = Callable[[Statement, Rows], Flow[CursorResult]]
+Run = Callable[[Statement, ParameterSets], Flow[CursorResult]]
 # Above these limits, a dry run is faster than fetching the rows and sending them back.
 _MAX_ROWS = 1000
 _MAX_BYTES = 1 << 20
 
 
 def run_split(
-    session: Session, transaction: Transaction | None, split: SplitWrite, rows: Rows, run: Run
+    session: Session,
+    transaction: Transaction | None,
+    split: SplitWrite,
+    parameter_sets: ParameterSets,
+    run: Run,
 ) -> Flow[CursorResult]:
-    """Run a split write atomically, once for each parameter set in `rows`.
+    """Run a split write atomically, once for each parameter set.
 
     `transaction` may be None only for an INSERT ... VALUES that reads no table. If NeedsServer is
     raised, nothing has been written.
     """
     original = WritePlan.of(split.statement, split.schema)
     if split.statement.calls_state:
-        name = changing_call(split.statement, original.calls, original.counts, len(rows))
+        name = changing_call(split.statement, original.calls, original.counts, len(parameter_sets))
         if name:
             raise NeedsServer(f"the value of {name}() changes from row to row")
     if transaction is not None and transaction.log.provisional:
         check_use(original, transaction.log.provisional)
 
-    if len(rows) == 1 or split.is_of_values:
+    if len(parameter_sets) == 1 or split.is_of_values:
         constants = []
-        for values in rows:
+        for values in parameter_sets:
             write, bound = yield from _constants(session, transaction, split, values, run)
             constants.append(bound)
         return (yield from run(write, constants))
@@ -64,7 +69,7 @@ def run_split(
     assert transaction is not None
     total = CursorResult(rowcount=0, total_changes=0)
     with transaction.all_or_nothing():
-        for values in rows:
+        for values in parameter_sets:
             write, bound = yield from _constants(session, transaction, split, values, run)
             cursor_result = yield from run(write, [bound])
             add_cursor_result(total, cursor_result)
@@ -93,14 +98,18 @@ def _constants(
 
 
 def try_split(
-    transaction: Transaction, split: SplitWrite, rows: Rows, options: CallOptions, run: Run
+    transaction: Transaction,
+    split: SplitWrite,
+    parameter_sets: ParameterSets,
+    options: CallOptions,
+    run: Run,
 ) -> Flow[CursorResult | None]:
     """Run a write in split form if it uses random values or splitting avoids dry runs.
 
     Returns None if the caller must run the original statement instead.
     """
 
-    def run_exactly(statement: Statement, values: Rows) -> Flow[CursorResult]:
+    def run_exactly(statement: Statement, values: ParameterSets) -> Flow[CursorResult]:
         if statement.is_dml:
             return (yield from run(statement, values))
         if statement is not split.query and not split.is_random:
@@ -121,12 +130,14 @@ def try_split(
 
     try:
         if split.is_random:
-            is_wanted = bool(rows)
+            is_wanted = bool(parameter_sets)
         else:
-            is_wanted = yield from _saves_dry_runs(transaction, split, rows, options)
+            is_wanted = yield from _saves_dry_runs(transaction, split, parameter_sets, options)
         if is_wanted:
             return (
-                yield from run_split(transaction.session, transaction, split, rows, run_exactly)
+                yield from run_split(
+                    transaction.session, transaction, split, parameter_sets, run_exactly
+                )
             )
     except NeedsServer:
         pass
@@ -134,7 +145,7 @@ def try_split(
 
 
 def _saves_dry_runs(
-    transaction: Transaction, split: SplitWrite, rows: Rows, options: CallOptions
+    transaction: Transaction, split: SplitWrite, parameter_sets: ParameterSets, options: CallOptions
 ) -> Flow[bool]:
     """Return whether the sandbox is likely to handle the split write. May raise NeedsServer."""
     session = transaction.session
@@ -143,13 +154,18 @@ def _saves_dry_runs(
     write = split.statement.tree
     assert isinstance(write, tree.Write)
 
-    if len(rows) != 1 or session.is_pipelined or transaction.migration or log.changes_schema:
+    if (
+        len(parameter_sets) != 1
+        or session.is_pipelined
+        or transaction.migration
+        or log.changes_schema
+    ):
         return False
     if not transaction.workspace_for(schema).is_intact(write.target.name.folded):
         return False
 
     width = split.width
-    write_half, _ = split.write(rows[0], [], width)
+    write_half, _ = split.write(parameter_sets[0], [], width)
     sandbox = WritePlan.of(write_half, schema).sandbox
     if isinstance(sandbox, str):
         return False
@@ -160,7 +176,9 @@ def _saves_dry_runs(
     # This is only an estimate, so it ignores buffered writes and is not validated.
     maximum = 1 if split.allows_one_row or sandbox.allows_one_row else _MAX_ROWS
     size_query = split.statement.variant(split.size_query(width, maximum))
-    prepared = prepare(session, plan(size_query, schema), [split.query_values(rows[0])], options)
+    prepared = prepare(
+        session, plan(size_query, schema), [split.query_values(parameter_sets[0])], options
+    )
 
     try:
         batch_result = yield from send_query(

@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from pyrqlite import Connection, SerializationError
-from pyrqlite._runtime.compact_rows import CompactRows
+from pyrqlite._runtime.compact_tuples import CompactTuples
 from pyrqlite._sandbox import loaded_predicates
 from pyrqlite._transaction import transaction
 from tests.support.mirrored import Mirrored, fill
@@ -95,7 +95,7 @@ def test_keys_of_two_tables_are_kept_apart(both: Mirrored) -> None:
 def test_small_transaction_compacts_nothing(both: Mirrored) -> None:
     both.begin(TABLE)
 
-    with mock.patch.object(CompactRows, "__init__", side_effect=AssertionError):
+    with mock.patch.object(CompactTuples, "__init__", side_effect=AssertionError):
         for start in range(10, 1000, 120):
             add_batch(both, start)
         both.run("COMMIT")

@@ -13,10 +13,11 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._client_objects.split_executor import write_split
-from pyrqlite._database.prepare import Rows, adapt_row
+from pyrqlite._database.prepare import adapt_parameters
 from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._engine.execute import execute_with_state
 from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._sql.parameters import ParameterSets
 from pyrqlite._sql.statement import Statement, parse
 from pyrqlite._transport.sans_io import Flow
 from tests.support.clients import Connect, query
@@ -58,13 +59,13 @@ def split(
 ) -> CursorResult:
     session, statement = connection._session, parse(sql)
 
-    def run(half: Statement, values: Rows) -> Flow[CursorResult]:
+    def run(half: Statement, values: ParameterSets) -> Flow[CursorResult]:
         outcome = yield from execute_with_state(session, half, values, options)
         if not half.is_dml:
             after_query()
         return outcome
 
-    given = [adapt_row(statement, row) for row in rows or [()]]
+    given = [adapt_parameters(statement, row) for row in rows or [()]]
     return connection._run(write_split(session, statement, given, options, run))
 
 

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyrqlite._database.prepare import adapt_row
+from pyrqlite._database.prepare import adapt_parameters
 from pyrqlite._database.state.key_ranges import KeyRanges
 from pyrqlite._plan.keys.key_injection import (
     FORGET_ROW_KEYS,
@@ -42,7 +42,7 @@ def check_same_rows(sql: str, parameters: Sequence[Value] | Mapping[str, Value])
     statement = parse(sql)
     insert = unkeyed_insert(statement, Database(T).schema)
     assert insert is not None, sql
-    values = adapt_row(statement, parameters)
+    values = adapt_parameters(statement, parameters)
     assert not insert.has_keys([values])
     expected = rows_of(sql, parameters)
     assert rows_of(insert.keyed.text, insert.with_keys(values, 1)) == expected

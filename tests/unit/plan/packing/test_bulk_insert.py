@@ -10,7 +10,7 @@ import apsw
 import pytest
 
 from pyrqlite import DataError
-from pyrqlite._database.prepare import adapt_rows
+from pyrqlite._database.prepare import adapt_parameter_sets
 from pyrqlite._plan.packing import bulk_insert
 from pyrqlite._sql.statement import parse
 
@@ -20,7 +20,7 @@ LIMIT = 10**9
 def pack_rows(sql: str, rows: Any) -> list[list[Any]]:
     statement = parse(sql)
     assert bulk_insert.is_packable(statement)
-    return bulk_insert.pack(statement, adapt_rows(statement, rows), limit=LIMIT)
+    return bulk_insert.pack(statement, adapt_parameter_sets(statement, rows), limit=LIMIT)
 
 
 PACKED = [

@@ -1,4 +1,4 @@
-"""Store rows that are rarely needed again. As Python objects, they take about ten times the memory."""
+"""Store parameter sets or keys that are rarely needed again, in about a tenth of the memory."""
 
 from __future__ import annotations
 
@@ -7,22 +7,22 @@ import zlib
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-_ROWS_PER_CHUNK = 1000
+_TUPLES_PER_CHUNK = 1000
 
 
-class CompactRows(Sequence[tuple[Any, ...]]):
-    """An immutable sequence of rows. Each access decodes a chunk, so read them in slices.
+class CompactTuples(Sequence[tuple[Any, ...]]):
+    """An immutable sequence of tuples. Each access decodes a chunk, so read them in slices.
 
-    >>> rows = CompactRows([(n, "x") for n in range(2500)])
-    >>> len(rows), rows[-1], rows[999:1001]
+    >>> tuples = CompactTuples([(n, "x") for n in range(2500)])
+    >>> len(tuples), tuples[-1], tuples[999:1001]
     (2500, (2499, 'x'), [(999, 'x'), (1000, 'x')])
     """
 
-    def __init__(self, rows: Sequence[Sequence[Any]]) -> None:
-        self._length = len(rows)
+    def __init__(self, tuples: Sequence[Sequence[Any]]) -> None:
+        self._length = len(tuples)
         self._chunks = []
-        for start in range(0, len(rows), _ROWS_PER_CHUNK):
-            chunk = list(map(tuple, rows[start : start + _ROWS_PER_CHUNK]))
+        for start in range(0, len(tuples), _TUPLES_PER_CHUNK):
+            chunk = list(map(tuple, tuples[start : start + _TUPLES_PER_CHUNK]))
             # Later formats look for shared objects, which is slow.
             self._chunks.append(zlib.compress(marshal.dumps(chunk, 2), level=1))
 
@@ -38,9 +38,9 @@ class CompactRows(Sequence[tuple[Any, ...]]):
         if isinstance(wanted, int):
             return self[wanted : wanted + 1][0]
 
-        numbers = {index // _ROWS_PER_CHUNK for index in wanted}
+        numbers = {index // _TUPLES_PER_CHUNK for index in wanted}
         chunks = {number: self._decode(number) for number in numbers}
-        return [chunks[index // _ROWS_PER_CHUNK][index % _ROWS_PER_CHUNK] for index in wanted]
+        return [chunks[index // _TUPLES_PER_CHUNK][index % _TUPLES_PER_CHUNK] for index in wanted]
 
     def _decode(self, number: int) -> Any:
         return marshal.loads(zlib.decompress(self._chunks[number]))
