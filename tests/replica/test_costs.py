@@ -33,8 +33,8 @@ from tests.support.clients import Counting, count_requests
 _, url, path = sys.argv
 replica_reads.WAIT_SECONDS = replica_reader._MAX_SECONDS = 60
 freshness.CLOCK_SECONDS = log_applier.POLL_SECONDS = 1e6
-entry = {"ENGINE": "django_rqlite", "NAME": url, "OPTIONS": {"replica": path}}
-settings.configure(DATABASES={"default": entry})
+entry = {"ENGINE": "django_rqlite", "NAME": url}
+settings.configure(DATABASES={"default": {**entry, "OPTIONS": {"replica": path}}, "setup": entry})
 django.setup()
 from benchmarks.replica import shop
 
@@ -43,7 +43,13 @@ def requests(work):
     work("default")
     return len(sent.paths) - before
 
-shop.create("default")
+# Only a periodic poll notices new tables, and those polls are off. So the tables must exist before
+# the first download.
+shop.create("setup")
+django.db.connection.ensure_connection()
+assert django.db.connection.connection.replica.wait(timeout=60)
+shop.checkout("default")
+
 Counting.records_polls = True
 sent = count_requests(django.db.connection.connection)
 wait_until(lambda: not requests(shop.page), what="the replica answers the page")
