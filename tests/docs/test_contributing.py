@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from configparser import ConfigParser
+from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
@@ -23,6 +24,25 @@ def test_folder_is_listed(folder: str) -> None:
     config = ConfigParser()
     config.read(ROOT / "setup.cfg")
     assert (folder in config["tool:pytest"]["testpaths"].split()) is (folder not in SUITES)
+
+
+def test_every_environment_has_a_make_target() -> None:
+    config = ConfigParser(interpolation=None)
+    config.read(ROOT / "tox.ini")
+    environments: set[str] = set()
+    for section in config.sections():
+        if found := re.fullmatch(r"testenv:([\w-]*)(?:\{(.*)\}([\w-]*))?", section):
+            prefix, choices, suffix = found.groups("")
+            environments.update(f"{prefix}{choice}{suffix}" for choice in choices.split(","))
+
+    makefile = (ROOT / "Makefile").read_text().replace("\\\n", " ")
+    listed = " ".join(re.findall(r"(?m)^\w*ENVIRONMENTS = (.*)", makefile))
+    rules = " ".join(re.findall(r"(?m)^([\w %-]+):", makefile))
+    targets = [*listed.split(), *rules.split()]
+
+    assert {"test", "load", "program-celery", "django-all"} <= environments
+    for name in environments:
+        assert any(fnmatch(name, target.replace("%", "*")) for target in targets), name
 
 
 def test_framework_patches_are_listed_with_existing_tests() -> None:
