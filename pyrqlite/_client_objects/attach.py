@@ -16,9 +16,9 @@ from urllib.parse import unquote, urlsplit
 from weakref import WeakSet
 
 from pyrqlite._client_objects.client_state import ClientState
-from pyrqlite._plan.conflicts.predicate import Row
 from pyrqlite._plan.stable_column_names import arranged, with_numbers
 from pyrqlite._sql import tree
+from pyrqlite._sql.parameters import ParameterSet
 from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite.errors import NotSupportedError
 
@@ -29,7 +29,7 @@ _with_files: WeakSet[ConnectionSandbox] = WeakSet()
 
 
 def attach(
-    client: ClientState, sandbox: ConnectionSandbox, statement: Statement, values: Row
+    client: ClientState, sandbox: ConnectionSandbox, statement: Statement, values: ParameterSet
 ) -> None:
     """Execute ATTACH or DETACH. Raise NotSupportedError for a cluster or an unsafe WAL file."""
     statement = with_numbers(statement)

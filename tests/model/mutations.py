@@ -40,11 +40,11 @@ def flow_returns(value: object) -> Callable[..., object]:
 
 
 def row_by_row(
-    session: Any, transaction: Any, split: Any, rows: Any, run: Any
+    session: Any, transaction: Any, split: Any, parameter_sets: Any, run: Any
 ) -> Generator[Any, Any, object]:
-    found = yield from run(split.query, [split.query_values(rows[0])])
+    found = yield from run(split.query, [split.query_values(parameter_sets[0])])
     for row in found.rows:
-        write, values = split.write(rows[0], [row], len(row))
+        write, values = split.write(parameter_sets[0], [row], len(row))
         yield from run(write, [values])
     return CursorResult(rowcount=len(found.rows))
 

@@ -93,7 +93,7 @@ CONSTRAINTS = [
 
 @dataclass
 class Work:
-    """A schema, an INSERT and its parameter rows."""
+    """A schema, an INSERT and its parameter sets."""
 
     schema: list[str] = field(default_factory=list)
     sql: str = ""

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 
 from pyrqlite._plan.conflicts.predicate import Predicate, Row
 from pyrqlite._plan.sandboxing.sandbox_plan import CachedRead
+from pyrqlite._sql.parameters import ParameterSet
 from pyrqlite._transaction.log.log_entries import LoggedStatement
 from pyrqlite._transaction.log.read_set import ReadSet
 
@@ -39,7 +40,7 @@ class CachedRows:
 
 # A query result that is not indexed yet: the mapping from result rows to table rows, the query's
 # parameters, the rows, and their size in bytes.
-_UnindexedRead = tuple[CachedRead, Row, CachedRows, int]
+_UnindexedRead = tuple[CachedRead, ParameterSet, CachedRows, int]
 
 
 class RowCache:
@@ -63,7 +64,7 @@ class RowCache:
     def add_read(
         self,
         cached_read: CachedRead,
-        values: Row,
+        values: ParameterSet,
         rows: Sequence[Row],
         read: LoggedStatement,
         size: int,
@@ -112,7 +113,9 @@ class RowCache:
                 extended.append(sibling)
         return extended
 
-    def _index(self, cached_read: CachedRead, values: Row, cached: CachedRows, _size: int) -> None:
+    def _index(
+        self, cached_read: CachedRead, values: ParameterSet, cached: CachedRows, _size: int
+    ) -> None:
         if cached.read.is_void:
             return  # its plan may expect the columns of an outdated schema
 

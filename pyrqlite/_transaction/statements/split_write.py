@@ -25,7 +25,7 @@ from pyrqlite._plan.write_splitting import NullInKey, SplitWrite
 from pyrqlite._protocol.error_mapping import without_values
 from pyrqlite._protocol.messages import wire_statement
 from pyrqlite._sql import tree
-from pyrqlite._sql.parameters import ParameterSets
+from pyrqlite._sql.parameters import ParameterSet, ParameterSets
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.log.digest import size_of
 from pyrqlite._transaction.transaction import Transaction
@@ -77,8 +77,12 @@ def run_split(
 
 
 def _constants(
-    session: Session, transaction: Transaction | None, split: SplitWrite, values: Row, run: Run
-) -> Flow[tuple[Statement, Row]]:
+    session: Session,
+    transaction: Transaction | None,
+    split: SplitWrite,
+    values: ParameterSet,
+    run: Run,
+) -> Flow[tuple[Statement, ParameterSet]]:
     """Run the query half of a split write, and return the write half with its parameters."""
     with transaction.validating_reads() if transaction else nullcontext():
         selected = yield from run(split.query, [split.query_values(values)])
