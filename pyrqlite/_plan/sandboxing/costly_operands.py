@@ -1,24 +1,24 @@
 """Find the operands that `operand_checks` must not evaluate twice. Python checks those instead.
 
 SQLite may replace the name of a computed column by the column's expression. A short operand can
-therefore hide a subquery, or a *chain*. Columns are matched by name, and a wrong guess costs only time.
+therefore hide a subquery, or a chain of computed columns. Columns are matched by name, and a wrong
+guess costs only time.
 
-In a chain, each step applies a checked function to a column that the previous step has computed.
-The check in SQL names its operand twice, so the expanded expression would double at each step.
-Here the `x` in the last step stands for four nested calls:
+In such a chain, each step applies a checked function to a column that the previous step has
+computed. The check in SQL names its operand twice, so the expanded expression would double at each
+step. Up to _MAX_DOUBLINGS steps are cheap enough. This chain has four. `base` is not one of them,
+because its operand is a stored column:
 
 >>> statement = parse('''
-...     WITH step1 AS (SELECT substr(name, 2) AS x FROM tag),
-...          step2 AS (SELECT substr(x, 2) AS x FROM step1),
-...          step3 AS (SELECT substr(x, 2) AS x FROM step2),
-...          step4 AS (SELECT substr(x, 2) AS x FROM step3)
-...     SELECT substr(x, 2) AS x FROM step4 ''')
+...     WITH base AS (SELECT substr(name, 2) AS a FROM tag),
+...          step1 AS (SELECT substr(a, 2) AS b FROM base),
+...          step2 AS (SELECT substr(b, 2) AS c FROM step1),
+...          step3 AS (SELECT substr(c, 2) AS d FROM step2)
+...     SELECT substr(d, 2) AS step4 FROM step3 ''')
 >>> operands = [call.arguments[0] for call in statement.tree.walk(tree.FunctionCall)]
 >>> costly = costly_to_repeat(operands, statement.tree, Schema())
 >>> sorted(map(statement.text_of, costly))
-['x', 'x', 'x', 'x']
-
-A chain of up to _MAX_DOUBLINGS such steps is cheap enough to be checked in SQL.
+['a', 'b', 'c', 'd']
 """
 
 from __future__ import annotations
