@@ -36,7 +36,7 @@ def test_every_environment_has_a_make_target() -> None:
             environments.update(f"{prefix}{choice}{suffix}" for choice in choices.split(","))
 
     makefile = (ROOT / "Makefile").read_text().replace("\\\n", " ")
-    listed = " ".join(re.findall(r"(?m)^\w*ENVIRONMENTS = (.*)", makefile))
+    listed = " ".join(re.findall(r"(?m)^ENVIRONMENTS = (.*)", makefile))
     rules = " ".join(re.findall(r"(?m)^([\w %-]+):", makefile))
     targets = [*listed.split(), *rules.split()]
 
