@@ -58,20 +58,4 @@ class DatabaseFeatures(SQLiteFeatures):
     @cached_property
     def django_test_skips(self) -> dict[str, set[str]]:
         """Tests to skip in Django's test suite, keyed by reason."""
-        return skips(self.connection.server.functions, self.connection.server.foreign_keys)
-
-    @cached_property
-    def supports_foreign_keys(self) -> bool:
-        """Whether the nodes run with `-fk`."""
-        return bool(self.connection.server.foreign_keys)
-
-    @property
-    def supports_on_delete_db_cascade(self) -> bool:
-        """Whether the server enforces ON DELETE actions.
-
-        If it does not, Django reports fields.E324 for each field that relies on such an action.
-        """
-        return bool(self.connection.server.foreign_keys)
-
-    supports_on_delete_db_null = supports_on_delete_db_cascade
-    supports_on_delete_db_default = supports_on_delete_db_cascade
+        return skips(self.connection.server.functions)

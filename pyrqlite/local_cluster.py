@@ -114,7 +114,6 @@ class LocalNode:
         """
         arguments = ["-node-id", str(self.number), "-http-addr", self._address]
         arguments += ["-raft-addr", self.raft_address]
-        arguments += ["-auto-optimize-int=0"]  # keep query plans identical across nodes
         if join is not None:
             arguments += ["-join", join, "-join-interval", "200ms", "-join-attempts", "50"]
 
@@ -147,7 +146,7 @@ class LocalCluster:
         directory: The data directory. By default, a temporary directory is used and then deleted.
         port: The first port of a consecutive range, two per node. Defaults to 4001 if `directory`
             is given, and to a free range otherwise. Existing nodes must keep their ports.
-        flags: Additional rqlited flags, such as `-fk`. You cannot add or remove `-fk` or
+        flags: Additional rqlited flags, such as `-fk`. You cannot add or remove
             `-extensions-path` once the nodes have data.
 
     Attributes:
@@ -223,13 +222,13 @@ class LocalCluster:
             self._wait(lambda node=node: _is_ready(node))  # type: ignore[misc]
 
     def _check_flags(self, is_new: bool) -> None:
-        """Raise OperationalError if `-fk` or `-extensions-path` has been added or removed.
+        """Raise OperationalError if `-extensions-path` has been added or removed.
 
         A node that replays its Raft log with different flags can end up with different data. For a
         new cluster, save the flags so that later starts can be checked.
         """
         names = {f"-{flag.lstrip('-').partition('=')[0]}" for flag in self._flags}
-        flags = " and ".join(name for name in ("-fk", "-extensions-path") if name in names)
+        flags = "-extensions-path" if "-extensions-path" in names else ""
 
         file = self._directory / "flags"
         if is_new or not file.exists():
@@ -237,11 +236,11 @@ class LocalCluster:
             file.write_text(flags)
             return
 
-        stored_flags = file.read_text()
-        if stored_flags != flags:
+        had_extensions = "-extensions-path" in file.read_text()
+        if had_extensions != bool(flags):
             raise OperationalError(
-                f"the data in {self._directory} was written with "
-                f"{stored_flags or 'neither -fk nor -extensions-path'}. Start with the same flags, because "
+                f"the data in {self._directory} was written {'with' if had_extensions else 'without'} "
+                "-extensions-path. Start with the same flags, because "
                 "changing them can lose data. To change flags safely, stop your application, run "
                 "`pyrqlite export`, then `pyrqlite load` into a cluster in a new directory"
             )

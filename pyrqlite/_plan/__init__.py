@@ -4,12 +4,14 @@ This package does no network I/O. Start at `plan.py`, which caches the other mod
 each statement.
 
     plan                 `ReadPlan` and `WritePlan`, the planner's main interface
+    write_guards         places the guards between the writes of a request
     fallback             exceptions that hand a statement over to the server
     stable_column_names  rewrites SQL while preserving result column names
     binding/             name resolution for tables, columns, views and triggers
     conflicts/           read sets and write sets
     determinism/         rewrites that make a statement produce the same result on every node
     effects/             side effects of writes: counters, foreign keys, ON CONFLICT, PRAGMAs
+    guards/              SQL that makes an unsafe write fail on all nodes
     keys/                primary key allocation for new rows
     packing/             lossless JSON encoding of parameters and results
     sandboxing/          whether the client's SQLite can run a statement, and which rows it needs

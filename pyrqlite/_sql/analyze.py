@@ -19,7 +19,7 @@ _IS_INTERNAL = f"{_IS_OWN} OR tbl IN (SELECT name FROM pragma_table_list WHERE t
 USER_STATISTICS = f"SELECT * FROM sqlite_stat1 WHERE NOT ({_IS_INTERNAL}) ORDER BY tbl, idx"
 # A schema change makes read connections and other clients load the new statistics. It also makes
 # the write connection reload its statistics after any rollback.
-_CHANGE_SCHEMA = "CREATE VIEW _pyrqlite_analyzed AS SELECT 1; DROP VIEW _pyrqlite_analyzed"
+CHANGE_SCHEMA = "CREATE VIEW _pyrqlite_analyzed AS SELECT 1; DROP VIEW _pyrqlite_analyzed"
 _RELOAD = "SAVEPOINT _pyrqlite_reload; ROLLBACK TO _pyrqlite_reload; RELEASE _pyrqlite_reload"
 
 
@@ -43,7 +43,7 @@ def analysis_sql(statement: Statement) -> str:
     # An error would skip the reset of the limit, so EXPLAIN raises it before the limit is set.
     # The first reload makes a restarted node recognize the same shadow tables as the other nodes.
     return (
-        f"{_CHANGE_SCHEMA}; {_RELOAD}; {MAKE_STATISTICS}; EXPLAIN {text}; "
+        f"{CHANGE_SCHEMA}; {_RELOAD}; {MAKE_STATISTICS}; EXPLAIN {text}; "
         f"PRAGMA analysis_limit = {statement.analysis_limit}; {text}; PRAGMA analysis_limit = 0; "
         f"DELETE FROM sqlite_stat1 WHERE {unwanted}; {_RELOAD}"
     )

@@ -1,4 +1,4 @@
-"""Insert SQL into a stored trigger in such a way that the original can be recovered.
+"""Insert SQL into a stored trigger or view in such a way that the original can be recovered.
 
 Each insertion stands between two marks. They are comments, so they survive ALTER TABLE's renames.
 

@@ -20,6 +20,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.schema import INTERNAL_PREFIX
+from pyrqlite._sql.script_digest import ScriptDigest
 from pyrqlite._sql.statement import Statement, parse, parse_once
 from pyrqlite.errors import ProgrammingError
 
@@ -59,6 +60,7 @@ class ScriptFile:
         skipped: Byte ranges that must not be sent. They cover statements that change no data, such
             as `PRAGMA journal_mode = OFF`, and statements that create or fill the driver's internal
             tables, since the target database has its own.
+        digest: The statements that the nodes run, with runs of plain INSERTs merged.
         children: The tables that have foreign keys. Set only for a dump that needs foreign keys
             disabled but does not disable them. The dump's BEGIN and COMMIT are then skipped too.
     """
@@ -68,6 +70,7 @@ class ScriptFile:
     tables: set[str] = field(default_factory=set)
     settings: set[str] = field(default_factory=set)
     skipped: list[range] = field(default_factory=list)
+    digest: ScriptDigest = field(default_factory=ScriptDigest)
     children: list[str] = field(default_factory=list)
 
     def cleanup(self) -> list[str]:
@@ -189,6 +192,8 @@ def _check_statements(text: mmap.mmap, name: str) -> ScriptFile:
             if script.skipped and script.skipped[-1].stop == start:
                 skip_from = script.skipped.pop().start  # merge adjacent ranges
             script.skipped.append(range(skip_from, position))
+        elif verb not in ("", "EXPLAIN"):
+            script.digest.add(text[start:position])
 
         if verb in ("BEGIN", "COMMIT", "END", "RELEASE", "ROLLBACK", "SAVEPOINT"):
             if not opened:

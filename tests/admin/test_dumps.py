@@ -21,6 +21,7 @@ from pyrqlite.admin._backup.sql_dump import _check_virtual_tables, _DumpObject
 from tests.support.clients import count_requests
 from tests.support.connections import ConnectTo
 from tests.support.io_modes import IOMode
+from tests.support.plain_http import post
 from tests.support.rqlited import NodeOptions, version_of, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, reset_server
 
@@ -288,13 +289,14 @@ def test_nodes_agree_after_a_load_and_a_restart(
 def test_other_settings_stay_as_they_were(
     rqlited_factory: NodeFactory, connect_autocommit: ConnectTo
 ) -> None:
-    connection = connect_autocommit(rqlited_factory().url)
+    node = rqlited_factory()
+    connection = connect_autocommit(node.url)
     connection.execute("CREATE TABLE t (a CHECK (a))")
     with pytest.raises(ProgrammingError, match="nope"):
         load(connection, "PRAGMA cache_size=77; PRAGMA ignore_check_constraints=1; DROP TABLE nope")
     with pytest.raises(IntegrityError):
         connection.execute("INSERT INTO t VALUES (0)")
-    load(connection, "INSERT INTO t SELECT * FROM pragma_cache_size")
+    post(node.url, "/db/execute", ["INSERT INTO t SELECT * FROM pragma_cache_size"])
     assert connection.execute("SELECT a != 77 FROM t").fetchall() == [(1,)]
 
 

@@ -37,14 +37,15 @@ def test_data_survives_a_killed_leader(rqlite_cluster: LocalCluster) -> None:
 
 
 @pytest.mark.cluster
-@pytest.mark.parametrize("flags", [[], ["-fk", "-extensions-path=vec0.so"]])
-def test_refuses_flags_that_would_change_log_replay(flags: list[str], tmp_path: Path) -> None:
+def test_refuses_flags_that_would_change_log_replay(tmp_path: Path) -> None:
     port = _free_ports(2)
-    with LocalCluster(1, tmp_path, port, ["-fk"]):
-        pass
+    for flags in ["-fk"], []:
+        with LocalCluster(1, tmp_path, port, flags) as cluster:
+            assert cluster.leader is not None
+
     with (
-        pytest.raises(pyrqlite.OperationalError, match=r"written with -fk\."),
-        LocalCluster(1, tmp_path, port, flags),
+        pytest.raises(pyrqlite.OperationalError, match="written without -extensions-path"),
+        LocalCluster(1, tmp_path, port, ["-extensions-path=vec0.so"]),
     ):
         pass
 

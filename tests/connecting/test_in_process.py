@@ -174,7 +174,7 @@ def test_errors_are_the_same_as_over_http(connect_autocommit: ConnectTo) -> None
     with pytest.raises(sqlite3.ProgrammingError):
         connection.execute("SELECT nope")
     with pytest.raises(pyrqlite.NotSupportedError):
-        connection.execute("PRAGMA foreign_keys = ON")
+        connection.execute("PRAGMA writable_schema = ON")
 
 
 def test_closing_twice_and_using_afterwards(connect_autocommit: ConnectTo) -> None:

@@ -329,13 +329,13 @@ class TestForeignKeys:
         assert connection.execute("SELECT id FROM child").fetchall() == [(1,)]
         assert connection.execute("SELECT id FROM later").fetchall() == [(9,)]
 
-    def test_pragma_error_mentions_the_fk_flag(
+    def test_pragma_works_without_the_fk_flag(
         self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo
     ) -> None:
         reset_server(rqlited_node.url)
         connection = connect_autocommit(rqlited_node.url)
-        with pytest.raises(NotSupportedError, match="-fk"):
-            connection.execute("PRAGMA foreign_keys = ON")
+        connection.execute("PRAGMA foreign_keys = ON")
+        assert connection.execute("PRAGMA foreign_keys").fetchone() == (1,)
         connection.execute("PRAGMA foreign_keys = OFF")
         assert connection.execute("PRAGMA foreign_keys").fetchone() == (0,)
         connection.executescript(self.SCRIPT)

@@ -10,7 +10,7 @@ import pytest
 
 from pyrqlite._plan.effects.on_conflict import raised_resolutions
 from pyrqlite._protocol.error_mapping import statement_error
-from pyrqlite._protocol.foreign_keys_off import raise_violation
+from pyrqlite._protocol.foreign_keys import raise_violation
 from pyrqlite._sql.statement import parse
 from pyrqlite._sql.tokenizer import significant
 

@@ -53,7 +53,9 @@ def test_generated_keys_are_refused(connection: pyrqlite.Connection) -> None:
         ("INSERT INTO inbox VALUES ('ann')", []),
     ]
     for sql, values in writes:
-        with pytest.raises(pyrqlite.NotSupportedError, match="hero_s has reached the largest key"):
+        with pytest.raises(
+            pyrqlite.NotSupportedError, match="hero_s is at or near the largest key"
+        ):
             write(connection, sql, *values)
 
     with pytest.raises(pyrqlite.NotSupportedError, match="largest key"), connection:
@@ -88,5 +90,88 @@ def test_renumbering_the_row_cures_the_table(connection: pyrqlite.Connection) ->
     assert last < 2000  # reserved keys leave a gap
 
 
-def test_table_can_be_dropped_after_an_insert(connection: pyrqlite.Connection) -> None:
-    connection.executescript(f'''{INSERT} DEFAULT VALUES; DROP TABLE "hero's"''')
+@pytest.mark.parametrize(
+    "writes",
+    [
+        [f"{INSERT} VALUES (nullif(0, 0), 'ann')"],
+        [f"{INSERT} SELECT max(rowid), 'ann' FROM inbox"],
+        ["""REPLACE INTO "hero's" (name) VALUES ('visitor')"""],
+        [f"{INSERT} (name) VALUES ('ann')", """DELETE FROM "hero's" WHERE name = 'visitor'"""],
+        [f"{INSERT} (name) VALUES ('ann')", """ALTER TABLE "hero's" RENAME TO hero"""],
+        ["DROP TRIGGER enrol", f"{INSERT} (name) VALUES ('ann')"],
+        [
+            "CREATE TABLE gate (name)",
+            f"CREATE TRIGGER new AFTER INSERT ON gate BEGIN {INSERT} (name) VALUES (1); END",
+            "INSERT INTO gate VALUES (1)",
+        ],
+    ],
+)
+@pytest.mark.parametrize("is_script", [False, True])
+def test_key_that_only_the_server_sees(
+    connection: pyrqlite.Connection, writes: list[str], is_script: bool
+) -> None:
+    def run() -> None:
+        if is_script:
+            connection.executescript(";".join(writes))
+            return
+        with connection.transaction():
+            for sql in writes:
+                connection.execute(sql)
+
+    with pytest.raises(pyrqlite.NotSupportedError, match="largest key"):
+        run()
+
+    assert connection.execute(KEYS).fetchall() == [(1,), (LARGEST,)]
+
+
+@pytest.mark.parametrize(
+    "definition",
+    [
+        "TABLE t (a UNIQUE)",
+        "TABLE t (a TEXT PRIMARY KEY)",
+        "VIRTUAL TABLE t USING fts5(a)",
+        "VIRTUAL TABLE t USING fts5(a, content='')",
+        "VIRTUAL TABLE t USING fts4(a)",
+    ],
+)
+def test_hidden_rowid(connection: pyrqlite.Connection, definition: str) -> None:
+    write(connection, f"CREATE {definition}")
+    write(connection, "INSERT INTO t (a) VALUES ('first')")
+    write(connection, "INSERT INTO t (rowid, a) VALUES (?, 'last')", LARGEST)
+
+    with pytest.raises(pyrqlite.NotSupportedError, match="table t is at or near the largest key"):
+        write(connection, "INSERT INTO t (a) VALUES ('new')")
+
+    write(connection, "INSERT INTO t (rowid, a) VALUES (2, 'new')")
+    assert connection.execute("SELECT count(*) FROM t").fetchall() == [(3,)]
+
+
+def test_batch_that_stores_and_replaces_the_largest_key(connection: pyrqlite.Connection) -> None:
+    write(connection, "CREATE TABLE t (id INTEGER PRIMARY KEY, a UNIQUE)")
+
+    with pytest.raises(pyrqlite.NotSupportedError, match="largest key"), connection:
+        connection.executemany("REPLACE INTO t VALUES (?, 'same')", [(LARGEST,), (None,)])
+
+
+def test_script_can_add_a_sentinel_and_drop_its_table(connection: pyrqlite.Connection) -> None:
+    connection.executescript(f"""
+        CREATE TABLE band (top INTEGER PRIMARY KEY);
+        INSERT INTO band DEFAULT VALUES;
+        INSERT INTO band VALUES ({LARGEST});
+        CREATE TABLE rate (top INTEGER PRIMARY KEY);
+        INSERT INTO rate SELECT * FROM band;
+        DROP TABLE band;
+    """)
+
+    assert connection.execute("SELECT * FROM rate").fetchall() == [(1,), (LARGEST,)]
+
+
+def test_queued_write_is_refused(connection: pyrqlite.Connection, server: RunningServer) -> None:
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as queuing:
+        with pytest.raises(pyrqlite.NotSupportedError, match="largest key"):
+            queuing.execute(f"{INSERT} (name) VALUES ('ann')", queue=True)
+
+        queuing.execute(f"{INSERT} VALUES (2, 'ann')", queue=True)
+        queuing.execute("DELETE FROM inbox", queue=True, wait=True)
+
+    assert connection.execute(KEYS).fetchall() == [(1,), (2,), (LARGEST,)]

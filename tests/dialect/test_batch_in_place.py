@@ -18,7 +18,7 @@ from alembic.migration import MigrationContext
 from alembic.operations import Operations
 from sqlalchemy.ext.asyncio import create_async_engine
 
-from pyrqlite._protocol.foreign_keys_off import check_parent_keys
+from pyrqlite._protocol.foreign_keys import check_parent_keys
 from tests.support.busy_writer import busy_writer
 from tests.support.servers import RunningServer
 from tests.support.slow_cases import slow_except

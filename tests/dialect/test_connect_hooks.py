@@ -54,9 +54,4 @@ def test_hook_enables_foreign_keys(fk_server: str, test: str, is_async: bool) ->
 
 
 def test_server_without_fk(server: RunningServer, test: str, is_async: bool) -> None:
-    with pytest.raises(sa.exc.NotSupportedError, match=r"add \?foreign_keys=off"):
-        foreign_keys_after_hook(f"{server.url}/app", test, is_async=is_async)
-
-    assert (
-        foreign_keys_after_hook(f"{server.url}/app?foreign_keys=off", test, is_async=is_async) == 0
-    )
+    assert foreign_keys_after_hook(f"{server.url}/app", test, is_async=is_async) == 1

@@ -27,7 +27,6 @@ from sqlalchemy.dialects.sqlite import insert as upsert
 from sqlalchemy.exc import (
     DBAPIError,
     IntegrityError,
-    InvalidRequestError,
     NotSupportedError,
     OperationalError,
 )
@@ -50,13 +49,12 @@ def engine_with_tables(engine: Engine) -> Engine:
 class TestKeysOfManyRows:
     @pytest.mark.usefixtures("fake_clock")
     def test_largest_key_is_in_use(self, engine_with_tables: Engine) -> None:
-        errors = {"AUTOCOMMIT": NotSupportedError, "SERIALIZABLE": InvalidRequestError}
-        for level, error in errors.items():
+        for level in "AUTOCOMMIT", "SERIALIZABLE":
             with Session(engine_with_tables.execution_options(isolation_level=level)) as session:
                 session.merge(Author(id=2**63 - 1, name="last"))
                 session.commit()
                 session.add_all([Author(name=f"{level}{n}") for n in range(10)])
-                with pytest.raises(error, match="random key"):
+                with pytest.raises(NotSupportedError, match="random key"):
                     session.flush()
                 session.rollback()
 

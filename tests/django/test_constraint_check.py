@@ -86,9 +86,7 @@ def assert_same_as_sqlite(connection: Any) -> None:
     connection.connection.executescript(SCHEMA)
     for sql in WRITES:
         with closing(sqlite3.connect(":memory:")) as oracle:
-            oracle.executescript(
-                f"PRAGMA foreign_keys = {connection.server.foreign_keys}; {SCHEMA}"
-            )
+            oracle.executescript(f"PRAGMA foreign_keys = ON; {SCHEMA}")
             oracle.execute(sql)
             violation = oracle.execute("PRAGMA foreign_key_check").fetchone()
         with inside_test_case(connection):
@@ -108,6 +106,23 @@ def test_violations_with_enforced_keys(shop: Any) -> None:
     assert_same_as_sqlite(shop)
 
 
+def test_checks_can_be_disabled_outside_a_transaction(without_fk: Any) -> None:
+    without_fk.connection.executescript(SCHEMA)
+    cursor = without_fk.cursor()
+
+    with without_fk.constraint_checks_disabled():
+        with without_fk.constraint_checks_disabled():
+            cursor.execute("INSERT INTO post VALUES (1, 2)")
+        cursor.execute("INSERT INTO post VALUES (2, 3)")
+        cursor.execute("INSERT INTO post VALUES (3, NULL)")
+
+    without_fk.check_constraints()
+    with pytest.raises(IntegrityError):
+        cursor.execute("INSERT INTO post VALUES (4, 5)")
+    with transaction.atomic():
+        assert not without_fk.disable_constraint_checking()
+
+
 def test_violations_without_enforced_keys(without_fk: Any) -> None:
     assert_same_as_sqlite(without_fk)
 
@@ -120,7 +135,8 @@ def test_violations_without_enforced_keys(without_fk: Any) -> None:
     ],
 )
 def test_unwritten_tables_are_checked(without_fk: Any, sql: str, message: str) -> None:
-    without_fk.connection.executescript(SCHEMA + sql)
+    without_fk.connection.executescript(f"PRAGMA foreign_keys = OFF; {SCHEMA}{sql}")
+    without_fk.connection.execute("PRAGMA foreign_keys = ON")
     with inside_test_case(without_fk), pytest.raises(DatabaseError, match=message):
         without_fk.check_constraints()
 

@@ -78,10 +78,9 @@ def test_nodes_find_each_other(
         wait_until(all_reachable, what="three nodes", seconds=60)
 
 
-def test_guides_turn_automatic_maintenance_off() -> None:
+def test_guides_leave_automatic_vacuum_off() -> None:
     for page in ("three-nodes", "docker-compose", "kubernetes", "read-near-the-user"):
         text = "".join(step.text for step in steps(GUIDES / f"{page}.md"))
-        assert "-auto-optimize-int=0" in text, page
         assert "-auto-vacuum-int" not in text, page
 
 

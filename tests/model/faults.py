@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -61,8 +62,7 @@ class Faults:
                 self.rival_before = self._run_rival(rival.step)
 
         response = self._transport.send(node, request)
-        has_succeeded = response.status == 200 and b'"error":' not in response.body
-        if has_succeeded and _carries_writes(request):
+        if _carries_writes(request) and _has_committed(request, response):
             self._is_applied = True
 
         if self._step.lost_response == self._requests:
@@ -80,6 +80,17 @@ def _only_releases_locks(request: Request) -> bool:
     The driver no longer renews them, so a rival that delayed this request would take them over.
     """
     return (request.body or b"").startswith(b'[["DELETE FROM _pyrqlite_tickets ')
+
+
+def _has_committed(request: Request, response: Response) -> bool:
+    if response.status != 200:
+        return False
+
+    # A chain has deliberate errors, and its COMMIT precedes a ROLLBACK.
+    statements = json.loads(request.body or b"[]")
+    if "ROLLBACK" in statements:
+        return "error" not in json.loads(response.body)["results"][statements.index("ROLLBACK") - 1]
+    return b'"error":' not in response.body
 
 
 def _carries_writes(request: Request) -> bool:

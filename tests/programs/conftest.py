@@ -43,11 +43,11 @@ def program(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Program]
     with reader(tmp_path) as follower:
         leader = None
         if request.param == "embedded":
-            server = EmbeddedServer(None, Options(fk=True))
+            server = EmbeddedServer(None, Options())
             url = follower.stack.enter_context(server).url
         else:
             start = request.getfixturevalue("cluster_factory")
-            cluster = start(options=NodeOptions(foreign_keys=True))
+            cluster = start()
             leader, url = cluster.leader(), cluster.followers()[0].url
         follower.ports["4001"] = url.rpartition(":")[2]
         for step in steps(part):

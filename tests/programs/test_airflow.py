@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import shutil
-from contextlib import closing
 from importlib.util import find_spec
-from pathlib import Path
 
 import pytest
 
 from tests.programs.running import SCENARIOS, ScenarioComparison, ScenarioSite
 from tests.support.rqlited import free_port, wait_until
-from tests.support.servers import ClusterFactory
 
 pytestmark = [
     pytest.mark.cluster,
@@ -105,12 +102,7 @@ def test_dags_and_migrations(compare: ScenarioComparison) -> None:
         migrate(site, "migrate", "Rename dataset as asset")
         return [first, old, contents(site, TASKS)]
 
-    first, old, new = compare(scenario, FILE, foreign_keys=True)
+    first, old, new = compare(scenario, FILE)
     assert str(first[0]).count("'success'") == 2
     assert "('harvest', 'store', -1, 2, 'success')" in str(first[1])
     assert old[5] != first[5] == new[5]
-
-
-def test_it_needs_foreign_keys(tmp_path: Path, cluster_factory: ClusterFactory) -> None:
-    with closing(ScenarioSite(tmp_path, FILE, cluster_factory())) as site:
-        site.start(f"{command(site)} db migrate").wait_for("start rqlited with -fk", SECONDS)

@@ -6,13 +6,10 @@ After a restart, it records more data and purges old data.
 from __future__ import annotations
 
 import time
-from contextlib import closing
-from pathlib import Path
 
 import pytest
 
 from tests.programs.running import SCENARIOS, ScenarioComparison, ScenarioSite
-from tests.support.servers import ClusterFactory
 
 pytest.importorskip("homeassistant")
 pytestmark = pytest.mark.cluster
@@ -51,13 +48,8 @@ def test_recorder(compare: ScenarioComparison) -> None:
             results.append(process.finish(SECONDS))
         return [*results, *map(site.query, RESULTS)]
 
-    first, second, states, events, *_ = compare(scenario, FILE, foreign_keys=True)
+    first, second, states, events, *_ = compare(scenario, FILE)
     assert "sensor.room_4 has 96 states" in first
     assert "'sum': 15.666666666666666" in first
     assert "Vacuuming" in second
     assert (states.count("\n"), events.count("\n")) == (400, 80)
-
-
-def test_it_needs_foreign_keys(tmp_path: Path, cluster_factory: ClusterFactory) -> None:
-    with closing(ScenarioSite(tmp_path, FILE, cluster_factory())) as site:
-        site.start(command("first")).wait_for("start rqlited with -fk", SECONDS)

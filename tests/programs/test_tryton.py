@@ -47,6 +47,6 @@ def test_installation_and_users(compare: ScenarioComparison) -> None:
             site.query(DEFINITIONS),
         ]
 
-    parties, codes, *_ = compare(scenario, "data/shop.sqlite", foreign_keys=True)
+    parties, codes, *_ = compare(scenario, "data/shop.sqlite")
     assert "dan 7 ['dan town']" in parties
     assert codes == "(32,)\n"

@@ -183,7 +183,7 @@ def test_purge_the_drivers_data(nodes: list[str], original: Path) -> None:
 
     # The step for those who stop using the driver.
     assert send_once(nodes[0], "POST", "/db/load", Path("clean.db").read_bytes()).status == 200
-    assert b"_pyrqlite" not in send_once(nodes[0], "GET", "/db/backup").body
+    assert b"_pyrqlite" not in send_once(nodes[0], "GET", "/db/backup?fmt=sql").body
     assert contents_of_node(nodes[0]) == contents_of(original, secret_writes)
 
 

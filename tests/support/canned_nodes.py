@@ -12,9 +12,11 @@ import tenacity
 
 import pyrqlite
 from pyrqlite._cluster.cluster import Cluster
+from pyrqlite._database.state.database import FkFlag
 from pyrqlite._database.state.session import CallOptions, call_options
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._protocol.capabilities import Capabilities
+from pyrqlite._protocol.foreign_keys import AS_WRITE
 from pyrqlite._runner import Sender, run
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transport.sans_io import Flow, Request, Response, SendAll, SendResult, TransportError
@@ -69,10 +71,13 @@ _OWN = {"columns": ["n", "schema_version"], "types": ["integer", "integer"], "va
 
 
 def _without_reset(statement: Any) -> Any:
-    """Remove the UPDATE that the driver prepends to some DDL statements."""
-    if not isinstance(statement, str):
+    """Remove the guard or the UPDATE that the driver prepends to some statements."""
+    text, *values = [statement] if isinstance(statement, str) else statement
+    own = re.sub(rf"^{AS_WRITE}; SELECT [^;]*; ", "", text)
+    own = re.sub(r"^UPDATE _pyrqlite_versions [^;]*; (?=ALTER|CREATE|DROP)", "", own)
+    if own == text:
         return statement
-    return re.sub(r"^UPDATE _pyrqlite_versions [^;]*; (?=ALTER|CREATE|DROP)", "", statement)
+    return [own, *values] if values else own
 
 
 def _is_of_driver(statement: Any) -> bool:
@@ -223,6 +228,8 @@ def session(schema: Schema | None = None, **given: Any) -> EngineSession:
     made.database.capabilities = Capabilities((10, 2, 7), (3, 53, 0), next_listing=float("inf"))
     made.cluster.next_update = float("inf")
     made.database.schema_cache.put(schema)
+    made.database.schema_cache.are_statistics_shared = True
+    made.database.fk_flag = FkFlag(schema is not None and schema.has_fk_flag)
     made.database.idempotency_keys.set_generation(1)  # as after a first write
     return made
 

@@ -10,9 +10,8 @@ from pyrqlite._database.delivery import write_request
 
 @pytest.fixture(autouse=True)
 def without_outside_changes(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Disable the watermark and schema fingerprint, which need a real database.
-
-    Both are tested in `test_outside_changes.py`.
-    """
-    monkeypatch.setattr(write_request, "_head_of", lambda *_: [])
+    """Disable the request's head, the `-fk` flag and the fingerprint, which need a real database."""
+    monkeypatch.setattr(write_request, "write_head", lambda *_, **__: [])
+    monkeypatch.setattr(write_request, "queue_head", lambda *_: [])
+    monkeypatch.setattr(schema_loader, "learn_fk_flag", lambda *_: ())
     monkeypatch.setattr(schema_loader, "fingerprint", lambda *_: None)

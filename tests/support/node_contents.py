@@ -67,7 +67,7 @@ def replay(cluster: RqlitedCluster, nodes: Sequence[RqlitedNode] | None = None) 
 def snapshot(node: RqlitedNode) -> None:
     """Trigger a snapshot, so that the node no longer replays earlier entries."""
     response = node.send("POST", "/snapshot")
-    if response.status != 200 and "nothing new" not in response.text:
+    if response.status not in (200, 204) and "nothing new" not in response.text:
         raise RqlitedError(f"{node} made no snapshot: {response}")
 
 

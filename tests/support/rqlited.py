@@ -133,7 +133,7 @@ class NodeOptions:
 
     def flags(self, binary: Path, directory: Path) -> list[str]:
         """Return the command-line flags, writing an authentication file if one is needed."""
-        flags = ["-auto-optimize-int=0"]
+        flags = []
         heartbeat = "-raft-heartbeat-timeout" if version_of(binary) >= (10,) else "-raft-timeout"
         for flag in (heartbeat, "-raft-election-timeout", "-raft-leader-lease-timeout"):
             flags += [flag, self.raft_timeout]

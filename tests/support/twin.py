@@ -54,7 +54,7 @@ class Twin(Proxy):
     def forward(self, message: Message) -> bytes:
         target = urlsplit(message.target)
         with self._order:
-            if target.path == "/db/load":
+            if target.path == "/db/load" and message.body.startswith(b"SQLite format"):
                 _load(self.database, message.body)
             elif target.path in ("/db/execute", "/db/request"):
                 is_atomic = "transaction" in parse_qs(target.query, keep_blank_values=True)

@@ -28,7 +28,7 @@ def add_commands(commands: Commands) -> None:
     cluster.add_argument(
         "--dir", help="keep the data in this directory (default: delete the data on exit)"
     )
-    cluster.add_argument("--fk", action="store_true", help="enforce foreign keys")
+    cluster.add_argument("--fk", action="store_true", help="enforce foreign keys by default")
     cluster.add_argument(
         "--extensions-path", metavar="PATHS", help="SQLite extensions to load, as for rqlited"
     )

@@ -2,6 +2,8 @@
 
 A release that changes the format creates an empty table with the number in its name. Every client
 loads the schema anyway, so reading the number costs no request. Format 1 needs no such table.
+
+A database keeps format 1 until it gets a trigger that only format 2 pins (`pinning/renewal.py`).
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from pyrqlite._sql.minify import one_line
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite.errors import NotSupportedError
 
-FORMAT = 1
+FORMAT = 2
 _PREFIX = f"{INTERNAL_PREFIX}format_"
 NEWER_FORMAT = "pyrqlite format"
 # DDL and scripts may run without a current schema, so the server checks the number for them. Like

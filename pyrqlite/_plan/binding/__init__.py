@@ -4,6 +4,7 @@ used_tables          the tables read and written, as reported by SQLite's author
 cascades             indirect writes by triggers, foreign keys and REPLACE, from syntax trees
 where_terms          the equality conditions in WHERE and ON that restrict each table
 column_values        the values that an INSERT or UPDATE assigns to columns
+null_values          whether such a value may be NULL
 result_columns       result column names and types, and the SQL that encodes their values
 statement_shape      syntactic checks that need no schema
 schema_copy          an empty copy of the server's schema in the client's SQLite

@@ -14,7 +14,7 @@ from functools import partial
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import assigned_names, names_in
-from pyrqlite._plan.binding.statement_shape import resolution
+from pyrqlite._plan.binding.statement_shape import dropped_table, resolution
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import ROWID_NAMES, ForeignKey, Schema, Table, Trigger, reachable
@@ -66,6 +66,9 @@ def own_changes(statement: Statement, schema: Schema) -> list[TableChange]:
     """
     if isinstance(statement.tree, tree.Write):
         return list(changes_of(statement.tree))
+    if dropped := dropped_table(statement):
+        # With foreign keys, SQLite deletes the rows first, which can fire the children's triggers.
+        return [TableChange(dropped, "DELETE", fires_triggers=False)]
 
     changes = []
     for table in names_in(statement.tree) & {*schema.tables, *schema.views}:

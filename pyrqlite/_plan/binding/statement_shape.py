@@ -55,6 +55,15 @@ def dropped_table(statement: Statement) -> str | None:
     return None
 
 
+def runs_stored_sql(statement: Statement, *, has_foreign_keys: bool) -> bool:
+    """Return whether DDL may fire triggers, or run CHECK constraints on existing rows."""
+    if dropped_table(statement):
+        return has_foreign_keys
+    if statement.verb != "ALTER" or not isinstance(statement.tree, tree.AlterTable):
+        return False
+    return statement.tree.action in ("ADD COLUMN", "ADD CONSTRAINT")
+
+
 def only_adds(ddl: Statement) -> bool:
     """Return whether DDL is CREATE or ADD COLUMN, which affect only the tables they name."""
     node = ddl.tree

@@ -1,4 +1,4 @@
-"""Decide whether a script's DDL affects the volatile calls that a later write may run.
+"""Decide whether uncommitted DDL affects the volatile calls that a later statement may run.
 
 If it does, the write must be planned with the schema after that DDL, which costs a dry run. To decide
 without one, this module treats old and new definitions as if they all existed at once, and assumes
@@ -8,33 +8,47 @@ that any write to a table fires all of its triggers and cascades.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Set
+from collections.abc import Iterator
 
+from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.used_tables import relations_in
 from pyrqlite._sql import tree
+from pyrqlite._sql.functions import SANDBOX_FUNCTIONS
 from pyrqlite._sql.schema import Schema, reachable
 from pyrqlite._sql.statement import Statement
-from pyrqlite._sql.volatile_functions import sources_of
+from pyrqlite._sql.volatile_functions import sources_of, stored_times
 
 
 class ScriptDefinitions:
-    """The stored schema, and the definitions that a script has added so far. Names are folded."""
+    """The stored schema, and the definitions that a script or transaction has added. Names are folded."""
 
     def __init__(self, stored: Schema) -> None:
-        self._stored = stored
+        self.stored = stored
         self._added = defaultdict[str, list[tree.AstNode]](list)  # by table or view
         self._children = defaultdict[str, set[str]](set)
         self._other_names = defaultdict[str, set[str]](set)
+        self.defined: set[str] = set()  # all names in the DDL so far
+        self.changed: set[str] = set()  # also the tables of the indexes and triggers among them
 
     def add(self, ddl: tree.AstNode) -> None:
         """Record a DDL statement."""
+        names = names_in(ddl)
+        owners = self.stored.owners
+        self.defined |= names
+        self.changed |= names | {owners[name] for name in names if name in owners}
+
         match ddl:
             case tree.CreateTrigger(table=table):
                 self._added[table.folded].append(ddl)
             case tree.AlterTable(action="RENAME TO", name=old, new=tree.Name() as new):
                 self._other_names[old.folded].add(new.folded)
                 self._other_names[new.folded].add(old.folded)
-            case tree.CreateTable() | tree.CreateView() | tree.AlterTable():
+            case (
+                tree.CreateTable()
+                | tree.CreateVirtualTable()
+                | tree.CreateView()
+                | tree.AlterTable()
+            ):
                 self._added[ddl.name.folded].append(ddl)
                 for key in ddl.walk(tree.ForeignKeyClause):
                     self._children[key.parent.folded].add(ddl.name.folded)
@@ -42,22 +56,27 @@ class ScriptDefinitions:
                 for name in relations_in(ddl):
                     self._added[name].append(ddl)
 
-    def affects(self, write: Statement, changed: Set[str]) -> bool:
-        """Return whether a write may reach both a `changed` object and a stored volatile call."""
+    def affects(self, write: Statement) -> bool:
+        """Return whether a write may reach both a changed object and a stored volatile call."""
         written = reachable(_targets(write.tree), self._written_with)
         triggers = [node for name in written for node in self._triggers(name)]
         named = relations_in(write.tree).union(*map(relations_in, triggers))
         read = reachable(named, self._read_with)
-        if changed.isdisjoint([*written, *read]):
+        if self.changed.isdisjoint([*written, *read]):
             return False
-        if any(
-            trigger.pinned_sql for name in written for trigger in self._stored.triggers_on(name)
-        ):
+        if any(trigger.pinned_sql for name in written for trigger in self.stored.triggers_on(name)):
             return True
+
+        inserted = (step.target.name.folded for each in triggers for step in each.walk(tree.Insert))
+        changed = self.changed.intersection(inserted)
+        if any(self.stored.table(alias) for name in changed for alias in self._names(name)):
+            return True  # the table may hold the largest key
 
         evaluated = list(triggers)
         for name in read:
             evaluated += self._parts(name, tree.CreateView)
+            if any(self._parts(name, tree.CreateVirtualTable)) and name in self.changed:
+                return True
         for name in written:
             evaluated += self._parts(name, tree.Check)
 
@@ -69,7 +88,23 @@ class ScriptDefinitions:
             if replaces or (isinstance(step, tree.Insert) and step is not write.tree):
                 evaluated += self._parts(step.target.name.folded, tree.ColumnDefinition)
 
-        return any(map(sources_of, evaluated))
+        return any(map(_may_vary, evaluated))
+
+    def may_use_new_default(self, write: Statement) -> bool:
+        """Return whether a write may use a volatile DEFAULT of a table that DDL has changed."""
+        root = write.tree
+        if not isinstance(root, tree.Write) or root.target.name.folded not in self.changed:
+            return False
+
+        name = root.target.name.folded
+        clauses = (
+            each for each in self._parts(name, tree.NotNull) if isinstance(each, tree.NotNull)
+        )
+        replaces = (clause.resolution == "REPLACE" for clause in clauses)
+        omits = isinstance(root, tree.Insert) and (root.columns or root.has(tree.DefaultValues))
+        if not (omits or root.resolution == "REPLACE" or any(replaces)):
+            return False
+        return any(map(_may_vary, self._parts(name, tree.Default)))
 
     def _names(self, name: str) -> list[str]:
         """Return all names that a table has during the script."""
@@ -77,7 +112,7 @@ class ScriptDefinitions:
 
     def _parts(self, name: str, kind: type[tree.AstNode]) -> Iterator[tree.AstNode]:
         """Yield the nodes of one kind in the old and new definitions of a table or view."""
-        stored = self._stored
+        stored = self.stored
         for alias in self._names(name):
             objects = (stored.table(alias), stored.view(alias), *stored.triggers_on(alias))
             definitions = [entry.definition for entry in objects if entry is not None]
@@ -94,18 +129,28 @@ class ScriptDefinitions:
         for trigger in self._triggers(name):
             yield from _targets(trigger)
 
-        if self._stored.enforces_foreign_keys:
+        if self.stored.enforces_foreign_keys:
             yield from self._children[name]
-            for child, _ in self._stored.references.get(name, ()):
-                if any(key.has_action for key in self._stored.tables[child].foreign_keys):
+            for child, _ in self.stored.references.get(name, ()):
+                if any(key.has_action for key in self.stored.tables[child].foreign_keys):
                     yield child
 
     def _read_with(self, name: str) -> Iterator[str]:
         for view in self._parts(name, tree.CreateView):
             yield from relations_in(view)
+        for table in self._parts(name, tree.CreateVirtualTable):
+            yield from names_in(table)
+
+
+def _may_vary(node: tree.AstNode) -> bool:
+    """Return whether stored SQL has a volatile call, or one that the driver does not know."""
+    functions = {call.function for call in node.walk(tree.FunctionCall)}
+    return bool(sources_of(node) or functions - SANDBOX_FUNCTIONS or stored_times(node))
 
 
 def _targets(node: tree.AstNode) -> set[str]:
+    if isinstance(node, tree.Drop | tree.AlterTable):
+        return {node.name.folded}
     if isinstance(node, tree.Unknown):
         return relations_in(node)
     return {target.name.folded for target in node.walk(tree.Target)}

@@ -1,7 +1,8 @@
 """Decide whether a trigger's last_insert_rowid(), changes() and total_changes() are its own.
 
 All clients share one connection on each node, and a restart resets its counters. A trigger may
-therefore read only the values that its own write has set.
+therefore read only the values that its own write has set. If its INSERT adds no row, it reads the
+last rowid of the application's connection, which the request sends.
 """
 
 from __future__ import annotations
@@ -45,6 +46,15 @@ def counter_use(trigger: Trigger, schema: Schema) -> CounterUse:
         if isinstance(part, tree.Insert) and _has_rowid(part.target.name.folded, schema):
             origins["last_insert_rowid"] = min(origins["last_insert_rowid"], _origin(part, schema))
     return use
+
+
+def may_read_earlier_rowid(trigger: Trigger, schema: Schema, *, is_ignoring: bool) -> bool:
+    """Return whether a trigger may call last_insert_rowid() after an INSERT that added no row.
+
+    `is_ignoring` means that a write with OR IGNORE may fire it.
+    """
+    use = counter_use(trigger, schema)
+    return use is CounterUse.CONDITIONAL_INSERT or (use is CounterUse.OWN_INSERT and is_ignoring)
 
 
 def _has_rowid(name: str, schema: Schema) -> bool:

@@ -416,7 +416,7 @@ class _Change:
         condition_sql = " OR ".join(violations)
         if len(violations) > 1:
             # The plus sign prevents a multi-index OR. No tie-breaker can follow that plan, so the
-            # application would get a DeterminismWarning about SQL that it cannot change.
+            # write would need a dry run.
             condition_sql = f"+({condition_sql})"
 
         columns_sql = ", ".join(

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from pyrqlite._plan.binding.column_values import assigned_cells
 from pyrqlite._plan.plan import Plan
-from pyrqlite._protocol.foreign_keys_off import (
+from pyrqlite._protocol.foreign_keys import (
     check_foreign_keys,
     check_parent_keys,
     check_related_keys,

@@ -27,7 +27,6 @@ class StagedNode:
     # Overrides for this node's `/nodes` entry and `/status` response.
     listed: dict[str, Any] = field(default_factory=dict)
     edit_store: Callable[[dict[str, Any]], object] = lambda _: None
-    arguments: list[str] = field(default_factory=lambda: ["rqlited", "-auto-optimize-int=0"])
     redirects: bool = True
     # If true, `/status` does not respond until the check has finished.
     is_blocked: bool = False
@@ -68,8 +67,6 @@ class Stage:
         leads = self.has_leader and node is self.nodes[0]
         if request.path == "/nodes":
             return _json({"nodes": list(map(self._listed, self.nodes))})
-        if request.path == "/debug/vars":
-            return _json({"cmdline": node.arguments})
         if request.path == "/status" and node.is_blocked:
             return _json(self._has_ended.wait())
         if request.path == "/status":

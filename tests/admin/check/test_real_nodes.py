@@ -28,7 +28,7 @@ def test_nodes_that_differ_and_fail(rqlited_binary: Path, tmp_path: Path) -> Non
     with running_cluster(rqlited_binary, tmp_path, per_node={2: flags}) as cluster:
         leader, (first, second) = cluster.leader(), cluster.followers()
         found = kinds(check(leader.url))
-        assert found == {"foreign-keys": True, "optimize": False, "vacuum": False}
+        assert found == {"foreign-keys": True, "vacuum": False}
         first.suspend()
         assert "down" in kinds(check(leader.url, wait=2))
         second.kill()

@@ -45,7 +45,7 @@ FAILING = {
 ALEMBIC = {
     **dict.fromkeys(
         ("test_fk_points_to_me_sqlite_refinteg", "test_selfref_fk_sqlite_refinteg"),
-        "PRAGMA foreign_keys is refused: rqlited's -fk flag controls enforcement",
+        "they expect the rebuild of a referenced table to fail with foreign keys on; here it works",
     ),
     "(BatchRoundTripTest and test_change_type and not boolean)": (
         "it expects the string 'd1' to become the integer 0; here the migration fails, as on PostgreSQL"

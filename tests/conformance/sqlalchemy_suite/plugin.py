@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import warnings
 
 import pytest
 
-from pyrqlite import DeterminismWarning
 from tests.conformance.sqlalchemy_suite import known
 from tests.conformance.sqlalchemy_suite.server import running_server
 from tests.support.known_syntax import require_known_syntax
@@ -29,12 +27,6 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_sessionfinish() -> None:
     """Stop the server early, because an xdist worker may exit before cleanups run."""
     _servers.close()
-
-
-@pytest.hookimpl(trylast=True)
-def pytest_runtest_setup() -> None:
-    """Ignore `DeterminismWarning` again before each test, because some tests reset the filters."""
-    warnings.filterwarnings("ignore", category=DeterminismWarning)
 
 
 @pytest.hookimpl(trylast=True)

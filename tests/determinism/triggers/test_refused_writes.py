@@ -61,6 +61,16 @@ REFUSED = {
         "INSERT INTO trail (at) VALUES (new.at)",
         "INSERT INTO trail (at) VALUES (coalesce(new.at, CURRENT_TIMESTAMP))",
     ),
+    "computed null": (
+        "trail.at",
+        "INSERT INTO trail (at) VALUES (nullif(new.id, 1))",
+        "INSERT INTO trail (at) VALUES (new.id + 1)",
+    ),
+    "null beside a clock": (
+        "trail.at",
+        "INSERT INTO trail (at) VALUES (CASE WHEN new.n > 5 THEN CURRENT_TIMESTAMP END)",
+        "INSERT INTO trail (at) VALUES (CASE WHEN new.n > 5 THEN date('now') ELSE 0 END)",
+    ),
     "selected null": (
         "trail.at",
         "INSERT INTO trail (at) SELECT at FROM part",

@@ -10,7 +10,7 @@ from pyrqlite import Connection, NotSupportedError
 from tests.support.clients import Connect, count_requests, query
 
 INSERT = "INSERT INTO plain VALUES (1, 2)"
-UPGRADE = "CREATE TABLE _pyrqlite_format_2 (unused)"
+UPGRADE = "CREATE TABLE _pyrqlite_format_3 (unused)"
 
 
 def write_in_transaction(connection: Connection) -> None:
@@ -64,7 +64,7 @@ def test_open_transaction_cannot_commit(client: Connection, connect: Connect) ->
 
 
 def test_current_format_costs_no_request(other: Connection) -> None:
-    other.execute("CREATE TABLE _pyrqlite_format_1 (unused)")
+    other.execute("CREATE TABLE _pyrqlite_format_2 (unused)")
     other.execute(INSERT)
     sent = count_requests(other)
     other.execute(INSERT)

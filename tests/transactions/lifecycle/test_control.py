@@ -290,16 +290,11 @@ def test_setting_pragma_to_current_value_is_allowed(after: str, client: Connecti
         "PRAGMA foreign_keys=OFF",
         "PRAGMA Foreign_Keys(0)",
         'PRAGMA foreign_keys = "no"',
+        "PRAGMA foreign_keys=ON",
         "PRAGMA legacy_alter_table = OFF;",
     ):
         assert client.execute(sql).description is None
-    for sql in (
-        "PRAGMA foreign_keys=ON",
-        "PRAGMA foreign_keys=",
-        "PRAGMA foreign_keys(1)",
-        "PRAGMA foreign_keys='perhaps'",
-        "PRAGMA writable_schema=ON",
-    ):
+    for sql in ("PRAGMA foreign_keys=", "PRAGMA writable_schema=ON"):
         with pytest.raises(NotSupportedError, match="cannot be set"):
             client.execute(sql)
     assert client.in_transaction is bool(after)
@@ -389,8 +384,8 @@ def test_settings_in_a_script(client: Connection) -> None:
     script = "; ".join([f"PRAGMA {setting}" for setting in settings])
     client.executescript(f"{script}; CREATE TABLE made (a); PRAGMA table_info(made)")
     assert client.execute("SELECT * FROM made").fetchall() == []
-    with pytest.raises(NotSupportedError, match="-fk"):
-        client.executescript("CREATE TABLE other (a); PRAGMA foreign_keys = ON")
+    with pytest.raises(NotSupportedError, match="cannot be set"):
+        client.executescript("CREATE TABLE other (a); PRAGMA writable_schema = ON")
 
 
 def failure(run: Callable[[], object]) -> Exception | None:

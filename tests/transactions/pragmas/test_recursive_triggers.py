@@ -169,13 +169,12 @@ def test_a_transaction_has_one_setting(
     assert connection.execute("SELECT count(*) FROM bin").fetchall() == [(first == "ON",)]
 
 
-def test_write_with_recursive_triggers_cannot_be_queued(
+def test_write_with_recursive_triggers_bypasses_the_queue(
     connection: sqlite3.Connection, fk_server: str
 ) -> None:
     with closing(pyrqlite.connect(fk_server, autocommit=True)) as other:
         other.execute("PRAGMA recursive_triggers = ON")
-        with pytest.raises(pyrqlite.NotSupportedError, match="recursive triggers"):
-            other.execute(REPLACE, queue=True)
+        assert other.execute(REPLACE, queue=True).rowcount == 1
 
 
 @pytest.mark.cluster

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from contextlib import closing
-from pathlib import Path
 
 import apsw
 import pytest
 
 import pyrqlite
-from rqlite_embedded import EmbeddedServer, Options
 from tests.support.servers import RunningServer
 
 ITEMS = "CREATE TABLE t (id PRIMARY KEY, n); INSERT INTO t VALUES ('a', 1), ('b', 2)"
@@ -49,22 +46,3 @@ def test_same_as_row_by_row(server: RunningServer, case: str) -> None:
         connection.executescript(setup)
         connection.executemany(sql, rows)
         assert connection.execute(query).fetchall() == model.execute(query).fetchall()
-
-
-def test_matches_row_by_row_without_schema_permission(tmp_path: Path) -> None:
-    users = [
-        {"username": "owner", "password": "o", "perms": ["all"]},
-        {"username": "writer", "password": "w", "perms": ["execute"]},
-    ]
-    (file := tmp_path / "users.json").write_text(json.dumps(users))
-    setup, sql = CASES["sequence"]
-    with (
-        EmbeddedServer(None, Options(auth=str(file))) as server,
-        closing(pyrqlite.connect(server.url, user="owner", password="o", autocommit=True)) as owner,
-        closing(
-            pyrqlite.connect(server.url, user="writer", password="w", autocommit=True)
-        ) as writer,
-    ):
-        owner.executescript(setup)
-        writer.executemany(sql, [("a",), ("b",), ("c",)])
-        assert owner.execute("SELECT n FROM t ORDER BY rowid").fetchall() == [(None,), (1,), (2,)]

@@ -29,7 +29,7 @@ static void eval(sqlite3_context *context, int count, sqlite3_value **values) {
 
 int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
     SQLITE_EXTENSION_INIT2(api);
-    return sqlite3_create_function(db, "eval", 1, SQLITE_UTF8, 0, eval, 0, 0);
+    return sqlite3_create_function(db, "eval", 1, SQLITE_UTF8 | SQLITE_DETERMINISTIC, 0, eval, 0, 0);
 }
 """
 

@@ -375,30 +375,6 @@ class TestManyRows:
 
 
 class TestQueue:
-    REPLIES = (
-        transaction_reply(),
-        transaction_reply(sequence_number=5),
-    )  # the first creates the driver's tables
-
-    def test_flags(self) -> None:
-        cursor_result, nodes = run_write(
-            "INSERT INTO t(a) VALUES (1)", None, *self.REPLIES, queue=True
-        )
-        assert "&queue" in nodes.sent[-1].request.target
-        assert "&wait" not in nodes.sent[-1].request.target
-        assert (cursor_result.rowcount, cursor_result.lastrowid, cursor_result.changes) == (
-            -1,
-            None,
-            None,
-        )
-
-    def test_many_rows(self) -> None:
-        rows = [(1, 2), (3, 4)]
-        cursor_result, nodes = run_write_many(TestManyRows.SQL, rows, *self.REPLIES, queue=True)
-        assert nodes.sent[-1].own_statements == [[TestManyRows.SQL, 1, 2], [TestManyRows.SQL, 3, 4]]
-        assert "&queue" in nodes.sent[-1].request.target
-        assert cursor_result == CursorResult()
-
     @pytest.mark.parametrize(
         "sql", ["CREATE TABLE x (a)", "SELECT 1", "PRAGMA user_version = 1", "ANALYZE"]
     )
@@ -492,8 +468,6 @@ def test_client_side_statements_are_not_sent(sql: str) -> None:
 @pytest.mark.parametrize(
     ("sql", "setting", "now", "passes"),
     [
-        ("PRAGMA foreign_keys = ON", "foreign_keys", 1, True),
-        ("PRAGMA foreign_keys(1)", "foreign_keys", 0, False),
         ("PRAGMA main.writable_schema = ON", "writable_schema", 0, False),
         ("PRAGMA encoding = 'UTF-8'", "encoding", "UTF-8", True),
         ("PRAGMA journal_mode = DELETE", "journal_mode", "wal", True),

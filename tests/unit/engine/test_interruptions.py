@@ -100,6 +100,7 @@ class Stopping:
 def connection(transport: Stopping, **options: Any) -> pyrqlite.Connection:
     made = pyrqlite.connect(host="192.0.2.1", autocommit=True, retry=attempts(1), **options)
     made._session.cluster.transport = transport
+    made._session.database.schema_cache.put(None)  # so that no request asks for the `-fk` flag
     return made
 
 

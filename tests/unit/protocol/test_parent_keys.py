@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from pyrqlite._protocol.foreign_keys_off import check_parent_keys
+from pyrqlite._protocol.foreign_keys import check_parent_keys
 
 CHILDREN = """
 CREATE TABLE Shop (country REFERENCES country (code));

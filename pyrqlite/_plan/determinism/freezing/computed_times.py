@@ -13,8 +13,9 @@ is 'localtime' or 'utc'.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
+from pyrqlite._plan.determinism.freezing.indexed_calls import indexed_calls
 from pyrqlite._protocol.error_mapping import refuse_with
 from pyrqlite._sql import tree
 from pyrqlite._sql.column_names import keep_names, unnamed_results
@@ -24,9 +25,11 @@ from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite._sql.volatile_functions import (
     Volatility,
     is_computed,
+    may_be_zone,
     may_have_calls,
     modifiers_of,
     sources_of,
+    stored_times,
     times_of,
 )
 from pyrqlite.errors import NotSupportedError
@@ -66,11 +69,24 @@ def guard_computed_times(statement: Statement, schema: Schema | None) -> Stateme
     if not isinstance(root, tree.Write | tree.CreateTableAs):
         return statement
 
-    guards = dict(_guards(root, schema))
+    return _with_guards(statement, dict(_guards(root, schema)))
+
+
+def guard_zone(query: Statement) -> Statement:
+    """Make a query fail if a computed modifier is `localtime` or `utc`."""
+    if not may_have_calls(query.text) or not isinstance(query.tree, tree.Query):
+        return query
+
+    modifiers = (each for call in query.tree.walk(tree.FunctionCall) for each in modifiers_of(call))
+    constant = (each for each in modifiers if not sources_of(each) & Volatility.RANDOM)
+    return _with_guards(query, dict.fromkeys(filter(may_be_zone, constant), _MODIFIER))
+
+
+def _with_guards(statement: Statement, guards: Mapping[tree.Expression, _Guard]) -> Statement:
     if not guards:
         return statement
 
-    edits = keep_names(unnamed_results(root), list(guards))
+    edits = keep_names(unnamed_results(statement.tree), list(guards))
 
     # Process inner arguments first, so that copies of outer arguments include their guards.
     for argument in sorted(guards, key=lambda argument: argument.stop):
@@ -93,9 +109,9 @@ def _guards(
     root: tree.Write | tree.CreateTableAs, schema: Schema | None
 ) -> Iterator[tuple[tree.Expression, _Guard]]:
     """Yield (argument, guard) for each date function argument that needs a guard."""
-    exempt: set[tree.FunctionCall] = set()
-    if isinstance(root, tree.Write):
-        exempt.update(_exempt_calls(root, schema))
+    exempt = indexed_calls(root, schema)
+    if isinstance(root, tree.Write) and root.returning:  # its values are not stored
+        exempt.update(root.returning.walk(tree.FunctionCall))
 
     for call in root.walk(tree.FunctionCall):
         if call in exempt:
@@ -108,47 +124,8 @@ def _guards(
             yield modifier, _MODIFIER
 
 
-def _exempt_calls(write: tree.Write, schema: Schema | None) -> Iterator[tree.FunctionCall]:
-    """Yield the calls to leave unguarded: calls in RETURNING, and indexed expressions.
-
-    A guard would prevent SQLite from using the index. SQLite already rejects 'now' in an indexed
-    expression.
-    """
-    parts: list[tree.AstNode | None] = [write.returning]
-    if isinstance(write, tree.Insert):
-        for upsert in write.upserts:
-            parts += upsert.index
-            parts.append(upsert.index_where)
-    for part in filter(None, parts):
-        yield from part.walk(tree.FunctionCall)
-
-    table = schema.table(write.target.name.folded) if schema else None
-    if table is None or isinstance(write, tree.Insert) or write.where is None:
-        return
-
-    indexed: list[list[object]] = []
-    for index in table.indexes:
-        if index.definition is not None:
-            indexed += map(_outline, index.definition.walk(tree.FunctionCall))
-
-    for call in write.where.walk(tree.FunctionCall):
-        if _outline(call) in indexed:
-            yield call
-
-
-def _outline(call: tree.FunctionCall) -> list[object]:
-    """Return a normalized form of a call, for comparing different spellings."""
-    parts: list[object] = []
-    for node in call.walk(tree.Expression):
-        match node:
-            case (
-                tree.FunctionCall(word)
-                | tree.Binary(operator=word)
-                | tree.Reference(name=tree.Name(folded=word))
-            ):
-                parts.append((type(node), word))
-            case tree.Literal(value):
-                parts.append(value)
-            case _ if not isinstance(node, tree.Parentheses):
-                parts.append(type(node))
-    return parts
+def unindexed_times(root: tree.AstNode, schema: Schema) -> list[tree.Expression]:
+    """Return the time values in a trigger or view for which a table could supply 'now'."""
+    times = stored_times(root)
+    indexed = indexed_calls(root, schema) if times else ()
+    return [time for call, time in times if call not in indexed]

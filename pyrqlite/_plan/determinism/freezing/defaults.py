@@ -87,19 +87,24 @@ def _default(column: Column) -> str:
 # Columns omitted from an INSERT
 
 
-def omitted_defaults(insert: tree.Insert, table: Table) -> list[Column]:
-    """Return the columns that an INSERT omits and that have a volatile DEFAULT."""
+def omitted_columns(insert: tree.Insert, table: Table) -> list[Column]:
+    """Return the columns that get their DEFAULT because an INSERT omits them."""
     if insert.columns is None and isinstance(insert.source, tree.Query):
         return []
 
     listed = insert.columns.folded if insert.columns else ()
     # SQLite ignores the DEFAULT of an INTEGER PRIMARY KEY.
-    volatile = (
+    with_default = (
         column
         for column in table.insertable
-        if column.default_source and column is not table.rowid_column
+        if column.default_sql is not None and column is not table.rowid_column
     )
-    return [column for column in volatile if fold(column.name) not in listed]
+    return [column for column in with_default if fold(column.name) not in listed]
+
+
+def omitted_defaults(insert: tree.Insert, table: Table) -> list[Column]:
+    """Return the columns that an INSERT omits and that have a volatile DEFAULT."""
+    return [column for column in omitted_columns(insert, table) if column.default_source]
 
 
 def _add_omitted(insert: tree.Insert, table: Table) -> Iterator[Edit]:
@@ -149,7 +154,12 @@ def _refuse_random(table: Table, omitted: list[Column]) -> None:
 
 def replaces_null(table: Table, column: Column, resolution: str) -> bool:
     """Return whether REPLACE substitutes a volatile DEFAULT for NULL in this column."""
-    if not (column.not_null and column.default_source) or column is table.rowid_column:
+    return bool(column.default_source) and takes_default(table, column, resolution)
+
+
+def takes_default(table: Table, column: Column, resolution: str) -> bool:
+    """Return whether REPLACE substitutes the DEFAULT for NULL in this column."""
+    if not column.not_null or column.default_sql is None or column is table.rowid_column:
         return False
     if resolution:
         return resolution == "REPLACE"

@@ -8,6 +8,8 @@ trigger reads its *inputs* from rows of the version table. `docs/protocol.md` sh
 |---|---|---|
 | only insert text, between marks | a saved original would miss renames | trigger_text |
 | write out the volatile DEFAULTs of its INSERTs | audit tables would differ | trigger_text |
+| pin a time from a table, unless it is indexed | a stored 'now' would read each node's clock | trigger_text |
+| also in a view of which a write cannot freeze a copy | the same | trigger_inputs |
 | keep the original call as a fallback | other programs would get NULL | clock_calls |
 | never encrypt a block twice with one key | random values would repeat | random_calls |
 | a request stores the inputs, and deletes them | other programs would get a stale time | trigger_inputs |

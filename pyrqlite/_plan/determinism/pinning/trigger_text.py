@@ -1,4 +1,4 @@
-"""Derive the text to store for a trigger.
+"""Derive the text to store for a trigger or view.
 
 >>> schema = make_schema('''
 ...     CREATE TABLE t(a); CREATE TABLE log(a, day DEFAULT CURRENT_DATE);
@@ -14,20 +14,22 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import NamedTuple
 
+from pyrqlite._plan.determinism.freezing.computed_times import unindexed_times
 from pyrqlite._plan.determinism.freezing.defaults import default_edits, omitted_defaults
 from pyrqlite._plan.determinism.pinning.clock_calls import clock_edits
 from pyrqlite._plan.determinism.pinning.random_calls import random_edits
 from pyrqlite._sql import tree
+from pyrqlite._sql.column_names import keep_names, unnamed_results
 from pyrqlite._sql.marked_text import original_text, with_insertions
-from pyrqlite._sql.schema import Schema, Trigger
+from pyrqlite._sql.schema import Schema, Trigger, View
 from pyrqlite._sql.statement import parse_once
 from pyrqlite._sql.text_edits import Edit
 from pyrqlite._sql.volatile_functions import (
     EXTENSION_CLOCKS,
     Volatility,
     local_now,
-    needs_node_zone,
     sources_of,
+    stored_times,
 )
 from pyrqlite.errors import NotSupportedError
 
@@ -40,11 +42,15 @@ class PinnedTrigger(NamedTuple):
     # The inputs that each node would still read itself, apart from the trigger's own counter calls.
     unpinned: Volatility = Volatility.NONE
     may_refuse: bool = False  # see `RandomEdits`
+    has_stored_times: bool = False  # it pins a time from a table, which format 1 does not
 
 
-def pin(trigger: Trigger, schema: Schema) -> PinnedTrigger:
-    """Write out the DEFAULTs that a trigger's INSERTs use, and pin its clock and random calls."""
-    pinned: PinnedTrigger = schema.keep(_pin, trigger, schema)
+def pin(code: Trigger | View, schema: Schema) -> PinnedTrigger:
+    """Write out the DEFAULTs that a trigger's INSERTs use, and pin its clock and random calls.
+
+    In a view, only the time values from tables are pinned.
+    """
+    pinned: PinnedTrigger = schema.keep(_pin_view if isinstance(code, View) else _pin, code, schema)
     return pinned
 
 
@@ -63,10 +69,10 @@ def sandbox_form(trigger: Trigger, schema: Schema) -> Trigger:
 def text_to_create(sql: str) -> str:
     """Pin a CREATE TRIGGER statement as far as that is possible without the schema."""
     original = original_text(sql)  # it may come from another tool's dump
-    return _pin(Trigger("", "", original), Schema()).sql or original
+    return _pin(Trigger("", "", original), Schema(), knows_indexes=False).sql or original
 
 
-def _pin(trigger: Trigger, schema: Schema) -> PinnedTrigger:
+def _pin(trigger: Trigger, schema: Schema, *, knows_indexes: bool = True) -> PinnedTrigger:
     root: tree.AstNode = trigger.definition
     if isinstance(root, tree.Unknown):
         return PinnedTrigger(unpinned=_possible_sources(trigger, schema))
@@ -83,8 +89,6 @@ def _pin(trigger: Trigger, schema: Schema) -> PinnedTrigger:
         root = statement.tree
 
     sources = sources_of(root)
-    if needs_node_zone(root):
-        unpinned |= Volatility.ZONE
     for call in root.walk(tree.FunctionCall):
         if call.function in EXTENSION_CLOCKS:
             unpinned |= Volatility.CLOCK
@@ -101,10 +105,13 @@ def _pin(trigger: Trigger, schema: Schema) -> PinnedTrigger:
             subqueries = draws.subqueries
             may_refuse = draws.may_refuse
 
-    if sources & Volatility.CLOCK:
+    stored: list[tree.Expression] = []
+    if sources & Volatility.CLOCK or stored_times(root):
         if subqueries:
             root = parse_once(sql).tree
-        if edits := clock_edits(sql, root):
+        if knows_indexes:
+            stored = unindexed_times(root, schema)
+        if edits := clock_edits(sql, root, stored):
             sql = with_insertions(sql, edits)
             needs |= Volatility.CLOCK
 
@@ -114,7 +121,23 @@ def _pin(trigger: Trigger, schema: Schema) -> PinnedTrigger:
     # The insertions may exceed the parser's depth limit, or meet a comment that equals a mark.
     if isinstance(root, tree.Unknown) or (needs and original_text(sql) != trigger.sql):
         return PinnedTrigger(unpinned=_possible_sources(trigger, schema))
-    return PinnedTrigger(sql if needs else None, needs, unpinned, may_refuse)
+    return PinnedTrigger(sql if needs else None, needs, unpinned, may_refuse, bool(stored))
+
+
+def _pin_view(view: View, schema: Schema) -> PinnedTrigger:
+    stored = unindexed_times(view.definition, schema)
+    if not stored:
+        return PinnedTrigger()
+
+    edits = clock_edits(view.sql, view.definition, stored)
+    edits += keep_names(unnamed_results(view.definition), edits)
+    sql = with_insertions(view.sql, edits)
+
+    # Its triggers must be created again too.
+    is_intact = view.is_intact and all(each.is_intact for each in schema.triggers_on(view.name))
+    if not is_intact or original_text(sql) != view.sql:
+        return PinnedTrigger(unpinned=Volatility.CLOCK)
+    return PinnedTrigger(sql, Volatility.CLOCK, has_stored_times=True)
 
 
 def _default_edits(trigger: tree.AstNode, schema: Schema) -> tuple[list[Edit], Volatility]:
@@ -147,6 +170,8 @@ def _default_edits(trigger: tree.AstNode, schema: Schema) -> tuple[list[Edit], V
 def _possible_sources(trigger: Trigger, schema: Schema) -> Volatility:
     """Return the inputs that a trigger may read, itself or through any DEFAULT."""
     sources = trigger.sources & ~Volatility.STATE
+    if stored_times(trigger.definition):
+        sources |= Volatility.CLOCK
     for table in filter(None, map(schema.table, trigger.inserts)):
         for column in table.columns:
             sources |= column.default_source

@@ -60,7 +60,7 @@ class Loop(NamedTuple):
 
 
 # A plan's loops, outermost first. They end before the first loop that has no simple order, such as
-# a multi-index OR. None means that the client's SQLite rejects the query.
+# a multi-index OR. None means that the plan is unknown.
 ScanOrder = tuple[Loop, ...] | None
 
 

@@ -1,15 +1,18 @@
-"""Make a write choose the same rows on every node, by adding a key to ambiguous sort orders.
+"""Make a write choose the same rows in the sandbox and with every SQLite version.
 
-When rows tie, SQLite picks whichever it finds first, which depends on each node's statistics.
+When rows tie, SQLite picks whichever it finds first, which depends on the query plan. The driver
+therefore spells out the order in which SQLite would find the rows anyway (`scan_order.py`):
 
+>>> from pyrqlite._plan.determinism.row_order.scan_order import Loop
+>>> from pyrqlite._plan.determinism.row_order.tied_queries import find_ties
 >>> schema = make_schema("CREATE TABLE job(id INTEGER PRIMARY KEY, priority)")
 >>> delete = parse("DELETE FROM job WHERE id = (SELECT id FROM job ORDER BY priority LIMIT 1)")
->>> from pyrqlite._plan.determinism.row_order.tied_queries import find_ties
->>> print(break_ties(delete, find_ties(delete.tree, schema)).text)
+>>> print(break_ties(delete, find_ties(delete.tree, schema), [(Loop(0, "job", ()),)]).text)
 DELETE FROM job WHERE id = (SELECT id FROM job ORDER BY priority, "job"."id" LIMIT 1)
 
-The added terms spell out the order in which SQLite would find the rows anyway (`scan_order.py`).
-The write therefore takes the rows that the same query returns, and needs no additional sort.
+The write then takes the rows that the same query returns, and needs no additional sort. Some plans,
+such as a multi-index OR, have no such order. Their queries stay as they are, and only the nodes run
+them, which all have the same statistics.
 """
 
 from __future__ import annotations
@@ -37,13 +40,6 @@ class _Term(NamedTuple):
     is_descending: bool = False
 
 
-class TieBreaker(NamedTuple):
-    """An edit that makes a query's order unique."""
-
-    edit: Edit
-    follows_plan: bool  # false if SQLite may find the rows in another order
-
-
 def break_ties(
     statement: Statement,
     ties: Sequence[TiedQuery],
@@ -53,16 +49,15 @@ def break_ties(
 ) -> Statement:
     """Append a unique key to each ambiguous sort order in a write, where possible.
 
-    `ties` comes from `find_ties`, and `orders` has the plans of those queries. Without plans, only the
-    tables' keys are appended. If `copies` is false, a query is left alone if the write inserts all its
-    rows.
+    `ties` comes from `find_ties`, and `orders` has the plans of those queries. If `copies` is false, a
+    query is left alone if the write inserts all its rows.
     """
     edits = []
     for tied, order in zip_longest(ties, orders):
         if tied.is_copy and not copies:
             continue
-        if breaker := tie_breaker(tied, order):
-            edits.append(breaker.edit)
+        if edit := tie_breaker(tied, order):
+            edits.append(edit)
     if not edits:
         return statement
 
@@ -73,33 +68,39 @@ def break_ties(
     return statement.variant(splice(statement.text, edits))
 
 
-def tie_breaker(tied: TiedQuery, order: ScanOrder = None) -> TieBreaker | None:
-    """Return the tie-breaker for a query with this plan, or None if its ties cannot be broken."""
+def tie_breaker(tied: TiedQuery, order: ScanOrder) -> Edit | None:
+    """Return the edit that spells out a query's plan, or None if no ORDER BY can."""
+    planned: list[_Term] = []
+    for loop in order or ():
+        planned += _loop_terms(tied.resolved.relations[loop.place], loop)
+
+    terms = _missing_terms(tied, planned)
+    return _append(tied.resolved.query, terms) if terms else None
+
+
+def can_break(tied: TiedQuery) -> bool:
+    """Return whether a query has a tie-breaker with some plans."""
+    keys = [term for relation in tied.resolved.relations for term in _key_terms(relation)]
+    return bool(_missing_terms(tied, keys))
+
+
+def _missing_terms(tied: TiedQuery, candidates: Sequence[_Term]) -> list[_Term] | None:
+    """Return the candidates that make a query's order unique, or None if they do not suffice."""
     resolved = tied.resolved
     if not resolved.is_plain:
         return None
     if tied.is_copy and not resolved.order and resolved.has_inner_order:
         return None  # the application may rely on that order, as in a ranking
 
-    planned: list[_Term] = []
-    for loop in order or ():
-        planned += _loop_terms(resolved.relations[loop.place], loop)
-    keys = [term for relation in resolved.relations for term in _key_terms(relation)]
-
     terms = []
     values = list(resolved.order)
-    for term in dict.fromkeys((*planned, *keys)):
+    for term in dict.fromkeys(candidates):
         value = expression_tree(term.sql)
         if not resolved.is_same(value, resolved.closure(values), resolved.collation(value)):
             terms.append(term)
             values.append(value)
 
-    if not resolved.is_unique(values):
-        return None
-    if tied.is_copy and order == () and not resolved.order:
-        # Without this term, SQLite may give up the indexes of an OR and scan the table in key order.
-        terms.insert(0, _Term("NULL"))
-    return TieBreaker(_append(resolved.query, terms), follows_plan=set(terms) <= set(planned))
+    return terms if resolved.is_unique(values) else None
 
 
 def _append(query: tree.Query, terms: Sequence[_Term]) -> Edit:

@@ -218,7 +218,7 @@ def _has_one_plan(resolved: ResolvedQuery, *, is_searched: bool = False) -> bool
         [relation] = part.relations
         inner = relation.resolved
         if inner is not None:
-            # A query with LIMIT gets a tie-breaker or a warning of its own.
+            # A query with LIMIT gets a tie-breaker of its own.
             if not (has_limit(inner.query) or _has_one_plan(inner, is_searched=may_search)):
                 return False
         elif relation.table is not None:

@@ -67,15 +67,18 @@ def test_functions_and_collations_of_the_server() -> None:
 
     text = plan.constants.statement.text.replace('"', "")
     assert "ORDER BY job.name COLLATE server_collation, job.rowid" in text
-    assert not plan.reorderings
+    assert not plan.has_open_ties
 
 
-def test_virtual_table_of_the_server_warns() -> None:
+def test_virtual_table_of_the_server_leaves_the_ties_open() -> None:
     plan = planned("due IN (SELECT distance FROM near)")
 
-    assert [cause.key for _, cause in plan.reorderings] == [("other ties", "job")]
+    assert plan.has_open_ties
+    assert plan.constants.statement is plan.statement
 
 
 @pytest.mark.parametrize(("where", "value"), [("missing = ?", 1), ("due = ?", 2**70)])
 def test_invalid_write_is_left_to_report_its_error(where: str, value: Value) -> None:
-    assert not planned(where, value).reorderings
+    plan = planned(where, value)
+
+    assert plan.constants.statement is plan.statement

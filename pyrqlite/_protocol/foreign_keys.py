@@ -1,12 +1,9 @@
-"""SQL that disables foreign keys for one transaction on a server that enforces them.
-
-Migrations need this: with foreign keys on, dropping a table to rebuild it would cascade to its
-child tables.
+"""SQL that gives one request its own foreign key setting, whatever the nodes' `-fk` flag is.
 
 SQLite only changes the setting between transactions, and all clients share one write connection per
-node. The same Raft entry must therefore restore the setting, even after an error, or it would stay
-off for everyone. A transaction managed by rqlite stops at the first error, so these requests use an
-explicit BEGIN instead (see `chained_transactions.py`).
+node. If the setting differs from the leader's flag, the same Raft entry must therefore restore it,
+even after an error. A transaction managed by rqlite stops at the first error, so these requests use
+an explicit BEGIN instead (see `chained_transactions.py`).
 """
 
 from __future__ import annotations
@@ -15,35 +12,29 @@ import re
 from collections.abc import Iterable, Sequence
 
 from pyrqlite._protocol.error_mapping import statement_error
-from pyrqlite._protocol.messages import BatchResult, WireResult, WireStatement
+from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._protocol.sql_errors import fail_with, fail_with_value, failure_message
-from pyrqlite.errors import InternalError
 
 # FAIL is a statement that raises an error, which skips the remaining SQL statements in the same
 # wire statement.
 _FAILURE = "PRAGMA foreign_keys has failed"
 FAIL = f"SELECT {fail_with(_FAILURE)}"
-ASSERT_OFF = f"{FAIL} FROM pragma_foreign_keys WHERE foreign_keys"
 # A no-op write to put at the start of a wire statement. rqlite runs all the SQL statements in a
 # wire statement only if the first is a write. It also compiles the first statement on a read
 # connection, so a PRAGMA in that position would change the read connection's settings. The leading
 # semicolon keeps rqlite from rewriting the SQL.
 AS_WRITE = ";DROP VIEW IF EXISTS _pyrqlite_nothing"
-# Foreign keys may be off already, for example if a node replays the Raft entry after restarting
-# without -fk. TURN_OFF then creates this view, which tells TURN_BACK to leave them off.
-_WERE_OFF = "_pyrqlite_keys_were_off"
-TURN_OFF = (
-    f"{AS_WRITE}; {ASSERT_OFF}; CREATE VIEW {_WERE_OFF} AS SELECT 1",
-    f"{AS_WRITE}; PRAGMA foreign_keys = OFF",
+# Send these as separate wire statements, before and after SQL that changes the setting. Each node
+# remembers its own value, in a PRAGMA that matters only during a checkpoint. See `is_expected`.
+_WERE_ON = "checkpoint_fullfsync"
+RECORD_SETTING = (
+    f"{AS_WRITE}; PRAGMA {_WERE_ON} = OFF; {FAIL} FROM pragma_foreign_keys WHERE NOT foreign_keys;"
+    f" PRAGMA {_WERE_ON} = ON"
 )
-# Separate wire statements after the transaction, so that they run despite any earlier error.
-TURN_BACK = (
-    f"{AS_WRITE}; {FAIL} FROM sqlite_schema WHERE name = '{_WERE_OFF}'; PRAGMA foreign_keys = ON",
-    f"DROP VIEW IF EXISTS {_WERE_OFF}",
+RESTORE_SETTING = (
+    f"{AS_WRITE}; PRAGMA foreign_keys = OFF; {FAIL} FROM pragma_{_WERE_ON} WHERE NOT {_WERE_ON};"
+    f" PRAGMA foreign_keys = ON; PRAGMA {_WERE_ON} = OFF"
 )
-# Send these before and after SQL that changes the setting itself. See `is_expected`.
-RECORD_SETTING = TURN_OFF[0]
-RESTORE_SETTING = (TURN_OFF[1], *TURN_BACK)
 _FAIL_FOR_ROW = "SELECT " + fail_with_value(
     "printf('<<a row of %s refers to a missing row of %s>>', \"table\", parent)"
 )
@@ -111,11 +102,6 @@ def raise_violation(text: str) -> None:
         raise error from None
 
 
-def dry_run_request(wire_statements: Sequence[WireStatement]) -> list[WireStatement]:
-    """Return a request that runs statements with foreign keys off and then rolls them back."""
-    return [*TURN_OFF, ASSERT_OFF, *in_transaction(wire_statements), "ROLLBACK", *TURN_BACK]
-
-
 def in_transaction(wire_statements: Sequence[WireStatement]) -> list[WireStatement]:
     """Insert BEGIN before each statement. The caller must append a ROLLBACK.
 
@@ -127,14 +113,3 @@ def in_transaction(wire_statements: Sequence[WireStatement]) -> list[WireStateme
     for wire_statement in wire_statements:
         steps += ("BEGIN", wire_statement)
     return steps
-
-
-def dry_run_result(batch_result: BatchResult) -> BatchResult:
-    """Return the results of the statements that were passed to `dry_run_request`.
-
-    The server continues after an error, so statements that follow a failed one have results too.
-    """
-    is_off, *results = batch_result.results[len(TURN_OFF) : -1 - len(TURN_BACK)]
-    if is_off.error is not None:
-        raise InternalError(f"the server failed to turn foreign keys off: {is_off.error}")
-    return BatchResult(results[1::2])

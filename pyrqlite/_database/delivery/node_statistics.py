@@ -1,0 +1,73 @@
+"""Learn whether all nodes have the leader's planner statistics, and prepare their adoption.
+
+`system_tables/shared_statistics.py` explains the mechanism. An embedded server has no other nodes
+and never optimizes by itself, so it needs none of this.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pyrqlite._database.delivery.send import coalesce_identical, send_query
+from pyrqlite._database.state.session import Session
+from pyrqlite._database.system_tables import shared_statistics
+from pyrqlite._protocol.messages import WireResult, WireStatement
+from pyrqlite._sql.planner_statistics import STATISTICS_QUERIES, Statistics
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import AccessDeniedError
+
+QUERIES = (shared_statistics.QUERY, *STATISTICS_QUERIES)
+
+
+def record(session: Session, results: Sequence[WireResult]) -> None:
+    """Cache the results of QUERIES."""
+    shared, stored, samples = results
+    cache = session.database.schema_cache
+    statistics = _statistics_in(stored, samples)
+    if statistics != cache.statistics:  # sandboxes compare them by identity
+        cache.statistics = statistics
+
+    if session.options.is_embedded:
+        cache.are_statistics_shared = True
+    elif statistics is None:
+        cache.are_statistics_shared = _json_in(shared) == "[]"
+    else:
+        cache.are_statistics_shared = shared.error is None and _json_in(shared) == statistics.stat1
+
+
+def record_denial(session: Session) -> None:
+    """Record that the user may not read. RESTORE is then right whatever the statistics are."""
+    cache = session.database.schema_cache
+    cache.statistics = Statistics()
+    cache.are_statistics_shared = True
+
+
+def _statistics_in(stored: WireResult, samples: WireResult) -> Statistics | None:
+    if stored.error is not None:
+        return None
+    return Statistics(_json_in(stored), _json_in(samples))
+
+
+def _json_in(result: WireResult) -> str:
+    """Return the rows of one of the QUERIES. A missing table has none."""
+    return "[]" if result.error else str(result.values[0][0])
+
+
+def adoption(session: Session) -> Flow[list[WireStatement]]:
+    """Ask the leader for its statistics, and return the statements, if any, that adopt them."""
+    cache = session.database.schema_cache
+    if session.options.is_embedded:
+        return []
+
+    share = coalesce_identical(session, *QUERIES)
+    try:
+        batch_result = yield from send_query(session, QUERIES, "linearizable", share)
+    except AccessDeniedError:
+        record_denial(session)
+        return []
+
+    record(session, batch_result.results)
+    if cache.are_statistics_shared:
+        return []
+    is_first = batch_result.results[0].error is not None
+    return shared_statistics.adopt(cache.statistics, is_first=is_first)

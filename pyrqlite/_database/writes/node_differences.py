@@ -1,0 +1,147 @@
+"""Refuse the writes that could differ between nodes in other time zones or with other SQLite versions.
+
+No write can test this itself: it would then fail on only some of the nodes. The driver asks each node
+beforehand, but only for a write that could be affected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+
+from pyrqlite._cluster.discovery import update_nodes
+from pyrqlite._cluster.leader_probe import MAX_PROBED_NODES, PROBE_SECONDS
+from pyrqlite._cluster.node_pool import NodePool
+from pyrqlite._cluster.silent_nodes import is_awaited
+from pyrqlite._database.delivery.server_versions import list_versions
+from pyrqlite._database.state.session import Session
+from pyrqlite._plan.determinism.version_dependence import order_dependence
+from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.plan import Plan
+from pyrqlite._plan.sandboxing.old_sqlite import check_for_old_server
+from pyrqlite._protocol.capabilities import NodeFacts
+from pyrqlite._protocol.endpoints import QUERY, parameters_of
+from pyrqlite._protocol.messages import dumps, parse_batch_result
+from pyrqlite._protocol.time_zones import HISTORY, OFFSETS, Zone, zone_name
+from pyrqlite._runtime import monotonic
+from pyrqlite._sql import tree
+from pyrqlite._sql.parameters import ParameterSets
+from pyrqlite._sql.schema import Schema
+from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Send, SendAll
+from pyrqlite.errors import DatabaseError, NotSupportedError
+from pyrqlite.node import Node
+
+# The age at which answers no longer allow a write: usually, and during an upgrade.
+_ZONE_SECONDS = 60.0
+_VERSION_SECONDS = 5.0
+# The age at which they no longer refuse one.
+_REFUSAL_SECONDS = 1.0
+
+
+def check_nodes(session: Session, plan: Plan, parameter_sets: ParameterSets) -> Flow[None]:
+    """Raise NotSupportedError if the nodes are known or feared to differ in a way that matters."""
+    capabilities = session.database.capabilities
+    if capabilities.is_mixed:
+        yield from _check_versions(session, plan, parameter_sets)
+    if capabilities.node_count > 1 and plan.zone_user:  # `prepare` compares the node in use
+        yield from _check_zones(session, plan.zone_user)
+
+
+def _check_versions(session: Session, plan: Plan, parameter_sets: ParameterSets) -> Flow[None]:
+    capabilities = session.database.capabilities
+    statement = plan.statement
+    schema = plan.schema or Schema()
+
+    reason = order_dependence(statement, schema)
+    stores_rows = statement.is_dml or isinstance(statement.tree, tree.CreateTableAs)
+    if capabilities.has_mixed_reals and stores_rows:
+        try:
+            check_for_old_server(statement, schema, plan.used_names, parameter_sets)
+        except NeedsServer:
+            reason = "may convert a REAL to text or JSON, for which rqlite 10 uses more digits"
+    if reason is None:
+        return
+
+    if not capabilities.has_mixed_reals:  # two releases may have the same SQLite
+        yield from _survey(session, _VERSION_SECONDS)
+        versions = {facts.sqlite_version for facts in capabilities.surveyed.values()}
+        answers = _count_nodes(session.cluster.nodes, capabilities.surveyed)
+        if len(versions) == 1 and answers >= capabilities.node_count:
+            return
+
+    raise NotSupportedError(
+        f"the nodes run different versions, and this statement {reason}: upgrade all nodes first, "
+        "or pass the keys and values as parameters"
+    )
+
+
+def _check_zones(session: Session, user: str) -> Flow[None]:
+    yield from _survey(session, _ZONE_SECONDS)
+    if _zone_problem(session) is None:
+        return
+
+    # A node may have stopped, or moved to the right zone.
+    listed_at = session.database.capabilities.listed_at or 0.0
+    if monotonic.now() > listed_at + _REFUSAL_SECONDS:
+        yield from list_versions(session.database, session.options.deadline, must_wait=True)
+    yield from _survey(session, _REFUSAL_SECONDS)
+    if problem := _zone_problem(session):
+        raise NotSupportedError(f"{user} uses each node's time zone, but {problem}")
+
+
+def _zone_problem(session: Session) -> str | None:
+    capabilities = session.database.capabilities
+    for node, facts in capabilities.surveyed.items():
+        if mismatch := facts.zone.mismatch(f"node {node}"):
+            return (
+                f"{mismatch}. Give the application and the nodes the same TZ; read "
+                "docs/determinism.md#local-time before you change a node"
+            )
+
+    if _count_nodes(session.cluster.nodes, capabilities.surveyed) < capabilities.live_count:
+        return (
+            "the driver cannot reach every node to compare them: list all nodes in the URL, or "
+            "convert the time in the application"
+        )
+    return None
+
+
+def _count_nodes(pool: NodePool, addresses: Collection[Node]) -> int:
+    """Return how many different nodes these addresses certainly are."""
+    members = {pool.members[node].id for node in addresses if node in pool.members}
+    seeds = {node for node in addresses if node in pool.seeds}
+    return max(len(members), len(seeds))
+
+
+def _survey(session: Session, seconds: float) -> Flow[None]:
+    """Ask all nodes, unless they were asked within `seconds`. A silent one keeps its last answer."""
+    capabilities = session.database.capabilities
+    if (
+        capabilities.surveyed_at is not None
+        and monotonic.now() < capabilities.surveyed_at + seconds
+    ):
+        return
+
+    pool = session.cluster.nodes
+    if session.options.discovery and len(pool.members) < capabilities.live_count:
+        yield from update_nodes(session.cluster, deadline=session.options.deadline)
+
+    body = dumps([f"SELECT sqlite_version(), {HISTORY}, {OFFSETS}"])
+    parameters = parameters_of(QUERY._replace(level="none"))
+    request = Request("POST", QUERY.path, body, RequestKind.ANY_NODE, parameters=parameters)
+    current = [node for node in pool.others(())[:MAX_PROBED_NODES] if pool.is_trusted(node)]
+    sends = [
+        Send(node, pool.probe_for(node, request)) for node in current if is_awaited(pool, node)
+    ]
+    results = yield SendAll(sends, PROBE_SECONDS, lambda received: len(received) == len(sends))
+
+    surveyed = {node: facts for node, facts in capabilities.surveyed.items() if node in current}
+    for node, outcome, _ in results:
+        if isinstance(outcome, Response) and outcome.status == 200:
+            with suppress(DatabaseError):  # the node counts as silent
+                [result] = parse_batch_result(outcome.body).results
+                [[version, history, *offsets]] = result.check().values
+                surveyed[node] = NodeFacts(version, Zone(zone_name(offsets), history))
+
+    capabilities.surveyed = surveyed
+    capabilities.surveyed_at = monotonic.now()

@@ -1,0 +1,167 @@
+"""Refuse an SQL file whose statements could store different rows on each node.
+
+`load` sends the file as it is, so the driver can neither freeze its calls nor supply the inputs of
+pinned triggers. `executescript` does both.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from pyrqlite._database.prepare import check_unplanned, stores_rows
+from pyrqlite._database.state.session import Session
+from pyrqlite._database.writes.node_differences import check_nodes
+from pyrqlite._engine.script_schema import predict_schema
+from pyrqlite._plan.binding.statement_shape import runs_stored_sql
+from pyrqlite._plan.determinism.local_time import refuse_zone
+from pyrqlite._plan.determinism.script_definitions import ScriptDefinitions
+from pyrqlite._plan.effects.change_counters import set_rowid
+from pyrqlite._plan.guards.largest_key import (
+    NEAR_LAST_KEY,
+    REACHED,
+    is_near_last,
+    key_refusal,
+    last_rows,
+)
+from pyrqlite._plan.guards.unseen_schema import unseen_schema_guard
+from pyrqlite._plan.plan import WritePlan
+from pyrqlite._sql import tree
+from pyrqlite._sql.pragma import pragma_name, requested_setting
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.script_file import ScriptFile
+from pyrqlite._sql.statement import Statement, StatementKind, parse_once
+from pyrqlite._transport.sans_io import Flow, Sleep
+from pyrqlite.errors import NotSupportedError
+
+_ADVICE = "run the file with executescript(), or build a SQLite file from it and load that"
+# These are the same on all nodes after `set_rowid`.
+_COUNTERS = ("last_insert_rowid", "changes")
+
+
+def check_statements(
+    session: Session, script: ScriptFile, stored: Schema | None, name: str
+) -> Flow[list[str]]:
+    """Return the guards that must precede a file, or raise NotSupportedError."""
+    statements = list(map(parse_once, script.digest.texts()))
+    check = _ScriptCheck(session, script, stored, statements)
+    for statement in statements:
+        try:
+            yield from check.add(statement)
+        except NotSupportedError as error:
+            # The digest has replaced the values of an INSERT.
+            start = "".join(statement.text.partition(" VALUES (")[:2])[:200]
+            error.args = (f"{name} was not loaded: {error}. The statement begins: {start}",)
+            raise
+        yield Sleep(0)  # a long file would starve other tasks
+    return list(check.guards)
+
+
+class _ScriptCheck:
+    """Follows a file's DDL, and examines each write with the schema that it would meet."""
+
+    def __init__(
+        self,
+        session: Session,
+        script: ScriptFile,
+        stored: Schema | None,
+        statements: list[Statement],
+    ) -> None:
+        self._session = session
+        self._is_blind = stored is None
+        self._stored = stored or Schema()
+        self._has_recursion = "recursive_triggers" in script.settings
+        self._has_foreign_keys = session.foreign_keys is not False and not script.children
+        self._has_large_keys = any(map(_has_large_number, statements))
+
+        self._definitions = ScriptDefinitions(replace(self._stored, enforces_foreign_keys=True))
+        self._schema = self._stored
+        self._new_ddl: list[Statement] = []  # what `_schema` does not reflect yet
+        self._has_undone_ddl = False
+        self._full_tables: set[str] = set()  # the file has given them a key near the largest
+        self.guards: dict[str, None] = {}  # an ordered set
+
+    def add(self, statement: Statement) -> Flow[None]:
+        """Examine the next statement."""
+        if pragma_name(statement) == "foreign_keys" and (value := requested_setting(statement)):
+            self._has_foreign_keys = value != "0"
+
+        has_stored_sql = runs_stored_sql(statement, has_foreign_keys=self._has_foreign_keys)
+        if stores_rows(statement) or has_stored_sql or statement.kind is StatementKind.READ:
+            schema = self._schema_for(statement)
+            check_unplanned(self._session, statement, schema)
+            if statement.kind is not StatementKind.READ:
+                yield from self._check_write(WritePlan(statement, schema))
+
+        if statement.kind is StatementKind.DDL:
+            self._definitions.add(statement.tree)
+            self._new_ddl.append(statement)
+        elif isinstance(statement.tree, tree.Rollback) and self._definitions.defined:
+            self._has_undone_ddl = True
+
+    def _schema_for(self, statement: Statement) -> Schema:
+        """Return the schema after the file's DDL, as far as that can matter to a statement."""
+        definitions = self._definitions
+        needs_ddl = definitions.affects(statement) or definitions.may_use_new_default(statement)
+        if needs_ddl and self._has_undone_ddl:
+            raise NotSupportedError(f"the driver cannot follow a ROLLBACK of DDL: {_ADVICE}")
+        if self._new_ddl and (needs_ddl or self._has_large_keys):
+            capabilities = self._session.database.capabilities
+            predicted = predict_schema(self._schema, self._new_ddl, capabilities)
+            if predicted is not None:
+                self._schema = predicted
+                self._new_ddl = []
+            elif needs_ddl:
+                raise NotSupportedError(f"the driver cannot follow the file's DDL: {_ADVICE}")
+
+        schema = self._schema
+        if (schema.enforces_foreign_keys, schema.has_recursion) != self._settings:
+            has_keys, has_recursion = self._settings
+            self._schema = replace(
+                schema, enforces_foreign_keys=has_keys, has_recursion=has_recursion
+            )
+        return self._schema
+
+    @property
+    def _settings(self) -> tuple[bool, bool]:
+        return self._has_foreign_keys, self._has_recursion
+
+    def _check_write(self, plan: WritePlan) -> Flow[None]:
+        statement = plan.statement
+        constants = plan.constants
+        functions = {call.function for call in constants.calls.all}
+        is_rewritten = constants.statement is not statement or not functions.issubset(_COUNTERS)
+        if is_rewritten or plan.trigger_inputs.has_rows:
+            raise NotSupportedError(
+                "a statement, DEFAULT, trigger or view uses the clock or random values, or passes a "
+                "column that could hold 'now' to a date function. The results would differ between "
+                f"nodes: {_ADVICE}"
+            )
+        if functions or plan.trigger_inputs.resets_rowid:
+            self.guards |= dict.fromkeys(set_rowid(0))
+
+        if mismatch := self._session.database.capabilities.zone_mismatch:
+            refuse_zone(plan.zone_calls, [()], mismatch)
+        yield from check_nodes(self._session, plan, [()])
+
+        self._check_keys(plan)
+        target = statement.tree.target.name.folded if isinstance(statement.tree, tree.Write) else ""
+        if self._is_blind and target not in self._definitions.defined:
+            self.guards |= dict.fromkeys(unseen_schema_guard(statement))
+
+    def _check_keys(self, plan: WritePlan) -> None:
+        keys = plan.chosen_keys
+        for name in sorted(keys.possible([()])):
+            if name in self._full_tables:
+                raise NotSupportedError(f"table {name} {REACHED}")
+            if name in self._stored.tables and (
+                rows := last_rows(name, self._stored, NEAR_LAST_KEY)
+            ):
+                self.guards[f"SELECT {key_refusal(name)} FROM {rows}"] = None
+
+        if any(is_near_last(key.literal) for key in keys.keys):
+            self._full_tables.add(keys.target)
+
+
+def _has_large_number(statement: Statement) -> bool:
+    literals = statement.tree.walk(tree.Literal)
+    return any(is_near_last(each.value) for each in literals)
