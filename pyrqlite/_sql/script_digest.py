@@ -13,6 +13,8 @@ from __future__ import annotations
 
 import re
 
+from pyrqlite._sql.statement import Statement
+
 _NAME = rb"""(?:(?:"[^"]*")+|(?:'[^']*')+|`[^`]*`|\[[^\]]*\]|\w+)"""
 _HEAD = re.compile(
     rb"\s*((?:INSERT(?:\s+OR\s+\w+)?|REPLACE)\s+INTO\s+%s\s*(?:\((?:%s|[\s,])*+\))?)\s*VALUES"
@@ -25,6 +27,8 @@ _LITERAL = re.compile(rb"[xX]?(?:'[^']*')++|-?\d[\d.]*+(?:[eE][-+]?\d+)?")
 # Dumps write line breaks with these functions.
 _CALL = re.compile(rb"(?:replace|char|unistr)\([1,]+\)")
 _ROWS = re.compile(rb"(?:\((?:1|null|,)++\),?)++;?")
+# Up to 1,000 rows. A substitution in all rows at once would need many times their size in memory.
+_BATCH = re.compile(rb"(?:(?:[^')]++|'[^']*+'|\)(?!\s*+,\s*+\())++(?:\)\s*+,)?){1,1000}+")
 _CHANGE = re.compile(rb"\s*(?:UPDATE|DELETE)\s", re.IGNORECASE)
 # An integer or string that is assigned or compared, or else text in which to look for neither.
 _OPERAND = re.compile(
@@ -53,7 +57,7 @@ class ScriptDigest:
                 self._items.append((sql, []))
             return
 
-        rows = _plain_rows(sql[head.end() :]) if head else None
+        rows = _plain_rows(sql, head.end()) if head else None
         if head is None or rows is None:
             self._items.append((sql, []))
             self._rows = {}
@@ -78,16 +82,26 @@ class ScriptDigest:
         ]
 
 
-def _plain_rows(values: bytes) -> set[bytes] | None:
-    """Return the distinct rows with 1 for each literal, or None if there is any other SQL."""
-    if _LARGE_DIGITS in values:
-        return None
+def _plain_rows(sql: bytes, start: int) -> set[bytes] | None:
+    """Return the distinct rows after `start` with 1 for each literal, or None for any other SQL."""
+    rows: set[bytes] = set()
+    while start < len(sql):
+        batch = _BATCH.match(sql, start)
+        if batch is None or _LARGE_DIGITS in batch[0]:
+            return None
 
-    text = b"".join(_LITERAL.sub(b"1", values).lower().split())
-    count = 1
-    while count:
-        text, count = _CALL.subn(b"1", text)
+        text = b"".join(_LITERAL.sub(b"1", batch[0]).lower().split())
+        count = 1
+        while count:
+            text, count = _CALL.subn(b"1", text)
 
-    if not _ROWS.fullmatch(text):
-        return None
-    return set(text.rstrip(b";")[1:-1].split(b"),("))
+        if not _ROWS.fullmatch(text):
+            return None
+        rows.update(text.rstrip(b",;")[1:-1].split(b"),("))
+        start = batch.end()
+    return rows or None
+
+
+def beginning(statement: Statement) -> str:
+    """Return the start of a digest's statement for a message, without any replaced values."""
+    return "".join(statement.text.partition(" VALUES (")[:2])[:200]

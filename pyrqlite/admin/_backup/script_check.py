@@ -28,6 +28,7 @@ from pyrqlite._plan.plan import WritePlan
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import pragma_name, requested_setting
 from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.script_digest import beginning
 from pyrqlite._sql.script_file import ScriptFile
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._transport.sans_io import Flow, Sleep
@@ -48,8 +49,7 @@ def check_statements(
         try:
             yield from check.add(statement)
         except NotSupportedError as error:
-            # The digest has replaced the values of an INSERT.
-            start = "".join(statement.text.partition(" VALUES (")[:2])[:200]
+            start = beginning(statement)
             error.args = (f"{name} was not loaded: {error}. The statement begins: {start}",)
             raise
         yield Sleep(0)  # a long file would starve other tasks
