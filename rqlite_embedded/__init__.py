@@ -10,8 +10,8 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from rqlite_embedded._store.database import DatabaseInUse
     from rqlite_embedded._store.libraries import ExtensionError
+    from rqlite_embedded._store.state_file import DatabaseInUse
     from rqlite_embedded.local import Handler, open_database
     from rqlite_embedded.server import TLS, EmbeddedServer, Options
 
@@ -26,7 +26,7 @@ __all__ = [
 ]
 
 _MODULES = {
-    "DatabaseInUse": "_store.database",
+    "DatabaseInUse": "_store.state_file",
     "EmbeddedServer": "server",
     "ExtensionError": "_store.libraries",
     "Handler": "local",

@@ -84,7 +84,9 @@ class _OtherProcess:
         pair = base64.b64encode(f"process:{password}".encode()).decode()
         headers = {**options.headers, "Authorization": f"Basic {pair}"}
 
-        self._transport = BlockingTransport(replace(options, headers=headers))
+        self._transport = BlockingTransport(
+            replace(options, headers=headers, server_secret=password)
+        )
         self._address = node_from_url(url)
         self.close = self._transport.close
 
@@ -92,10 +94,7 @@ class _OtherProcess:
         """Send the request. Raises NotSent if the owning process definitely did not run it."""
         response = self._transport.send(self._address, request._replace(watch=None))
 
-        is_closing = response.status == 503 and response.body.startswith(b"leader not found")
-        # If the owner has exited, another program may have reused its port.
-        is_other_server = response.status == 401 or not response.headers.get("x-rqlite-version", "")
-        if is_closing or is_other_server:
+        if response.status == 503 and response.body.startswith(b"leader not found"):
             raise NotSent("the process that has the file open is closing it: try again")
 
         return response._replace(node=node)

@@ -5,56 +5,26 @@ from __future__ import annotations
 import os
 import tempfile
 import threading
-import time
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from math import inf
-from time import monotonic
 from typing import Literal
 
 import apsw
-from filelock import lock_descriptor
 
 from rqlite_embedded._store.caches import MAX_STATEMENTS, PLANS
 from rqlite_embedded._store.functions import hide_functions
 from rqlite_embedded._store.libraries import Libraries, remove_folder
 from rqlite_embedded._store.plans import is_explain
 from rqlite_embedded._store.session import PrepareError, SqliteSession
+from rqlite_embedded._store.state_file import StateFile
 from rqlite_embedded._store.writer import Writer
 
 Fsync = Literal["full", "normal", "off"]
 FSYNC_MODES: tuple[Fsync, ...] = ("full", "normal", "off")
 
 _IDLE_READERS = 16
-_INDEX_STEP = 10_000
-_FIRST_INDEX = 2
-_INDEX_SIZE = 32  # bytes reserved for the index in the lock file; the address follows
-_OPEN_TIMEOUT = 30.0  # seconds to wait while another process opens the database
-
-
-class DatabaseInUse(RuntimeError):
-    """Another server or handler already has this database open.
-
-    Attributes:
-        url: The address of the server that owns the database, or "" if it is unknown.
-        password: The password for the user `process` if the owner shares the database with
-            other processes, or "" otherwise.
-    """
-
-    def __init__(self, path: str, url: str = "", password: str = "") -> None:
-        if not url:
-            message = f"another process has {path} open and is not responding"
-        elif password:
-            message = (
-                f"another process has {path} open: use pyrqlite.connect('file:{path}') to share it"
-            )
-        else:
-            message = f"another process has {path} open: connect to {url}"
-
-        super().__init__(message)
-        self.url = url
-        self.password = password
 
 
 class EmbeddedDatabase:
@@ -262,75 +232,6 @@ class EmbeddedDatabase:
         session = SqliteSession(connection, self._size_limit)
         self._sessions.add(session)
         return session
-
-
-class StateFile:
-    """A lock file that gives one server exclusive use of the database.
-
-    The file also stores the emulated Raft log index. It records a range of indexes as reserved
-    before they are used, so the index never decreases, even after a crash.
-    """
-
-    def __init__(self, path: str, *, is_durable: bool = True) -> None:
-        self._is_durable = is_durable
-        self._lock = threading.Lock()
-
-        # Only the owner may read the file, because it will contain a password.
-        flags = os.O_RDWR | os.O_CREAT | getattr(os, "O_BINARY", 0)
-        self._file = os.open(path, flags, 0o600)
-
-        end = monotonic() + _OPEN_TIMEOUT
-        while not lock_descriptor(self._file, blocking=False):
-            os.lseek(self._file, _INDEX_SIZE, os.SEEK_SET)
-            url, _, password = os.read(self._file, 1000).decode().partition(" ")
-            if url or monotonic() > end:
-                os.close(self._file)
-                raise DatabaseInUse(path.removesuffix("-lock"), url, password)
-            time.sleep(0.005)  # the lock holder is still opening or closing the database
-
-        self.write_address("")
-        os.lseek(self._file, 0, os.SEEK_SET)
-        text = os.read(self._file, _INDEX_SIZE).strip()
-        self.index = int(text) if text.isdigit() else _FIRST_INDEX
-        self._reserved = self.index
-
-    def write_address(self, address: str) -> None:
-        """Store the serving process's address, or "" if the database is not being served."""
-        os.ftruncate(self._file, _INDEX_SIZE)
-        os.lseek(self._file, _INDEX_SIZE, os.SEEK_SET)
-        os.write(self._file, address.encode())
-
-    def abandon(self) -> None:
-        """Close a forked child's copy of the file descriptor.
-
-        The file is not modified, and the parent process keeps the lock.
-        """
-        os.close(self._file)
-
-    def next_index(self) -> int:
-        """Increment the log index and return it."""
-        with self._lock:
-            self.index += 1
-            if self.index > self._reserved:
-                self._reserve(self.index + _INDEX_STEP)
-            return self.index
-
-    def close(self) -> None:
-        """Store the current index and release the lock."""
-        with self._lock:
-            self.write_address("")
-            self._reserve(self.index)
-            # Invalidate the descriptor, so a late write cannot reach a file that reuses it.
-            file = self._file
-            self._file = -1
-        os.close(file)
-
-    def _reserve(self, index: int) -> None:
-        self._reserved = index
-        os.lseek(self._file, 0, os.SEEK_SET)
-        os.write(self._file, str(index).ljust(_INDEX_SIZE).encode())
-        if self._is_durable:
-            os.fsync(self._file)
 
 
 def _configure(connection: apsw.Connection, fk: bool, extensions: bool) -> None:

@@ -11,12 +11,14 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from http.client import HTTPException
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import pyrqlite
+from rqlite_embedded import DatabaseInUse, open_database
 from tests.support.guard_inputs import SLOW_QUERY
 from tests.support.plain_http import basic_authorization, send_once
 from tests.support.rqlited import free_port, wait_until
@@ -236,3 +238,52 @@ os.kill(os.getpid(), signal.SIGKILL)
 def test_only_the_owner_can_read_the_lock_file(tmp_path: Path) -> None:
     with pyrqlite.connect(f"file:{tmp_path / 'kept'}"):
         assert os.stat(tmp_path / "kept-lock").st_mode & 0o077 == 0
+
+
+def test_a_readable_lock_file_gets_no_password(tmp_path: Path) -> None:
+    lock = tmp_path / "kept-lock"
+    lock.write_text("5000".ljust(32))
+    lock.chmod(0o644)
+
+    with lock.open() as opened_earlier, pyrqlite.connect(f"file:{tmp_path / 'kept'}"):
+        assert opened_earlier.read().split() == ["5000"]
+        assert lock.stat().st_mode & 0o077 == 0
+        assert int(lock.read_text().split()[0]) >= 5000
+        with pytest.raises(DatabaseInUse):
+            open_database(tmp_path / "kept")
+
+
+def test_a_program_that_takes_the_port_gets_nothing(tmp_path: Path) -> None:
+    path = tmp_path / "kept"
+    owner = open_database(path)
+    url, _ = Path(f"{path}-lock").read_text()[32:].split()
+    received = []
+
+    class Other(BaseHTTPRequestHandler):
+        def do_OPTIONS(self) -> None:
+            received.append((self.command, self.headers["Authorization"]))
+            self.send_response_only(200)
+            self.send_header("Content-Length", "32")
+            self.end_headers()
+            self.wfile.write(bytes(32))
+
+        do_GET = do_POST = do_OPTIONS
+        protocol_version = "HTTP/1.1"
+
+    with closing(pyrqlite.connect(f"file:{path}", autocommit=True)) as connection:
+        connection.execute("CREATE TABLE t (a)")
+        owner.close()
+
+        port = int(url.rpartition(":")[2])
+        with (
+            ThreadingHTTPServer(("127.0.0.1", port), Other) as other,
+            ThreadPoolExecutor(1) as pool,
+        ):
+            pool.submit(other.serve_forever, 0.01)
+            try:
+                connection.execute("INSERT INTO t VALUES ('private')")
+            finally:
+                other.shutdown()
+
+        assert connection.execute("SELECT a FROM t").fetchall() == [("private",)]
+    assert received == [("OPTIONS", None)]

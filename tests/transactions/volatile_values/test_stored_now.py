@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import re
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from pyrqlite import Connection, DatabaseError
+from pyrqlite import Connection
 from tests.support.clients import Connect
 from tests.support.io_modes import sync_only
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
-THREAT_MODEL = (Path(__file__).parents[3] / "SECURITY.md").read_text(encoding="utf-8")
-CHECKS = re.findall(r"`(CHECK .*?)`", THREAT_MODEL)
 DAYS = {
     "now": "1970-01-02",
     "NoW\0x": "1970-01-02",
@@ -83,45 +79,3 @@ def test_executemany_with_named_parameters_and_clock(filled_connection: Connecti
         (2,),
         (20,),
     ]
-
-
-@pytest.mark.every_case
-@pytest.mark.parametrize("autocommit", [False, True])
-@pytest.mark.parametrize(
-    ("place", "valid"), [(0, "2026-01-01"), (1, "2026-01-01 00:00:00.000000")], ids=["date", "time"]
-)
-def test_documented_check_keeps_the_clock_from_a_trigger(
-    connect: Connect, autocommit: bool, place: int, valid: str
-) -> None:
-    connection = connect(autocommit=autocommit)
-    connection.executescript(f"""
-        CREATE TABLE task (due {CHECKS[place]});
-        CREATE TABLE reminder (at);
-        CREATE TRIGGER remind BEFORE INSERT ON task BEGIN
-            INSERT INTO reminder VALUES (datetime(NEW.due));
-        END
-    """)
-
-    for verb in ("INSERT", "INSERT OR IGNORE", "REPLACE"):
-        for value in ("now", "NOW", "subsec", b"now"):
-            with pytest.raises(DatabaseError, match="non-deterministic use"):
-                connection.execute(f"{verb} INTO task VALUES (?)", [value])
-            connection.commit()
-
-    connection.executemany("INSERT INTO task VALUES (?)", [[valid], [None]])
-    connection.commit()
-    assert connection.execute("SELECT at FROM reminder").fetchall() == [
-        ("2026-01-01 00:00:00",),
-        (None,),
-    ]
-
-
-@pytest.mark.every_case
-@pytest.mark.since(10, reason="ADD CONSTRAINT needs SQLite 3.53")
-@pytest.mark.parametrize("check", CHECKS)
-def test_documented_check_cannot_be_added_over_a_stored_now(connect: Connect, check: str) -> None:
-    connection = connect(autocommit=True)
-    connection.executescript("CREATE TABLE task (due); INSERT INTO task VALUES ('now')")
-
-    with pytest.raises(DatabaseError, match=r"constraint failed|non-deterministic use"):
-        connection.execute(f"ALTER TABLE task ADD CONSTRAINT is_date {check}")

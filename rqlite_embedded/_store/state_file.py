@@ -1,0 +1,151 @@
+"""The lock file, which gives one server a database and tells other processes where to find it."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import threading
+import time
+from contextlib import suppress
+from time import monotonic
+
+from filelock import lock_descriptor
+
+_INDEX_STEP = 10_000
+_FIRST_INDEX = 2
+_INDEX_SIZE = 32  # bytes reserved for the index in the lock file; the address follows
+_OPEN_TIMEOUT = 30.0  # seconds to wait while another process opens the database
+
+
+class DatabaseInUse(RuntimeError):
+    """Another server or handler already has this database open.
+
+    Attributes:
+        url: The address of the server that owns the database, or "" if it is unknown.
+        password: The password for the user `process` if the owner shares the database with
+            other processes, or "" otherwise.
+    """
+
+    def __init__(self, path: str, url: str = "", password: str = "") -> None:
+        if not url:
+            message = f"another process has {path} open and is not responding"
+        elif password:
+            message = (
+                f"another process has {path} open: use pyrqlite.connect('file:{path}') to share it"
+            )
+        else:
+            message = f"another process has {path} open: connect to {url}"
+
+        super().__init__(message)
+        self.url = url
+        self.password = password
+
+
+class StateFile:
+    """A lock file that gives one server exclusive use of the database.
+
+    The file also stores the emulated Raft log index. It records a range of indexes as reserved
+    before they are used, so the index never decreases, even after a crash.
+    """
+
+    def __init__(self, path: str, *, is_durable: bool = True) -> None:
+        self._is_durable = is_durable
+        self._lock = threading.Lock()
+
+        self._file = _lock(path)
+        os.lseek(self._file, 0, os.SEEK_SET)
+        text = os.read(self._file, _INDEX_SIZE).strip()
+        self.index = int(text) if text.isdigit() else _FIRST_INDEX
+        self._reserved = self.index
+
+        self.write_address("")
+        if _is_exposed(self._file, path):
+            self._replace(path)
+
+    def _replace(self, path: str) -> None:
+        """Put a private file at `path`. After a chmod, others could still have the old one open."""
+        old = self._file
+        try:
+            self._file, name = tempfile.mkstemp(dir=os.path.dirname(path), prefix=".lock")
+            try:
+                lock_descriptor(self._file)
+                self._reserve(self.index)
+                os.replace(name, path)
+            except BaseException:
+                os.close(self._file)
+                os.unlink(name)
+                raise
+        finally:
+            os.close(old)
+
+    def write_address(self, address: str) -> None:
+        """Store the serving process's address, or "" if the database is not being served."""
+        os.ftruncate(self._file, _INDEX_SIZE)
+        os.lseek(self._file, _INDEX_SIZE, os.SEEK_SET)
+        os.write(self._file, address.encode())
+
+    def abandon(self) -> None:
+        """Close a forked child's copy of the file descriptor.
+
+        The file is not modified, and the parent process keeps the lock.
+        """
+        os.close(self._file)
+
+    def next_index(self) -> int:
+        """Increment the log index and return it."""
+        with self._lock:
+            self.index += 1
+            if self.index > self._reserved:
+                self._reserve(self.index + _INDEX_STEP)
+            return self.index
+
+    def close(self) -> None:
+        """Store the current index and release the lock."""
+        with self._lock:
+            self.write_address("")
+            self._reserve(self.index)
+            # Invalidate the descriptor, so a late write cannot reach a file that reuses it.
+            file = self._file
+            self._file = -1
+        os.close(file)
+
+    def _reserve(self, index: int) -> None:
+        self._reserved = index
+        os.lseek(self._file, 0, os.SEEK_SET)
+        os.write(self._file, str(index).ljust(_INDEX_SIZE).encode())
+        if self._is_durable:
+            os.fsync(self._file)
+
+
+def _lock(path: str) -> int:
+    """Open and lock the file at `path`, and return its descriptor. Raises DatabaseInUse."""
+    flags = os.O_RDWR | os.O_CREAT | getattr(os, "O_BINARY", 0)
+    end = monotonic() + _OPEN_TIMEOUT
+
+    while True:
+        file = os.open(path, flags, 0o600)
+        # The previous holder may have replaced the file since it was opened.
+        if lock_descriptor(file, blocking=False) and os.path.samestat(
+            os.fstat(file), os.stat(path)
+        ):
+            return file
+
+        os.lseek(file, _INDEX_SIZE, os.SEEK_SET)
+        url, _, password = os.read(file, 1000).decode().partition(" ")
+        os.close(file)
+        if url or monotonic() > end:
+            raise DatabaseInUse(path.removesuffix("-lock"), url, password)
+        time.sleep(0.005)  # the lock holder is still opening or closing the database
+
+
+def _is_exposed(file: int, path: str) -> bool:
+    """Return whether anyone but this user and the database's owner could read a password in it."""
+    if os.name == "nt":
+        return False  # the folder's access list applies
+
+    owners = {os.geteuid()}
+    with suppress(FileNotFoundError):  # a new database
+        owners.add(os.stat(path.removesuffix("-lock")).st_uid)
+
+    status = os.fstat(file)
+    return bool(status.st_mode & 0o077) or status.st_uid not in owners
