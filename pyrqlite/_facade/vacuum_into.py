@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any
 
-from pyrqlite._database.state.session import CallOptions
+from pyrqlite._database.state.session import DEFAULT, CallOptions
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
 from pyrqlite._facade.c_base_classes import StandardConnection
@@ -59,7 +59,7 @@ def vacuum_into(
     """Copy the database, without the driver's tables, to the file that `expression` names."""
     with fork_barrier():
         from pyrqlite.admin._backup.backup_and_load import BackupFormat, backup
-        from pyrqlite.admin._import.standalone_file import make_plain
+        from pyrqlite.admin._import.standalone_file import plain_copy
 
     result = yield from execute(session, f"SELECT ({expression})", parameters, options)
     name = result.rows[0][0]
@@ -70,13 +70,14 @@ def vacuum_into(
     if path is None:
         return  # SQLite discards a temporary or in-memory copy
 
+    timeout = DEFAULT if options.timeout == session.options.timeout else options.timeout
     with _empty_database(path, name) as target, tempfile.TemporaryDirectory() as folder:
         copy = os.path.join(folder, "copy.db")
         with open(copy, "wb") as file:
-            yield from backup(session, BackupFormat("delete"), file, None, None, options.timeout)
+            yield from backup(session, BackupFormat("delete"), file, None, None, timeout)
 
-        make_plain(copy)
-        with _driver_errors(), closing(StandardConnection(copy)) as source:
+        plain = plain_copy(copy)
+        with _driver_errors(), closing(StandardConnection(plain)) as source:
             source.backup(target)
 
 

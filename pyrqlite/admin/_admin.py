@@ -170,7 +170,7 @@ class Admin:
 
         Returns:
             True if a snapshot was taken, or False if there was nothing new to snapshot. In that
-            case the log is not shortened, even if the last snapshot, such as a backup's, kept it.
+            case the log is not shortened, even if the last snapshot kept it.
 
         Raises:
             ~pyrqlite.InterfaceError: `trailing_logs` is negative.
@@ -231,15 +231,14 @@ class Admin:
                 unknown.
             node: Back up this node instead of the leader. Its data may be stale. A warning is
                 logged if the node may not have replayed its Raft log after a restart.
-            timeout: The request timeout in seconds, which also limits the wait for another backup
-                of the same node. Defaults to the connection's timeout.
+            timeout: The request timeout in seconds. The node is silent while it copies the
+                database, so the default is the connection's timeout, but at least ten minutes.
 
         Returns:
             The number of bytes written.
 
         Raises:
-            ~pyrqlite.OperationalError: The backup is incomplete, or another backup is still running
-                after `timeout`.
+            ~pyrqlite.OperationalError: The backup is incomplete.
             ~pyrqlite.ProgrammingError: A table in `tables` does not exist, or another program is
                 using the destination file.
             ~pyrqlite.NotSupportedError: A SQL dump could not restore this database. Use a binary
@@ -300,6 +299,8 @@ class Admin:
                 sent.
             ~pyrqlite.NotSupportedError: The script would permanently change the server's connection
                 state. Nothing was sent.
+            ~pyrqlite.DatabaseError: The file was loaded, but an index that depends on a collation
+                or function cannot be rebuilt.
             ~pyrqlite.OutcomeUnknownError: The response was lost. The message describes the possible
                 outcomes.
         """
@@ -339,6 +340,8 @@ class Admin:
             ~pyrqlite.ProgrammingError: A transaction is open, or the file is a copy of a local
                 replica or is not a complete SQLite database. Nothing was sent.
             ~pyrqlite.OperationalError: The node is not the leader of a single-node cluster.
+            ~pyrqlite.DatabaseError: The file was loaded, but an index that depends on a collation
+                or function cannot be rebuilt.
             ~pyrqlite.OutcomeUnknownError: The node may have either the old or the new data. Boot it
                 again before another node joins, even if it shows the new data.
         """

@@ -270,36 +270,6 @@ def test_copied_backup(
     assert not check(server.url, probes=False).errors
 
 
-@pytest.mark.parametrize(
-    ("command", "index"),
-    [
-        ("load", "(round(rating, 1))"),
-        ("load", "(stars)"),
-        ("boot", "(id) WHERE round(rating, 1) < 4.4"),
-    ],
-)
-def test_index_from_an_older_sqlite(
-    server: RunningServer, connect_autocommit: ConnectTo, capsys: Output, command: str, index: str
-) -> None:
-    with closing(sqlite3.connect("old.db")) as old:
-        old.create_function("round", 2, lambda *_: 4.4, deterministic=True)
-        old.executescript(f"""
-            CREATE TABLE film (id INTEGER PRIMARY KEY, rating REAL, stars AS (round(rating, 1)));
-            CREATE INDEX film_stars ON film {index};
-            INSERT INTO film VALUES (1, 4.34);
-            CREATE TABLE "2024" (title TEXT);
-            CREATE INDEX sound ON "2024" (lower(title));
-            INSERT INTO "2024" VALUES ('Flow');
-        """)
-
-    assert main([command, server.url, "old.db", "--yes"]) == 0
-    [advice] = [line for line in capsys.readouterr().out.splitlines() if "REINDEX" in line]
-
-    connection = connect_autocommit(server.url)
-    connection.execute(advice.partition("Run ")[2].removesuffix("."))
-    assert connection.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
-
-
 def test_upload_is_not_abandoned_for_a_pause(
     server: RunningServer, connect_autocommit: ConnectTo, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -177,6 +177,7 @@ def test_purge_the_drivers_data(nodes: list[str], original: Path) -> None:
 
     export, load, _ = commands(section("administration.md", "What the driver stores"))
     follow(export, nodes[0])
+    assert b"_pyrqlite" not in Path("clean.db").read_bytes()
     follow(load, nodes[0])
     assert not tables_with_secret(nodes[0])
     assert_nodes_have(nodes, original, secret_writes)

@@ -15,26 +15,27 @@ _HEADER = 100
 class SqliteCheck:
     """Checks a streamed SQLite file against the size declared in its header.
 
-    `total` is the declared size in bytes, or None until a valid header has arrived.
+    `total` is the declared size in bytes, or None until a valid header has arrived. `head` is
+    the header as it was received.
     """
 
     def __init__(self) -> None:
         self.total: int | None = None
-        self._head = b""
+        self.head = b""
         self._length = 0
 
     def feed(self, chunk: bytes) -> None:
         self._length += len(chunk)
-        if len(self._head) < _HEADER:
-            self._head += chunk[: _HEADER - len(self._head)]
-            self.total = database_size(self._head)
+        if len(self.head) < _HEADER:
+            self.head += chunk[: _HEADER - len(self.head)]
+            self.total = database_size(self.head)
 
     def problem(self) -> str | None:
         if self.total is None:
             return "it is not a SQLite file"
         if self._length < self.total:
             return f"it has {self._length:,} of {self.total:,} bytes"
-        if self._length % page_size(self._head):
+        if self._length % page_size(self.head):
             return "it has unexpected trailing data"
         return None
 

@@ -3,8 +3,8 @@
 The backups are taken at different times, so a row that differs between them is only a suspect.
 Their timing could also hide a difference, in two ways:
 
-- A backup can be stale, because rqlite does not always move its WAL into the file first. Each
-  backup must therefore contain a marker that was written just before.
+- A backup can be stale, because its node lags behind. Each backup must therefore contain a marker
+  that was written just before.
 - A write can give a follower's diverged row the value that the leader had earlier. The leader is
   therefore backed up both first and last, and the rows that changed in between are suspects too.
 
@@ -22,7 +22,7 @@ from typing import NamedTuple
 import apsw
 import tenacity
 
-from pyrqlite._cluster.backup_wait import may_repeat_backup
+from pyrqlite._database.delivery.backup_request import may_repeat_backup
 from pyrqlite.admin._backup.backup_files import open_database, temporary_file
 from pyrqlite.admin._import.changed_rows import (
     ChangedRows,
@@ -35,7 +35,7 @@ from pyrqlite.admin._verify.untracked_writes import WriteWatcher
 from pyrqlite.connection import Connection
 from pyrqlite.errors import Error, OperationalError
 
-# Below this size, reading the rows is fast, and spares the nodes the snapshot that a backup causes.
+# Below this size, reading the rows is fast, and spares the nodes the copy that a backup needs.
 _MIN_BYTES = 4_000_000
 # Two backups exist at a time. The rest is a reserve: a node may use the same disk, and loses writes
 # if it fills up.

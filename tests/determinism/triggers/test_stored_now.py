@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pyrqlite import Connection, IntegrityError, NotSupportedError
-from pyrqlite.admin._import.standalone_file import make_plain
+from pyrqlite.admin._import.standalone_file import plain_copy
 from tests.determinism.triggers.shapes import MODES, NOW_TEXT, send, stamp, trigger
 from tests.support.clients import query
 from tests.support.twin import Twin
@@ -122,10 +122,10 @@ def test_pinned_view_uses_a_new_index(db: Connection, twin: Twin) -> None:
 def test_export_has_the_original_view(db: Connection, twin: Twin, tmp_path: Path) -> None:
     send(db, twin, "autocommit", DAYS + trigger(COPY_DAY), [BUMP])
 
-    db.admin.backup(tmp_path / "plain.db")
-    make_plain(str(tmp_path / "plain.db"))
+    db.admin.backup(tmp_path / "backup.db")
+    plain = plain_copy(str(tmp_path / "backup.db"))
 
-    with closing(sqlite3.connect(tmp_path / "plain.db")) as exported:
+    with closing(sqlite3.connect(plain)) as exported:
         assert exported.execute(VIEWS).fetchall() == [(DAYS.rstrip(";"),)]
 
 

@@ -53,7 +53,7 @@ def test_warning(
 ) -> None:
     file = io.BytesIO()
     nodes = Nodes(*replies, download_responder(PAGE))
-    nodes.play(backup(session(), BackupFormat(), file, None, "http://c:1", None))
+    nodes.play(backup(session(), BackupFormat("delete"), file, None, "http://c:1", None))
     emit_pending_records()
 
     assert file.getvalue() == PAGE

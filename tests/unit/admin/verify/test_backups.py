@@ -134,11 +134,11 @@ def test_wait_for_another_backup_is_not_repeated(
         if request.download is None:
             return send(node, request)
         cluster.backups.append(node.host)
-        return Response(500, {}, b"failed to acquire backup CAS lock", node)
+        return Response(500, {}, b"CAS conflict", node)
 
     # Each wait reaches its timeout with the first refusal.
     clock = SimpleNamespace(monotonic=count(0, 1_000_000).__next__)
-    monkeypatch.setattr("pyrqlite._cluster.backup_wait.time", clock)
+    monkeypatch.setattr("pyrqlite._database.delivery.backup_request.time", clock)
     monkeypatch.setattr(cluster, "send", refuse_backups)
 
     assert cluster.verify().equal

@@ -1,7 +1,12 @@
-"""Wait while a node refuses a backup because it is sending another backup.
+"""Ask a node for a copy of one committed state, and wait while it refuses.
 
-rqlite locks its database file for as long as a client is downloading it, and during a Raft
-snapshot. A second backup fails with HTTP 500 before any data is sent, so it is safe to retry.
+rqlite's default format is its database file without the WAL. The node takes a snapshot to empty the
+WAL, and then waits for a lock on the file. If another snapshot meets a slow query during that wait,
+only some pages move, and the file has half a transaction. With `fmt=delete`, the node copies the
+database to its disk in one read transaction, and needs neither the snapshot nor the lock.
+
+rqlite before 8.42 ignores that format. But it does not wait for the lock either: unless its own
+snapshot is complete and the lock is free, it responds with HTTP 500, which is safe to retry.
 """
 
 from __future__ import annotations
@@ -12,16 +17,24 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
+from pyrqlite._protocol.capabilities import parse_version
 from pyrqlite._protocol.error_mapping import with_origin
-from pyrqlite._transport.sans_io import Flow, Response, Sleep
-from pyrqlite.errors import AccessDeniedError, OperationalError
+from pyrqlite._transport.sans_io import Flow, Request, Response, Sleep
+from pyrqlite.errors import AccessDeniedError, NotSupportedError, OperationalError
 from pyrqlite.events import record_retry
 from pyrqlite.options import DEFAULT_TIMEOUT
 
-# A locked node reports a "CAS conflict" at once. If it has no new writes, recent versions instead
-# wait for the lock for _SERVER_WAIT_SECONDS, and then send the second message.
-_LOCKED = re.compile("CAS conflict|failed to acquire backup CAS lock")
-_SERVER_WAIT_SECONDS = 10.0
+BACKUP = Request("GET", "/db/backup", parameters={"fmt": "delete"}, wants_redirect=True)
+# A node sends nothing until its copy is ready, so the normal `timeout` is too short. The watchdog
+# detects failures before the first byte; this limit catches stalls during the transfer.
+SILENT_SECONDS = 600.0
+# The offset of the journal mode in SQLite's file header, and its values.
+MODE_OFFSET = 18
+WAL_MODE = b"\x02\x02"
+DELETE_MODE = b"\x01\x01"
+
+_FIRST_WITH_FORMAT = (8, 42, 0)
+_BUSY = re.compile("CAS conflict|pre-backup snapshot failed: .*checkpoint")
 # If a follower forwards the backup, the leader closes their connection without giving a reason. The
 # follower then reuses the closed connection for one more request.
 _CLOSED_BY_LEADER = re.compile("EOF|(read|write) protobuf .*(EOF|broken pipe|reset by peer)")
@@ -35,9 +48,9 @@ class _Refusal(NamedTuple):
 
 
 def wait_for_backup(send: Callable[[], Flow[Response]], timeout: float | None) -> Flow[Response]:
-    """Run `send`, which requests a backup, until the node is not locked. Return the response.
+    """Run `send`, which requests a backup, until the node accepts it. Return the response.
 
-    Raises OperationalError if the node is still locked after `timeout` seconds. None means no
+    Raises OperationalError if the node still refuses after `timeout` seconds. None means no
     limit, unless a follower hides the cause of the failure, which may then be permanent.
     """
     began = time.monotonic()
@@ -49,7 +62,6 @@ def wait_for_backup(send: Callable[[], Flow[Response]], timeout: float | None) -
         except OperationalError as error:
             refusal = _refusal(error)
             if refusal is None:
-                _explain_short_timeout(error, timeout)
                 raise
 
             limit = refusal.default_timeout if timeout is None else timeout
@@ -67,10 +79,27 @@ def wait_for_backup(send: Callable[[], Flow[Response]], timeout: float | None) -
         backoff = min(2 * backoff, _MAX_BACKOFF)
 
 
+def is_own_file(header: bytes, response: Response) -> bool:
+    """Return whether an old node has sent its database file instead of a copy.
+
+    Raises NotSupportedError if a newer node has, because that file may not be a committed state.
+    """
+    if not header.startswith(WAL_MODE, MODE_OFFSET):
+        return False
+
+    version = parse_version(response.headers.get("x-rqlite-version", ""))
+    if version is None or version >= _FIRST_WITH_FORMAT:
+        raise NotSupportedError(
+            f"{response.node} has ignored fmt=delete, so its backup may hold half a transaction: "
+            "let any proxy pass the query string on, and use a release build of rqlite"
+        )
+    return True
+
+
 def may_repeat_backup(error: BaseException) -> bool:
     """Return whether a failed backup is worth another attempt, because a busy node may truncate it.
 
-    A refusal by a locked node is not: `wait_for_backup` has already retried it until the timeout.
+    A refusal is not: `wait_for_backup` has already retried it until the timeout.
     """
     if not isinstance(error, OperationalError) or isinstance(error, AccessDeniedError):
         return False
@@ -81,15 +110,12 @@ def may_repeat_backup(error: BaseException) -> bool:
 def _refusal(error: OperationalError) -> _Refusal | None:
     """Return why a node refused the backup, or None if `error` is another kind of failure."""
     server_message = _server_message(error)
-    if _LOCKED.search(server_message):
-        cause = f"another backup is running on {error.node}, or it is taking a snapshot"
+    if _BUSY.search(server_message):
+        cause = f"{error.node} is busy with another backup, a snapshot or a slow query"
         return _Refusal(cause, math.inf)
 
     if _CLOSED_BY_LEADER.fullmatch(server_message):
-        cause = (
-            "another backup is running on the leader, or the leader's log shows another "
-            f"reason why it refused the backup that {error.node} forwarded"
-        )
+        cause = f"the leader's log shows why it refused the backup that {error.node} forwarded"
         return _Refusal(cause, DEFAULT_TIMEOUT)
     return None
 
@@ -99,11 +125,3 @@ def _server_message(error: OperationalError) -> str:
     if error.http_status != 500:
         return ""
     return (error.body or "").strip()
-
-
-def _explain_short_timeout(error: OperationalError, timeout: float | None) -> None:
-    """Add a hint if the request timed out while the node may have been waiting for its lock."""
-    if timeout is None or timeout > _SERVER_WAIT_SECONDS:
-        return
-    if "no response within" in str(error):
-        error.args = (f"{error}. The node also stays silent while another backup is running",)
