@@ -222,8 +222,12 @@ def _copy_in(source: apsw.Connection, session: SqliteSession) -> None:
     size = target.pragma("page_size")
     if source.pragma("page_size") != size:
         # A WAL mode database cannot change its page size, so convert the source to match.
+        path = f"{source.filename}-converted"
         source.execute(f"PRAGMA page_size={size}")
-        source.execute("VACUUM")
+        source.execute("VACUUM INTO ?", (path,))  # a plain VACUUM may change rowids
+        with closing(apsw.Connection(path)) as converted:
+            _copy_in(converted, session)
+        return
 
     target.authorizer = None  # safe, because the connection is replaced after the restore
     with target.backup("main", source, "main") as copy:

@@ -132,12 +132,12 @@ def test_replacing_the_database(
     path = tmp_path / "new.db"
     with closing(sqlite3.connect(path)) as connection:
         connection.executescript(
-            f"PRAGMA page_size={page_size}; CREATE TABLE n (a); INSERT INTO n VALUES (7)"
+            f"PRAGMA page_size={page_size}; CREATE TABLE n (a); INSERT INTO n (rowid, a) VALUES (5, 7)"
         )
     for _ in range(2):
         api.execute("CREATE TABLE t (a)", "PRAGMA foreign_keys=ON")
         replace(api, path.read_bytes())
-        assert api.column("SELECT a FROM n") == [7]
+        assert api.query("SELECT rowid, a FROM n").values == [[5, 7]]
         assert api.query("SELECT * FROM t").results == [{"error": "no such table: t"}]
         # The server's connections are reset.
         assert api.execute("SELECT 1", "PRAGMA foreign_keys").results
