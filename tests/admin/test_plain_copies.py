@@ -93,3 +93,14 @@ def test_copies_have_no_deleted_text(server: RunningServer, tmp_path: Path) -> N
         assert b"PRIVATE" not in (tmp_path / name).read_bytes()
         with opened(tmp_path / name) as copy:
             assert copy.execute("SELECT * FROM note").fetchall() == expected
+
+
+def test_backup_keeps_the_schema_version(server: RunningServer, tmp_path: Path) -> None:
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+        connection.executescript("CREATE TABLE a (x); CREATE TABLE b (x)")
+        expected = connection.execute("PRAGMA schema_version").fetchall()
+        connection.admin.backup(tmp_path / "backup")
+
+    with opened(tmp_path / "backup") as copy:
+        assert copy.execute("PRAGMA schema_version").fetchall() == expected
+        assert copy.execute("PRAGMA journal_mode").fetchall() == [("wal",)]

@@ -37,7 +37,9 @@ def load(db: Connection, sql: str) -> None:
         ("", f"{NOTE} BEGIN; DROP TABLE note; {PLAIN_NOTE} ROLLBACK; {ADD_NOTE}"),
         ("", f"{BUMP} WHERE id = 1; {AUDIT} {BUMP} WHERE id = 2"),
         ("", "UPDATE item SET at = 'a' WHERE n = 1; UPDATE item SET at = date() WHERE n = 1"),
-        pytest.param("", f"INSERT INTO item (n) VALUES {'(1), ' * 2000}(abs(random()))", id="last row"),
+        pytest.param(
+            "", f"INSERT INTO item (n) VALUES {'(1), ' * 2000}(abs(random()))", id="last row"
+        ),
         (TOUCH, BUMP),
         (stamp("date(new.due)"), BUMP),
         (ON_CHILD, "DELETE FROM item"),

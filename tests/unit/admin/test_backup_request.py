@@ -41,7 +41,7 @@ def download(nodes: Nodes, at: str | None, timeout: float | None) -> bytes:
     file = io.BytesIO()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(backup_request, "time", SimpleNamespace(monotonic=lambda: sum(nodes.slept)))
-        patch.setattr(backup_and_load, "send_statements", lambda *_: ())  # skip the first read
+        patch.setattr(backup_and_load, "_schema_version", lambda *_: ())
         nodes.run(backup(session(), BackupFormat("delete"), file, None, at, timeout))
     return file.getvalue()
 
@@ -125,13 +125,14 @@ def test_newer_node_may_not_ignore_the_format(version: str) -> None:
         download(own_file_responder(version), None, 5)
 
 
-@pytest.mark.parametrize("size", [1, 19, 20, 512])
-def test_journal_mode_is_set_in_chunks_of_any_size(size: int) -> None:
+@pytest.mark.parametrize("size", [1, 19, 42, 512])
+def test_header_is_edited_in_chunks_of_any_size(size: int) -> None:
     file = io.BytesIO()
     sink = FileDownload(file, None)
+    sink.schema_version = 0x01020304
     sink.begin(None)
     for start in range(0, len(PAGE), size):
         sink.write(PAGE[start : start + size])
     sink.finish()
 
-    assert file.getvalue() == PAGE[:18] + b"\2\2" + PAGE[20:]
+    assert file.getvalue() == PAGE[:18] + b"\2\2" + PAGE[20:40] + b"\1\2\3\4" + PAGE[44:]
