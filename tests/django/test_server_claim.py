@@ -1,8 +1,9 @@
-"""Django's tests never delete a table that no test run has created."""
+"""Django's tests never delete a table that no test run has created, and ask about the others."""
 
 from __future__ import annotations
 
 import os
+import sqlite3
 import subprocess
 import sys
 from contextlib import closing
@@ -14,6 +15,7 @@ import pyrqlite
 from tests.support.servers import RunningServer
 
 REFUSAL = "no test run has created"
+QUESTION = "Type 'yes'"
 TESTS = """
 import os
 
@@ -31,12 +33,12 @@ class Test(TransactionTestCase):
 class Site:
     """A project whose TEST NAME reaches the real server under another host name."""
 
-    def __init__(self, url: str, folder: Path) -> None:
+    def __init__(self, url: str, folder: Path, test_name: str = "") -> None:
         self.url = url
         self.folder = folder
 
         # The name would protect only a database that has been given another name.
-        test = {"NAME": url.replace("127.0.0.1", "localhost") + "?name=test"}
+        test = {"NAME": test_name or url.replace("127.0.0.1", "localhost") + "?name=test"}
         database = {"ENGINE": "django_rqlite", "NAME": url, "TEST": test}
         (folder / "test_site.py").write_text(TESTS)
         (folder / "settings.py").write_text(
@@ -45,13 +47,13 @@ class Site:
             f"DATABASES = {{'default': {database}}}"
         )
 
-    def run(self, command: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    def run(self, command: str, answer: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
         environment = {**os.environ, "DJANGO_SETTINGS_MODULE": "settings", **variables}
         return subprocess.run(
             [sys.executable, "-m", *command.split()],
             cwd=self.folder,
             env=environment,
-            stdin=subprocess.DEVNULL,
+            input=answer,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
@@ -84,7 +86,7 @@ def site(server: RunningServer, tmp_path: Path) -> Site:
 def commands(request: pytest.FixtureRequest) -> tuple[str, str]:
     """The command that runs the tests, and the command that also keeps their database."""
     if request.param == "django":
-        return "django test", "django test --keepdb"
+        return "django test --noinput", "django test --keepdb"
 
     command = "pytest --disable-plugin-autoload -p pytest_django.plugin"
     return command, f"{command} --reuse-db"
@@ -121,7 +123,7 @@ def test_run_without_keepdb_starts_afresh(site: Site) -> None:
     site.passes("django test --keepdb")
     site.execute("INSERT INTO unmanaged VALUES (1)")
 
-    site.run("django test", DIE="1")
+    site.run("django test --noinput", DIE="1")
 
     assert site.execute("SELECT * FROM unmanaged") == []
 
@@ -131,7 +133,40 @@ def test_killed_run_does_not_block_the_next(site: Site) -> None:
     site.execute("DROP TABLE unmanaged")
 
     assert site.run("django test --keepdb", DIE="1").returncode == 9
-    site.passes("django test")
+    site.passes("django test --noinput")
+
+
+def test_asks_before_it_empties_a_server(site: Site) -> None:
+    assert QUESTION not in site.run("django test", DIE="1").stdout
+    site.execute("CREATE TABLE sale AS SELECT 1 AS id")
+
+    for answer in ("no\n", ""):
+        result = site.run("django test", answer)
+        assert result.returncode == 1
+        assert QUESTION in result.stdout
+        assert site.execute("SELECT * FROM sale") == [(1,)]
+
+    assert site.run("django test", "yes\n").returncode == 0
+    assert site.execute("SELECT name FROM sqlite_schema WHERE name = 'sale'") == []
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("name", ["kept.db", "file:kept.db"])
+def test_asks_before_it_deletes_a_file(tmp_path: Path, name: str) -> None:
+    site = Site("site.db", tmp_path, test_name=name)
+    path = tmp_path / "kept.db"
+    with closing(sqlite3.connect(path)) as file:
+        file.execute("CREATE TABLE sale (id)")
+    before = path.read_bytes()
+
+    result = site.run("django test", "no\n")
+    assert result.returncode == 1
+    assert QUESTION in result.stdout
+    assert path.read_bytes() == before
+
+    site.passes("django test --keepdb")
+    assert site.run("django test", "yes\n").returncode == 0
+    assert not path.exists()
 
 
 @pytest.mark.parametrize("variables", [{}, {"DIE": "1"}], ids=["finished", "killed"])
