@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NoReturn
+from typing import NoReturn
 
 import pyrqlite
 
@@ -26,6 +26,7 @@ def _unsupported(name: str, advice: str) -> Callable[..., NoReturn]:
 class DriverConnection(pyrqlite.Connection):
     """A driver connection that gives advice to packages that take it for a `sqlite3` connection."""
 
+    backup = _unsupported("backup", "use `pyrqlite backup`, or django-dbbackup's default connector")
     blobopen = _unsupported("blobopen", "read and write the whole value with SQL")
     deserialize = _unsupported("deserialize", "use `pyrqlite load`")
     enable_load_extension = _unsupported("enable_load_extension", _USE_SERVER_EXTENSIONS)
@@ -40,15 +41,3 @@ class DriverConnection(pyrqlite.Connection):
     set_trace_callback = _unsupported("set_trace_callback", "use Django's `execute_wrapper()`")
     setconfig = _unsupported("setconfig", _SERVER_DECIDES)
     setlimit = _unsupported("setlimit", _SERVER_DECIDES)
-
-    def backup(self, target: Any, **options: Any) -> NoReturn:
-        """Raise NotSupportedError. django-dbbackup's SQLite connector calls this method.
-
-        That connector could not restore a copy, because `sqlite3` writes only to its own
-        connections.
-        """
-        raise pyrqlite.NotSupportedError(
-            "sqlite3's backup() is not supported on rqlite, and django-dbbackup's default restore "
-            "merges the backup into the existing rows: use `pyrqlite backup`, and restore as "
-            "described in docs/guides/backup-and-restore.md"
-        )

@@ -17,7 +17,7 @@ def test_sqlite_connector_gets_advice() -> None:
     connection.ensure_connection()
     with (
         closing(sqlite3.connect(":memory:")) as copy,
-        pytest.raises(pyrqlite.NotSupportedError, match=r"merges.*`pyrqlite backup`"),
+        pytest.raises(pyrqlite.NotSupportedError, match="default connector"),
     ):
         connection.connection.backup(copy)
 
