@@ -47,7 +47,9 @@ class Site:
             f"DATABASES = {{'default': {database}}}"
         )
 
-    def run(self, command: str, answer: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
+    def run(
+        self, command: str, answer: str = "", **variables: str
+    ) -> subprocess.CompletedProcess[str]:
         environment = {**os.environ, "DJANGO_SETTINGS_MODULE": "settings", **variables}
         return subprocess.run(
             [sys.executable, "-m", *command.split()],

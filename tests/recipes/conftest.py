@@ -78,3 +78,15 @@ def nodes(empty_nodes: list[str], original: Path) -> list[str]:
         connection.admin.track()
         connection.execute("UPDATE customer SET name = name WHERE id = -1")
     return empty_nodes
+
+
+@pytest.fixture
+def postgresql_url() -> Iterator[str]:
+    pytest.importorskip("psycopg")
+    server = pytest.importorskip("benchmarks.postgres.server")
+    programs = server.find_programs()
+    if programs is None:
+        pytest.skip("PostgreSQL is not installed")
+
+    with server.postgres(programs) as url:
+        yield url
