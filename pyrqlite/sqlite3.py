@@ -107,8 +107,11 @@ def redirect(
         password: The password, or a function that returns it.
 
     Raises:
-        OperationalError: The cluster did not respond, or it is empty while the file has tables.
+        OperationalError: The cluster did not respond, or the file has data of its own, was deleted
+            since the last run, or cannot be created.
         InterfaceError: The URL is invalid, or a different redirection uses the path or the URL.
     """
     guard_files()
-    return Redirection(path, url, password)
+    redirection = Redirection(path, url, password)
+    redirection.watch()
+    return redirection

@@ -1,1 +1,12 @@
-"""The implementation of `pyrqlite.sqlite3`. Lower layers never import this package."""
+"""The implementation of `pyrqlite.sqlite3`. Lower layers never import this package.
+
+A program must never take a local file for the cluster's database. These modules see to that:
+
+    placeholder_file.py   creates the file at a redirected path, and detects changes to it
+    start_checks.py       refuses to start beside a file that would mislead the application
+    file_hooks.py         wraps standard functions in a redirected process, with the next three
+    file_copies.py        copying, archiving and moving the placeholder
+    file_reads.py         reading it
+    file_lookups.py       looking for it, after another machine has filled the cluster
+    cluster_names.py      opening a cluster's name as a file, without any redirection
+"""

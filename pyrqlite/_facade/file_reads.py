@@ -1,0 +1,180 @@
+"""Give a program that reads a placeholder the cluster's data, or an error.
+
+    the program                                 its purpose     the result
+    reads the start of the file                 a header check  the placeholder's bytes
+    first reads everything, or over 64 kB       a copy, a hash  the cluster's data
+    reads to the end in smaller pieces          a download      OSError at the last byte
+    takes the descriptor or seeks to the end,   a download      OSError
+    and then reads everything
+
+A server announces the placeholder's size before it reads, so it would cut the cluster's data short.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+from collections.abc import Callable
+from contextlib import ExitStack
+from typing import Any
+
+from pyrqlite._facade.database_paths import PLACEHOLDER_SIZE, placeholder_path
+from pyrqlite._facade.file_copies import current_file, incomplete_read
+
+_Function = Callable[..., Any]
+_SERVER_CHUNK = 64 * 1024  # the most that common web servers read at once
+# A large buffer would make a header check look like a large read.
+_BUFFER_SIZE = 512
+_LAST_BYTE = PLACEHOLDER_SIZE - 1
+
+
+def open_file(
+    original: _Function,
+    file: Any,
+    mode: str = "r",
+    buffering: int = -1,
+    encoding: str | None = None,
+    errors: str | None = None,
+    newline: str | None = None,
+    closefd: bool = True,
+    opener: Any = None,
+) -> Any:
+    """Open a file like `open`. For a placeholder, put a `_Placeholder` below the buffer."""
+    opened = original(file, mode, buffering, encoding, errors, newline, closefd, opener)
+    path = _path_of(opened.fileno())
+    if path is None or not opened.readable():
+        return opened
+
+    # Whoever has opened the descriptor may have asked for its size.
+    is_measured = isinstance(file, int) or opener is not None
+    if buffering == 0:
+        return _Placeholder(opened, path, is_measured)
+
+    buffer = opened if "b" in mode else opened.detach()
+    buffer = type(buffer)(_Placeholder(buffer.detach(), path, is_measured), _BUFFER_SIZE)
+    if "b" in mode:
+        return buffer
+
+    text = io.TextIOWrapper(buffer, encoding, errors, newline)
+    vars(text)["mode"] = mode
+    return text
+
+
+class _Placeholder(io.RawIOBase):
+    """An open placeholder, which a large first read exchanges for a copy of the cluster's data."""
+
+    def __init__(self, file: io.FileIO, path: str, is_measured: bool) -> None:
+        self.name = file.name
+        self.mode = file.mode
+        # The caller may know the placeholder's size. `file_copies.copyfileobj` reads this too.
+        self.is_measured = is_measured
+        self._path = path
+        self._file = file
+        self._is_copy = False
+        self._resources = ExitStack()
+        self._resources.enter_context(file)
+
+    def readall(self) -> bytes:
+        self._download()
+        return self._file.readall()
+
+    def readinto(self, buffer: Any) -> int | None:
+        view = memoryview(buffer).cast("B")
+        if len(view) > _SERVER_CHUNK:
+            self._download()
+
+        position = self._file.tell()
+        if self._is_copy or position > _LAST_BYTE:
+            return self._file.readinto(view)
+        if position == _LAST_BYTE:
+            raise incomplete_read(self._path)
+        return self._file.readinto(view[: _LAST_BYTE - position])
+
+    def _download(self) -> None:
+        if self._is_copy:
+            return
+        if self.is_measured or self._file.tell() != 0:
+            raise incomplete_read(self._path)
+
+        copy = self._resources.enter_context(current_file(self._path))
+        self._file = self._resources.enter_context(io.FileIO(copy))
+        self._is_copy = True
+
+    def fileno(self) -> int:
+        self.is_measured = True
+        return self._file.fileno()
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        if whence == os.SEEK_END:
+            self.is_measured = True
+        return self._file.seek(offset, whence)
+
+    def write(self, data: Any) -> int | None:
+        return self._file.write(data)
+
+    def truncate(self, size: int | None = None) -> int:
+        return self._file.truncate(size)
+
+    def readable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return True
+
+    def writable(self) -> bool:
+        return self._file.writable()
+
+    def close(self) -> None:
+        self._resources.close()
+        super().close()
+
+
+# Functions that take a descriptor. Their parameters have the standard names.
+
+
+def read(original: _Function, fd: int, length: int, /) -> Any:
+    """Call `os.read`, unless it reaches the end of a placeholder."""
+    data = original(fd, length)
+    # Pipes are read often, so avoid the system call unless the data ends as a placeholder does.
+    if data.endswith(b"\0") and _path_of(fd) and os.lseek(fd, 0, os.SEEK_CUR) > _LAST_BYTE:
+        os.lseek(fd, -len(data), os.SEEK_CUR)  # a second attempt must not find the end of the file
+        _refuse(fd)
+    return data
+
+
+def pread(original: _Function, fd: int, length: int, offset: int, /) -> Any:
+    """Call `os.pread`, unless it reaches the end of a placeholder."""
+    if offset <= _LAST_BYTE < offset + length:
+        _refuse(fd)
+    return original(fd, length, offset)
+
+
+def sendfile(original: _Function, out_fd: int, in_fd: int, *rest: Any, **options: Any) -> Any:
+    """Call `os.sendfile`, unless its source is a placeholder."""
+    _refuse(in_fd)
+    return original(out_fd, in_fd, *rest, **options)
+
+
+def copy_range(original: _Function, src: int, *rest: Any, **options: Any) -> Any:
+    """Call `os.copy_file_range`, unless its source is a placeholder."""
+    _refuse(src)
+    return original(src, *rest, **options)
+
+
+def map_file(original: Any, cls: type, fileno: int, length: int, *rest: Any, **options: Any) -> Any:
+    """Create an `mmap`, unless it covers a whole placeholder."""
+    if fileno != -1 and length in (0, PLACEHOLDER_SIZE):
+        _refuse(fileno)
+    return original.__new__(cls, fileno, length, *rest, **options)
+
+
+def _refuse(descriptor: int) -> None:
+    if path := _path_of(descriptor):
+        raise incomplete_read(path)
+
+
+def _path_of(descriptor: int) -> str | None:
+    try:
+        return placeholder_path(os.fstat(descriptor))
+    except OSError:  # not every descriptor has a status on Windows
+        return None
