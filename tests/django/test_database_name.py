@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sqlite3
 from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -43,3 +45,17 @@ def test_a_test_mirror_does_not_connect_to_the_cluster(url: str) -> None:
     with closing(make_wrapper(url, "app", MIRROR="other")) as mirror:
         mirror.creation.set_as_test_mirror(connections["other"].settings_dict)
         assert mirror.get_connection_params()["target"] == ":memory:django-other"
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("name", ["app", ""])
+def test_name_cannot_be_opened_as_an_empty_file(
+    url: str, name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+
+    with closing(make_wrapper(url, name)) as connection:
+        with pytest.raises(sqlite3.OperationalError):
+            sqlite3.connect(connection.settings_dict["NAME"])
+
+        assert connection.cursor().execute("SELECT * FROM sale").fetchall() == []

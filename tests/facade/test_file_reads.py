@@ -1,0 +1,129 @@
+"""Reading a redirected file gives the cluster's data or raises OSError, but its header is readable."""
+
+from __future__ import annotations
+
+import io
+import mmap
+import os
+import pickle
+import shutil
+import socket
+import sqlite3
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import BinaryIO
+
+import pytest
+
+from pyrqlite.sqlite3 import redirect
+from tests.support.plain_http import post
+from tests.support.servers import RunningServer
+
+FILE = Path("app.db")
+HEADER = b"SQLite format 3\0"
+Reader = Callable[[BinaryIO], object]
+
+pytestmark = pytest.mark.every_case
+
+
+@pytest.fixture(autouse=True)
+def _redirected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, server: RunningServer
+) -> Iterator[None]:
+    monkeypatch.chdir(tmp_path)
+    post(server.url, "/db/execute", ["CREATE TABLE t AS SELECT 'new' AS a, zeroblob(300000) AS b"])
+    with redirect(FILE, server.url):
+        yield
+
+
+def in_chunks(size: int, file: BinaryIO) -> bytes:
+    return b"".join(iter(partial(file.read, size), b""))
+
+
+def as_http_server(file: BinaryIO) -> None:
+    os.fstat(file.fileno())
+    shutil.copyfileobj(file, io.BytesIO())
+
+
+def after_seeking_the_end(file: BinaryIO) -> None:
+    file.seek(0, os.SEEK_END)
+    file.seek(0)
+    file.read()
+
+
+def to_socket(file: BinaryIO) -> None:
+    sender, receiver = socket.socketpair()
+    with sender, receiver:
+        sender.sendfile(file, count=FILE.stat().st_size)
+
+
+INCOMPLETE_READS: dict[str, Reader] = {
+    "chunks": partial(in_chunks, 65536),
+    "announced size": lambda file: file.read(FILE.stat().st_size),
+    "lines": list,
+    "header and rest": lambda file: file.read(16) + file.read(),
+    "http.server": as_http_server,
+    "seek": after_seeking_the_end,
+    "sendfile": to_socket,
+    "os.read": lambda file: os.read(file.fileno(), 65536),
+    "mmap": lambda file: mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ),
+}
+if sys.platform == "linux":
+    INCOMPLETE_READS["pread"] = lambda file: os.pread(file.fileno(), 65536, 0)
+    INCOMPLETE_READS["copy_file_range"] = lambda file: os.copy_file_range(file.fileno(), -1, 65536)
+
+
+@pytest.mark.parametrize(("mode", "buffering"), [("rb", -1), ("rb", 0), ("r+b", -1)])
+@pytest.mark.parametrize("size", [-1, 1 << 18])
+def test_large_read_has_the_clusters_data(mode: str, buffering: int, size: int) -> None:
+    with open(FILE, mode, buffering) as file:
+        Path("copy.db").write_bytes(b"".join(iter(partial(file.read, size), b"")))
+
+    with closing(sqlite3.connect("copy.db")) as copy:
+        assert copy.execute("SELECT a, length(b) FROM t").fetchall() == [("new", 300000)]
+
+
+def test_text_has_the_clusters_data() -> None:
+    assert "CREATE TABLE t" in FILE.read_text("latin-1")
+
+
+@pytest.mark.parametrize("name", INCOMPLETE_READS)
+def test_other_read_to_the_end_raises(name: str) -> None:
+    with FILE.open("rb") as file, pytest.raises(OSError, match="would miss the cluster's data"):
+        INCOMPLETE_READS[name](file)
+
+
+def test_file_from_a_descriptor_is_not_given_more_than_its_size() -> None:
+    with open(os.open(FILE, os.O_RDONLY), "rb") as file, pytest.raises(OSError, match="would miss"):
+        file.read()
+
+
+def test_header_and_size_can_be_checked() -> None:
+    with FILE.open("rb") as file:
+        assert os.read(file.fileno(), 16) == HEADER
+        file.seek(0)
+        assert file.read(4096).startswith(HEADER)
+        assert os.fstat(file.fileno()).st_size == FILE.stat().st_size
+
+
+def test_other_file_of_the_same_size_is_read_as_it_is() -> None:
+    content = bytes(FILE.stat().st_size)
+    Path("other").write_bytes(content)
+
+    with open("other", "rb") as file:
+        assert in_chunks(4096, file) == content
+        with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as mapped:
+            assert mapped[:] == content
+
+
+def test_wrappers_behave_like_built_in_functions() -> None:
+    class Storage:
+        opener = open
+
+    with Storage().opener("note.txt", "w") as file:
+        assert file.write("ok") == 2
+    assert pickle.loads(pickle.dumps(os.stat)) is os.stat
+    assert os.stat in os.supports_follow_symlinks
