@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import pytest
 
@@ -121,7 +121,7 @@ def test_other_file_of_the_same_size_is_read_as_it_is() -> None:
 
 def test_wrappers_behave_like_built_in_functions() -> None:
     class Storage:
-        opener = open
+        opener: Any = open
 
     with Storage().opener("note.txt", "w") as file:
         assert file.write("ok") == 2
