@@ -16,7 +16,8 @@ PICTURE = Path(__file__).with_name("architecture.svg")
 # The rows of the diagram, with the horizontal center of each layer's box in pixels.
 _ROWS: list[dict[str, int]] = [
     {"_cli": 220},
-    {"_facade": 140, "test_tools": 300, "contrib": 500, "version_2": 630},
+    {"contrib": 220, "test_tools": 400},
+    {"_facade": 140, "version_2": 630},
     {"_client_objects": 85, "admin": 220, "_replica": 500},
     {"_feed": 360},
     {},
@@ -34,14 +35,14 @@ _CENTERS = {
     for layer, x in row.items()
 }
 _BACKGROUND = """\
-<svg xmlns="http://www.w3.org/2000/svg" width="710" height="686" viewBox="0 0 710 686"
+<svg xmlns="http://www.w3.org/2000/svg" width="710" height="742" viewBox="0 0 710 742"
  font-family="sans-serif" font-size="14" fill="#1f2328">
 <marker id="head" markerWidth="8" markerHeight="6" refX="8" refY="3" orient="auto">
 <path d="M0 0L8 3L0 6z" fill="#57606a"/></marker>
-<rect width="710" height="255" rx="8" fill="#f0f1f3"/>
+<rect width="710" height="311" rx="8" fill="#f0f1f3"/>
 <text x="14" y="26" font-weight="bold">Optional features</text>
-<rect y="263" width="710" height="423" rx="8" fill="#e3eefe"/>
-<text x="14" y="289" font-weight="bold">Core</text>"""
+<rect y="319" width="710" height="423" rx="8" fill="#e3eefe"/>
+<text x="14" y="345" font-weight="bold">Core</text>"""
 
 
 def _box(layer: str) -> str:
