@@ -20,6 +20,7 @@ Special cases, which an ordinary transaction does not use:
 
     write_splitting      splits a write into a query and a write with constant rows
     keyset_pagination    splits a large query into pages
+    locked_values        the values of locked rows, which the commit compares
     row_locks            lock names, and the queries behind SKIP LOCKED and NOWAIT
     provisional_values   columns that triggers fill with a time or random number at commit
     volatile_columns     the data that such a value can reach, which a commit cannot recheck

@@ -13,6 +13,10 @@ import re
 # Before version 3.45, SQLite used the second wording.
 _BAD_PATH = re.compile("(?:bad JSON path: |JSON path error near )'(.*)'", re.DOTALL)
 
+# The messages of a commit that finds other rows than its transaction has seen.
+OTHER_COUNT = "other row count"
+OTHER_ROW = "changed locked row"
+
 
 def fail_with_value(expression: str) -> str:
     """Return an SQL expression that raises an error containing the value of `expression`.
@@ -46,3 +50,8 @@ def failure_message(text: str | None) -> str:
     if match is None:
         return ""
     return match[1].replace("''", "'")
+
+
+def is_failed_check(text: str | None) -> bool:
+    """Return whether a commit has found another row count, or other values in a locked row."""
+    return failure_message(text) in (OTHER_COUNT, OTHER_ROW)

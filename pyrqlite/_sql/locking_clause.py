@@ -21,6 +21,8 @@ from pyrqlite._sql.tokenizer import Token, TokenKind
 
 SKIP_LOCKED = "SKIP LOCKED"
 NOWAIT = "NOWAIT"
+# In an OF list, this stands for all rows of every table that the query reads.
+ALL_TABLES = "_pyrqlite_all"
 
 
 class LockingClause(NamedTuple):
@@ -37,9 +39,13 @@ NO_CLAUSE = LockingClause()
 def cut_locking_clauses(
     text: str, tokens: Sequence[Token], *, is_query: bool
 ) -> tuple[str, LockingClause]:
-    """Remove all locking clauses. Return the remaining SQL and the outermost query's clause."""
+    """Remove all locking clauses. Return the remaining SQL and the clause for the whole query.
+
+    The driver cannot tell which rows a subquery has selected, so its clause locks whole tables.
+    """
     edits = []
     outer = NO_CLAUSE
+    inner = NO_CLAUSE
     depth = 0
     for start, token in enumerate(tokens):
         if token.text == "(":
@@ -58,7 +64,12 @@ def cut_locking_clauses(
         edits.append(Edit(tokens[start - 1].end, stop, ""))
         if depth == 0:
             outer = clause
+        else:
+            inner = clause
 
+    if is_query and inner is not NO_CLAUSE:
+        policy = outer.wait_policy or inner.wait_policy
+        outer = LockingClause(f" FOR UPDATE OF {ALL_TABLES} {policy}", (ALL_TABLES,), policy)
     return splice(text, edits), outer
 
 

@@ -84,7 +84,7 @@ class LockPolicy:
     # The application asked for the lock or relies on it, so it never lapses.
     _is_kept = False
     # FOR UPDATE gives up the lock to wait for a locked row, even after other statements.
-    yields_to_rows = False
+    _yields_to_rows = False
 
     def __init__(self, session: Session, lock: Lock) -> None:
         self._session = session
@@ -138,7 +138,7 @@ class LockPolicy:
 
         if not (is_blocked_by_caller or session.is_read_only):
             session.retry_hints.take_contended_names()  # the database lock covers them
-            self.yields_to_rows = True
+            self._yields_to_rows = True
             with suppress(AccessDeniedError):
                 if not self.lock.is_taken:
                     yield from refresh_caches(session)
@@ -181,16 +181,16 @@ class LockPolicy:
         if self._session.mode.writer_mode.writers_lock:
             yield from self.lock.acquire(WHOLE_DATABASE)
 
-    def lock_rows(self, names: frozenset[str], *, may_yield: bool) -> Flow[None]:
+    def lock_rows(self, names: frozenset[str], *, is_first: bool) -> Flow[None]:
         """Take the row locks of a FOR UPDATE query, or the database lock in their place.
 
         The holder of the database lock needs no row locks. It cannot wait for them either, because
-        their holders need the database lock to commit. If `may_yield` is true, it therefore gives
-        up the database lock while it waits.
+        their holders need the database lock to commit. So it gives that lock up while it waits, or
+        raises SerializationError if it relies on it. `is_first` means that it has used no data yet.
         """
-        if self.lock.has_database:
-            if may_yield:
-                yield from self.lock.yield_to_rows(names)
+        lock = self.lock
+        if lock.has_database:
+            yield from lock.yield_to_rows(names, may_yield=is_first or self._yields_to_rows)
             return
 
         # One query may take two tickets, one for its WHERE condition and one for its rows.
@@ -201,6 +201,8 @@ class LockPolicy:
             yield from self.lock.acquire(WHOLE_DATABASE)
             if granted := self.lock.granted_ticket:
                 granted.is_escalated = True
+            self._yields_to_rows = True
+            yield from lock.yield_to_rows(names, may_yield=True)
         else:
             yield from self.lock.acquire_rows(names)
 

@@ -71,7 +71,7 @@ def is_locked(alias: str = "default") -> bool:
         (balance, True),
         (deposit, True),
         (lambda: customers.create(name="bob"), True),
-        (lambda: customers.bulk_create([Customer(name="bob"), Customer(name="cy")]), False),
+        (lambda: customers.bulk_create([Customer(name="bob"), Customer(name="cy")]), True),
         (lambda: customers.select_for_update().get(), True),
         (lambda: (customers.select_for_update(nowait=True).get(), balance()), False),
         (transaction.atomic(lambda: customers.select_for_update(skip_locked=True).first()), False),
@@ -83,14 +83,6 @@ def test_first_query_decides(first: Callable[[], object], locks: bool) -> None:
         first()
         assert is_locked() == locks
     assert not is_locked()
-
-
-def test_immediate_mode_locks_for_bulk_create(url: str) -> None:
-    """Otherwise a later key could commit first, and a reader of `id > last` would skip rows."""
-    use("default", url, transaction_mode="IMMEDIATE")
-    with transaction.atomic():
-        customers.bulk_create([Customer(name="bob"), Customer(name="cy")])
-        assert is_locked()
 
 
 def test_retried_block_does_not_lock() -> None:

@@ -2,6 +2,7 @@
 
 - `commit`: sends the writes, guarded by an assertion that the read set is unchanged.
 - `validate`: reruns statements and compares their results to rule out false conflicts.
+- `row_counts`: makes the commit check each write's `rowcount`.
 - `deferred_rowids`: resolves rowids that SQLite generates only at commit.
 
 Special cases, which an ordinary transaction does not use:

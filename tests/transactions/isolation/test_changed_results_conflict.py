@@ -319,7 +319,6 @@ class TestObservation:
         client.commit()
         assert query(filled_database, "SELECT 1 FROM plain WHERE x = 'done'") == [(1,)]
 
-    @pytest.mark.filterwarnings("ignore::pyrqlite.RowcountWarning")  # emitted after the commit
     @pytest.mark.slow
     def test_change_is_missed_without_validation(
         self, case: Case, client: Connection, filled_database: Connection

@@ -306,3 +306,17 @@ def test_trigger_that_inserts_into_same_table(client: Connection, other: Connect
     client.execute("INSERT INTO t(a) VALUES (3)")
     client.commit()
     assert query(other, "SELECT count(*) FROM t") == [(6,)]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("option", ["", "AUTOINCREMENT"])
+def test_rolled_back_key_does_not_move_later_keys(option: str, client: Connection) -> None:
+    client.executescript(f"CREATE TABLE item (id INTEGER PRIMARY KEY {option})")
+    insert = "INSERT INTO item DEFAULT VALUES"
+
+    client.execute("INSERT INTO item VALUES (?)", [2**60])
+    assert [client.execute(insert).lastrowid for _ in "ab"] == [2**60 + 1, 2**60 + 2]
+    client.rollback()
+
+    assert client.execute(insert).lastrowid in range(1, 2000)
+    client.commit()

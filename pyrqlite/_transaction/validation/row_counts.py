@@ -1,0 +1,48 @@
+"""Make the commit fail unless each write changes as many rows as its `rowcount` said.
+
+Validation cannot see the last moment's writes by other programs, nor a difference between the
+sandbox's SQLite and the server's. The check shares a wire statement with its write, so each write
+keeps its result.
+
+>>> print(_with_check("DELETE FROM job -- done", 2)[0])
+DELETE FROM job -- done
+/**/;SELECT json_extract('{}', 'other row count') WHERE changes() != 2
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pyrqlite._plan.binding.system_table_names import PREAMBLE
+from pyrqlite._plan.packing.bulk_insert import CHUNK_ROWS
+from pyrqlite._protocol.foreign_keys import AS_WRITE
+from pyrqlite._protocol.messages import WireStatement
+from pyrqlite._protocol.sql_errors import OTHER_COUNT, fail_with
+from pyrqlite._transaction.log.log_entries import Write
+
+# The comment ends any comment that the write has left open.
+_CHECK = f"\n/**/;SELECT {fail_with(OTHER_COUNT)} WHERE changes() != "
+
+
+def with_count_checks(write: Write) -> Sequence[WireStatement]:
+    """Return the wire statements that apply a write at the commit."""
+    statements = write.wire_statements
+    if write.rowcount < 0 or not write.plan.has_uncertain_count:
+        return statements
+    if write.runs == 1 or len(statements) == 1:
+        return [*statements[:-1], _with_check(statements[-1], write.rowcount)]
+
+    counts = write.counts
+    if len(counts) != len(statements):  # the sandbox has counted the sets that they pack
+        starts = range(0, len(counts), CHUNK_ROWS)
+        counts = [sum(counts[start : start + CHUNK_ROWS]) for start in starts]
+    return [_with_check(*pair) for pair in zip(statements, counts, strict=True)]
+
+
+def _with_check(statement: WireStatement, count: int) -> WireStatement:
+    text, *values = [statement] if isinstance(statement, str) else statement
+
+    # After this preamble, a server may run only the last statement. The commit needs no rows.
+    if text.startswith(PREAMBLE):
+        text = f"{AS_WRITE};{text.removeprefix(PREAMBLE)}"
+    return [f"{text}{_CHECK}{count}", *values]
