@@ -46,7 +46,7 @@ class BaseStream(Generic[R]):
             raise ProgrammingError(f"a stream cannot read {size} rows at a time: pass 1 or more")
 
     def _fetch(self) -> Flow[None]:
-        """Run the statement on first use, then fetch pages until a batch is ready."""
+        """Run the statement on first use."""
         if self._is_closed:
             return
 
@@ -58,9 +58,6 @@ class BaseStream(Generic[R]):
                 self.close()  # it may be a write, which must not run twice
                 raise
             self._batches = self._cursor._batches
-
-        while self._batches is not None and self._batches.needs_page:
-            yield from self._batches.fetch()
 
     def _peek(self) -> list[tuple[Any, ...]]:
         """Return the next batch of converted rows without consuming it. Call `_fetch` first.
@@ -100,8 +97,7 @@ class BaseStream(Generic[R]):
         types.add(self._cursor._apply_text_factory(self._peek()))
 
         if self._batches is not None and not types.is_settled:
-            yield from self._batches.store()
-            for rows in self._batches.stored():
+            for rows in self._batches.remaining():
                 types.add(self._cursor._apply_text_factory(self._cursor._convert_batch(rows)))
 
         return types.schema()

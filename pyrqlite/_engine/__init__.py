@@ -7,7 +7,7 @@ functions return flows, which are generators that yield requests for the sync or
 | module                | purpose                                                        |
 |-----------------------|----------------------------------------------------------------|
 | execute               | the entry point, which routes a statement by its kind          |
-| engine_session        | a connection's open transaction, streams and client objects    |
+| engine_session        | a connection's open transaction and client objects             |
 | transaction_control   | BEGIN, COMMIT, savepoints and `with` blocks                    |
 | deferred_foreign_keys | `PRAGMA defer_foreign_keys` set before a transaction begins    |
 

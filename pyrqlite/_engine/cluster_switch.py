@@ -1,9 +1,8 @@
-"""Abort a connection's transaction and streams when its DNS name moves to another cluster.
+"""Abort a connection's transaction when its DNS name moves to another cluster.
 
 `_cluster/dns_pinning.py` detects the move, and this module pins each call to a single cluster. The
-first call after a move aborts any unfinished stream, and any transaction that has run statements or
-holds locks. Otherwise, a commit could validate reads from the old cluster against the new cluster,
-and a stream could mix rows from both.
+first call after a move aborts any transaction that has run statements or holds locks. Otherwise, a
+commit could validate reads from the old cluster against the new cluster.
 """
 
 from __future__ import annotations
@@ -16,7 +15,6 @@ from pyrqlite._database.state.session import PendingWrite, Session
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._transaction.transaction import Status
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite.errors import OperationalError
 
 T = TypeVar("T")
 
@@ -55,7 +53,7 @@ def _resolve_and_run(session: EngineSession, flow: Flow[T]) -> Flow[T]:
 
 
 def _abort_open_work(session: EngineSession) -> None:
-    """Abort the transaction and streams that were started on the old cluster."""
+    """Abort the transaction that was started on the old cluster."""
     transaction = session.transaction
     if (
         transaction is not None
@@ -63,16 +61,6 @@ def _abort_open_work(session: EngineSession) -> None:
         and (not transaction.log.is_empty or transaction.lock.is_taken)
     ):
         transaction.fail(ClusterMovedError())
-
-    for reference in list(session.streams):
-        batches = reference()
-        if batches is not None and batches.may_see(None):
-            batches.fail(
-                OperationalError(
-                    "the DNS name has moved to another cluster since this stream began: run the query "
-                    "again"
-                )
-            )
 
     # The new cluster cannot confirm whether an interrupted write was applied on the old cluster.
     interrupted_writes = {}

@@ -7,7 +7,7 @@ SELECT "star"."id", name FROM star WHERE ("star"."id") > (?2) AND (mass > ?1)
 ORDER BY "star"."id" LIMIT ?3 OFFSET ?4
 
 rqlite has no server-side cursors and sends each result in a single response. Pagination lets
-`_engine/stream.py` read a large result in bounded memory. Unlike OFFSET pagination, later pages
+a stream read a large result in bounded memory. Unlike OFFSET pagination, later pages
 cost no more than the first.
 
 A query can be paginated only if it satisfies these rules:
@@ -34,7 +34,7 @@ from pyrqlite._plan.binding.where_terms import ScopeEntry, compare_like_paramete
 from pyrqlite._plan.determinism.row_order.functional_dependencies import is_aggregate
 from pyrqlite._protocol.messages import WireResult, WireStatement, first_error, wire_statement
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.parameters import apply_templates, bind_stored, numbering
 from pyrqlite._sql.schema import Column, Schema, Table
@@ -83,6 +83,7 @@ class PaginationPlan:
     limit: int
     offset: int
     definitions: Sequence[str]  # the CREATE statements that this plan depends on
+    tables: frozenset[str]  # case-folded
 
     def after(self, key: Sequence[Value], size: int) -> PageQuery:
         """Return the query for `size` rows after `key`. An empty key selects the first page."""
@@ -277,6 +278,7 @@ def _pages(
         limit=max(limit, ALL),
         offset=offset,
         definitions=_definitions(sources),
+        tables=frozenset(fold(source.table.name) for source in sources),
     )
 
 

@@ -13,6 +13,7 @@ import weakref
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any
 
 from pyrqlite._protocol.messages import WireResult, WireStatement, loads
@@ -104,6 +105,17 @@ class LongString:
                 waiting = []
             waiting.append(tail)
         yield loads(b"".join([b'"', *waiting, b'"']))
+
+
+class LazyRows(Sequence[tuple[Any, ...]]):
+    """The base class of rows that are decoded on each iteration. Subclasses define `__iter__`."""
+
+    def __getitem__(self, index: Any) -> Any:
+        if isinstance(index, slice):
+            return list(islice(self, *index.indices(len(self))))
+
+        position = range(len(self))[index]  # resolves a negative index, or raises IndexError
+        return next(islice(self, position, None))
 
 
 class Spool:

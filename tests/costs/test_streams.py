@@ -13,7 +13,7 @@ import sqlalchemy as sa
 from sqlalchemy.ext.asyncio import create_async_engine
 
 import pyrqlite
-from pyrqlite._engine import stream
+from pyrqlite._database.reads import paged_read, stored_rows
 from pyrqlite._protocol import spool
 from tests.costs import catalog
 from tests.support.meter import measure
@@ -72,8 +72,10 @@ def by_django(url: str, order: str) -> Iterator[str]:
 def test_rows_in_memory_and_in_one_response(
     url: str, read: Reader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(stream, "_BATCH_BYTES", 8000)
-    monkeypatch.setattr(stream, "_FIRST_PAGE_ROWS", 100)
+    monkeypatch.setattr(stored_rows, "BATCH_BYTES", 8000)
+    monkeypatch.setattr(stored_rows, "_KEPT_BYTES", 8000)
+    monkeypatch.setattr(paged_read, "_SMALL_BYTES", 8000)
+    monkeypatch.setattr(paged_read, "_FIRST_PAGE_ROWS", 100)
     monkeypatch.setattr(spool, "_LARGE_RESPONSE", 20_000)
     monkeypatch.setattr(spool, "_CHUNK_SIZE", 1000)
     catalog.create(url, "article", ROWS)

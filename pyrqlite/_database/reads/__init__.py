@@ -1,5 +1,6 @@
 """Run a query on a node.
 
 `query` sends the query and decodes its rows. `snapshot` reads the version clock in the same
-snapshot as the query.
+snapshot as the query. For streams, `paged_read` reads a large result in pages, and `stored_rows`
+keeps them in a temporary file.
 """

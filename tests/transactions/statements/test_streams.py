@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import sqlite3
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
-from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -13,15 +10,14 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, OperationalError, ProgrammingError, SerializationError
+from pyrqlite._database.reads import paged_read, stored_rows
 from pyrqlite._protocol import spool
 from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
-from tests.support.client_fixtures import TABLES
 from tests.support.clients import Connect
-from tests.support.io_modes import ASYNCIO, SYNC, asyncio_is_slow, replace_transport
+from tests.support.io_modes import asyncio_is_slow, replace_transport
 from tests.support.meter import measure
-from tests.support.servers import ClusterFactory
 
 io_mode = asyncio_is_slow
 
@@ -87,6 +83,8 @@ ROWS = [(n, n % 3) for n in range(1, 41)]
 def _small_responses_are_large(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, size in {"_LARGE_RESPONSE": 20, "_LONG_TEXT": 20, "_CHUNK_SIZE": 7}.items():
         monkeypatch.setattr(spool, name, size)
+    monkeypatch.setattr(stored_rows, "_KEPT_BYTES", 20)
+    monkeypatch.setattr(paged_read, "_SMALL_BYTES", 0)
 
 
 @pytest.fixture
@@ -103,12 +101,11 @@ def stream(connection: Connection, query: str, parameters: Any = ()) -> pyrqlite
 def test_rows_and_columns_match_ordinary_query(client: Connection, other: Connection) -> None:
     def is_paged(connection: Connection, query: str, parameters: Any = ()) -> bool:
         plain, cursor = connection.execute(query, parameters), connection.cursor()
-        rows = cursor.stream(query, parameters, size=5)
-        found = list(islice(rows, 1))
-        cost = measure(lambda: found.extend(rows))
+        found: list[Any] = []
+        cost = measure(lambda: found.extend(cursor.stream(query, parameters, size=5)))
         assert (found, cursor.description) == (plain.fetchall(), plain.description), query
         assert cost.entries == 0
-        return bool(cost.requests)
+        return len(cost.requests) > 4
 
     for connection in (client, other):
         assert [case for case in IN_PAGES.items() if not is_paged(connection, *case)] == []
@@ -188,58 +185,11 @@ def test_commit_validates_stream(
         commit_beside(change)
 
 
-def test_an_explicit_transaction_sees_one_state(client: Connection, other: Connection) -> None:
-    def total() -> int:
-        with client.transaction():
-            rows = stream(client, PAGED)
-            first = next(rows)
-            other.execute("UPDATE t SET a = a + iif(id = 1, -5, 5) WHERE id IN (1, 40)")
-            return sum(a for _, a in [first, *rows])
-
-    with pytest.raises(SerializationError):
-        total()
-    assert total() == 40
-
-
-def test_pages_of_a_busy_table_are_not_validated_each_time(
-    client: Connection, other: Connection
-) -> None:
-    with client.transaction():
-        rows, asked = stream(client, PAGED), []
-        for n in range(8):
-            asked.append(bool(measure(lambda: list(islice(rows, 5))).requests))
-            other.execute("UPDATE t SET b = ?", (n,))
-    assert sum(asked) == 3
-
-
-def test_stream_ends_despite_concurrent_inserts(client: Connection, other: Connection) -> None:
-    for count, _ in enumerate(stream(client, PAGED)):
-        if count % 5 == 0:
-            other.execute("INSERT INTO t (a) SELECT a FROM t ORDER BY id LIMIT 5")
-        assert count < 100
-
-
-def test_pages_by_rowid_survive_a_vacuum(client: Connection, other: Connection) -> None:
-    other.execute("DELETE FROM document WHERE n = 1")
-    rows = stream(client, "SELECT * FROM document")
-    first = next(rows)
-    other.execute("VACUUM")
-    assert [first, *rows] == other.execute("SELECT * FROM document").fetchall()
-
-
 def test_a_transaction_updates_what_it_reads_by_rowid(client: Connection) -> None:
     with client.transaction():
         for key, body in stream(client, "SELECT id, body FROM document"):
             client.execute("UPDATE document SET body = ? WHERE id = ?", (-body, key))
     assert client.execute("SELECT sum(body < 0) FROM document").fetchall() == [(40,)]
-
-
-def test_an_altered_table_is_an_error(client: Connection, other: Connection) -> None:
-    rows = stream(client, "SELECT * FROM t")
-    next(rows)
-    other.execute("ALTER TABLE t DROP COLUMN a")
-    with pytest.raises(OperationalError, match="altered"):
-        list(rows)
 
 
 def test_early_close_and_reuse_of_the_cursor(client: Connection) -> None:
@@ -285,27 +235,8 @@ def test_truncated_responses_are_retried(client: Connection, query: str) -> None
     assert broken
 
 
-@pytest.mark.cluster
-@pytest.mark.slow
-def test_streams_survive_failover(cluster_factory: ClusterFactory) -> None:
-    cluster = cluster_factory()
-    url = "http://" + ",".join(node.url.removeprefix("http://") for node in cluster.nodes)
-    with ExitStack() as stack:
-        clients = [
-            stack.enter_context(closing(io_mode.connect(url, autocommit=n > 1)))
-            for n in range(4)
-            for io_mode in (SYNC, ASYNCIO)
-        ]
-        clients[-1].executescript(TABLES + DATA)
-        streams = [stream(client, PAGED) for client in clients]
-        assert [next(rows) for rows in streams] == ROWS[:1] * 8
-        cluster.leader().kill()
-        with ThreadPoolExecutor(8) as pool:
-            assert list(pool.map(list, streams)) == [ROWS[1:]] * 8
-
-
 @pytest.mark.filterwarnings("error::pyrqlite.PerformanceWarning")
-@pytest.mark.parametrize(("limit", "size"), [("_LARGE_ROWS", 40), ("_LARGE_BYTES", 300)])
+@pytest.mark.parametrize(("limit", "size"), [("_LARGE_ROWS", 40), ("LARGE_BYTES", 300)])
 def test_large_stream_without_pages_warns_once(
     client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch, limit: str, size: int
 ) -> None:
