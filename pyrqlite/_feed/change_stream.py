@@ -29,7 +29,13 @@ from pyrqlite._feed.position import CopyProgress, FeedPosition
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._transport.sans_io import Flow, Sleep
-from pyrqlite.errors import AccessDeniedError, OperationalError, PositionLostError, ProgrammingError
+from pyrqlite.errors import (
+    AccessDeniedError,
+    NotSupportedError,
+    OperationalError,
+    PositionLostError,
+    ProgrammingError,
+)
 from pyrqlite.row import Row
 
 # Retry delays in seconds. A read-only user cannot refresh the triggers after DDL, and waits for the
@@ -83,6 +89,16 @@ class _FeedTable:
         columns = self.column_names + rowid
         self.logged = logged_table(table)._replace(columns=columns)
         self.order = order._replace(columns=columns)
+
+        is_never_null = all(column.not_null for column in table.primary_key)
+        self.has_nullable_key = not (is_never_null or table.without_rowid or table.rowid_column)
+
+    def shared_key_error(self) -> NotSupportedError:
+        return NotSupportedError(
+            f"several rows of {self.name} have the same primary key, because it contains NULL, so "
+            "the feed cannot tell them apart. Give them distinct keys and resume the feed, or "
+            "leave this table out of `tables`"
+        )
 
     def entry(self, values: tuple[Any, ...]) -> _ChangeEntry:
         row = Row(self, values[: len(self.column_names)])
@@ -283,7 +299,11 @@ class FeedReader:
 
     def _entries(self, page: LogPage, name: str) -> Iterator[tuple[int, _ChangeEntry]]:
         table = self._tables[name]
-        for seq, key, values in page.changes[name]:
+        changes = page.changes[name]
+        if len({change.seq for change in changes}) < len(changes):  # a key has matched two rows
+            raise table.shared_key_error()
+
+        for seq, key, values in changes:
             entry = None if values is None else table.entry(values)
             if entry is None or entry.key != key:
                 # Emit a deletion if the row is gone, or if its key is no longer identical to the
@@ -307,8 +327,9 @@ class FeedReader:
         table = self._tables[name]
         after = copy.after if name == copy.table else None
 
-        head, rows, is_end = yield from read_copy(
-            session, before.log, table.order, after or (), before.subset
+        nullable = table.logged if table.has_nullable_key else None
+        head, rows, is_end, has_shared_key = yield from read_copy(
+            session, before.log, table.order, after or (), before.subset, nullable
         )
         self._check_resets(head.resets)
         log = head.end._replace(seq=before.log.seq)
@@ -321,6 +342,8 @@ class FeedReader:
         following = at(None, copy.with_done(names[: copy.done + 1]))
         if name in map(fold, head.resets):  # the table will be copied when its reset is reached
             return [], following
+        if has_shared_key:
+            raise table.shared_key_error()
 
         changes = []
         if after is None:

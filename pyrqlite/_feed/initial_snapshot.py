@@ -19,6 +19,7 @@ from pyrqlite._plan.packing.packed_query import WrongForm
 from pyrqlite._protocol.messages import Rows
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.literals import real_literal, string_literal
+from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.types import Value
@@ -30,6 +31,8 @@ class CopyPage(NamedTuple):
     head: LogHead
     rows: Rows
     is_end: bool
+    # A row has the same primary key as another row, which takes a NULL in the key.
+    has_shared_key: bool
 
 
 def parents_first(schema: Schema, names: Collection[str]) -> list[str]:
@@ -70,17 +73,22 @@ def read_copy(
     table: LoggedTable,
     after: Sequence[Value],
     subset: Subset | None,
+    nullable: LoggedTable | None,
 ) -> Flow[CopyPage]:
     """Return the page that follows the key `after`, or the first page if `after` is empty.
+
+    `nullable` is the table with its primary key, if that key can contain NULL.
 
     Size limits and errors are the same as for `LogReader.read_page`.
     """
     packing = EXACT
     while True:
         sent = log_reader.packing_for(session, packing)
-        query = _query(table, after, sent)
-        head, [result] = yield from log_reader.read_with_head(
-            session, position, position.seq, [query], subset=subset
+        queries = [_query(table, after, sent)]
+        if nullable is not None:
+            queries.append(_shared_key_query(table, after, nullable))
+        head, [result, *shared] = yield from log_reader.read_with_head(
+            session, position, position.seq, queries, subset=subset
         )
         if sent != log_reader.packing_for(session, packing):
             continue  # the response revealed an older server, which needs a different packing
@@ -94,7 +102,8 @@ def read_copy(
         # Each row starts with the running total of bytes.
         is_too_large = any(row[0] > log_reader.PAGE_BYTES for row in rows)
         is_full = is_too_large or len(rows) == log_reader.PAGE_ROWS
-        return CopyPage(head, [row[1:] for row in rows], is_end=not is_full)
+        has_shared_key = any(found.check().values for found in shared)
+        return CopyPage(head, [row[1:] for row in rows], not is_full, has_shared_key)
 
 
 def _query(table: LoggedTable, after: Sequence[Value], packing: str) -> str:
@@ -104,21 +113,13 @@ def _query(table: LoggedTable, after: Sequence[Value], packing: str) -> str:
     columns = [f"t.{quote_name(column)}" for column in table.columns]
     names = key_columns(len(key))
 
-    def collated(values: Sequence[str]) -> str:
-        pairs = zip(values, table.collations, strict=True)
-        return ", ".join(f"{value} COLLATE {quote_name(collation)}" for value, collation in pairs)
-
-    is_later = "1"
-    if len(after) == len(key):
-        literals = [_literal(value) for value in after]
-        is_later = f"({', '.join(key)}) > ({collated(literals)})"
-
     listed = ", ".join(f"{value} AS {name}" for value, name in zip(key, names, strict=True))
     sized = (
-        f"SELECT {listed}, 1 + {log_reader.size_of(columns)} AS size FROM {source}"
-        f" WHERE {is_later} ORDER BY {collated(key)} LIMIT {log_reader.PAGE_ROWS}"
+        f"SELECT {listed}, 1 + {log_reader.size_of(columns)} AS size {_page_source(table, after)}"
     )
-    summed = f"SELECT *, sum(size) OVER (ORDER BY {collated(names)}) AS bytes FROM ({sized})"
+    summed = (
+        f"SELECT *, sum(size) OVER (ORDER BY {_collated(table, names)}) AS bytes FROM ({sized})"
+    )
 
     select_list = log_reader.packed(["c.bytes", *columns], packing)
     return (
@@ -126,6 +127,41 @@ def _query(table: LoggedTable, after: Sequence[Value], packing: str) -> str:
         f" CROSS JOIN {source} ON {log_reader.has_key(table)}"
         f" WHERE c.bytes - c.size <= {log_reader.PAGE_BYTES}"
     )
+
+
+def _shared_key_query(table: LoggedTable, after: Sequence[Value], keyed: LoggedTable) -> str:
+    """Build a query that has a row if the primary key of a row in the page is not unique."""
+    names = key_columns(len(keyed.key))
+    pairs = zip(keyed.key, names, strict=True)
+    listed = ", ".join(f"t.{quote_name(column)} AS {name}" for column, name in pairs)
+    has_null = join_terms(" OR ", [f"c.{name} IS NULL" for name in names])
+    second_row = (
+        f"SELECT 1 FROM {quote_name(table.name)} AS t WHERE {log_reader.has_key(keyed)}"
+        " LIMIT 1 OFFSET 1"
+    )
+    return (
+        f"SELECT 1 FROM (SELECT {listed} {_page_source(table, after)}) AS c"
+        f" WHERE ({has_null}) AND ({second_row}) LIMIT 1"
+    )
+
+
+def _page_source(table: LoggedTable, after: Sequence[Value]) -> str:
+    """Return the clauses from FROM to LIMIT that select a page's rows as `t`."""
+    key = [f"t.{quote_name(column)}" for column in table.key]
+    is_later = "1"
+    if len(after) == len(key):
+        literals = [_literal(value) for value in after]
+        is_later = f"({', '.join(key)}) > ({_collated(table, literals)})"
+
+    return (
+        f"FROM {quote_name(table.name)} AS t WHERE {is_later}"
+        f" ORDER BY {_collated(table, key)} LIMIT {log_reader.PAGE_ROWS}"
+    )
+
+
+def _collated(table: LoggedTable, values: Sequence[str]) -> str:
+    pairs = zip(values, table.collations, strict=True)
+    return ", ".join(f"{value} COLLATE {quote_name(collation)}" for value, collation in pairs)
 
 
 def _literal(value: Value) -> str:

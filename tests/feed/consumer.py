@@ -55,8 +55,8 @@ class Consumer:
 
 
 def comparable(rows: dict[tuple[Any, ...], dict[str, Any]]) -> set[str]:
-    """Return the rows as strings, skipping keys that contain NULL, which are not unique."""
-    return {repr(row) for row in rows.items() if None not in row[0]}
+    """Return the rows as strings."""
+    return {repr(row) for row in rows.items()}
 
 
 def execute_over_http(url: str, *statements: str, may_fail: bool = False) -> int:

@@ -27,7 +27,14 @@ from pyrqlite._feed.position import FeedPosition
 from pyrqlite._replica import log_applier
 from pyrqlite.local_cluster import find_rqlited
 from rqlite_embedded import EmbeddedServer, Options
-from tests.feed.consumer import Consumer, download, execute_over_http, open_serialized, tables_in
+from tests.feed.consumer import (
+    Consumer,
+    download,
+    execute_over_http,
+    open_serialized,
+    tables_in,
+    user_tables,
+)
 from tests.feed.replica import Replica
 from tests.feed.statements import Statements
 from tests.support.plain_http import send_once
@@ -180,9 +187,28 @@ class Fuzzer:
             self.consumer, self._feed = Consumer(self.connection), None
             self._read(limit)
             return False
+        except pyrqlite.NotSupportedError:
+            self._delete_null_keys()
+            self._feed = None
+            return self._read(limit)
         if limit is None:
             consumer.position, self._feed, self._was_restored = self._feed.position, None, False
         return True
+
+    def _delete_null_keys(self) -> None:
+        """Follow the advice of a feed that has met rows with the same key."""
+        deletes = []
+        with open_serialized(download(self.url)) as database:
+            for name in user_tables(database):
+                columns = database.execute("SELECT name FROM pragma_table_info(?) WHERE pk", [name])
+                terms = [f"{pyrqlite.quote_name(str(column))} IS NULL" for (column,) in columns]
+                rows = f"FROM {pyrqlite.quote_name(name)} WHERE {' OR '.join(terms) or 0}"
+                if database.execute(f"SELECT count(*) {rows}").get > 1:
+                    deletes.append(f"DELETE {rows}")
+
+        assert deletes, "the feed has refused distinct keys"
+        self.counts["shared keys"] += 1
+        execute_over_http(self.url, *self._record("outside", deletes))
 
     def _is_trimmed(self) -> bool:
         with open_serialized(download(self.url)) as database:
@@ -213,7 +239,11 @@ class Fuzzer:
         # Whichever reader runs first recreates the triggers after external DDL.
         if is_replica_first := self.random.random() < 0.5:
             self.replica.check(file)
+        corrections = self.counts["shared keys"]
         self._read(None)
+        if self.counts["shared keys"] > corrections:
+            poll_next(self.replica.connection)
+            file = download(self.url)
         self.consumer.check(tables := tables_in(file))
         self.of_quiet.read()
         self.of_quiet.check({"quiet": tables["quiet"]})

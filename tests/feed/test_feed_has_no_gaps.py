@@ -54,23 +54,12 @@ def test_a_crash_after_each_change(
     assert catch_up(url, consumer) == []
 
 
-@pytest.mark.parametrize(
-    ("write", "rows"),
-    [
-        ("UPDATE t SET k = 'A'", [("A", 0), None, ("A", 0)]),
-        (
-            "INSERT INTO t VALUES (NULL, 1), (NULL, 2), (NULL, 3)",
-            [(None, 1), (None, 2), (None, 3)],
-        ),
-    ],
-)
-def test_a_crash_among_the_changes_of_one_logged_key(
-    url: str, consumer: Consumer, write: str, rows: list[object]
-) -> None:
+def test_a_crash_among_the_changes_of_one_logged_key(url: str, consumer: Consumer) -> None:
     table = "CREATE TABLE t (k TEXT COLLATE NOCASE PRIMARY KEY, a)"
     begin(url, consumer, table, "INSERT INTO t VALUES ('a', 0)")
-    execute_over_http(url, write)
-    assert [change.row for _ in range(12) for change in consumer.read(1)] == rows
+    execute_over_http(url, "UPDATE t SET k = 'A'")
+    rows = [change.row for _ in range(12) for change in consumer.read(1)]
+    assert rows == [("A", 0), None, ("A", 0)]
     assert catch_up(url, consumer) == []
 
 
