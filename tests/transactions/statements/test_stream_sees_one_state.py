@@ -16,11 +16,12 @@ from pyrqlite import Connection, OperationalError, SerializationError
 from pyrqlite._database.reads import paged_read
 from pyrqlite._transport.sans_io import Request
 from rqlite_embedded import EmbeddedServer, Options
-from tests.support.clients import Connect, as_process, count_requests, query, write_unless_locked
+from tests.support.clients import Connect, count_requests, query, write_unless_locked
 from tests.support.io_modes import SYNC, IOMode, asyncio_is_slow
 from tests.support.meter import measure
 from tests.support.plain_http import send_once
 from tests.support.servers import ClusterFactory, RunningServer
+from tests.support.simulated_processes import as_process
 from tests.transactions.with_replica import connect, has_replica, nodes_only  # noqa: F401
 
 io_mode = asyncio_is_slow
