@@ -12,7 +12,7 @@ sees a row, and are used only if they all held at the time of the last page.
 | a larger one is read again under the database lock | a busy table could never be read            |
 | past the initial last key, the rest is one page    | fast writers could make the read endless    |
 
-The lock is only a help: it does not stop other programs, and a user may lack the permission to take
+The lock is only a help: it does not stop other programs, and some connections may not take
 it. If the versions change nonetheless, comparing the pages decides.
 """
 
@@ -127,10 +127,11 @@ def read_in_pages(
                 "another client altered a table while it was being streamed: run the query again"
             )
 
-        # Even a read-only connection takes the lock, or a steady writer would starve it.
-        lock = Lock(session.for_bookkeeping())
+        # A read-only connection may run visitors' SQL, which must not make writers wait.
+        may_lock = not (has_lock or session.is_read_only)
+        lock = Lock(session)
         lock.begin_statement(plan.whole.statement.text)
-        flow = _copy_again(session, reader, options, None if has_lock else lock)
+        flow = _copy_again(session, reader, options, lock if may_lock else None)
         copy, is_one_state = yield from lock.release_after(flow)
         if copy.has_null_key:
             return None
@@ -139,9 +140,9 @@ def read_in_pages(
 
     raise OperationalError(
         "the rows of this large stream kept changing while they were read, and the database lock "
-        "could not prevent it: the writer is another program, or this user lacks the `execute` "
-        "permission. Stream smaller ranges of keys, or read the result in one request with "
-        "`SELECT * FROM (...)`"
+        "could not prevent it: the writer is another program, the connection is read-only, or its "
+        "user lacks the `execute` permission. Stream smaller ranges of keys, or read the result in "
+        "one request with `SELECT * FROM (...)`"
     )
 
 

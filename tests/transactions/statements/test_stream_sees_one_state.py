@@ -16,7 +16,13 @@ from pyrqlite import Connection, OperationalError, SerializationError
 from pyrqlite._database.reads import paged_read
 from pyrqlite._transport.sans_io import Request
 from rqlite_embedded import EmbeddedServer, Options
-from tests.support.clients import Connect, count_requests, query, write_unless_locked
+from tests.support.clients import (
+    Connect,
+    as_another_client,
+    count_requests,
+    query,
+    write_unless_locked,
+)
 from tests.support.io_modes import SYNC, IOMode, asyncio_is_slow
 from tests.support.meter import measure
 from tests.support.plain_http import send_once
@@ -91,7 +97,7 @@ def assert_one_state(connection: Connection) -> None:
 
 
 @pytest.mark.parametrize("is_large", [False, True], ids=["moderate", "large"])
-@pytest.mark.parametrize("mode", ["autocommit", "implicit", "explicit", "query_only"])
+@pytest.mark.parametrize("mode", ["autocommit", "implicit", "explicit"])
 def test_busy_writer(
     client: Connection, rival: Connection, mode: str, is_large: bool, request: pytest.FixtureRequest
 ) -> None:
@@ -100,8 +106,6 @@ def test_busy_writer(
     client.autocommit = mode == "autocommit"
     if mode == "explicit":
         client.execute("BEGIN")
-    if mode == "query_only":
-        client.execute("PRAGMA query_only = ON")
 
     applied: list[bool] = []
     between_pages(client, lambda: applied.append(write_unless_locked(rival, TRANSFER)))
@@ -248,6 +252,18 @@ def test_database_that_the_driver_has_never_written(
     outside("DROP TABLE _pyrqlite_versions")
     between_pages(other, lambda: outside(TRANSFER))
     assert_one_state(other)
+
+
+def test_read_only_connection_never_makes_writers_wait(
+    client: Connection, rival: Connection, request: pytest.FixtureRequest
+) -> None:
+    client.execute("PRAGMA query_only = ON")
+    between_pages(client, lambda: as_another_client(rival.execute, TRANSFER))
+    assert_one_state(client)
+
+    request.getfixturevalue("large")
+    with pytest.raises(OperationalError, match="read-only"):
+        next(stream(client))
 
 
 @nodes_only
