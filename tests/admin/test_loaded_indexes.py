@@ -137,6 +137,12 @@ def test_load_fails_without_the_permission_to_rebuild(
         WAYS["admin.boot"](url, foreign_file(tmp_path, SCHEMAS[0]))
 
 
+def test_key_in_another_order_is_refused_with_a_remedy(tmp_path: Path) -> None:
+    path = foreign_file(tmp_path, SCHEMAS[-1])
+    with pytest.raises(pyrqlite.ProgrammingError, match="redefined collation"), open_source(path):
+        pytest.fail("the file was accepted")
+
+
 def test_ordinary_indexes_are_left_alone(tmp_path: Path) -> None:
     schema = f"{FILM} CREATE INDEX by_rating ON film (rating COLLATE binary DESC, id)"
     with open_source(foreign_file(tmp_path, schema)) as source:
