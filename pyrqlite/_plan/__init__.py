@@ -21,8 +21,7 @@ Special cases, which an ordinary transaction does not use:
     write_splitting      splits a write into a query and a write with constant rows
     keyset_pagination    splits a large query into pages
     row_locks            lock names, and the queries behind SKIP LOCKED and NOWAIT
-    provisional_values   columns that triggers fill with a time or random number at commit
-    volatile_columns     the data that such a value can reach, which a commit cannot recheck
+    volatile_columns     the data that a trigger's time or random number can reach
     replaced_builtins    functions and collations overridden by a server extension
     catalog_filter       hides the driver's objects from queries of `sqlite_master`
     migrations/          table changes that copy no rows, and conversions to a new column type

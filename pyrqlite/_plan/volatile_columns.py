@@ -1,8 +1,7 @@
-"""Find the data that can differ each time a transaction's writes run.
+"""Find the data that a clock, a random call or a counter in a transaction's triggers can reach.
 
-The driver cannot freeze a clock or a random call in a trigger or a view. A commit therefore does
-not recheck reads of the tables that such a value can reach. Missing a table causes false conflicts,
-and an extra table hides other programs' writes to it.
+A transaction must know whether a result has shown such a value (`pinned_values.py`). If the value
+cannot be pinned, the commit also does not recheck reads of the tables that it reaches.
 
 An expression is *volatile* if it makes such a call or reads volatile data. Whatever a volatile
 expression decides is volatile too:
@@ -28,17 +27,25 @@ from pyrqlite._plan.binding.cascades import (
     fired_by,
     side_effects,
 )
-from pyrqlite._plan.binding.column_values import inserted_columns
-from pyrqlite._plan.binding.used_tables import relations_in, used_tables, views_in
+from pyrqlite._plan.binding.column_values import inserted_columns, names_in
+from pyrqlite._plan.binding.used_tables import (
+    hides_reads,
+    reach,
+    read_columns,
+    relations_in,
+    used_tables,
+    views_in,
+)
 from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL
 from pyrqlite._plan.conflicts.read_set_completeness import VOLATILE
+from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
 from pyrqlite._plan.determinism.freezing.defaults import omitted_defaults, replaces_null
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.pragma import shows_connection
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
 from pyrqlite._sql.statement import Statement, parse
-from pyrqlite._sql.volatile_functions import source_of_call
+from pyrqlite._sql.volatile_functions import source_of_call, stored_times
 
 # Folded (table, column) pairs. The column is None if even the table's set of rows is volatile.
 VolatileColumns = frozenset[tuple[str, str | None]]
@@ -84,6 +91,72 @@ def has_volatile_returning(
     if any(table in (WRITES_ALL, write.target.name.folded) for table, _ in columns):
         return True
     return bool(_Propagation(schema, columns).volatile_reads(write))
+
+
+def reaches(columns: VolatileColumns, rw_sets: ReadWriteSets) -> bool:
+    """Return whether a statement may use a table that has one of these columns."""
+    if not columns:
+        return False
+    if not rw_sets.has_known_tables:
+        return True
+    return any(table == WRITES_ALL or table in rw_sets.tables for table, _ in columns)
+
+
+def may_read(statement: Statement, schema: Schema | None, columns: VolatileColumns) -> bool:
+    """Return whether a statement, apart from its triggers, may read volatile data."""
+    if schema is None:
+        return True
+
+    read = schema.keep(read_columns, statement, schema)
+    if read is None or not read.isdisjoint(columns):
+        return True
+
+    whole_tables = {table for table, column in columns if column is None}
+    if WRITES_ALL in whole_tables or any(table in whole_tables for table, _ in read):
+        return True
+
+    definitions = [view.definition for view in views_in([statement.tree], schema)]
+    if any(hides_reads(node) for node in (statement.tree, *definitions)):
+        return True
+
+    # A virtual table, such as a full-text index, can read columns that the query does not name.
+    tables = [schema.table(name) for name, _ in read]
+    return any(table is not None and table.kind == "virtual" for table in tables)
+
+
+def decides_outcome(statement: Statement, schema: Schema | None, columns: VolatileColumns) -> bool:
+    """Return whether a write's row count, or a RAISE in its triggers, may be volatile.
+
+    `columns` is the result of `volatile_after` for this write.
+    """
+    if schema is None:
+        return True
+    result: bool = schema.keep(_decides_outcome, statement, schema, columns)
+    return result
+
+
+def _decides_outcome(statement: Statement, schema: Schema, columns: VolatileColumns) -> bool:
+    write = statement.tree
+    if not isinstance(write, tree.Write) or (WRITES_ALL, None) in columns:
+        return True
+    if (write.target.name.folded, None) in columns:
+        return True
+
+    propagation = _Propagation(schema, columns)
+    names = {column or table for table, column in columns}
+    for trigger in reach(statement, schema).triggers:
+        definition = trigger.definition
+        if not isinstance(definition, tree.CreateTrigger):
+            return True
+
+        for step in definition.body:
+            if step.has(tree.Raise):
+                parts = [step, definition.when] if definition.when else [step]
+                if any(_volatile_calls(part) or propagation.volatile_reads(part) for part in parts):
+                    return True
+                if not names.isdisjoint(names_in(definition)):
+                    return True
+    return False
 
 
 def _after_write(statement: Statement, schema: Schema, earlier: VolatileColumns) -> VolatileColumns:
@@ -152,10 +225,13 @@ class _Propagation:
 
     def _follow_write(self, write: tree.Write, inputs: set[tree.AstNode], resolution: str) -> None:
         """Add what the volatile nodes in `inputs` decide about a write."""
+        name = write.target.name.folded
+        if self._may_resolve_volatile_collision(write, resolution):
+            self.columns.add((name, None))
+            self._add_changes(changes_of(write, resolution))
         if not inputs:
             return
 
-        name = write.target.name.folded
         stored: set[tree.AstNode] = set()
         for column, value in _stored_values(write, self._schema.table(name)):
             if found := inputs.intersection(value.walk(tree.AstNode)):
@@ -164,6 +240,14 @@ class _Propagation:
 
         if inputs - stored:
             self._add_changes(changes_of(write, resolution))
+
+    def _may_resolve_volatile_collision(self, write: tree.Write, resolution: str) -> bool:
+        """Return whether a volatile unique value may make a write replace or update another row."""
+        name = write.target.name.folded
+        table = self._schema.table(name)
+        if table is None or not (resolution in ("IGNORE", "REPLACE") or write.has(tree.Upsert)):
+            return False
+        return any((name, column) in self.columns for column in table.unique_columns)
 
     def _follow_defaults(self, write: tree.Write, resolution: str) -> None:
         name = write.target.name.folded
@@ -187,7 +271,7 @@ class _Propagation:
 
     def _add_column(self, name: str, column: str, resolution: str) -> None:
         table = self._schema.table(name)
-        if table is None or _may_decide_rows(table, column, resolution):
+        if table is None or _may_decide_rows(self._schema, table, column, resolution):
             self.columns.add((name, None))
             return
 
@@ -207,7 +291,8 @@ class _Propagation:
             relations.append(node.target)
         for relation in relations:
             for view in views_in([relation], self._schema):
-                if view.sources & VOLATILE or any(self._table_reads(view.definition)):
+                is_volatile = view.sources & VOLATILE or stored_times(view.definition)
+                if is_volatile or any(self._table_reads(view.definition)):
                     reads.add(relation)
         return reads
 
@@ -233,7 +318,8 @@ class _Propagation:
 
 
 def _volatile_calls(node: tree.AstNode) -> set[tree.AstNode]:
-    return {call for call in node.walk(tree.FunctionCall) if source_of_call(call) & VOLATILE}
+    calls: set[tree.AstNode] = {call for call, _ in stored_times(node)}
+    return calls | {call for call in node.walk(tree.FunctionCall) if source_of_call(call) & VOLATILE}
 
 
 def _stored_values(write: tree.Write, table: Table | None) -> Iterator[tuple[str, tree.Expression]]:
@@ -248,13 +334,20 @@ def _stored_values(write: tree.Write, table: Table | None) -> Iterator[tuple[str
             yield from zip(names, row.items, strict=False)
 
 
-def _may_decide_rows(table: Table, column: str, resolution: str) -> bool:
+def _may_decide_rows(schema: Schema, table: Table, column: str, resolution: str) -> bool:
     """Return whether a column's value may decide which rows are skipped, replaced or cascaded to."""
     if table.kind != "table" or table.resolves_conflicts or resolution == "IGNORE":
         return True
-    if column in table.unique_columns or column in ROWID_NAMES:
+    if column in ROWID_NAMES or any(column == fold(key.name) for key in table.primary_key):
         return True
-    return any(column in key.columns for key in table.foreign_keys)
+    if any(column in key.columns for key in table.foreign_keys):
+        return True
+    if column not in table.unique_columns:
+        return False
+
+    name = fold(table.name)
+    keys = (key for child in schema.children_of(name) for key in schema.tables[child].foreign_keys)
+    return resolution == "REPLACE" or any(column in key.parent_columns for key in keys)
 
 
 def _has_implicit_columns(node: tree.AstNode) -> bool:

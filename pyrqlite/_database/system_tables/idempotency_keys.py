@@ -33,8 +33,7 @@ from pyrqlite._sql.minify import one_line
 
 GENERATION_SECONDS = 600
 KEPT_GENERATIONS = 12
-# A generation also ends after this many renewals. Otherwise, a generation that a wrong clock has
-# dated in the future might never end.
+# A generation also ends after this many renewals, in case the clients' clocks stand still.
 MAX_RENEWALS = 10_000
 # A slot that has been idle this long is not reused. The process may have been suspended and cloned
 # from a VM snapshot, and clones that share a slot would use up each other's keys. Idle time is
@@ -77,13 +76,17 @@ _DELETE_EXPIRED = one_line(f"""
     DELETE FROM {IDEMPOTENCY_KEYS}
     WHERE (SELECT renewals FROM {GENERATION}) = 0 AND generation <= {_LAST_EXPIRED}
 """)
-_COUNT_RENEWAL = f"REPLACE INTO {GENERATION} SELECT number, began, renewals + 1 FROM {GENERATION}"
+# A generation that a wrong clock has dated in the future begins now instead.
+_COUNT_RENEWAL = (
+    f"REPLACE INTO {GENERATION} SELECT number, min(began, ?), renewals + 1 FROM {GENERATION}"
+)
 
 
-def renewal() -> list[WireStatement]:
+def renewal(leader_time: int | None) -> list[WireStatement]:
     """Return the statements that start a new generation when it is due.
 
     The last result reports the current generation as its rowid, so no read permission is needed.
+    `leader_time`, in microseconds, keeps a client whose clock is behind from backdating it.
     """
     now = int(time.time())
     epoch = _random_bits(_EPOCH_BITS)
@@ -92,7 +95,7 @@ def renewal() -> list[WireStatement]:
         [_FIRST_GENERATION, first, now],
         [_NEXT_GENERATION, now],
         _DELETE_EXPIRED,
-        _COUNT_RENEWAL,
+        [_COUNT_RENEWAL, max(now, (leader_time or 0) // 1_000_000)],
     ]
 
 

@@ -20,7 +20,6 @@ from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.packing.bulk_insert import too_large
 from pyrqlite._plan.packing.packed_query import check_strings
 from pyrqlite._plan.plan import WritePlan, plan
-from pyrqlite._plan.provisional_values import check_use
 from pyrqlite._plan.write_splitting import NullInKey, SplitWrite
 from pyrqlite._protocol.error_mapping import without_values
 from pyrqlite._protocol.messages import wire_statement
@@ -56,8 +55,6 @@ def run_split(
         name = changing_call(split.statement, original.calls, original.counts, len(parameter_sets))
         if name:
             raise NeedsServer(f"the value of {name}() changes from row to row")
-    if transaction is not None and transaction.log.provisional:
-        check_use(original, transaction.log.provisional)
 
     if len(parameter_sets) == 1 or split.is_of_values:
         constants = []

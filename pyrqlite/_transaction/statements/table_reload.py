@@ -54,8 +54,7 @@ def _reload(session: Session, transaction: Transaction, name: str) -> Flow[None]
 
     needs_keys = StaleTable(name, StalePart.NEXT_KEY) in transaction.dry_runs.since_ddl
     query = plan(parse(_query(layout, needs_keys=needs_keys)), schema)
-    is_provisional = any(table == name for table, _ in log.provisional)
-    if is_provisional or not log.is_serializable or log.shows_volatile(query.rw_sets.wide):
+    if not log.is_serializable or log.shows_volatile(query.rw_sets.wide):
         raise NeedsServer("its rows may be different at the commit")
 
     yield from transaction.lock_policy.before_reload(transaction.lock_database)
