@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pyrqlite.admin import verify
-from tests.determinism.fault_injection import CLOCKED_TABLES, INVARIANTS, PROVISIONAL, FaultInjector
+from tests.determinism.fault_injection import CLOCKED_TABLES, INVARIANTS, FaultInjector
 from tests.support.node_contents import (
     contents,
     differing_tables,
@@ -28,7 +28,6 @@ from tests.support.rqlited import (
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning"),
-    pytest.mark.filterwarnings(f"ignore:{PROVISIONAL}:pyrqlite.ProvisionalValueWarning"),
 ]
 
 KILLS = int(os.environ.get("PYRQLITE_FAULT_KILLS", "3"))  # in each phase

@@ -128,7 +128,7 @@ def write_head(
     watermark = version_table.raise_watermark(session.database.clock)
     begin, *rest = _begin(setup)
     if session.options.name is None and ticket_id is None:  # joined to reduce overhead
-        return [[f"{watermark[0]}; {begin}", watermark[1], watermark[2]], *rest]
+        return [[f"{watermark[0]}; {begin}", *watermark[1:]], *rest]
 
     head: list[WireStatement] = [watermark, *database_name.record(session)]
     if ticket_id is not None:

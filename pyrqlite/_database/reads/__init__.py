@@ -1,5 +1,5 @@
 """Run a query on a node.
 
 `query` sends the query and decodes its rows. `snapshot` reads the version clock in the same
-snapshot as the query.
+snapshot as the query. `query_time` gives the query the connection's time of day.
 """

@@ -102,7 +102,6 @@ def test_an_old_dry_run_on_an_untracked_table_is_repeated(
         "SELECT * FROM pragma_query_only, pragma_page_count",
     ],
 )
-@pytest.mark.filterwarnings("ignore::pyrqlite.ProvisionalValueWarning")
 def test_clocks_and_random_numbers_do_not_conflict(
     client: Connection, other: Connection, fake_clock: FakeClock, sql: str
 ) -> None:

@@ -198,7 +198,7 @@ def test_trigger_sees_the_time_that_the_commit_stores(
     stamp = f"UPDATE t SET b = {now} WHERE id = new.id"
     other.execute(f"CREATE TRIGGER stamp AFTER UPDATE OF a ON t BEGIN {stamp}; END")
     other.execute("INSERT INTO t VALUES (1, 0, NULL)")
-    monkeypatch.setattr(transaction_write, "statement_time", lambda *_: 1_000_000)
+    monkeypatch.setattr(transaction_write, "sql_time", lambda *_: 1_000_000)
     calls.clear()
 
     client.execute("BEGIN IMMEDIATE")

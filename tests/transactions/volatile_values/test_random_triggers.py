@@ -13,7 +13,6 @@ from tests.support.io_modes import asyncio_is_slow
 from tests.support.meter import measure
 
 io_mode = asyncio_is_slow
-pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.ProvisionalValueWarning")
 each_begin = pytest.mark.parametrize("begin", ["BEGIN", "BEGIN IMMEDIATE"])
 
 ADD = "INSERT INTO invite (id, team) VALUES (?, 1)"
@@ -204,7 +203,7 @@ def test_repetitions_draw_new_values(
     assert commit_and_compare(client) < seen
 
 
-def test_idle_trigger_makes_nothing_provisional(client: Connection, other: Connection) -> None:
+def test_write_can_compare_the_column_of_an_idle_trigger(client: Connection, other: Connection) -> None:
     other.executescript(TOKEN)
     client.execute("INSERT INTO invite (code) VALUES ('given')")
     assert client.execute("UPDATE invite SET team = 1 WHERE code = 'given'").rowcount == 1

@@ -1,0 +1,151 @@
+"""Run a query at the connection's time, which its writes read too, instead of the node's.
+
+Otherwise a row that was stored with 'now' might not be due yet, or a DELETE could take other rows
+than the query before it had shown.
+
+    the query reads                    its request also             and is repeated if
+    a view with a clock, as a copy     asserts the view's text      the view has changed
+    a name that is not a known table   asks whether it is a view    it is one, and reads the clock
+    the clock, without a schema        asks for triggers' clocks    they correct the time
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from datetime import datetime
+
+from pyrqlite._database.delivery.exactly_once import MAX_PREPARATIONS, schema_keeps_changing
+from pyrqlite._database.prepare import current_time
+from pyrqlite._database.schema_loader import current_schema, schema_at_node
+from pyrqlite._database.state.session import CallOptions, CursorResult, Session
+from pyrqlite._plan.binding.system_table_names import TRIGGER_TIME
+from pyrqlite._plan.conflicts.schema_fingerprint import fingerprint
+from pyrqlite._plan.determinism.freezing.freeze import time_text
+from pyrqlite._plan.determinism.freezing.query_times import QueryTimes
+from pyrqlite._plan.plan import ReadPlan
+from pyrqlite._protocol.messages import BatchResult, WireStatement, dumps
+from pyrqlite._runtime import monotonic
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import ParameterizedStatement, Statement
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import DatabaseError
+
+_Sender = Callable[[Sequence[WireStatement]], Flow[BatchResult]]
+
+# Among the names of relations, this one stands for the triggers.
+_TRIGGERS = ""
+_VIEWS = "SELECT 1 FROM main.sqlite_schema WHERE type = 'view' AND"
+_CLOCK_WORDS = ("current_", "date(", "time(", "timediff(", "julianday(", "unixepoch(", "now")
+_MENTIONS_CLOCK = " OR ".join(f"instr(replace(lower(sql), ' ', ''), '{word}')" for word in _CLOCK_WORDS)
+_MAY_BE_CLOCK_VIEW = (
+    f"EXISTS ({_VIEWS} instr(?, json_quote(lower(name)))) AND EXISTS ({_VIEWS} ({_MENTIONS_CLOCK}))"
+)
+_HAS_CLOCK_TRIGGER = f"EXISTS (SELECT 1 FROM main.sqlite_schema WHERE instr(sql, '{TRIGGER_TIME}'))"
+
+
+class SchemaCheck:
+    """A condition that travels with a query, and holds if the query needs a newer schema."""
+
+    def __init__(self, condition: str, values: Sequence[object]) -> None:
+        self._wire_statement: WireStatement = [f"SELECT {condition} AS holds", *values]
+        self.holds = False
+
+    def send(self, send: _Sender, wire_statements: Sequence[WireStatement]) -> Flow[BatchResult]:
+        """Send statements together with the condition, and return only their results."""
+        batch_result = yield from send([self._wire_statement, *wire_statements])
+        self.holds = bool(batch_result.results.pop(0).check().values[0][0])
+        return batch_result
+
+
+def at_time(
+    session: Session, query: ParameterizedStatement, schema: Schema | None, now: datetime | None = None
+) -> ParameterizedStatement:
+    """Return a query that reads `now` or the connection's time, with copies of `schema`'s views."""
+    original = ReadPlan.of(query.original, schema).times.statement_for(query.values)
+    if original is None:
+        return query
+
+    statement: Statement | None = original
+    if query.statement is not query.original:
+        statement = ReadPlan.of(query.statement, schema).times.statement_for(query.values)
+    if statement is None:  # it is frozen already
+        return query
+
+    time = time_text(now or current_time(session))
+    return ParameterizedStatement(original, statement, [*query.values, time])
+
+
+def may_read_clock(session: Session, query: ParameterizedStatement) -> bool:
+    """Return whether a query needs `read_at_own_time`."""
+    times = ReadPlan.of(query.original, session.database.schema_cache.at_node).times
+    return times.has_calls or bool(times.relations and (times.views or _unknown(session, times)))
+
+
+def read_at_own_time(
+    session: Session,
+    query: ParameterizedStatement,
+    options: CallOptions,
+    send: _Sender,
+    run: Callable[[ParameterizedStatement, SchemaCheck | None], Flow[CursorResult]],
+) -> Flow[CursorResult]:
+    """Call `run` with the query at the connection's time. `send` asks the node that it reads."""
+    cache = session.database.schema_cache
+    schema = cache.at_node
+    is_current = False
+    for _ in range(MAX_PREPARATIONS):
+        times = ReadPlan.of(query.original, schema).times
+        unknown = [] if is_current else _unknown(session, times)
+        check = _check_for(times, unknown, schema)
+        cursor_result = None
+        try:
+            cursor_result = yield from run(at_time(session, query, schema), check)
+        except DatabaseError:
+            if check is None or not check.holds:
+                raise
+        else:
+            if check is None or not check.holds:
+                cache.record_clockless(unknown)
+                return cursor_result
+
+        if options.read_kind.needs_leader:
+            cache.mark_possibly_stale()
+            schema = yield from current_schema(session)
+        else:
+            schema = yield from schema_at_node(send, schema or Schema())
+            cache.put_at_node(schema)
+        is_current = True
+        cache.record_clockless(unknown)
+
+        reads_clock = times.has_calls or times.views or ReadPlan.of(query.original, schema).times.views
+        if cursor_result is not None and not reads_clock:
+            return cursor_result
+
+    raise schema_keeps_changing()
+
+
+def _unknown(session: Session, times: QueryTimes) -> list[str]:
+    """Return the names about which the node must be asked."""
+    cache = session.database.schema_cache
+    names = set(times.relations)
+    if times.has_calls and cache.at_node is None:
+        names.add(_TRIGGERS)
+
+    now = monotonic.now()
+    return [name for name in names if cache.clockless_until.get(name, 0.0) <= now]
+
+
+def _check_for(times: QueryTimes, unknown: list[str], schema: Schema | None) -> SchemaCheck | None:
+    conditions = []
+    values: list[object] = []
+    if times.views and schema is not None:
+        expected = fingerprint(schema, times.view_names)
+        conditions.append(expected.differs)
+        values += expected.values
+
+    names = [name for name in unknown if name != _TRIGGERS and name not in times.view_names]
+    if names:
+        conditions.append(_MAY_BE_CLOCK_VIEW)
+        values.append(dumps(names).decode())
+    if _TRIGGERS in unknown:
+        conditions.append(_HAS_CLOCK_TRIGGER)
+    return SchemaCheck(" OR ".join(conditions), values) if conditions else None
