@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from unittest import mock
 
 import pytest
 
@@ -17,16 +16,14 @@ from tests.support.clients import count_requests, query
 from tests.support.fake_clock import FakeClock
 from tests.support.replica_sites import ROWS, Site, from_replica
 from tests.support.servers import RunningServer
-
-YEAR_IN_NANOSECONDS = 365 * 86_400 * 10**9
+from tests.support.wrong_clocks import YEAR, date_versions
 
 
 @pytest.fixture
 def site(server: RunningServer, tmp_path: Path) -> Iterator[Site]:
     """A database that has had one write with next year's date, and its later `backup.db`."""
     with Site(server.url, tmp_path) as site:
-        with mock.patch("time.time_ns", return_value=time.time_ns() + YEAR_IN_NANOSECONDS):
-            site.writer.execute("UPDATE t SET n = 0")
+        site.without_driver(date_versions(YEAR))
 
         # These writes move the watermark ahead of the clock, so it no longer reveals a restore.
         for _ in range(40):

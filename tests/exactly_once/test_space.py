@@ -120,7 +120,16 @@ def test_keys_of_exited_processes_expire(counter: Counter) -> None:
     assert counter.keys() == KEPT_GENERATIONS
 
 
-def test_keys_with_future_timestamps_still_expire(counter: Counter) -> None:
+def test_keys_expire_after_one_write_with_a_future_date(counter: Counter) -> None:
+    counter.add_in_new_processes(1, 12 * MONTH)
+    counter.now -= 12 * MONTH
+
+    counter.add_in_new_processes(2 * KEPT_GENERATIONS, GENERATION_SECONDS)
+
+    assert counter.keys() == KEPT_GENERATIONS
+
+
+def test_many_renewals_end_a_generation(counter: Counter) -> None:
     counter.add_in_new_processes(1, 100 * MONTH)
     counter.now -= 100 * MONTH
     counter.run(f"UPDATE {GENERATION} SET renewals = {MAX_RENEWALS}")

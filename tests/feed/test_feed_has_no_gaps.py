@@ -21,6 +21,8 @@ from tests.support.clients import Counting, count_requests, query
 from tests.support.io_modes import replace_transport
 from tests.support.plain_http import send_once
 from tests.support.servers import ClusterFactory
+from tests.support.simulated_processes import as_process
+from tests.support.wrong_clocks import YEAR, date_versions
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a)"
 ROWS = "INSERT INTO t VALUES (1, 'x'), (2, 'y'), (3, 'z')"
@@ -105,6 +107,25 @@ def test_restore_that_reuses_sequence_number_is_detected(url: str, consumer: Con
     consumer.read()
     restore(url, backup)
     consumer.connection.execute(write, ["after"])
+    with pytest.raises(PositionLostError, match="restored"):
+        consumer.read()
+
+
+def test_restore_after_a_wrong_date_is_detected(url: str, consumer: Consumer) -> None:
+    begin(url, consumer, TABLE, ROWS)
+    execute_over_http(url, date_versions(YEAR))
+    backup = download(url)
+
+    def write(process: int) -> None:
+        with closing(pyrqlite.connect(url, autocommit=True, **as_process(process))) as writer:
+            for _ in range(200):  # enough to make equal stamps improbable
+                writer.execute("UPDATE t SET a = a || '.' WHERE id = 1")
+
+    write(process=1)
+    consumer.read()
+    restore(url, backup)
+    write(process=2)
+
     with pytest.raises(PositionLostError, match="restored"):
         consumer.read()
 

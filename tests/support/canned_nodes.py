@@ -127,7 +127,7 @@ class Sent:
 
 
 _MOVE = re.compile(
-    rb'\[\["INSERT INTO _pyrqlite_versions [^"]*",\d+,\d+\],\["INSERT INTO _pyrqlite_versions'
+    rb'\[\["INSERT INTO _pyrqlite_versions [^"]*",\d+,\d+,\d+\],\["INSERT INTO _pyrqlite_versions'
 )
 
 

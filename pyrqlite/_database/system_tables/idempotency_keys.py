@@ -35,6 +35,9 @@ GENERATION_SECONDS = 600
 KEPT_GENERATIONS = 12
 # A generation also ends after this many renewals, in case the clients' clocks stand still.
 MAX_RENEWALS = 10_000
+# A generation that a wrong clock has dated in the future gets the current date after this many
+# renewals. If that happened at once, clocks that keep disagreeing would race through generations.
+_DOUBTFUL_RENEWALS = 5
 # A slot that has been idle this long is not reused. The process may have been suspended and cloned
 # from a VM snapshot, and clones that share a slot would use up each other's keys. Idle time is
 # measured by the wall clock, because only that clock reveals a suspension.
@@ -76,10 +79,11 @@ _DELETE_EXPIRED = one_line(f"""
     DELETE FROM {IDEMPOTENCY_KEYS}
     WHERE (SELECT renewals FROM {GENERATION}) = 0 AND generation <= {_LAST_EXPIRED}
 """)
-# A generation that a wrong clock has dated in the future begins now instead.
-_COUNT_RENEWAL = (
-    f"REPLACE INTO {GENERATION} SELECT number, min(began, ?), renewals + 1 FROM {GENERATION}"
-)
+_COUNT_RENEWAL = one_line(f"""
+    REPLACE INTO {GENERATION}
+    SELECT number, iif(renewals < {_DOUBTFUL_RENEWALS}, began, min(began, ?)), renewals + 1
+    FROM {GENERATION}
+""")
 
 
 def renewal(leader_time: int | None) -> list[WireStatement]:
