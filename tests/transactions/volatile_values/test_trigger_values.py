@@ -153,6 +153,7 @@ def test_a_caught_error_keeps_its_cause(writer: Connection, time: Clock) -> None
     "then",
     [
         "",
+        "UPDATE bid SET state = 'late' WHERE deadline < unixepoch()",
         "SELECT title FROM post",
         "UPDATE post SET title = 'newer' WHERE id = 1",
         "INSERT INTO post (title) VALUES ('c') RETURNING id",
@@ -160,7 +161,7 @@ def test_a_caught_error_keeps_its_cause(writer: Connection, time: Clock) -> None
     ],
 )
 def test_an_unread_time_is_the_commits(writer: Connection, time: Clock, then: str) -> None:
-    writer.execute("UPDATE post SET title = 'new' WHERE id = 1 AND updated_at = 0")
+    writer.execute(UPDATE)
     writer.execute(then)
 
     time.seconds += 100
