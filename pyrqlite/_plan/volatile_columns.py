@@ -319,7 +319,9 @@ class _Propagation:
 
 def _volatile_calls(node: tree.AstNode) -> set[tree.AstNode]:
     calls: set[tree.AstNode] = {call for call, _ in stored_times(node)}
-    return calls | {call for call in node.walk(tree.FunctionCall) if source_of_call(call) & VOLATILE}
+    return calls | {
+        call for call in node.walk(tree.FunctionCall) if source_of_call(call) & VOLATILE
+    }
 
 
 def _stored_values(write: tree.Write, table: Table | None) -> Iterator[tuple[str, tree.Expression]]:

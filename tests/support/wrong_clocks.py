@@ -5,7 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from unittest import mock
+
+import pytest
 
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 
@@ -16,10 +17,9 @@ YEAR = 365 * 86_400
 def clock_ahead(seconds: int) -> Iterator[None]:
     """Shift the time of day for Python. The servers' SQLite keeps the real time."""
     time_ns = time.time_ns
-    with (
-        mock.patch("time.time_ns", lambda: time_ns() + seconds * 10**9),
-        mock.patch("time.time", lambda: time_ns() / 1e9 + seconds),
-    ):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "time_ns", lambda: time_ns() + seconds * 10**9)
+        patch.setattr(time, "time", lambda: time_ns() / 1e9 + seconds)
         yield
 
 

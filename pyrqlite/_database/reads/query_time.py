@@ -36,7 +36,9 @@ _Sender = Callable[[Sequence[WireStatement]], Flow[BatchResult]]
 _TRIGGERS = ""
 _VIEWS = "SELECT 1 FROM main.sqlite_schema WHERE type = 'view' AND"
 _CLOCK_WORDS = ("current_", "date(", "time(", "timediff(", "julianday(", "unixepoch(", "now")
-_MENTIONS_CLOCK = " OR ".join(f"instr(replace(lower(sql), ' ', ''), '{word}')" for word in _CLOCK_WORDS)
+_MENTIONS_CLOCK = " OR ".join(
+    f"instr(replace(lower(sql), ' ', ''), '{word}')" for word in _CLOCK_WORDS
+)
 _MAY_BE_CLOCK_VIEW = (
     f"EXISTS ({_VIEWS} instr(?, json_quote(lower(name)))) AND EXISTS ({_VIEWS} ({_MENTIONS_CLOCK}))"
 )
@@ -58,7 +60,10 @@ class SchemaCheck:
 
 
 def at_time(
-    session: Session, query: ParameterizedStatement, schema: Schema | None, now: datetime | None = None
+    session: Session,
+    query: ParameterizedStatement,
+    schema: Schema | None,
+    now: datetime | None = None,
 ) -> ParameterizedStatement:
     """Return a query that reads `now` or the connection's time, with copies of `schema`'s views."""
     original = ReadPlan.of(query.original, schema).times.statement_for(query.values)
@@ -116,7 +121,9 @@ def read_at_own_time(
         is_current = True
         cache.record_clockless(unknown)
 
-        reads_clock = times.has_calls or times.views or ReadPlan.of(query.original, schema).times.views
+        reads_clock = (
+            times.has_calls or times.views or ReadPlan.of(query.original, schema).times.views
+        )
         if cursor_result is not None and not reads_clock:
             return cursor_result
 

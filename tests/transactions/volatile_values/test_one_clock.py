@@ -67,7 +67,11 @@ def reader(request: pytest.FixtureRequest, connect: Connect) -> Connection:
         ("SELECT CURRENT_DATE, CURRENT_TIME, unixepoch()", [], [("2001-09-09", "01:46:40", 10**9)]),
         ("SELECT datetime('subsec'), strftime('%Y')", [], [(NOW_TEXT, "2001")]),
         ("SELECT date('NOW', ?), ? LIMIT ?", ["+1 day", 1.5, 1], [("2001-09-10", 1.5)]),
-        ("SELECT date(?), date(?), ?", ["now", "2020-01-01", b"\0"], [("2001-09-09", "2020-01-01", b"\0")]),
+        (
+            "SELECT date(?), date(?), ?",
+            ["now", "2020-01-01", b"\0"],
+            [("2001-09-09", "2020-01-01", b"\0")],
+        ),
         ("SELECT date(coalesce(ended, 'now')) FROM job WHERE id = ?", [1], [("2001-09-09",)]),
         ('SELECT date("now")', [], [("2001-09-09",)]),
         ("SELECT * FROM due", [], [(1, 999999999)]),
@@ -154,7 +158,9 @@ def test_a_lock_holder_does_not_go_behind_the_watermark(other: Connection) -> No
     other.execute(TOUCH)
     other.execute(BUMP, [1])
     other.execute(date_versions(0.3))
-    other.execute("UPDATE job SET at = (SELECT n / 1000 / 1e3 FROM _pyrqlite_versions WHERE name = '')")
+    other.execute(
+        "UPDATE job SET at = (SELECT n / 1000 / 1e3 FROM _pyrqlite_versions WHERE name = '')"
+    )
 
     other.execute("BEGIN IMMEDIATE")
     other.execute(BUMP, [2])

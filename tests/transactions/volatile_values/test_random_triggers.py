@@ -203,7 +203,9 @@ def test_repetitions_draw_new_values(
     assert commit_and_compare(client) < seen
 
 
-def test_write_can_compare_the_column_of_an_idle_trigger(client: Connection, other: Connection) -> None:
+def test_write_can_compare_the_column_of_an_idle_trigger(
+    client: Connection, other: Connection
+) -> None:
     other.executescript(TOKEN)
     client.execute("INSERT INTO invite (code) VALUES ('given')")
     assert client.execute("UPDATE invite SET team = 1 WHERE code = 'given'").rowcount == 1

@@ -64,7 +64,9 @@ class QueryTimes:
 
     def _may_be_view(self, reference: tree.TableRef) -> bool:
         name = reference.name.folded
-        return not (name in self._schema.tables or reference.arguments or name.startswith(_BUILT_IN))
+        return not (
+            name in self._schema.tables or reference.arguments or name.startswith(_BUILT_IN)
+        )
 
     def statement_for(self, values: Sequence[Value]) -> Statement | None:
         """Return the query that takes the time after `values`, or None if it reads no clock."""
