@@ -95,10 +95,8 @@ def has_volatile_returning(
 
 def reaches(columns: VolatileColumns, rw_sets: ReadWriteSets) -> bool:
     """Return whether a statement may use a table that has one of these columns."""
-    if not columns:
-        return False
     if not rw_sets.has_known_tables:
-        return True
+        return bool(columns)
     return any(table == WRITES_ALL or table in rw_sets.tables for table, _ in columns)
 
 

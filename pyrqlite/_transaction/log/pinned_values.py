@@ -30,7 +30,7 @@ class PinnedValues:
 
     def follow_query(self, query: Plan, rw_sets: ReadWriteSets) -> bool:
         """Record a query before it runs. Return whether it is the first to show a value."""
-        if self.are_shown or not reaches(self._columns, rw_sets):
+        if self.are_shown or not self._reaches(rw_sets):
             return False
 
         self.are_shown = may_read(query.statement, query.schema, self._columns)
@@ -41,7 +41,7 @@ class PinnedValues:
         plan = write.plan
         statement = plan.statement
         earlier = self._columns
-        uses_earlier = reaches(earlier, write.rw_sets)
+        uses_earlier = self._reaches(write.rw_sets)
         if self.are_shown or write.pins.has_own_inputs:
             return False
         if not (uses_earlier or plan.trigger_inputs.has_rows):
@@ -58,5 +58,8 @@ class PinnedValues:
 
     def follow_tables(self, rw_sets: ReadWriteSets) -> None:
         """Record a result, such as an error, that may depend on any column of its tables."""
-        if reaches(self._columns, rw_sets):
+        if self._reaches(rw_sets):
             self.are_shown = True
+
+    def _reaches(self, rw_sets: ReadWriteSets) -> bool:
+        return bool(self._columns) and reaches(self._columns, rw_sets)
