@@ -17,6 +17,9 @@ class BuiltinWrapper:
         is found in sets of functions   `os.stat in os.supports_dir_fd`
         is pickled by its name          `pool.map(os.stat, paths)`
 
+    It must also pass for a function. pyfakefs replaces only what `inspect` takes for one, and a
+    test would otherwise write to real files.
+
     Args:
         name: The function's module and name, as in "os:stat".
     """
@@ -31,6 +34,16 @@ class BuiltinWrapper:
 
     def __call__(self, /, *arguments: Any, **options: Any) -> Any:
         return self._call(*arguments, **options)
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        return type(self._original)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._original, name)
+
+    def __repr__(self) -> str:
+        return repr(self._original)
 
     def __eq__(self, other: object) -> bool:
         return self._original == other

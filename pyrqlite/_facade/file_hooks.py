@@ -6,6 +6,7 @@ every child process.
 
 from __future__ import annotations
 
+import builtins
 import sys
 from collections.abc import Callable
 from functools import wraps
@@ -61,9 +62,15 @@ def _wrap_module(module: ModuleType) -> None:
         class_name, _, name = full_name.rpartition(".")
         owner = getattr(module, class_name) if class_name else module
         original = getattr(owner, name, None)
-        if original is not None:
-            _originals.setdefault((owner, name), original)
-            setattr(owner, name, _wrapper(f"{module.__name__}:{full_name}", original, replacement))
+        if original is None:
+            continue
+
+        _originals.setdefault((owner, name), original)
+        if (module.__name__, name) == ("io", "open") and original == builtins.open:
+            wrapper: _Function = builtins.open  # one function with two names
+        else:
+            wrapper = _wrapper(f"{module.__name__}:{full_name}", original, replacement)
+        setattr(owner, name, wrapper)
 
 
 def _wrapper(name: str, original: _Function, replacement: _Function) -> _Function:
@@ -79,7 +86,12 @@ def _wrapper(name: str, original: _Function, replacement: _Function) -> _Functio
     if isinstance(original, FunctionType):
         return function
     if isinstance(original, type):
-        members = {"__new__": construct, "__module__": original.__module__, "__slots__": ()}
+        members = {
+            "__new__": construct,
+            "__doc__": original.__doc__,
+            "__module__": original.__module__,
+            "__slots__": (),
+        }
         return type(original.__name__, (original,), members)
     return BuiltinWrapper(name, original, replacement)
 

@@ -14,6 +14,8 @@ from __future__ import annotations
 
 import io
 import os
+import sys
+import warnings
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
@@ -26,6 +28,7 @@ _SERVER_CHUNK = 64 * 1024  # the most that common web servers read at once
 # A large buffer would make a header check look like a large read.
 _BUFFER_SIZE = 512
 _LAST_BYTE = PLACEHOLDER_SIZE - 1
+_CALLER = 3  # the stack level above `open_file` and its `BuiltinWrapper`
 
 
 def open_file(
@@ -40,6 +43,14 @@ def open_file(
     opener: Any = None,
 ) -> Any:
     """Open a file like `open`. For a placeholder, put a `_Placeholder` below the buffer."""
+    # The standard function would attribute its two warnings to this module.
+    if sys.flags.warn_default_encoding and "b" not in mode:
+        encoding = io.text_encoding(encoding, _CALLER)
+    if buffering == 1 and "b" in mode:
+        message = "line buffering (buffering=1) isn't supported in binary mode"
+        warnings.warn(f"{message}, the default buffer size will be used", RuntimeWarning, _CALLER)
+        buffering = -1
+
     opened = original(file, mode, buffering, encoding, errors, newline, closefd, opener)
     path = _path_of(opened.fileno())
     if path is None or not opened.readable():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import io
 import mmap
 import os
@@ -9,6 +10,7 @@ import pickle
 import shutil
 import socket
 import sqlite3
+import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -127,3 +129,26 @@ def test_wrappers_behave_like_built_in_functions() -> None:
         assert file.write("ok") == 2
     assert pickle.loads(pickle.dumps(os.stat)) is os.stat
     assert os.stat in os.supports_follow_symlinks
+    assert io.open is open
+    assert mmap.mmap.__doc__
+
+
+@pytest.mark.parametrize(("module", "name"), [(io, "open"), (os, "stat"), (os, "rename")])
+def test_wrappers_pass_for_built_in_functions(module: object, name: str) -> None:
+    """pyfakefs finds the functions to replace by their kind, name and module."""
+    wrapper = getattr(module, name)
+    original = inspect.unwrap(wrapper)
+
+    assert inspect.isbuiltin(wrapper)
+    assert (wrapper.__name__, wrapper.__module__) == (name, original.__module__)
+    assert inspect.getfullargspec(wrapper) == inspect.getfullargspec(original)
+
+
+def test_warnings_of_open_name_the_caller() -> None:
+    program = "open('note', 'wb', buffering=1).close(); open('note').close()"
+    command = [sys.executable, "-X", "warn_default_encoding", "-c", program]
+
+    warnings = subprocess.run(command, capture_output=True, text=True, check=True).stderr
+
+    assert "<string>:1: RuntimeWarning: line buffering" in warnings
+    assert "<string>:1: EncodingWarning" in warnings
