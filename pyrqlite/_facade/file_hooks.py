@@ -28,6 +28,8 @@ _REPLACEMENTS: dict[str, dict[str, _Function]] = {
         "access": file_lookups.look_up,
         "copy_file_range": file_reads.copy_range,
         "link": file_copies.rename,
+        "lstat": file_lookups.look_up,
+        "open": file_lookups.look_up,
         "pread": file_reads.pread,
         "read": file_reads.read,
         "rename": file_copies.rename,

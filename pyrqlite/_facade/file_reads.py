@@ -22,6 +22,7 @@ from typing import Any
 
 from pyrqlite._facade.database_paths import PLACEHOLDER_SIZE, placeholder_path
 from pyrqlite._facade.file_copies import current_file, incomplete_read
+from pyrqlite._facade.file_lookups import create_if_due
 
 _Function = Callable[..., Any]
 _SERVER_CHUNK = 64 * 1024  # the most that common web servers read at once
@@ -51,6 +52,7 @@ def open_file(
         warnings.warn(f"{message}, the default buffer size will be used", RuntimeWarning, _CALLER)
         buffering = -1
 
+    create_if_due(file)
     opened = original(file, mode, buffering, encoding, errors, newline, closefd, opener)
     path = _path_of(opened.fileno())
     if path is None or not opened.readable():
