@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import os
 import sqlite3
-import weakref
 from collections.abc import Callable
 from typing import Any
 
@@ -21,14 +20,13 @@ from pyrqlite._facade.builtin_wrapper import BuiltinWrapper
 from pyrqlite._facade.database_paths import DatabaseName, real_path, redirected_path, size_of
 from pyrqlite.errors import OperationalError, hides_locals
 
-# Each name, with a reference to an object that has configured it.
-_names: set[tuple[str, weakref.ref[object]]] = set()
+# A name is never released, because a program may keep the name and discard its engine.
+_names: set[str] = set()
 
 
-def reserve_name(name: str, owner: object) -> None:
-    """Refuse to open a missing or empty file called `name`, for as long as `owner` exists."""
-    entry = (name, weakref.ref(owner, lambda _: _names.discard(entry)))
-    _names.add(entry)
+def reserve_name(name: str) -> None:
+    """Refuse to open a missing or empty file called `name`, from now on."""
+    _names.add(name)
     wrap_connect()
 
 
@@ -58,7 +56,7 @@ def refuse_cluster_name(database: DatabaseName) -> None:
     if path is None or size_of(path) or redirected_path(database) is not None:
         return
 
-    for name in {name for name, _ in _names.copy()}:
+    for name in _names.copy():
         if os.path.normcase(os.path.realpath(name)) == os.path.normcase(path):
             raise OperationalError(
                 f"{name!r} is the name of a database on an rqlite cluster, and the file {path} "

@@ -46,11 +46,12 @@ def test_other_files_open() -> None:
             assert type(connection) is sqlite3.Connection
 
 
-def test_name_is_free_once_its_engine_is_gone() -> None:
+def test_name_is_refused_after_its_engine_is_gone() -> None:
     create_engine("rqlite://localhost/journal")
     gc.collect()
 
-    sqlite3.connect("journal").close()
+    with pytest.raises(sqlite3.OperationalError, match="pyrqlite backup"):
+        sqlite3.connect("journal")
 
 
 def test_url_with_a_trailing_slash_has_no_name() -> None:
