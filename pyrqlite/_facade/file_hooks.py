@@ -32,6 +32,7 @@ _REPLACEMENTS: dict[str, dict[str, _Function]] = {
         "open": file_lookups.look_up,
         "pread": file_reads.pread,
         "read": file_reads.read,
+        "readv": file_reads.readv,
         "rename": file_copies.rename,
         "replace": file_copies.rename,
         "sendfile": file_reads.sendfile,

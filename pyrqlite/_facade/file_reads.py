@@ -3,7 +3,7 @@
     the program                                 its purpose     the result
     reads the start of the file                 a header check  the placeholder's bytes
     first reads everything, or over 64 kB       a copy, a hash  the cluster's data
-    reads to the end in smaller pieces          a download      OSError at the last byte
+    reads to the end in smaller pieces          a download      OSError at the end
     takes the descriptor or seeks to the end,   a download      OSError
     and then reads everything
 
@@ -61,10 +61,11 @@ def open_file(
     # Whoever has opened the descriptor may have asked for its size.
     is_measured = isinstance(file, int) or opener is not None
     if buffering == 0:
-        return _Placeholder(opened, path, is_measured)
+        return _Placeholder(opened, path, is_measured, is_buffered=False)
 
     buffer = opened if "b" in mode else opened.detach()
-    buffer = type(buffer)(_Placeholder(buffer.detach(), path, is_measured), _BUFFER_SIZE)
+    raw = _Placeholder(buffer.detach(), path, is_measured, is_buffered=True)
+    buffer = type(buffer)(raw, _BUFFER_SIZE)
     if "b" in mode:
         return buffer
 
@@ -76,11 +77,12 @@ def open_file(
 class _Placeholder(io.RawIOBase):
     """An open placeholder, which a large first read exchanges for a copy of the cluster's data."""
 
-    def __init__(self, file: io.FileIO, path: str, is_measured: bool) -> None:
+    def __init__(self, file: io.FileIO, path: str, is_measured: bool, is_buffered: bool) -> None:
         self.name = file.name
         self.mode = file.mode
         # The caller may know the placeholder's size. `file_copies.copyfileobj` reads this too.
         self.is_measured = is_measured
+        self._is_buffered = is_buffered
         self._path = path
         self._file = file
         self._is_copy = False
@@ -99,9 +101,13 @@ class _Placeholder(io.RawIOBase):
         position = self._file.tell()
         if self._is_copy or position > _LAST_BYTE:
             return self._file.readinto(view)
-        if position == _LAST_BYTE:
-            raise incomplete_read(self._path)
-        return self._file.readinto(view[: _LAST_BYTE - position])
+
+        # A buffer reads ahead, and comes back if the program needs more. A program that reads
+        # directly would take a short result for the end of the file.
+        if self._is_buffered and position < _limit(position):
+            view = view[: _limit(position) - position]
+        _check_range(self._path, position, len(view))
+        return self._file.readinto(view)
 
     def _download(self) -> None:
         if self._is_copy:
@@ -147,18 +153,23 @@ class _Placeholder(io.RawIOBase):
 
 def read(original: _Function, fd: int, length: int, /) -> Any:
     """Call `os.read`, unless it reaches the end of a placeholder."""
-    data = original(fd, length)
-    # Pipes are read often, so avoid the system call unless the data ends as a placeholder does.
-    if data.endswith(b"\0") and _path_of(fd) and os.lseek(fd, 0, os.SEEK_CUR) > _LAST_BYTE:
-        os.lseek(fd, -len(data), os.SEEK_CUR)  # a second attempt must not find the end of the file
-        _refuse(fd)
-    return data
+    if path := _path_of(fd):
+        _check_range(path, os.lseek(fd, 0, os.SEEK_CUR), length)
+    return original(fd, length)
+
+
+def readv(original: _Function, fd: int, buffers: Any, /) -> Any:
+    """Call `os.readv`, unless it reaches the end of a placeholder."""
+    if path := _path_of(fd):
+        length = sum(memoryview(buffer).nbytes for buffer in buffers)
+        _check_range(path, os.lseek(fd, 0, os.SEEK_CUR), length)
+    return original(fd, buffers)
 
 
 def pread(original: _Function, fd: int, length: int, offset: int, /) -> Any:
     """Call `os.pread`, unless it reaches the end of a placeholder."""
-    if offset <= _LAST_BYTE < offset + length:
-        _refuse(fd)
+    if path := _path_of(fd):
+        _check_range(path, offset, length)
     return original(fd, length, offset)
 
 
@@ -179,6 +190,18 @@ def map_file(original: Any, cls: type, fileno: int, length: int, *rest: Any, **o
     if fileno != -1 and length in (0, PLACEHOLDER_SIZE):
         _refuse(fileno)
     return original.__new__(cls, fileno, length, *rest, **options)
+
+
+def _limit(position: int) -> int:
+    """Return the offset of the first byte that a read from `position` must not get."""
+    # A check of the file's type may read 8 kB at once. A copy page by page must fail before it has
+    # the last page, because it never asks for the odd byte after that.
+    return _LAST_BYTE if position == 0 else _LAST_BYTE - 1
+
+
+def _check_range(path: str, position: int, length: int) -> None:
+    if length > 0 and position <= _LAST_BYTE and position + length > _limit(position):
+        raise incomplete_read(path)
 
 
 def _refuse(descriptor: int) -> None:

@@ -65,6 +65,9 @@ def to_socket(file: BinaryIO) -> None:
 INCOMPLETE_READS: dict[str, Reader] = {
     "chunks": partial(in_chunks, 65536),
     "announced size": lambda file: file.read(FILE.stat().st_size),
+    "pages": lambda file: [file.read(4096) for _ in range(FILE.stat().st_size // 4096)],
+    "pages with os.read": lambda file: [os.read(file.fileno(), 4096) for _ in range(2)],
+    "one chunk": lambda file: file.read(65536),
     "lines": list,
     "header and rest": lambda file: file.read(16) + file.read(),
     "http.server": as_http_server,
@@ -74,6 +77,7 @@ INCOMPLETE_READS: dict[str, Reader] = {
     "mmap": lambda file: mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ),
 }
 if sys.platform == "linux":
+    INCOMPLETE_READS["readv"] = lambda file: os.readv(file.fileno(), [bytearray(65536)])
     INCOMPLETE_READS["pread"] = lambda file: os.pread(file.fileno(), 65536, 0)
     INCOMPLETE_READS["copy_file_range"] = lambda file: os.copy_file_range(file.fileno(), -1, 65536)
 
@@ -92,9 +96,10 @@ def test_text_has_the_clusters_data() -> None:
     assert "CREATE TABLE t" in FILE.read_text("latin-1")
 
 
+@pytest.mark.parametrize("buffering", [-1, 0])
 @pytest.mark.parametrize("name", INCOMPLETE_READS)
-def test_other_read_to_the_end_raises(name: str) -> None:
-    with FILE.open("rb") as file, pytest.raises(OSError, match="would miss the cluster's data"):
+def test_other_read_to_the_end_raises(name: str, buffering: int) -> None:
+    with FILE.open("rb", buffering) as file, pytest.raises(OSError, match="would miss the cluster"):
         INCOMPLETE_READS[name](file)
 
 
@@ -109,6 +114,16 @@ def test_header_and_size_can_be_checked() -> None:
         file.seek(0)
         assert file.read(4096).startswith(HEADER)
         assert os.fstat(file.fileno()).st_size == FILE.stat().st_size
+
+
+@pytest.mark.parametrize("buffering", [-1, 0])
+@pytest.mark.parametrize("size", [100, 8000, 8192])
+def test_files_type_can_be_checked(size: int, buffering: int) -> None:
+    with FILE.open("rb", buffering) as file:
+        start = file.read(size)
+
+    assert start.startswith(HEADER)
+    assert len(start) == size
 
 
 def test_other_file_of_the_same_size_is_read_as_it_is() -> None:
