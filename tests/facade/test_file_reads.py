@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import io
 import mmap
 import os
@@ -9,6 +10,7 @@ import pickle
 import shutil
 import socket
 import sqlite3
+import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -63,6 +65,9 @@ def to_socket(file: BinaryIO) -> None:
 INCOMPLETE_READS: dict[str, Reader] = {
     "chunks": partial(in_chunks, 65536),
     "announced size": lambda file: file.read(FILE.stat().st_size),
+    "pages": lambda file: [file.read(4096) for _ in range(FILE.stat().st_size // 4096)],
+    "pages with os.read": lambda file: [os.read(file.fileno(), 4096) for _ in range(2)],
+    "one chunk": lambda file: file.read(65536),
     "lines": list,
     "header and rest": lambda file: file.read(16) + file.read(),
     "http.server": as_http_server,
@@ -72,6 +77,7 @@ INCOMPLETE_READS: dict[str, Reader] = {
     "mmap": lambda file: mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ),
 }
 if sys.platform == "linux":
+    INCOMPLETE_READS["readv"] = lambda file: os.readv(file.fileno(), [bytearray(65536)])
     INCOMPLETE_READS["pread"] = lambda file: os.pread(file.fileno(), 65536, 0)
     INCOMPLETE_READS["copy_file_range"] = lambda file: os.copy_file_range(file.fileno(), -1, 65536)
 
@@ -90,9 +96,10 @@ def test_text_has_the_clusters_data() -> None:
     assert "CREATE TABLE t" in FILE.read_text("latin-1")
 
 
+@pytest.mark.parametrize("buffering", [-1, 0])
 @pytest.mark.parametrize("name", INCOMPLETE_READS)
-def test_other_read_to_the_end_raises(name: str) -> None:
-    with FILE.open("rb") as file, pytest.raises(OSError, match="would miss the cluster's data"):
+def test_other_read_to_the_end_raises(name: str, buffering: int) -> None:
+    with FILE.open("rb", buffering) as file, pytest.raises(OSError, match="would miss the cluster"):
         INCOMPLETE_READS[name](file)
 
 
@@ -107,6 +114,16 @@ def test_header_and_size_can_be_checked() -> None:
         file.seek(0)
         assert file.read(4096).startswith(HEADER)
         assert os.fstat(file.fileno()).st_size == FILE.stat().st_size
+
+
+@pytest.mark.parametrize("buffering", [-1, 0])
+@pytest.mark.parametrize("size", [100, 8000, 8192])
+def test_files_type_can_be_checked(size: int, buffering: int) -> None:
+    with FILE.open("rb", buffering) as file:
+        start = file.read(size)
+
+    assert start.startswith(HEADER)
+    assert len(start) == size
 
 
 def test_other_file_of_the_same_size_is_read_as_it_is() -> None:
@@ -127,3 +144,26 @@ def test_wrappers_behave_like_built_in_functions() -> None:
         assert file.write("ok") == 2
     assert pickle.loads(pickle.dumps(os.stat)) is os.stat
     assert os.stat in os.supports_follow_symlinks
+    assert io.open is open
+    assert mmap.mmap.__doc__
+
+
+@pytest.mark.parametrize(("module", "name"), [(io, "open"), (os, "stat"), (os, "rename")])
+def test_wrappers_pass_for_built_in_functions(module: object, name: str) -> None:
+    """pyfakefs finds the functions to replace by their kind, name and module."""
+    wrapper = getattr(module, name)
+    original = inspect.unwrap(wrapper)
+
+    assert inspect.isbuiltin(wrapper)
+    assert (wrapper.__name__, wrapper.__module__) == (name, original.__module__)
+    assert inspect.getfullargspec(wrapper) == inspect.getfullargspec(original)
+
+
+def test_warnings_of_open_name_the_caller() -> None:
+    program = "open('note', 'wb', buffering=1).close(); open('note').close()"
+    command = [sys.executable, "-X", "warn_default_encoding", "-c", program]
+
+    warnings = subprocess.run(command, capture_output=True, text=True, check=True).stderr
+
+    assert "<string>:1: RuntimeWarning: line buffering" in warnings
+    assert "<string>:1: EncodingWarning" in warnings
