@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from datetime import datetime
 from pathlib import Path
@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 from sqlalchemy import Engine, NullPool, create_engine, insert, select
+from sqlalchemy.ext.compiler import deregister
+from sqlalchemy.sql import functions
 
 import pyrqlite
 from pyrqlite.admin import verify
@@ -19,11 +21,13 @@ pytestmark = [pytest.mark.slow, pytest.mark.every_case]
 
 PAGE = section("tutorials/sqlalchemy.md", "From PostgreSQL")
 HEAD = """
+from datetime import datetime
 from sqlalchemy import *
 from sqlalchemy.orm import declarative_base
 
 Base = declarative_base()
 """
+[REMEDIES] = blocks(PAGE, "py")
 PORTABLE_MODELS = """
 Table(
     "customer", Base.metadata,
@@ -90,6 +94,40 @@ Table(
     Column("amount", Numeric(20, 2)), Column("weight", Double), Column("name", Text),
 )
 """
+NEW_ROWS_THAT_CHANGE = """
+Table(
+    "event", Base.metadata,
+    Column("id", Integer, primary_key=True), Column("key", UUID), Column("title", Text),
+    Column("token", Uuid, default=func.gen_random_uuid()),
+    Column("version", Uuid, onupdate=func.gen_random_uuid()),
+    Column("created", DateTime, server_default=func.now()),
+    Column("changed", DateTime, onupdate=func.now()), Column("parent", ForeignKey("event.id")),
+    Column("harmless", DateTime, server_default=func.now(), default=datetime.now),
+    Column("edits", Integer, onupdate=text("edits + 1")),
+)
+"""
+RULES_WITHOUT_A_MODEL = """
+ALTER TABLE event ALTER title SET NOT NULL, DROP CONSTRAINT event_parent_fkey,
+    ADD FOREIGN KEY (parent) REFERENCES event ON UPDATE CASCADE;
+"""
+TABLES_THAT_CHANGE = """
+from sqlalchemy.dialects.postgresql import ExcludeConstraint
+
+Table("code", Base.metadata, Column("name", Text, CheckConstraint("name like 'A%'")))
+Table("harmless", Base.metadata, Column("mail", Text, CheckConstraint("mail LIKE '%@%'")))
+Table(
+    "line", Base.metadata,
+    Column("id", Integer, primary_key=True, autoincrement=True), Column("part", Integer, primary_key=True),
+)
+Table("room", Base.metadata, Column("day", Integer), ExcludeConstraint(("day", "="), using="btree"))
+Table("word", Base.metadata, Column("name", Text, CheckConstraint("name ~ '^a'")))
+"""
+TIMES = """
+Table(
+    "post", Base.metadata,
+    Column("created", DateTime, server_default=func.now()), Column("seen", UTCDateTime, default=func.now()),
+)
+"""
 
 
 class Move:
@@ -102,8 +140,7 @@ class Move:
         self.old = create_engine(old_url, poolclass=NullPool)
         self.new = create_engine(f"sqlite+rqlite://{address}/app", poolclass=NullPool)
 
-        [time_type] = blocks(PAGE, "py")
-        source = HEAD + time_type + models
+        source = HEAD + models
         Path("shop.py").write_text(source)
         names: dict[str, Any] = {}
         exec(source, names)
@@ -144,12 +181,13 @@ class Move:
 
 
 @pytest.fixture
-def application(postgresql_url: str, empty_nodes: list[str]) -> Callable[[str, str], Move]:
-    return lambda models, setup: Move(postgresql_url, empty_nodes[0], models, setup)
+def application(postgresql_url: str, empty_nodes: list[str]) -> Iterator[Callable[[str, str], Move]]:
+    yield lambda models, setup: Move(postgresql_url, empty_nodes[0], models, setup)
+    deregister(functions.now)  # the page's remedy applies to the whole process
 
 
 def test_old_and_new_rows_are_equal(application: Callable[[str, str], Move]) -> None:
-    move = application(PORTABLE_MODELS, PORTABLE_ROWS)
+    move = application(REMEDIES + PORTABLE_MODELS, PORTABLE_ROWS)
     status, output = move.run()
     assert status == 0, output
 
@@ -187,6 +225,32 @@ def test_models_that_mean_something_else(application: Callable[[str, str], Move]
     ]
     expected = [f"account.{column}" for column in columns]
     assert move.refusals() == [*expected, "legacy", "one_admin", "price", "slot"]
+
+
+def test_new_rows_that_would_differ(application: Callable[[str, str], Move]) -> None:
+    move = application(NEW_ROWS_THAT_CHANGE, RULES_WITHOUT_A_MODEL)
+
+    columns = ["changed", "created", "key", "title", "token", "version"]
+    assert move.refusals() == ["event", *(f"event.{column}" for column in columns)]
+
+
+def test_tables_that_would_differ(application: Callable[[str, str], Move]) -> None:
+    move = application(TABLES_THAT_CHANGE, "SELECT 1")
+
+    assert move.refusals() == ["code", "line", "room", "word"]
+
+
+def test_remedy_makes_new_times_searchable(application: Callable[[str, str], Move]) -> None:
+    move = application(REMEDIES + TIMES, "SELECT 1")
+    assert move.run() == (0, "Tables copied: 1\n")
+
+    post = move.metadata.tables["post"]
+    for engine in (move.old, move.new):
+        with engine.begin() as connection:
+            row = connection.execute(insert(post).returning(post)).one()
+        with engine.connect() as connection:
+            query = select(post).filter_by(**row._asdict())
+            assert connection.execute(query).all() == [row]
 
 
 def test_values_that_change(application: Callable[[str, str], Move]) -> None:
