@@ -181,7 +181,9 @@ class Move:
 
 
 @pytest.fixture
-def application(postgresql_url: str, empty_nodes: list[str]) -> Iterator[Callable[[str, str], Move]]:
+def application(
+    postgresql_url: str, empty_nodes: list[str]
+) -> Iterator[Callable[[str, str], Move]]:
     yield lambda models, setup: Move(postgresql_url, empty_nodes[0], models, setup)
     deregister(functions.now)  # the page's remedy applies to the whole process
 
@@ -225,6 +227,7 @@ def test_models_that_mean_something_else(application: Callable[[str, str], Move]
     ]
     expected = [f"account.{column}" for column in columns]
     assert move.refusals() == [*expected, "legacy", "one_admin", "price", "slot"]
+    assert "is_admin: the default false means something else" in move.run()[1]
 
 
 def test_new_rows_that_would_differ(application: Callable[[str, str], Move]) -> None:
