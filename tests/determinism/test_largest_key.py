@@ -68,6 +68,23 @@ def test_generated_keys_are_refused(connection: pyrqlite.Connection) -> None:
     assert connection.execute(KEYS).fetchall() == [(1,), (LARGEST,)]
 
 
+def test_key_that_a_trigger_copies(connection: pyrqlite.Connection) -> None:
+    connection.executescript(f"""
+        CREATE TABLE arrival (n, other);
+        CREATE TRIGGER greet AFTER INSERT ON arrival BEGIN {INSERT} VALUES (new.n, NULL); END;
+    """)
+    write(connection, "INSERT INTO arrival VALUES (2, NULL), (? + 1, ?)", 2, None)
+
+    for rest, values in (
+        ("VALUES (?, 1)", [None]),
+        ("VALUES (NULL, 1)", []),
+        ("(other) VALUES (1)", []),
+    ):
+        with pytest.raises(pyrqlite.NotSupportedError, match="largest key"):
+            write(connection, f"INSERT INTO arrival {rest}", *values)
+    assert connection.execute(KEYS).fetchall() == [(1,), (2,), (3,), (LARGEST,)]
+
+
 def test_explicit_keys_work(connection: pyrqlite.Connection) -> None:
     write(connection, f"{INSERT} VALUES (?, NULL)", "2")
     write(connection, f"{INSERT} VALUES (? + 1, NULL)", 2)

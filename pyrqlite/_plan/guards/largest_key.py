@@ -18,7 +18,7 @@ from pyrqlite._protocol.error_mapping import refuse_with
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.parameters import ParameterSets
-from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
+from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table, Trigger
 from pyrqlite._sql.statement import Statement
 from pyrqlite.errors import NotSupportedError
 
@@ -41,6 +41,8 @@ class ChosenKeys(NamedTuple):
     target: str = ""
     parameters: Sequence[int] = ()
     keys: Sequence[Operand] = ()
+    # The tables whose keys a trigger copies from the INSERT's parameters, and their indexes.
+    copied: Sequence[tuple[str, int]] = ()
 
     def generated(self, parameter_sets: ParameterSets) -> frozenset[str]:
         """Return the tables in which the application expects generated keys."""
@@ -58,6 +60,9 @@ class ChosenKeys(NamedTuple):
         tables = self.nullable
         if self.parameters:
             tables |= self.generated(parameter_sets)
+        for table, index in self.copied:
+            if any(values[index] is None for values in parameter_sets):
+                tables |= {table}
 
         if self.keys and self.target in tables:
             for key in (key.value(values) for key in self.keys for values in parameter_sets):
@@ -84,12 +89,17 @@ def chosen_keys(statement: Statement, schema: Schema | None) -> ChosenKeys:
     if isinstance(root, tree.Unknown):
         nullable = {name.folded for name in root.names if name.folded in schema.tables}
 
-    inserts = [(insert, "") for insert in root.walk(tree.Insert)]
-    for trigger in reach(statement, schema).triggers:
-        inserts += [(insert, trigger.table) for insert in trigger.definition.walk(tree.Insert)]
+    triggers = reach(statement, schema).triggers
+    rewritten = frozenset[str]().union(*(trigger.writes for trigger in triggers))
+    inserts: list[tuple[tree.Insert, Trigger | None]] = [
+        (each, None) for each in root.walk(tree.Insert)
+    ]
+    for trigger in triggers:
+        inserts += [(insert, trigger) for insert in trigger.definition.walk(tree.Insert)]
 
     own_keys: list[tree.AstNode] = []
-    for insert, fired_on in inserts:
+    copied = []
+    for insert, owner in inserts:
         table = schema.table(insert.target.name.folded)
         if table is None or table.without_rowid:
             continue
@@ -99,10 +109,22 @@ def chosen_keys(statement: Statement, schema: Schema | None) -> ChosenKeys:
         literals = (literal for key in keys for literal in key.walk(tree.Literal))
         if not keys or any(literal.value is None for literal in literals):
             omitted.add(fold(table.name))
-        if any(
-            may_be_null(key, insert, schema, column=names[0], fired_on=fired_on) for key in keys
-        ):
-            nullable.add(fold(table.name))
+
+        fired_on = owner.table if owner else ""
+        for key in keys:
+            if not may_be_null(key, insert, schema, column=names[0], fired_on=fired_on):
+                continue
+
+            given = []
+            if owner is not None and fold(fired_on) not in rewritten:
+                given = _given_values(key, owner, root, schema)
+            if not given:
+                nullable.add(fold(table.name))
+            for value in given:
+                copied += [
+                    (fold(table.name), mark.number - 1) for mark in value.walk(tree.Parameter)
+                ]
+
         if insert is root:
             own_keys = keys
 
@@ -110,8 +132,31 @@ def chosen_keys(statement: Statement, schema: Schema | None) -> ChosenKeys:
     parameters = [mark.number - 1 for key in own_keys for mark in key.walk(tree.Parameter)]
     operands = list(filter(None, map(operand_of, own_keys)))
     return ChosenKeys(
-        frozenset(omitted), frozenset(omitted | nullable), target, parameters, operands
+        frozenset(omitted), frozenset(omitted | nullable), target, parameters, operands, copied
     )
+
+
+def _given_values(
+    key: tree.AstNode, trigger: Trigger, root: tree.AstNode, schema: Schema
+) -> list[tree.AstNode]:
+    """Return the values of the INSERT `root` that a trigger's `new.column` stands for.
+
+    Return [] if `key` is anything else, or if one of them may be NULL without a NULL parameter.
+    """
+    match key, trigger.definition, root:
+        case tree.Reference(table=tree.Name(folded="new"), name=name), tree.CreateTrigger(
+            event="INSERT"
+        ), tree.Insert() as insert:
+            table = schema.table(trigger.table)
+        case _:
+            return []
+    if table is None or insert.target.name.folded != fold(table.name):
+        return []
+
+    values = list(values_for({name.folded}, insert, table))
+    if any(may_be_null(value, insert, schema, column=name.text) for value in values):
+        return []
+    return values
 
 
 def _key_names(table: Table) -> list[str]:
