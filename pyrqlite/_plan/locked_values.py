@@ -1,7 +1,8 @@
 """Let a commit check that the rows which FOR UPDATE returned still have their values.
 
 Other programs ignore the driver's locks, and set no versions in untracked tables. So the query also
-selects its locked rows' values, and the commit compares them, on every node.
+selects the columns that it uses in its locked rows, and the commit compares them, on every node.
+Other columns may change, as when a job's worker reports its progress on a second connection.
 
 >>> from pyrqlite._plan.binding.where_terms import own_entries
 >>> schema = make_schema("CREATE TABLE stock(id INTEGER PRIMARY KEY, sold INT)")
@@ -16,7 +17,7 @@ SELECT sold + 1 , "stock"."id" AS _pyrqlite_value0, "stock"."sold" AS _pyrqlite_
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import names_in
@@ -31,10 +32,8 @@ from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._sql.statement import Statement
 from pyrqlite.types import Value
 
-# A longer value that the query does not use is compared by its length, so that it is not downloaded.
-_MAX_UNUSED_BYTES = 1000
 # The query's own columns and the added ones must fit within SQLite's limit of 2,000.
-_MAX_COLUMNS = 900
+_MAX_COLUMNS = 500
 _VALUES_PER_STATEMENT = 10_000
 
 
@@ -69,11 +68,13 @@ class LockedValues:
             table = entry.table
             if table is None or table.kind != "table" or not table.primary_key:
                 continue
-            if fold(table.name) in schema.tracked or len(added) + len(table.columns) > _MAX_COLUMNS:
+            if fold(table.name) in schema.tracked:
                 continue
 
             alias = quote_name(entry.alias)
             expressions = list(_expressions(table, alias, used))
+            if len(added) + len(expressions) > _MAX_COLUMNS:
+                continue
             self._tables.append(
                 _LockedTable(table.name, alias, expressions, len(table.primary_key))
             )
@@ -83,7 +84,8 @@ class LockedValues:
             text = statement.text
             start = select.from_.start
             columns = "".join(f", {sql} AS _pyrqlite_value{n}" for n, sql in enumerate(added))
-            self.query = statement.variant(f"{text[:start]}{columns} {text[start:]}\nFOR UPDATE")
+            clause = "\nFOR UPDATE" if statement.locks else ""
+            self.query = statement.variant(f"{text[:start]}{columns} {text[start:]}{clause}")
             self.width = len(added)
 
     def assertions(self, rows: Sequence[Sequence[Value]]) -> list[WireStatement]:
@@ -103,27 +105,23 @@ class LockedValues:
         return statements
 
 
-def _expressions(table: Table, alias: str, used: Iterable[str] | None) -> Iterator[str]:
+def _expressions(table: Table, alias: str, used: Collection[str] | None) -> Iterator[str]:
     """Yield the SQL for a row's key and other values. `used` is None if the query uses them all."""
     for column in table.primary_key:
         yield f"{alias}.{quote_name(column.name)}"
 
+    # A node's SQLite may compute a generated column differently, so compare what it is made from.
+    generated = {fold(column.name) for column in table.columns if column.hidden}
     for column in table.insertable:
-        if column.primary_key:
+        is_used = used is None or fold(column.name) in used or not generated.isdisjoint(used)
+        if column.primary_key or not is_used:
             continue
 
         value = f"{alias}.{quote_name(column.name)}"
         if column.affinity in ("INTEGER", "REAL"):
             yield value
-            continue
-
-        # Bytes need no collation, and no valid UTF-8.
-        exact = f"iif(typeof({value}) = 'text', CAST({value} AS BLOB), {value})"
-        if used is None or fold(column.name) in used:
-            yield exact
-        else:
-            size = f"octet_length({value})"
-            yield f"iif({size} > {_MAX_UNUSED_BYTES}, {size}, {exact})"
+        else:  # bytes need no collation, and no valid UTF-8
+            yield f"iif(typeof({value}) = 'text', CAST({value} AS BLOB), {value})"
 
 
 def _assertion(table: _LockedTable, rows: Sequence[Sequence[Value]]) -> WireStatement:

@@ -35,7 +35,7 @@ SCHEMA = """
     CREATE VIRTUAL TABLE words USING fts5(body, content='');
 """
 CLAIM = "UPDATE job SET owner = 'us' WHERE id = ? AND owner IS NULL"
-BOLT = "SELECT name FROM part WHERE shop = 'a' AND code = x'00' FOR UPDATE"
+BOLT = "SELECT name, price, note FROM part WHERE shop = 'a' AND code = x'00' FOR UPDATE"
 LOG = "INSERT INTO log VALUES ('done')"
 
 
@@ -111,13 +111,12 @@ def test_retry_leaves_a_wrong_count_to_the_server(client: Connection) -> None:
         (BOLT, "name = 'BOLT'"),
         (BOLT, "price = 0.3"),
         (BOLT, "note = x''"),
-        (BOLT, "manual = manual || '!'"),
         (BOLT, "code = x'02'"),
         (BOLT.replace("name", "manual"), "manual = replace(manual, '0', '1')"),
-        ("SELECT 1 FROM part WHERE price > 0 FOR UPDATE", "note = 1"),
-        ("SELECT shop FROM part LIMIT 1 FOR UPDATE SKIP LOCKED", "note = 1"),
-        ("SELECT shop FROM part FOR UPDATE NOWAIT", "note = 1"),
-        ("SELECT id FROM job j LEFT JOIN part p ON p.job = j.id FOR UPDATE", "note = 1"),
+        ("SELECT 1 FROM part WHERE price > 0 FOR UPDATE", "price = 7"),
+        ("SELECT name FROM part LIMIT 1 FOR UPDATE SKIP LOCKED", "name = 'nut'"),
+        ("SELECT typeof(note) FROM part FOR UPDATE NOWAIT", "note = 1"),
+        ("SELECT id FROM job j LEFT JOIN part p ON p.job = j.id FOR UPDATE", "job = 2"),
     ],
 )
 def test_locked_row(
@@ -155,6 +154,25 @@ def test_row_that_is_locked_after_own_writes(
     else:
         client.commit()
         assert cursor.lastrowid == 1
+
+
+@pytest.mark.parametrize("begin", ["BEGIN", "BEGIN IMMEDIATE"])
+def test_locked_row_that_is_read_later(
+    client: Connection, server: RunningServer, begin: str
+) -> None:
+    client.execute(begin)
+    query(client, "SELECT id FROM job WHERE id = 1 FOR UPDATE")
+    assert query(client, "SELECT owner FROM job WHERE id = 1") == [(None,)]
+    client.execute(LOG)
+    assert_conflict(client, server, "UPDATE job SET owner = 'them'")
+
+
+def test_unread_column_of_a_locked_row_may_change(client: Connection, other: Connection) -> None:
+    query(client, "SELECT id FROM job LIMIT 1 FOR UPDATE SKIP LOCKED")
+    other.execute("UPDATE job SET owner = 'progress' WHERE id = 1")
+    client.execute(LOG)
+    client.commit()
+    assert query(other, "SELECT count(*) FROM log") == [(1,)]
 
 
 def test_large_unused_value_stays_out_of_the_commit(client: Connection) -> None:
