@@ -77,7 +77,7 @@ class SqliteSession:
         self._result_size = 0  # bytes fetched for the current request
 
         self._probing = False
-        self._trigger = ""
+        self._trigger: str | None = None
         self._started = False
         self._scripting = False
         self._empty = False
@@ -413,6 +413,7 @@ class SqliteSession:
     def _start(self, plan: StatementInfo, values: Sequence[Value]) -> apsw.Cursor:
         cursor = self.connection.cursor()
         self._started = False
+        self._trigger = None
 
         caches = plan.data_only and self._budget.admits(plan.sql, values)
         text = plan.sql
@@ -443,6 +444,7 @@ class SqliteSession:
 
     def _trace(self, cursor: apsw.Cursor, _sql: str, _bindings: object) -> bool:
         """Record column metadata. APSW calls this just before a statement's first step."""
+        self._trigger = None  # the statement has been compiled
         if self._probing:
             return False
 
