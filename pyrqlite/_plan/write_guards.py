@@ -5,6 +5,7 @@
 | `unseen_schema` | before each statement |
 | `largest_key` | after an INSERT, as late as its table is unchanged. Also before it, if it can remove rows |
 | `skipped_actions` | from the first DELETE on |
+| `replaced_nulls` | from the first REPLACE on |
 
 DDL ends all of them, because it could remove the tables and columns that they name.
 """
@@ -16,7 +17,8 @@ from typing import NamedTuple
 
 from pyrqlite._plan.binding.used_tables import used_tables
 from pyrqlite._plan.guards.largest_key import REACHED, assert_keys_left
-from pyrqlite._plan.guards.skipped_actions import OrphanWatch
+from pyrqlite._plan.guards.replaced_nulls import REPLACED_NULL
+from pyrqlite._plan.guards.skipped_actions import Watch
 from pyrqlite._plan.guards.unseen_schema import NEEDS_QUERY
 from pyrqlite._plan.plan import Plan
 from pyrqlite._protocol.error_mapping import SKIPPED_ACTION
@@ -31,7 +33,7 @@ class WriteGuards(NamedTuple):
     statements: Sequence[str] = ()
     # The guards that are due after it. Those for keys are listed by table.
     key_checks: Mapping[str, str] = {}
-    watches: Sequence[OrphanWatch] = ()
+    watches: Sequence[Watch] = ()
 
     @property
     def closing(self) -> list[str]:
@@ -78,9 +80,9 @@ class WriteGuards(NamedTuple):
                     statements.append(own_check)
         return self._replace(statements=statements, key_checks=key_checks)
 
-    def with_orphan_watches(self, plan: Plan, generated: frozenset[str]) -> WriteGuards:
-        """Add the `skipped_actions` guards after `next`. The write gets new keys in `generated`."""
-        new = [watch for watch in plan.orphan_watches if watch not in self.watches]
+    def with_watches(self, wanted: Sequence[Watch], generated: frozenset[str]) -> WriteGuards:
+        """Add watches after `next`. The write gets new keys in the tables `generated`."""
+        new = [watch for watch in wanted if watch not in self.watches]
         watches = [*self.watches, *new]
         if not watches:
             return self
@@ -95,4 +97,4 @@ NO_GUARDS = WriteGuards()
 
 def is_guard_error(text: str) -> bool:
     """Return whether a guard has raised the error. Running the transaction again would not help."""
-    return failure_message(text).endswith((REACHED, NEEDS_QUERY, SKIPPED_ACTION))
+    return failure_message(text).endswith((REACHED, NEEDS_QUERY, SKIPPED_ACTION, REPLACED_NULL))

@@ -32,7 +32,11 @@ _UNLESS_SKIPPED = f"SELECT {fail_with('skipped')} {_SKIP_ROW}; "
 
 def can_queue(session: Session, plan: WritePlan, options: CallOptions) -> bool:
     """Return whether a write is safe in a queue. Otherwise, it is sent directly."""
-    if plan.schema is None or (session.refuses_orphans and plan.orphan_watches):
+    if (
+        plan.schema is None
+        or plan.null_watches
+        or (session.refuses_orphans and plan.orphan_watches)
+    ):
         return False  # its guards could fail unnoticed
 
     # With `-write-queue-tx`, a queue could not reset the PRAGMAs after an error.

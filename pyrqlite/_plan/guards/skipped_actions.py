@@ -25,8 +25,8 @@ from pyrqlite._sql.statement import Statement
 _ACTIONS = ("CASCADE", "SET NULL", "SET DEFAULT")
 
 
-class OrphanWatch(NamedTuple):
-    """The SQL that goes before and after the writes that may orphan the rows of a foreign key."""
+class Watch(NamedTuple):
+    """The SQL that goes before and after the writes that a TEMP trigger watches."""
 
     key_table: str | None  # the parent, if SQLite can generate the referenced key
     begin: str
@@ -34,7 +34,7 @@ class OrphanWatch(NamedTuple):
     end: str
 
 
-def orphan_watches(statement: Statement, schema: Schema) -> list[OrphanWatch]:
+def orphan_watches(statement: Statement, schema: Schema) -> list[Watch]:
     """Return a watch for each ON DELETE action that a write may skip."""
     if not statement.is_dml or not schema.references:
         return []
@@ -46,7 +46,7 @@ def orphan_watches(statement: Statement, schema: Schema) -> list[OrphanWatch]:
     return [watch for parent in parents for watch in _watches(parent, schema)]
 
 
-def _watches(parent: str, schema: Schema) -> Iterator[OrphanWatch]:
+def _watches(parent: str, schema: Schema) -> Iterator[Watch]:
     if lacks_parent_key(schema, parent):  # SQLite could not run the action either
         return
 
@@ -56,7 +56,7 @@ def _watches(parent: str, schema: Schema) -> Iterator[OrphanWatch]:
                 yield _watch(child, key, schema)
 
 
-def _watch(child: str, key: ForeignKey, schema: Schema) -> OrphanWatch:
+def _watch(child: str, key: ForeignKey, schema: Schema) -> Watch:
     digest = blake2s(repr((child, key)).encode(), digest_size=6).hexdigest()
     name = f"{INTERNAL_PREFIX}deleted_{digest}"
     parent = f"main.{quote_name(key.parent)}"
@@ -103,4 +103,4 @@ def _watch(child: str, key: ForeignKey, schema: Schema) -> OrphanWatch:
         f" DROP TABLE temp.{name}"
     )
     key_table = key.parent if schema.tables[key.parent].rowid_column else None
-    return OrphanWatch(key_table, begin, before_new_keys, end)
+    return Watch(key_table, begin, before_new_keys, end)
