@@ -28,9 +28,12 @@ SCHEMAS = [
     f"{FILM} CREATE INDEX by_stars ON film (stars)",
     f"{FILM} CREATE INDEX bad ON film (id) WHERE round(rating, 1) < 4.4",
     f"CREATE TABLE person (name COLLATE NOCASE UNIQUE); INSERT INTO person VALUES {NAMES}",
-    f"""CREATE TABLE "a tag" (name COLLATE NOCASE PRIMARY KEY) WITHOUT ROWID;
+    f"""CREATE TABLE "a tag" (name); CREATE INDEX "a name" ON "a tag" (name COLLATE NOCASE DESC);
         INSERT INTO "a tag" VALUES {NAMES}""",
 ]
+KEYED = f"""
+    CREATE TABLE tag (name COLLATE NOCASE PRIMARY KEY) WITHOUT ROWID; INSERT INTO tag VALUES {NAMES}
+"""
 # The two values differ only under the redefined collation.
 DUPLICATES = "CREATE TABLE tag (name COLLATE NOCASE UNIQUE); INSERT INTO tag VALUES ('a'), ('A')"
 
@@ -68,8 +71,7 @@ def by_method(method: str) -> Callable[[str, str], None]:
 def by_coroutine(url: str, path: str) -> None:
     async def run() -> None:
         async with await pyrqlite.aio.connect(url) as connection:
-            # The check would refuse a table whose primary key is out of order.
-            await connection.admin.load(path, check=False)
+            await connection.admin.load(path)
 
     asyncio.run(run())
 
@@ -98,8 +100,9 @@ def test_index_is_rebuilt(
     assert connection.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
 
 
+@pytest.mark.rqlited  # the embedded server refuses the file
 def test_missing_extension_spares_only_its_own_indexes(
-    server: RunningServer, connect_autocommit: ConnectTo, tmp_path: Path
+    rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, tmp_path: Path
 ) -> None:
     schema = f"""
         CREATE TABLE person (name);
@@ -108,6 +111,7 @@ def test_missing_extension_spares_only_its_own_indexes(
         CREATE INDEX doubled ON person (twice(name));
         INSERT INTO person VALUES {NAMES};
     """
+    server = rqlited_factory()
     assert main(["load", server.url, foreign_file(tmp_path, schema), "--allow-missing"]) == 0
 
     query = "SELECT name FROM person INDEXED BY stale WHERE name = 'ANNA' COLLATE NOCASE"
@@ -137,10 +141,15 @@ def test_load_fails_without_the_permission_to_rebuild(
         WAYS["admin.boot"](url, foreign_file(tmp_path, SCHEMAS[0]))
 
 
-def test_key_in_another_order_is_refused_with_a_remedy(tmp_path: Path) -> None:
-    path = foreign_file(tmp_path, SCHEMAS[-1])
-    with pytest.raises(pyrqlite.ProgrammingError, match="redefined collation"), open_source(path):
-        pytest.fail("the file was accepted")
+@pytest.mark.rqlited
+def test_primary_key_in_another_order(rqlited_factory: NodeFactory, tmp_path: Path) -> None:
+    path = foreign_file(tmp_path, KEYED)
+    with closing(pyrqlite.connect(rqlited_factory().url, autocommit=True)) as connection:
+        with pytest.raises(pyrqlite.ProgrammingError, match=r"redefined collation.*check=False"):
+            connection.admin.load(path)
+
+        connection.admin.load(path, check=False)
+        assert connection.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
 
 
 def test_ordinary_indexes_are_left_alone(tmp_path: Path) -> None:

@@ -189,11 +189,13 @@ class TestAuthentication:
         use(connect_autocommit(node_with_users.url, user="all", password=PASSWORD))
         for permission, uses in calls.items():
             for call in uses:
+                missing = None if permission == user else permission
+                if permission == user == "load":  # SQL text is sent as a write
+                    missing = "execute"
+
                 refused = refusal(call)
-                assert (refused is None) == (permission == user)
-                if refused is not None:
-                    assert refused.permission == permission
-                    assert f"lacks the {permission} permission" in str(refused)
+                assert (None if refused is None else refused.permission) == missing
+                assert refused is None or f"lacks the {missing} permission" in str(refused)
 
     def test_boot(
         self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo, tmp_path: Path

@@ -62,7 +62,8 @@ def test_command_line_flag_is_parsed() -> None:
 
 @pytest.mark.parametrize("start", ["", "CREATE TABLE t AS "])
 def test_sql_cannot_load_an_extension(start: str) -> None:
-    with connect(LIBRARY) as connection, pytest.raises(pyrqlite.Error, match="not authorized"):
+    refusal = "not declared deterministic" if start else "not authorized"
+    with connect(LIBRARY) as connection, pytest.raises(pyrqlite.Error, match=refusal):
         connection.execute(f"{start}SELECT load_extension('missing')")
 
 

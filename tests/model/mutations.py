@@ -60,7 +60,7 @@ def volatile_after_subquery(*, on_target: bool) -> Callable[..., bool]:
     def shows_volatile(log: StatementLog, rw_sets: ReadWriteSets) -> bool:
         for write in log.writes:
             root = write.plan.statement.tree
-            if not (write.is_volatile and isinstance(root, tree.Write)):
+            if not (write.plan.trigger_inputs.has_rows and isinstance(root, tree.Write)):
                 continue
             sources = {source.name.folded for source in root.walk(tree.TableRef)}
             target = {root.target.name.folded}
