@@ -121,7 +121,7 @@ def test_long_statement(
         assert main([command, f"{admin_url}&timeout=1", "unused.db"]) == 1
         assert TITLE in capsys.readouterr().err
 
-    follow_guide(cluster, "--format delete")
+    follow_guide(cluster, "node-3.db --node")
     for number in (1, 2, 3):
         assert sales_in(f"node-{number}.db") == SALES
 
@@ -151,8 +151,7 @@ def test_backup_before_the_log_is_replayed(
     def back_up(url: str, node: RqlitedNode) -> tuple[int, bool]:
         """Return the number of sales in the backup, and whether there was a warning."""
         caplog.clear()
-        # The default format would take a snapshot, which leaves nothing to replay.
-        assert main(["backup", url, "a.db", "--yes", "--format=delete", "--node", node.url]) == 0
+        assert main(["backup", url, "a.db", "--yes", "--node", node.url]) == 0
         return len(sales_in("a.db")), "replayed" in caplog.text
 
     for node in cluster.nodes:
