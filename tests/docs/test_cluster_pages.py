@@ -22,8 +22,9 @@ from tests.support.rqlited import free_port, wait_until
 NOT_SERVER_FLAGS = {
     "-bail",  # the sqlite3 shell
     "-dcf",  # gzip
+    *("-delete", "-mmin", "-name"),  # find
     *("-addext", "-days", "-keyout", "-newkey", "-nodes", "-out", "-pkeyopt", "-subj"),  # openssl
-    *("-deleted", "-journal", "-pyrqlite-download", "-pyrqlite-lock", "-shm", "-wal"),  # files
+    *("-journal", "-pyrqlite-download", "-pyrqlite-lock", "-shm", "-wal"),  # files
 }
 
 

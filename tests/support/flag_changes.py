@@ -25,7 +25,7 @@ def restart_nodes(cluster: RqlitedCluster, options: NodeOptions, *, kill: bool) 
 
 def procedure() -> str:
     page = (GUIDES / "upgrade.md").read_text()
-    return page.split("## Add `-fk` to a cluster")[1].split("\n## ")[0]
+    return page.split("## Change the nodes' flags")[1].split("\n## ")[0]
 
 
 def run_in_shell(command: str, password: str = "") -> subprocess.CompletedProcess[str]:

@@ -113,7 +113,7 @@ def test_retry_leaves_a_wrong_count_to_the_server(client: Connection) -> None:
         (BOLT, "note = x''"),
         (BOLT, "code = x'02'"),
         (BOLT.replace("name", "manual"), "manual = replace(manual, '0', '1')"),
-        ("SELECT 1 FROM part WHERE price > 0 FOR UPDATE", "price = 7"),
+        ("SELECT 1 FROM part WHERE price > 0 FOR UPDATE", "price = -7"),
         ("SELECT name FROM part LIMIT 1 FOR UPDATE SKIP LOCKED", "name = 'nut'"),
         ("SELECT typeof(note) FROM part FOR UPDATE NOWAIT", "note = 1"),
         ("SELECT id FROM job j LEFT JOIN part p ON p.job = j.id FOR UPDATE", "job = 2"),
