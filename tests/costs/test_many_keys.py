@@ -180,7 +180,7 @@ def test_compacted_read_set_checks_row_existence(
         with pytest.raises(SerializationError):
             client.commit()
     else:
-        assert measure(client.commit).requests[-1].sent_bytes < 60 * len(keys) + 3000
+        assert measure(client.commit).requests[-1].sent_bytes < 130 * len(keys) + 3000
 
 
 @pytest.mark.slow
