@@ -167,6 +167,20 @@ def test_locked_row_that_is_read_later(
     assert_conflict(client, server, "UPDATE job SET owner = 'them'")
 
 
+@pytest.mark.parametrize("is_tracked", [False, True])
+def test_locked_row_with_a_generated_column(
+    client: Connection, other: Connection, server: RunningServer, is_tracked: bool
+) -> None:
+    other.execute("CREATE TABLE line (id INTEGER PRIMARY KEY, net INT, gross AS (net * 2))")
+    other.execute("INSERT INTO line (net) VALUES (5)")
+    if is_tracked:
+        other.admin.track("line")
+
+    assert query(client, "SELECT gross FROM line WHERE id = 1 FOR UPDATE") == [(10,)]
+    client.execute(LOG)
+    assert_conflict(client, server, "UPDATE line SET net = 6")
+
+
 def test_unread_column_of_a_locked_row_may_change(client: Connection, other: Connection) -> None:
     query(client, "SELECT id FROM job LIMIT 1 FOR UPDATE SKIP LOCKED")
     other.execute("UPDATE job SET owner = 'progress' WHERE id = 1")
