@@ -27,7 +27,7 @@ from pyrqlite._protocol.sql_errors import OTHER_ROW, fail_with
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.operator_chains import join_terms
-from pyrqlite._sql.parameters import bind_stored
+from pyrqlite._sql.parameters import bind_rows
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._sql.statement import Statement
 from pyrqlite.types import Value
@@ -125,17 +125,11 @@ def _expressions(table: Table, alias: str, used: Collection[str] | None) -> Iter
 
 
 def _assertion(table: _LockedTable, rows: Sequence[Sequence[Value]]) -> WireStatement:
-    bound = bind_stored([value for row in rows for value in row])
-    marks = ["?"] * len(bound.values)
-    for number, template in bound.templates.items():
-        marks[number - 1] = template.format("?")
-
-    width = len(table.expressions)
-    tuples = [",".join(marks[start : start + width]) for start in range(0, len(marks), width)]
+    seen, values = bind_rows([value for row in rows for value in row], len(table.expressions))
     terms = (f"{sql} IS _pyrqlite_seen.column{n}" for n, sql in enumerate(table.expressions, 1))
     text = (
-        f"SELECT {fail_with(OTHER_ROW)} FROM (VALUES ({'),('.join(tuples)})) AS _pyrqlite_seen "
+        f"SELECT {fail_with(OTHER_ROW)} FROM ({seen}) AS _pyrqlite_seen "
         f"WHERE NOT EXISTS (SELECT 1 FROM main.{quote_name(table.name)} AS {table.alias} "
         f"WHERE {join_terms(' AND ', terms)})"
     )
-    return wire_statement(text, bound.values)
+    return wire_statement(text, values)

@@ -131,10 +131,7 @@ class LockPolicy:
         session = self._session
         is_blocked_by_caller = False
         if not session.always_locks:
-            is_blocked_by_caller = any(
-                ticket.locks_database and ticket.is_of_caller and not ticket.has_lapsed
-                for ticket in session.database.locks.tickets()
-            )
+            is_blocked_by_caller = session.database.locks.is_locked_by_caller()
 
         if not (is_blocked_by_caller or session.is_read_only):
             session.retry_hints.take_contended_names()  # the database lock covers them

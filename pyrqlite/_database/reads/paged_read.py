@@ -151,12 +151,7 @@ def _copy_again(
 ) -> Flow[tuple[_Copy, bool]]:
     """Take `lock` if possible, and read all pages. Return them, and whether they are one state."""
     # This thread would wait for itself, and the driver's writers are waiting already.
-    tickets = session.database.locks.tickets()
-    is_held_by_caller = any(
-        ticket.locks_database and ticket.is_of_caller and not ticket.has_lapsed
-        for ticket in tickets
-    )
-    if lock is not None and not is_held_by_caller:
+    if lock is not None and not session.database.locks.is_locked_by_caller():
         with suppress(AccessDeniedError):
             yield from lock.acquire(WHOLE_DATABASE)
             if not options.read_kind.needs_leader:  # a follower may still be applying writes
