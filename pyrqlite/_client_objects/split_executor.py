@@ -18,6 +18,7 @@ from pyrqlite._engine.implicit_transaction import as_first_statement, in_own_tra
 from pyrqlite._plan.binding.statement_shape import begins_with_cte
 from pyrqlite._plan.effects.pragma_effects import RECURSION, with_recursion
 from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.locked_subquery import query_of_tables
 from pyrqlite._plan.write_splitting import SplitWrite
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import ParameterSets
@@ -57,6 +58,9 @@ def write_split(
     def attempt(transaction: Transaction) -> Flow[CursorResult]:
         transaction.check_usable()
 
+        if statement.locking.is_nested:
+            yield from run(query_of_tables(statement), [()])
+
         # Lock first, to see the previous lock holder's writes.
         yield from transaction.abort_on_conflict(transaction.lock_policy.before_write())
         used = yield from _split_of(session, statement)
@@ -80,7 +84,7 @@ def write_split(
         return CursorResult(rowcount=0)
 
     if transaction is None:
-        if split.is_of_values:
+        if split.is_of_values and not statement.locking.is_nested:
             return (yield from run_split(session, None, split, parameter_sets, run))
         return (yield from in_own_transaction(session, attempt))
 

@@ -20,6 +20,7 @@ Special cases, which an ordinary transaction does not use:
 
     write_splitting      splits a write into a query and a write with constant rows
     keyset_pagination    splits a large query into pages
+    locked_subquery      turns FOR UPDATE in a subquery into a query of its own
     locked_values        the values of locked rows, which the commit compares
     row_locks            lock names, and the queries behind SKIP LOCKED and NOWAIT
     volatile_columns     the data that a trigger's time or random number can reach

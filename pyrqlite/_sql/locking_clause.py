@@ -21,7 +21,7 @@ from pyrqlite._sql.tokenizer import Token, TokenKind
 
 SKIP_LOCKED = "SKIP LOCKED"
 NOWAIT = "NOWAIT"
-# In an OF list, this stands for all rows of every table that the query reads.
+# In an OF list, this stands for all rows of every table that the statement reads.
 ALL_TABLES = "_pyrqlite_all"
 
 
@@ -31,6 +31,10 @@ class LockingClause(NamedTuple):
     text: str = ""  # the original SQL, with a leading space
     tables: tuple[str, ...] = ()  # the folded names or aliases after OF
     wait_policy: str = ""  # SKIP_LOCKED, NOWAIT, or "" to wait for locks
+    is_nested: bool = False  # it stands for the clauses of subqueries
+    # If the statement's only clause is a subquery's: that clause, and an offset in the subquery.
+    subquery_text: str = ""
+    subquery_offset: int = 0
 
 
 NO_CLAUSE = LockingClause()
@@ -39,13 +43,15 @@ NO_CLAUSE = LockingClause()
 def cut_locking_clauses(
     text: str, tokens: Sequence[Token], *, is_query: bool
 ) -> tuple[str, LockingClause]:
-    """Remove all locking clauses. Return the remaining SQL and the clause for the whole query.
+    """Remove all locking clauses. Return the remaining SQL and a clause for the whole statement.
 
-    The driver cannot tell which rows a subquery has selected, so its clause locks whole tables.
+    The text of that clause can follow any rewritten form of the SQL. For a subquery, it names
+    `ALL_TABLES`.
     """
     edits = []
     outer = NO_CLAUSE
     inner = NO_CLAUSE
+    offset = 0
     depth = 0
     for start, token in enumerate(tokens):
         if token.text == "(":
@@ -53,7 +59,7 @@ def cut_locking_clauses(
         elif token.text == ")":
             depth -= 1
 
-        is_allowed = depth != 0 or (is_query and outer is NO_CLAUSE)
+        is_allowed = depth != 0 or outer is NO_CLAUSE
         if not is_allowed or token.keyword != "FOR":
             continue
         parsed = _clause_at(text, tokens, start)
@@ -61,15 +67,20 @@ def cut_locking_clauses(
             continue
 
         clause, stop = parsed
-        edits.append(Edit(tokens[start - 1].end, stop, ""))
-        if depth == 0:
+        if depth != 0:
+            inner = clause
+            offset = tokens[start - 1].start
+        elif is_query or clause.is_nested:
             outer = clause
         else:
-            inner = clause
+            continue
+        edits.append(Edit(tokens[start - 1].end, stop, ""))
 
-    if is_query and inner is not NO_CLAUSE:
+    if inner is not NO_CLAUSE:
         policy = outer.wait_policy or inner.wait_policy
-        outer = LockingClause(f" FOR UPDATE OF {ALL_TABLES} {policy}", (ALL_TABLES,), policy)
+        outer = LockingClause(f" FOR UPDATE OF {ALL_TABLES} {policy}", (ALL_TABLES,), policy, True)
+        if len(edits) == 1:
+            outer = outer._replace(subquery_text=inner.text, subquery_offset=offset)
     return splice(text, edits), outer
 
 
@@ -107,4 +118,4 @@ def _clause_at(text: str, tokens: Sequence[Token], start: int) -> tuple[LockingC
         return None
 
     written = text[tokens[start].start : stop]
-    return LockingClause(f" {written}", tuple(tables), wait_policy), stop
+    return LockingClause(f" {written}", tuple(tables), wait_policy, ALL_TABLES in tables), stop

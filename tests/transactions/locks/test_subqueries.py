@@ -1,0 +1,149 @@
+"""FOR UPDATE in a subquery or CTE locks its rows, in queries and in writes."""
+
+from __future__ import annotations
+
+import pytest
+
+from pyrqlite import Connection, NotSupportedError, OperationalError, PerformanceWarning
+from tests.support.clients import Connect, count_requests, query
+from tests.support.fake_clock import FakeClock
+from tests.transactions.with_replica import nodes_only, replica_is_quick
+
+has_replica = replica_is_quick
+JOBS = """
+    CREATE TABLE job (
+        queue TEXT, number INT, state TEXT NOT NULL CHECK (state != ''), after INT,
+        PRIMARY KEY (queue, number)
+    );
+    CREATE TABLE started (number INT);
+    INSERT INTO job VALUES ('mail', 1, 'new', NULL), ('mail', 2, 'new', NULL),
+        ('mail', 3, 'new', NULL);
+"""
+HOLD = "SELECT state FROM job WHERE queue = 'mail' AND number = ? FOR UPDATE"
+NEXT = "SELECT number FROM job WHERE state = ? OR after ORDER BY number LIMIT 1 FOR UPDATE {}"
+TAKE = f"UPDATE job SET state = ? WHERE number IN ({NEXT}) AND queue = ? RETURNING number"
+TAKE_VALUES = ["running", "new", "mail"]
+FORMS = {
+    "in": (TAKE, TAKE_VALUES),
+    "cte": (
+        f"WITH next AS ({NEXT}) UPDATE job SET state = 'running' FROM next "
+        "WHERE job.number = next.number RETURNING job.number",
+        ["new"],
+    ),
+    "delete": (f"DELETE FROM job WHERE number = ({NEXT}) RETURNING number", ["new"]),
+    "insert": (f"INSERT INTO started SELECT * FROM ({NEXT}) RETURNING number", ["new"]),
+    "query": (f"WITH next AS ({NEXT}) SELECT number FROM next", ["new"]),
+    "named": (
+        "UPDATE job SET state = :state WHERE number = (SELECT j.number FROM job AS j WHERE NOT "
+        "EXISTS (SELECT 1 FROM started WHERE started.number = j.number) ORDER BY 1 FOR UPDATE {} "
+        "LIMIT :count) RETURNING number",
+        {"state": "running", "count": 1},
+    ),
+}
+
+
+@pytest.fixture(autouse=True)
+def jobs(other: Connection, fake_clock: FakeClock) -> None:
+    other.executescript(JOBS)
+
+
+@pytest.fixture
+def holder(connect: Connect) -> Connection:
+    """Another process, which holds the first job."""
+    connection = connect(process=1)
+    connection.execute(HOLD, [1])
+    return connection
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("autocommit", [False, True])
+def test_held_row_is_skipped(
+    connect: Connect, holder: Connection, form: str, autocommit: bool
+) -> None:
+    sql, values = FORMS[form]
+    worker = connect(autocommit=autocommit, lock_timeout=0)
+    assert worker.execute(sql.format("SKIP LOCKED"), values).fetchall() == [(2,)]
+    worker.commit()
+
+    holder.execute("UPDATE job SET state = 'done' WHERE queue = 'mail' AND number = 1")
+    holder.commit()
+
+
+@pytest.mark.parametrize("policy", ["", "NOWAIT"])
+@pytest.mark.parametrize("form", FORMS)
+def test_held_row_is_awaited(connect: Connect, holder: Connection, form: str, policy: str) -> None:
+    sql, values = FORMS[form]
+    worker = connect(lock_timeout=0)
+    with pytest.raises(OperationalError, match="database is locked"):
+        worker.execute(sql.format(policy), values)
+
+    holder.rollback()
+    assert worker.execute(sql.format(policy), values).fetchall() == [(1,)]
+    with pytest.raises(OperationalError, match="database is locked"):
+        holder.execute(f"{HOLD} NOWAIT", [1])
+    assert holder.execute(f"{HOLD} NOWAIT", [2]).fetchall() == [("new",)]
+
+
+def test_workers_take_different_jobs(connect: Connect, other: Connection) -> None:
+    workers = [connect(process=number, lock_timeout=0) for number in range(4)]
+    sql = TAKE.format("SKIP LOCKED")
+    taken = [worker.execute(sql, TAKE_VALUES).fetchall() for worker in workers]
+    assert taken == [[(1,)], [(2,)], [(3,)], []]
+
+    for worker in workers[:3]:
+        worker.commit()
+    assert query(other, "SELECT DISTINCT state FROM job") == [("running",)]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "subquery",
+    [
+        "SELECT j.number FROM job AS j WHERE j.number = job.number AND j.number = 1",
+        "SELECT number FROM first",
+        "SELECT min(number) FROM job",
+        "SELECT number FROM job ORDER BY number DESC LIMIT 1 OFFSET 2",
+        "SELECT number FROM job WHERE is_first(number)",
+        "SELECT number FROM job WHERE number LIKE '1'",
+    ],
+)
+def test_other_subqueries_lock_the_table(
+    connect: Connect, holder: Connection, subquery: str
+) -> None:
+    worker = connect(autocommit=True, lock_timeout=0)
+    worker.create_function("is_first", 1, lambda number: number == 1)
+    worker.execute("PRAGMA case_sensitive_like = ON")
+    first = "WITH first AS (SELECT * FROM job WHERE number = 1)" if " first" in subquery else ""
+    sql = f"{first} DELETE FROM job WHERE number IN ({subquery} FOR UPDATE)"
+    with pytest.raises(OperationalError, match="database is locked"):
+        worker.execute(sql)
+
+    holder.rollback()
+    assert worker.execute(sql).rowcount == 1
+
+
+def test_executemany_locks_the_table(connect: Connect, holder: Connection) -> None:
+    worker = connect(autocommit=True, lock_timeout=0)
+    sql = TAKE.format("SKIP LOCKED")
+    with pytest.warns(PerformanceWarning), pytest.raises(OperationalError, match="is locked"):
+        worker.executemany(sql, [TAKE_VALUES] * 2)
+
+    holder.rollback()
+    assert worker.executemany(sql, [TAKE_VALUES] * 2).rowcount == 2
+
+
+def test_queued_write_is_refused(other: Connection) -> None:
+    with pytest.raises(NotSupportedError, match="queued"):
+        other.execute(TAKE.format(""), TAKE_VALUES, queue=True)
+
+
+@nodes_only
+def test_polls_of_an_empty_queue_only_read(other: Connection) -> None:
+    sql = TAKE.format("SKIP LOCKED")
+    values = ["running", "late", "mail"]
+    other.execute(sql, values)
+
+    sent = count_requests(other)
+    assert other.execute(sql, values).fetchall() == []
+    assert sent.paths == ["/db/query"]
