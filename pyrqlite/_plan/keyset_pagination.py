@@ -26,7 +26,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import operand_of
@@ -89,6 +89,13 @@ class PaginationPlan:
         """Return the query for `size` rows after `key`. An empty key selects the first page."""
         offset = 0 if key else self.offset
         return self._page(key, self.is_descending, size, offset)
+
+    def down_to(self, key: Sequence[Value]) -> PageQuery:
+        """Return the query for the first page of a descending result, if that page ends at `key`."""
+        marks = [f"?{len(self.whole.values) + number}" for number in range(1, len(key) + 1)]
+        condition = f"({','.join(self.key)}) >= ({','.join(marks)}) AND ({self.condition})"
+        whole = PageQuery(self.whole.statement, [*self.whole.values, *key])
+        return replace(self, whole=whole, condition=condition).after((), ALL)
 
     def last_row(self) -> PageQuery:
         """Return the query for the row with the last key."""

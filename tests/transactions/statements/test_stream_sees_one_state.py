@@ -73,7 +73,7 @@ def outside(server: RunningServer) -> Callable[[str], object]:
 
 def is_later_page(request: Request) -> bool:
     body = request.body or b""
-    return b") > (?" in body and b"EXPLAIN" not in body
+    return (b") > (?" in body or b") < (?" in body) and b"EXPLAIN" not in body
 
 
 def between_pages(connection: Connection, action: Callable[[], object]) -> None:
@@ -184,6 +184,33 @@ def test_another_program_appends_as_fast_as_pages_are_read(
 ) -> None:
     between_pages(client, lambda: outside(APPEND + ", (0)" * 4))
     assert_one_state(client)
+
+
+@pytest.mark.usefixtures("large")
+@pytest.mark.every_case
+@pytest.mark.parametrize("limit", ["", "LIMIT 22", "LIMIT 22 OFFSET 3"])
+def test_descending_result_beside_new_rows(
+    client: Connection, outside: Callable[[str], object], limit: str
+) -> None:
+    between_pages(client, lambda: outside(APPEND))
+    sql = f"SELECT id FROM account WHERE id > 0 OR balance = 1 ORDER BY id DESC {limit}"
+    keys = [key for (key,) in stream(client, sql)]
+    assert keys[0] > 40
+    assert keys == list(range(keys[0], 0, -1))[: 22 if limit else None]
+
+    between_pages(client, lambda: outside(TRANSFER))
+    with pytest.raises(OperationalError, match="kept changing"):
+        next(stream(client, f"{ACCOUNTS} DESC"))
+
+
+@pytest.mark.usefixtures("large")
+def test_descending_result_loses_its_first_rows(
+    client: Connection, outside: Callable[[str], object]
+) -> None:
+    writes = ["DELETE FROM account WHERE id > 38"]
+    between_pages(client, lambda: writes and outside(writes.pop()))
+    rows = stream(client, "SELECT id FROM account ORDER BY id DESC LIMIT 22")
+    assert [key for (key,) in rows] == list(range(38, 16, -1))
 
 
 @pytest.mark.usefixtures("large")
