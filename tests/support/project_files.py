@@ -9,10 +9,23 @@ from collections.abc import Iterator
 from pathlib import Path
 
 _PACKAGES = ("pyrqlite", "rqlite_embedded", "sqlalchemy_rqlite", "django_rqlite")
-_FOLDERS = (*_PACKAGES, ".github", "benchmarks", "docs", "examples", "findings", "tests")
+_FOLDERS = (*_PACKAGES, ".github", "benchmarks", "docs", "examples", "tests")
 _PAGES = ("README.md", "CHANGES.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE")
 _BUILD_FILES = ("Makefile", "constraints.txt", "pyproject.toml", "setup.cfg", "tox.ini")
-_SUFFIXES = {".py", ".typed", ".md", ".sh", ".yml", ".html", ".css", ".js", ".svg"}
+_SUFFIXES = {
+    ".py",
+    ".typed",
+    ".md",
+    ".sh",
+    ".yml",
+    ".html",
+    ".css",
+    ".js",
+    ".svg",
+    ".json",
+    ".sqlite",
+    ".sqlite-lock",
+}
 
 
 def project_files(root: Path) -> list[Path]:
