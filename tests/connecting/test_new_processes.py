@@ -14,7 +14,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, hooks, sqlite3
-from pyrqlite._database.state import database, read_your_writes
+from pyrqlite._database.state import read_your_writes
 from pyrqlite._transport.sans_io import Request
 from tests.support.clients import Connect, count_requests, query
 from tests.support.fake_clock import FakeClock
@@ -71,7 +71,7 @@ def test_schema_is_loaded_only_after_many_reads(connect: Connect, fake_clock: Fa
 
     for _ in ("a new process", "after a quiet minute"):
         sent.requests.clear()
-        for _ in range(database._SPARE_READS):
+        for _ in range(schema_cache._SPARE_READS):
             assert query(connection, READ) == [("ada",)]
         assert "schema" not in kinds(sent.requests)
 
