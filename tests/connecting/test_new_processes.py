@@ -14,7 +14,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, hooks, sqlite3
-from pyrqlite._database.state import read_your_writes
+from pyrqlite._database.state import read_your_writes, schema_cache
 from pyrqlite._transport.sans_io import Request
 from tests.support.clients import Connect, count_requests, query
 from tests.support.fake_clock import FakeClock
