@@ -77,7 +77,9 @@ def _translate(sql: str) -> str:
 def connect(url: str, *, autocommit: bool) -> Transactions:
     """Connect to rqlite or PostgreSQL, depending on the URL. Transactions are SERIALIZABLE."""
     if url.startswith("postgresql:"):
-        connection = psycopg.connect(url, autocommit=autocommit)
+        # Once it has statistics, PostgreSQL scans small tables, and a scan conflicts with any write.
+        options = "" if autocommit else "-c enable_seqscan=off"
+        connection = psycopg.connect(url, autocommit=autocommit, options=options)
         connection.isolation_level = psycopg.IsolationLevel.SERIALIZABLE
         return Psycopg(connection)
     return Transactions(
