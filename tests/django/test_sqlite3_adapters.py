@@ -1,22 +1,89 @@
-"""Raw SQL uses the `sqlite3` adapter of a type that the driver does not know."""
+"""Raw SQL uses the adapters and converters that the application has registered with `sqlite3`."""
 
 from __future__ import annotations
 
+import datetime
+import json
 import sqlite3
+import uuid
+from collections.abc import Iterator
+from contextlib import closing
+from decimal import Decimal
 from typing import Any
+from unittest import mock
 
 import numpy as np
 import pytest
+from django.db.utils import ConnectionHandler
 
-SQLITE3_ADAPTERS: dict[Any, Any] = sqlite3.adapters
+import pyrqlite
 
 
-def test_numpy_integers(shop: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(SQLITE3_ADAPTERS, (np.int64, sqlite3.PrepareProtocol), int)
+@pytest.fixture(autouse=True)
+def _registries_as_before() -> Iterator[None]:
+    with (
+        mock.patch.dict(sqlite3.adapters),
+        mock.patch.dict(sqlite3.converters),
+        mock.patch.dict(pyrqlite.types.adapters),
+    ):
+        yield
 
-    with shop.cursor() as cursor:
-        cursor.execute("CREATE TABLE stock (n INTEGER)")
-        cursor.execute("INSERT INTO stock VALUES (%s)", [np.int64(1)])
-        cursor.executemany("INSERT INTO stock VALUES (%s)", [[np.int64(2)], [np.int64(3)]])
 
-        assert cursor.execute("SELECT n FROM stock ORDER BY n").fetchall() == [(1,), (2,), (3,)]
+def use_registries(connection: Any) -> list[Any]:
+    results = []
+    with connection.cursor() as cursor:
+        cursor.execute("CREATE TABLE item (price cents(9), code, day date, sold bool)")
+        insert = "INSERT INTO item VALUES (%s, %s, '2026-03-01', %s)"
+        cursor.execute(insert, [Decimal("1.10"), uuid.UUID(int=1), True])
+        cursor.executemany(insert, iter([[Decimal(2), np.int64(2), ""]]))
+
+        for query, parameters in [
+            ("SELECT *, price + 0 FROM item ORDER BY price", None),
+            ("SELECT count(*) FROM item WHERE code = %(code)s", {"code": uuid.UUID(int=1)}),
+            ('SELECT json_array(1) AS "ids [json]", \'\' AS "empty [json]"', None),
+            ('SELECT \'2026-03-01\' AS "day [date]", 1 AS "n [unknown]"', None),
+            ("SELECT 1 AS plain", None),
+        ]:
+            cursor.execute(query, parameters)
+            results.append(([column[0] for column in cursor.description], cursor.fetchall()))
+    return results
+
+
+def test_as_on_sqlite(shop: Any) -> None:
+    sqlite3.register_adapter(Decimal, lambda price: int(price * 100))
+    sqlite3.register_adapter(uuid.UUID, lambda code: code.hex)
+    sqlite3.register_adapter(bool, str)
+    sqlite3.register_adapter(np.int64, int)
+    sqlite3.register_converter("cents", lambda text: Decimal(int(text)) / 100)
+    sqlite3.register_converter("json", json.loads)
+
+    settings = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+    oracle = ConnectionHandler({"default": settings})["default"]
+    expected = use_registries(oracle)
+    oracle.connection.close()
+    assert use_registries(shop) == expected
+
+
+def test_type_in_a_name_needs_no_registration(shop: Any) -> None:
+    cursor = shop.cursor().execute("SELECT '2026-03-01' AS \"day [date]\"")
+    assert cursor.description[0][0] == "day"
+    assert cursor.fetchall() == [(datetime.date(2026, 3, 1),)]
+
+
+def test_the_drivers_registry_comes_first(shop: Any) -> None:
+    sqlite3.register_adapter(Decimal, float)
+    assert shop.cursor().execute("SELECT %s", [Decimal("1.5")]).fetchall() == [(1.5,)]
+
+    pyrqlite.register_adapter(Decimal, lambda price: int(price * 100))
+    assert shop.cursor().execute("SELECT %s", [Decimal("1.5")]).fetchall() == [(150,)]
+
+
+def test_pandas_changes_no_format(shop: Any) -> None:
+    pandas = pytest.importorskip("pandas")
+    with closing(sqlite3.connect(":memory:")) as file:
+        pandas.DataFrame({"n": [1]}).to_sql("t", file)
+
+    cursor = shop.cursor()
+    assert cursor.execute("SELECT %s", [datetime.time(1, 2)]).fetchall() == [("01:02:00",)]
+    # pandas' converter would raise, whereas Django's returns None.
+    assert cursor.execute("SELECT 'soon' AS \"day [date]\"").fetchall() == [(None,)]

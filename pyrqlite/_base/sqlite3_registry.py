@@ -1,0 +1,135 @@
+"""Apply the application's `sqlite3` adapters and converters in Django and `sqlite+rqlite://`.
+
+The first entry that exists applies:
+
+1. the application's entry in the driver's registry;
+2. its entry in the registry of `sqlite3`;
+3. the default of the driver or of Django.
+
+Python and a few libraries register entries with `sqlite3` too. These do not count, because an import
+would otherwise change the format in which an application has been storing its values.
+"""
+
+from __future__ import annotations
+
+import datetime
+import decimal
+import sqlite3
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from typing import Any, Generic, TypeVar
+
+from pyrqlite import types
+from pyrqlite.types import Adapter, Converter
+
+K = TypeVar("K")
+
+_LIBRARIES = ("sqlite3.dbapi2", "django.db.backends.sqlite3.base", "pandas.io.sql", "peewee")
+_LIBRARY_TYPES = (datetime.date, datetime.datetime, datetime.time, decimal.Decimal)
+_LIBRARY_NAMES = ("DATE", "DATETIME", "TIME", "TIMESTAMP")
+
+
+class _Selection(Generic[K]):
+    """The result of `select`, which is computed again only after one of the `registries` changes."""
+
+    def __init__(self, select: Callable[[], dict[K, Any]], *registries: dict[Any, Any]) -> None:
+        self._select = select
+        self._registries = registries
+        self._cached: tuple[object, dict[K, Any]] = (None, {})
+
+    def get(self) -> dict[K, Any]:
+        copies, selected = self._cached
+        if copies != self._registries:
+            copies = tuple(map(dict, self._registries))
+            selected = self._select()
+            self._cached = (copies, selected)
+        return selected
+
+
+def _is_of_library(function: object) -> bool:
+    return getattr(function, "__module__", None) in _LIBRARIES
+
+
+def _select_adapters() -> dict[type, Adapter]:
+    selected: dict[type, Adapter] = {}
+    for (kind, protocol), adapter in dict(sqlite3.adapters).items():
+        if protocol is not types.PrepareProtocol:
+            continue
+        if types.adapters.get(kind) is not types.DEFAULT_ADAPTERS.get(kind):
+            continue
+        if kind in _LIBRARY_TYPES and (adapter is str or _is_of_library(adapter)):
+            continue
+
+        selected[kind] = partial(_adapt_time, adapter) if kind is datetime.time else adapter
+    return selected
+
+
+def _adapt_time(adapter: Adapter, value: datetime.time) -> Any:
+    """Call `adapter`, but keep the default format if it is a copy of pandas' adapter."""
+    adapted = adapter(value)
+    if adapted == value.isoformat("microseconds"):
+        return value.isoformat()
+    return adapted
+
+
+def _select_converters() -> dict[str, Converter]:
+    selected: dict[str, Converter] = {}
+    for name, converter in dict(sqlite3.converters).items():
+        if name in _LIBRARY_NAMES and _is_of_library(converter):
+            continue
+        if name == "BOOL" and getattr(converter, "__self__", None) == b"1":  # Django's b"1".__eq__
+            continue
+        selected[name] = converter
+
+    for name, converter in dict(types.converters).items():
+        if converter is not types.DEFAULT_CONVERTERS.get(name):
+            selected[name] = converter
+    return selected
+
+
+# Returns the `sqlite3` adapters that apply. The driver looks up its own when it binds a value.
+application_adapters = _Selection(_select_adapters, sqlite3.adapters, types.adapters).get
+# Returns the application's converters from both registries, by upper-case name.
+application_converters = _Selection(_select_converters, sqlite3.converters, types.converters).get
+
+
+def with_sqlite3_adapters(parameters: Any) -> Any:
+    """Return a statement's parameters after the application's `sqlite3` adapters."""
+    adapters = application_adapters()
+    if not adapters or parameters is None or isinstance(parameters, str | bytes):
+        return parameters
+
+    def adapt(value: object) -> object:
+        adapter = adapters.get(type(value))
+        if adapter is None:
+            return value
+        return types.to_sqlite_type(adapter(value))
+
+    if isinstance(parameters, Mapping):
+        return {name: adapt(value) for name, value in parameters.items()}
+    if not hasattr(parameters, "__getitem__"):
+        return parameters  # the driver reports the wrong type
+    return list(map(adapt, parameters))
+
+
+def sets_with_sqlite3_adapters(parameter_sets: Iterable[Any]) -> Iterable[Any]:
+    """Apply `with_sqlite3_adapters` to each parameter set of `executemany`, as it is read."""
+    if not application_adapters():
+        return parameter_sets
+    return map(with_sqlite3_adapters, parameter_sets)
+
+
+def sqlite3_converter(
+    name: str, declared: str, detect_types: int, defaults: Mapping[str, Converter]
+) -> Converter | None:
+    """Return a column's converter, or None. As in `sqlite3`, an empty value converts to None."""
+    converters = application_converters()
+    for type_name in types.converter_names(name, declared, detect_types):
+        converter = converters.get(type_name) or defaults.get(type_name)
+        if converter is not None:
+            return partial(_convert_unless_empty, converter)
+    return None
+
+
+def _convert_unless_empty(converter: Converter, data: bytes) -> Any:
+    return converter(data) if data else None
