@@ -8,6 +8,7 @@ from pprint import pformat
 from typing import Any
 
 import pytest
+from django.core.exceptions import ImproperlyConfigured
 from django.db.utils import ConnectionHandler
 from django.views.debug import SafeExceptionReporterFilter
 
@@ -44,6 +45,29 @@ def test_several_nodes_with_tls(module: str, tls: str, monkeypatch: pytest.Monke
     options = make_options(**example_connection(module).get_connection_params())
     assert options.nodes() == [Node("https", host, 4011) for host in "abc"]
     assert (options.user, options.password, options.name) == ("bob", "p@ss", "shop")
+
+
+def test_ssl_require_sends_no_password_in_the_clear() -> None:
+    dj_database_url = pytest.importorskip("dj_database_url")
+    dj_database_url.register("rqlite", "django_rqlite")
+
+    def scheme_of(url: str) -> str | None:
+        settings = dj_database_url.parse(url, ssl_require=True)
+        connection = ConnectionHandler({"default": settings})["default"]
+        return make_options(**connection.get_connection_params()).scheme
+
+    with pytest.raises(ImproperlyConfigured, match=r"scheme=https"):
+        scheme_of("rqlite://bob:secret@localhost/app")
+    assert scheme_of("rqlite://bob:secret@localhost/app?scheme=https") == "https"
+    assert scheme_of("rqlite://bob:secret@localhost/app?scheme=http") == "http"
+
+
+@pytest.mark.parametrize(
+    "url", ["HTTP://a:4001", "http://a:4001\n", "rqlite://a:4001/app", "sqlite+rqlite://a:4001"]
+)
+def test_name_as_people_type_it_is_no_path(url: str) -> None:
+    connection = ConnectionHandler({"default": {"ENGINE": "django_rqlite", "NAME": url}})["default"]
+    assert connection.get_connection_params()["target"] == url
 
 
 def test_error_reports_hide_the_password(monkeypatch: pytest.MonkeyPatch) -> None:
