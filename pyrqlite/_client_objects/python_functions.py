@@ -23,6 +23,7 @@ Authorizer = Callable[[int, str | None, str | None, str | None, str | None], int
 
 _METHOD_FAILED = "user-defined aggregate's '{}' method raised error"
 _MAX_ARGUMENTS = 127
+_DETERMINISTIC = 2048  # SQLite's flag
 
 
 class Function(NamedTuple):
@@ -68,6 +69,15 @@ class Functions:
     def find(self, name: str, count: int) -> Function | None:
         """Look up a function by name and argument count, falling back to a variadic overload."""
         return self._all.get((name, count)) or self._all.get((name, -1))
+
+    def rows(self) -> list[tuple[Value, ...]]:
+        """Return the functions as rows of `PRAGMA function_list`."""
+        rows: list[tuple[Value, ...]] = []
+        for (name, count), function in self._all.items():
+            if count is not None:
+                flags = _DETERMINISTIC if function.is_deterministic else 0
+                rows.append((name, 0, function.kind[0], "utf8", count, flags))
+        return rows
 
     def define_in(self, sqlite: apsw.Connection, old: Functions) -> None:
         """Register these functions with `sqlite`, and unregister any that are only in `old`."""

@@ -46,8 +46,8 @@ def test_a_new_connection_reports_full(
         assert READ(other).fetchall() == [(2,)]
 
 
-def test_other_ignored_pragmas_do_not_read_back(connection: sqlite3.Connection) -> None:
-    """Their values would promise erasure and a size limit that the server does not provide."""
+def test_settings_of_the_file_do_not_read_back(connection: sqlite3.Connection) -> None:
+    """Their values would promise erasure, and a size limit that also binds other clients."""
     for name, value in (("secure_delete", "FAST"), ("max_page_count", 100)):
         before = connection.execute(f"PRAGMA {name}").fetchall()
         connection.execute(f"PRAGMA {name} = {value}")

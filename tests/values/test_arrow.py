@@ -96,3 +96,8 @@ def test_without_a_package(monkeypatch: pytest.MonkeyPatch) -> None:
 def async_cursor(cursor: Any) -> Any:
     """Return the asyncio cursor behind a blocking proxy."""
     return getattr(cursor, "inner", cursor)
+
+
+def test_polars_finds_the_dialect() -> None:
+    """`scan_database` casts numbers to text, unless a base class is of a module that it knows."""
+    assert "sqlite3" in [base.__module__ for base in pyrqlite.Connection.__mro__]

@@ -1,0 +1,39 @@
+"""Enforce `PRAGMA max_page_count` with a dry run before the write.
+
+The write itself must not check the quota, because the nodes' files differ in size, and it would fail
+on only some of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pyrqlite._database.delivery.dry_run import dry_run
+from pyrqlite._database.state.session import Session
+from pyrqlite._protocol.endpoints import Pragmas
+from pyrqlite._protocol.error_mapping import statement_error
+from pyrqlite._protocol.messages import WireStatement, first_error
+from pyrqlite._transport.sans_io import Flow
+
+# SQLite's default before 3.45, about 4 TB. Tuning scripts set this or more to mean "no quota".
+NO_QUOTA = 1_073_741_823
+_PAGES = "SELECT page_count FROM pragma_page_count"
+
+
+def check_quota(
+    session: Session, wire_statements: Sequence[WireStatement], pragmas: Pragmas
+) -> Flow[None]:
+    """Raise "database or disk is full" if the statements would grow the file beyond the quota."""
+    reason = "PRAGMA max_page_count is set"
+    trial = [_PAGES, *wire_statements, _PAGES]
+    run = yield from dry_run(session, trial, reason=reason, pragmas=pragmas)
+    if first_error(run.results):
+        return  # the write reports its own error
+
+    [[before]] = run.results[0].values
+    [[after]] = run.results[-1].values
+    quota = session.state.max_pages
+    if after > max(before, quota):  # as in SQLite, a file that is too large can reuse its pages
+        error = statement_error("database or disk is full", is_of_server=False)
+        error.add_note(f"The write needs {after} pages, but PRAGMA max_page_count is {quota}.")
+        raise error

@@ -1,0 +1,111 @@
+"""`PRAGMA locking_mode = EXCLUSIVE` keeps a program's second instance out."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import closing
+from operator import methodcaller
+
+import pytest
+
+from pyrqlite import sqlite3
+from tests.support.clients import query
+from tests.support.io_modes import IOMode
+from tests.support.servers import RunningServer
+
+EXCLUSIVE = "PRAGMA locking_mode = EXCLUSIVE"
+Pair = tuple[sqlite3.Connection, sqlite3.Connection]
+
+
+@pytest.fixture
+def instances(server: RunningServer, connection: sqlite3.Connection) -> Iterator[Pair]:
+    with (
+        closing(sqlite3.connect(server.url, timeout=0)) as first,
+        closing(sqlite3.connect(server.url, timeout=0)) as second,
+    ):
+        for instance in (first, second):
+            assert query(instance, EXCLUSIVE) == [("exclusive",)]
+        yield first, second
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "start",
+    [
+        methodcaller("execute", "BEGIN EXCLUSIVE"),
+        methodcaller("execute", "INSERT INTO log VALUES (1)"),
+        methodcaller("execute", "WITH a AS (SELECT 1) INSERT INTO log SELECT * FROM a"),
+        methodcaller("execute", "PRAGMA user_version = 1"),
+        methodcaller("executescript", "BEGIN EXCLUSIVE; COMMIT"),
+        methodcaller("executescript", "DELETE FROM log"),
+    ],
+    ids=repr,
+)
+def test_the_lock_lasts_until_the_close(instances: Pair, start: methodcaller) -> None:
+    first, second = instances
+    start(first)
+    first.commit()
+    first.rollback()
+
+    with pytest.raises(sqlite3.OperationalError, match="database is locked"):
+        start(second)
+    second.rollback()
+    with first:
+        first.execute("INSERT INTO log VALUES (2)")
+
+    first.close()
+    start(second)
+    second.commit()
+
+
+def test_normal_mode_releases_the_lock(instances: Pair) -> None:
+    first, second = instances
+    first.executescript("DELETE FROM log")
+    assert query(first, "PRAGMA locking_mode = NORMAL") == [("normal",)]
+    second.executescript("DELETE FROM log")
+
+
+def test_readers_take_no_lock(instances: Pair) -> None:
+    for instance in instances:
+        instance.executescript("CREATE TABLE IF NOT EXISTS log (what); SELECT * FROM log")
+        with instance:
+            instance.execute("BEGIN")
+            instance.execute("CREATE TABLE IF NOT EXISTS log (what)")
+            instance.execute("CREATE TEMP TABLE mine AS SELECT * FROM log")
+
+
+def test_a_lost_lock_is_noticed(instances: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Another process takes the lock of an instance that has been frozen."""
+    monkeypatch.setattr("pyrqlite._database.leases._SAFE_SECONDS", 0)
+    first, second = instances
+    first.executescript("DELETE FROM log")
+    held = first._session.state.exclusive_ticket
+
+    second.execute("PRAGMA locking_mode = NORMAL")
+    second.executescript("DELETE FROM _pyrqlite_tickets")
+    first.executescript("DELETE FROM log")
+    assert first._session.state.exclusive_ticket not in (None, held)
+
+
+def test_the_drivers_own_interfaces(server: RunningServer, io_mode: IOMode) -> None:
+    first, second = (io_mode.connect(server.url, autocommit=True, lock_timeout=0) for _ in "12")
+    first.execute(EXCLUSIVE)
+    second.execute(EXCLUSIVE)
+
+    first.execute("CREATE TABLE job (name)")
+    with pytest.raises(sqlite3.OperationalError, match="database is locked"):
+        second.execute("INSERT INTO job VALUES (1)")
+    first.close()
+    second.execute("INSERT INTO job VALUES (1)")
+    second.close()
+
+
+def test_an_exit_releases_the_lock(server: RunningServer, connection: sqlite3.Connection) -> None:
+    program = (
+        f"from pyrqlite import sqlite3; db = sqlite3.connect({server.url!r}); "
+        f"db.executescript('{EXCLUSIVE}; DELETE FROM log')"
+    )
+    subprocess.run([sys.executable, "-c", program], check=True)
+    assert query(connection, "SELECT * FROM _pyrqlite_tickets") == []

@@ -1,0 +1,58 @@
+"""A `pragma_*` table has the same rows as its PRAGMA."""
+
+from __future__ import annotations
+
+from operator import methodcaller
+
+from pyrqlite import sqlite3
+from tests.support.clients import query
+from tests.support.io_modes import IOMode
+from tests.support.servers import RunningServer
+from tests.support.sqlite3_comparison import Compare
+
+SETTINGS = {
+    "analysis_limit": 9,
+    "busy_timeout": 77,
+    "foreign_keys": 1,
+    "legacy_alter_table": 1,
+    "locking_mode": "EXCLUSIVE",
+    "recursive_triggers": 1,
+    "synchronous": 1,
+    "trusted_schema": 0,
+    "query_only": 1,
+}
+
+
+def test_settings(compare: Compare) -> None:
+    compare(methodcaller("execute", "CREATE TEMP TABLE mine AS SELECT 1 AS n"))
+    for name, value in SETTINGS.items():
+        compare(methodcaller("execute", f"PRAGMA {name} = {value}"))
+        compare(methodcaller("execute", f"SELECT * FROM pragma_{name}"))
+        compare(methodcaller("execute", f"SELECT ?, p.*, n FROM PRAGMA_{name}() p, mine", [5]))
+
+
+def test_the_drivers_own_interfaces(server: RunningServer, io_mode: IOMode) -> None:
+    connection = io_mode.connect(server.url)
+    connection.execute("PRAGMA busy_timeout = 77")
+    assert query(connection, "SELECT (SELECT timeout FROM pragma_busy_timeout) + ?", 1) == [(78,)]
+    assert list(connection.cursor().stream("SELECT * FROM pragma_busy_timeout")) == [(77,)]
+    connection.close()
+
+
+def test_a_sound_index_is_not_reported_as_damaged(connection: sqlite3.Connection) -> None:
+    for number in range(10):
+        query(connection, "SELECT * FROM search('word')")
+        with connection:
+            connection.execute("INSERT INTO search VALUES (?)", [f"word {number}"])
+        checks = "SELECT * FROM pragma_quick_check, pragma_integrity_check('search')"
+        assert query(connection, checks) == [("ok", "ok")]
+
+
+def test_python_functions_are_listed(compare: Compare) -> None:
+    compare(methodcaller("create_function", "words", 1, len, deterministic=True))
+    compare(methodcaller("create_aggregate", "gather", -1, list))
+    compare(methodcaller("create_collation", "gather", max))
+
+    listed = "SELECT * FROM pragma_function_list WHERE name IN ('words', 'gather') ORDER BY 1"
+    compare(methodcaller("execute", listed))
+    compare(lambda db: [row for row in db.execute("PRAGMA function_list") if row[0] == "words"])
