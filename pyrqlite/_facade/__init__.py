@@ -9,4 +9,11 @@ A program must never take a local file for the cluster's database. These modules
     file_reads.py         reading it
     file_lookups.py       looking for it, after another machine has filled the cluster
     cluster_names.py      opening a cluster's name as a file, without any redirection
+
+The server shares one SQLite connection among all clients, so these modules emulate a connection's settings:
+
+    authorizer.py         compiles a statement locally, for the authorizer and other restrictions
+    limits.py             `setlimit`
+    tracing.py            `set_trace_callback`
+    extensions_check.py   `load_extension`
 """

@@ -1,0 +1,108 @@
+"""The limits that a connection has lowered with `setlimit`."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from pyrqlite._protocol.error_mapping import statement_error
+from pyrqlite._sql import tree
+from pyrqlite._sql.statement import Statement
+from pyrqlite.errors import DataError, NotSupportedError, OperationalError, ProgrammingError
+
+# rqlite is built with SQLite's default limits. Newer versions allow more function arguments.
+_MAXIMA = {
+    sqlite3.SQLITE_LIMIT_LENGTH: 1_000_000_000,
+    sqlite3.SQLITE_LIMIT_SQL_LENGTH: 1_000_000_000,
+    sqlite3.SQLITE_LIMIT_COLUMN: 2_000,
+    sqlite3.SQLITE_LIMIT_EXPR_DEPTH: 1_000,
+    sqlite3.SQLITE_LIMIT_COMPOUND_SELECT: 500,
+    sqlite3.SQLITE_LIMIT_VDBE_OP: 250_000_000,
+    sqlite3.SQLITE_LIMIT_FUNCTION_ARG: 127,
+    sqlite3.SQLITE_LIMIT_ATTACHED: 10,
+    sqlite3.SQLITE_LIMIT_LIKE_PATTERN_LENGTH: 50_000,
+    sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER: 32_766,
+    sqlite3.SQLITE_LIMIT_TRIGGER_DEPTH: 1_000,
+    sqlite3.SQLITE_LIMIT_WORKER_THREADS: 0,
+}
+# SQLite checks these limits when it compiles a statement.
+_OF_COMPILER = (
+    sqlite3.SQLITE_LIMIT_COLUMN,
+    sqlite3.SQLITE_LIMIT_EXPR_DEPTH,
+    sqlite3.SQLITE_LIMIT_COMPOUND_SELECT,
+    sqlite3.SQLITE_LIMIT_VDBE_OP,
+    sqlite3.SQLITE_LIMIT_FUNCTION_ARG,
+    sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER,
+)
+# Only the node that runs a statement could check these.
+_OF_SERVER = {
+    sqlite3.SQLITE_LIMIT_LIKE_PATTERN_LENGTH: "SQLITE_LIMIT_LIKE_PATTERN_LENGTH",
+    sqlite3.SQLITE_LIMIT_TRIGGER_DEPTH: "SQLITE_LIMIT_TRIGGER_DEPTH",
+}
+
+
+class Limits:
+    """A connection's limits, and the checks that need no compiler."""
+
+    def __init__(self) -> None:
+        self.lowered: dict[int, int] = {}
+
+    @property
+    def of_compiler(self) -> dict[int, int]:
+        """The lowered limits that only compiling a statement can check."""
+        return {key: limit for key, limit in self.lowered.items() if key in _OF_COMPILER}
+
+    def get(self, category: int) -> int:
+        """Return a limit. Raise ProgrammingError if `category` is unknown."""
+        if category not in _MAXIMA:
+            raise ProgrammingError("'category' is out of bounds")
+        return self.lowered.get(category, _MAXIMA[category])
+
+    def set(self, category: int, limit: int) -> int:
+        """Set a limit, unless `limit` is negative, and return its previous value."""
+        previous = self.get(category)
+        if limit >= _MAXIMA[category]:
+            self.lowered.pop(category, None)
+        elif limit >= 0 and category in _OF_SERVER:
+            raise NotSupportedError(
+                f"{_OF_SERVER[category]} is shared by all clients of a cluster and cannot be "
+                "lowered: remove this setlimit() call"
+            )
+        elif limit >= 0:
+            self.lowered[category] = limit
+        return previous
+
+    def check_sql(self, sql: str) -> None:
+        """Raise DataError if the text of a statement or script is too long."""
+        if len(sql.encode()) > self.get(sqlite3.SQLITE_LIMIT_SQL_LENGTH):
+            raise DataError("query string is too large")
+
+    def check_statement(self, statement: Statement, attached_files: int) -> None:
+        """Raise SQLite's error if a statement has too long a literal, or attaches too many files."""
+        if sqlite3.SQLITE_LIMIT_LENGTH in self.lowered:
+            self.check_values(literal.value for literal in statement.tree.walk(tree.Literal))
+
+        limit = self.get(sqlite3.SQLITE_LIMIT_ATTACHED)
+        if statement.verb in ("ATTACH", "VACUUM") and attached_files >= limit:
+            raise OperationalError(f"too many attached databases - max {limit}")
+
+    def checked(self, parameters: Any) -> Any:
+        """Return a statement's adapted parameters. Raise DataError if one of them is too long."""
+        self.check_values(parameters.values() if isinstance(parameters, Mapping) else parameters)
+        return parameters
+
+    def check_values(self, values: Iterable[Any]) -> None:
+        """Raise DataError if a string or blob is too long."""
+        limit = self.lowered.get(sqlite3.SQLITE_LIMIT_LENGTH)
+        if limit is None:
+            return
+
+        for value in values:
+            if isinstance(value, str):
+                value = value.encode(errors="surrogateescape")
+            if (
+                isinstance(value, bytes | bytearray | memoryview)
+                and memoryview(value).nbytes > limit
+            ):
+                raise statement_error("string or blob too big", is_of_server=False)

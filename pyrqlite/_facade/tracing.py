@@ -1,0 +1,102 @@
+"""Report statements to the callback of `set_trace_callback`, so that replaying them repeats their effect.
+
+A statement is reported once it has run. Only then is it known whether it compiled, and whether it
+began a transaction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Any
+
+from pyrqlite._base.connection_base import BaseConnection
+from pyrqlite._database.prepare import adapt_parameters
+from pyrqlite._sql.identifiers import quote_string
+from pyrqlite._sql.literals import real_literal
+from pyrqlite._sql.statement import StatementKind, find_statements, parse, split
+from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import DataError, Error, IntegrityError, ProgrammingError
+from pyrqlite.types import Value
+
+
+class Trace:
+    """A connection's trace callback."""
+
+    def __init__(self, callback: Callable[[str], object]) -> None:
+        self._callback = callback
+
+    def report(self, sql: str) -> None:
+        """Call the callback. As in `sqlite3`, its exceptions are ignored."""
+        with suppress(Exception):
+            self._callback(sql)
+
+    def report_script(self, script: str) -> None:
+        """Report each statement of a script."""
+        for text in split(script):
+            self.report(f"{text};")
+
+    def around(
+        self, connection: BaseConnection, sql: str, parameter_sets: Sequence[Any], run: Flow[None]
+    ) -> Flow[None]:
+        """Run a statement. Then report the BEGIN that it implied, and each of its executions."""
+        was_open = connection.in_transaction
+        has_started = True
+        try:
+            yield from run
+        except Error as error:
+            # An invalid parameter set ends `executemany` after the earlier ones have run.
+            is_of_parameters = type(error) is ProgrammingError
+            has_started = is_of_parameters or isinstance(error, IntegrityError | DataError)
+            raise
+        finally:
+            is_control = parse(sql).kind is StatementKind.CONTROL
+            if connection.in_transaction and not (was_open or is_control):
+                is_legacy = connection._mode.is_legacy
+                self.report(f"BEGIN {connection.isolation_level}" if is_legacy else "BEGIN")
+
+            if has_started:
+                for parameters in parameter_sets:
+                    with suppress(Exception):  # the statement has raised an invalid value's error
+                        self._callback(_expanded(sql, parameters))
+
+
+def recording(parameter_sets: Iterable[Any], recorded: list[Any]) -> Iterator[Any]:
+    """Yield the parameter sets, and append each to `recorded`."""
+    for parameters in parameter_sets:
+        recorded.append(parameters)
+        yield parameters
+
+
+def _expanded(sql: str, parameters: Any) -> str:
+    """Return a statement with its values in place of its placeholders.
+
+    >>> _expanded("UPDATE note SET text = ? WHERE id = ?", ["it's", 7])
+    "UPDATE note SET text = 'it''s' WHERE id = 7"
+    """
+    statement = parse(sql)
+    values = adapt_parameters(statement, parameters)
+    if not values:
+        return sql
+
+    if statement.locks:  # the offsets refer to the text without FOR UPDATE
+        sql = statement.text + statement.locking.text
+    [(offset, _)] = find_statements(sql)
+    edits = [
+        Edit(offset + mark.start, offset + mark.stop, _literal(values[mark.number - 1]))
+        for mark in statement.placeholders.all
+    ]
+    return splice(sql, edits)
+
+
+def _literal(value: Value) -> str:
+    if value is None:
+        return "NULL"
+    if isinstance(value, str):
+        return quote_string(value)
+    if isinstance(value, bytes):
+        return f"x'{value.hex()}'"
+    if isinstance(value, float):
+        return real_literal(value)
+    return str(value)

@@ -1,0 +1,83 @@
+"""`setlimit` and defensive mode restrict a connection as they do on a file."""
+
+from __future__ import annotations
+
+import sqlite3 as standard
+import sys
+from operator import methodcaller
+from typing import Any
+
+import pytest
+
+from pyrqlite import sqlite3
+from tests.support.sqlite3_comparison import Compare
+
+LONG = "é" * 600
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("name", "limit", "sql", "parameters"),
+    [
+        ("LENGTH", 1000, "INSERT INTO log VALUES (?)", [LONG]),
+        ("LENGTH", 1000, "INSERT INTO log VALUES (:what)", {"what": LONG.encode()}),
+        ("LENGTH", 1000, f"INSERT INTO log VALUES ('{LONG}')", []),
+        ("LENGTH", 1000, "SELECT zeroblob(1001)", []),
+        ("SQL_LENGTH", 200, f"SELECT '{LONG}'", []),
+        ("VARIABLE_NUMBER", 2, "SELECT ?, ?, ?", [1, 2, 3]),
+        ("VARIABLE_NUMBER", 50, f"DELETE FROM log WHERE what IN (?{', ?' * 99})", [1] * 100),
+        ("VARIABLE_NUMBER", 50, f"INSERT INTO log VALUES (?){', (?)' * 99}", [1] * 100),
+        ("COLUMN", 8, "SELECT * FROM sale, customer", []),
+        ("COLUMN", 8, "CREATE TABLE wide (a, b, c, d, e, f, g, h, i)", []),
+        ("COMPOUND_SELECT", 2, "SELECT 1 UNION SELECT 2 UNION SELECT 3", []),
+        ("EXPR_DEPTH", 10, f"UPDATE log SET what = what{' + 1' * 10}", []),
+        ("FUNCTION_ARG", 2, "SELECT max(1, 2, 3)", []),
+        ("ATTACHED", 0, "ATTACH ':memory:' AS other", []),
+    ],
+    ids=lambda value: str(value)[:20],
+)
+def test_a_lowered_limit(
+    compare: Compare, name: str, limit: int, sql: str, parameters: Any
+) -> None:
+    category = getattr(standard, f"SQLITE_LIMIT_{name}")
+    compare(lambda connection: connection.setlimit(category, limit) > limit)
+    compare(methodcaller("setlimit", category, -1))
+
+    error, _ = compare(methodcaller("execute", sql, parameters))
+    assert error in ("DataError", "OperationalError")
+    compare(methodcaller("execute", "INSERT INTO log VALUES (?)", ["short"]))
+    compare(methodcaller("execute", "SELECT what FROM log"))
+
+    compare(methodcaller("setlimit", category, 2**31 - 1))
+    compare(methodcaller("execute", sql, parameters))
+
+
+def test_executemany_checks_each_value(compare: Compare) -> None:
+    compare(lambda connection: connection.setlimit(standard.SQLITE_LIMIT_LENGTH, 1000) > 0)
+    compare(methodcaller("executemany", "INSERT INTO log VALUES (?)", [[LONG]]))
+
+
+def test_a_limit_of_the_server_is_refused(connection: sqlite3.Connection) -> None:
+    connection.setlimit(standard.SQLITE_LIMIT_WORKER_THREADS, 4)
+    for category in (
+        standard.SQLITE_LIMIT_TRIGGER_DEPTH,
+        standard.SQLITE_LIMIT_LIKE_PATTERN_LENGTH,
+    ):
+        with pytest.raises(sqlite3.NotSupportedError, match="cannot be lowered"):
+            connection.setlimit(category, 5)
+
+
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="setconfig needs Python 3.12")
+def test_defensive_mode(compare: Compare) -> None:
+    defensive = 1010
+    compare(methodcaller("setconfig", defensive, True))
+    compare(methodcaller("getconfig", defensive))
+
+    for sql in (
+        "DELETE FROM search_content",
+        "DROP TABLE search_data",
+        "INSERT INTO customer (id, name) VALUES ('new', 'Eve')",
+        "SELECT * FROM search",
+    ):
+        compare(methodcaller("execute", sql))
+    compare(methodcaller("executescript", "UPDATE search_docsize SET sz = NULL"))
