@@ -87,3 +87,21 @@ def test_pandas_changes_no_format(shop: Any) -> None:
     assert cursor.execute("SELECT %s", [datetime.time(1, 2)]).fetchall() == [("01:02:00",)]
     # pandas' converter would raise, whereas Django's returns None.
     assert cursor.execute("SELECT 'soon' AS \"day [date]\"").fetchall() == [(None,)]
+
+
+def test_a_copy_of_pandas_time_adapter_changes_no_format(shop: Any) -> None:
+    query = ("SELECT %s", [datetime.time(1, 2)])
+    sqlite3.register_adapter(datetime.time, lambda time: time.isoformat("microseconds"))
+    assert shop.cursor().execute(*query).fetchall() == [("01:02:00",)]
+
+    sqlite3.register_adapter(datetime.time, lambda time: time.isoformat("minutes"))
+    assert shop.cursor().execute(*query).fetchall() == [("01:02",)]
+
+
+def test_default_converters(shop: Any) -> None:
+    cursor = shop.cursor()
+    cursor.execute("CREATE TABLE item (day date, sold bool, lost bool, n)")
+    cursor.execute("INSERT INTO item VALUES ('2026-03-01', 1, '', 5)")
+    assert cursor.execute("SELECT * FROM item").fetchall() == [
+        (datetime.date(2026, 3, 1), True, None, 5)
+    ]
