@@ -21,6 +21,7 @@ Special cases, which an ordinary transaction does not use:
 | script_schema         | the schema after a script's DDL, without a dry run             |
 | stream                | reading large results in batches                               |
 | pragma_emulation      | per-connection PRAGMAs                                         |
+| pragma_tables         | the `pragma_*` tables of those PRAGMAs                         |
 | table_change          | changing a table in place, for the frameworks' migrations      |
 | cluster_switch        | aborting open work when the DNS name moves to another cluster  |
 """
