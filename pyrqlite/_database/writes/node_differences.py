@@ -95,7 +95,7 @@ def _zone_problem(session: Session) -> str | None:
         if mismatch := facts.zone.mismatch(f"node {node}"):
             return (
                 f"{mismatch}. Give the application and the nodes the same TZ; read "
-                "docs/determinism.md#local-time before you change a node"
+                '"Local time" in the manual before you change a node'
             )
 
     if _count_nodes(session.cluster.nodes, capabilities.surveyed) < capabilities.live_count:

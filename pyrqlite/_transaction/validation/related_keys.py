@@ -53,7 +53,7 @@ def explain_orphan(error: IntegrityError) -> None:
     if "refers to a missing row" in str(error):
         error.args = (
             f"{error}. The migration may rely on an ON DELETE action that it does not run, or the "
-            "row may be an older orphan: see docs/migrations.md",
+            'row may be an older orphan: see "Migrations" in the manual',
         )
 
 
