@@ -14,8 +14,9 @@ from typing import Any, TypeAlias
 from urllib.parse import parse_qsl, unquote, urlencode
 
 import pyrqlite
+from pyrqlite._options.values import FALSE
 from pyrqlite.node import split_nodes
-from pyrqlite.options import _FALSE, TLS_OPTIONS, Options, resolve
+from pyrqlite.options import TLS_OPTIONS, Options, resolve
 
 Commands: TypeAlias = "argparse._SubParsersAction[Any]"
 
@@ -122,7 +123,7 @@ def _from_framework_url(url: re.Match[str]) -> str:
 
     options = {key: text for key, text in query if not _FRAMEWORK_OPTIONS.fullmatch(key)}
     options.pop("host", None)
-    has_tls = any(options.get(key, "no").lower() not in _FALSE for key in TLS_OPTIONS)
+    has_tls = any(options.get(key, "no").lower() not in FALSE for key in TLS_OPTIONS)
     scheme = options.pop("scheme", "https" if has_tls else "http")
     if url["sqlite"] and "timeout" in options:  # as in `sqlite3.connect`
         options.setdefault("lock_timeout", options.pop("timeout"))

@@ -7,12 +7,12 @@ import os
 from collections.abc import Sequence
 
 from pyrqlite._cluster.node_info import NodeInfo
+from pyrqlite._options.targets import split_password
 from pyrqlite._runtime.shell import shell_quote
 from pyrqlite.admin._backup import backup_and_load, raft_log
 from pyrqlite.connection import Connection
 from pyrqlite.errors import OperationalError, ProgrammingError
 from pyrqlite.node import Node
-from pyrqlite.options import split_password
 
 # Stands for the leader's host and port if they are unknown.
 _LEADER = "LEADER_HOST:PORT"

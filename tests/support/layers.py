@@ -16,7 +16,7 @@ DRIVER = Path(__file__).parents[2] / "pyrqlite"
 # The modules and packages in each layer, lowest layer first. A module may import only from its own
 # layer and lower layers.
 CORE = {
-    "basics": "_runtime errors types row node selectors events options",
+    "basics": "_runtime errors types row node selectors events _options options",
     "_sql": "_sql",
     "_protocol": "_protocol",
     "_plan": "_plan",
