@@ -9,6 +9,7 @@ import os
 import sys
 import time
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -57,7 +58,7 @@ class Spool:
         self._stored_files: asyncio.Queue[Path] = asyncio.Queue()  # waiting for Kafka
         self.bytes = 0  # total size of the spool files
         self.counters = {"received": 0, "unparsed": 0, "dropped": 0, "stored": 0}
-        folder.mkdir(parents=True, exist_ok=True)
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)  # logs may hold secrets
         for suffix, files in ((_NEW, self._new_files), (_STORED, self._stored_files)):
             for path in sorted(folder.glob(f"*{suffix}")):
                 self.bytes += path.stat().st_size
@@ -201,7 +202,7 @@ class Spool:
 def _write(path: Path, rows: list[Row]) -> None:
     """Write a file atomically, so that even a power failure cannot leave a partial file."""
     new = path.with_suffix(".tmp")
-    with new.open("wb") as file:
+    with open(new, "wb", opener=partial(os.open, mode=0o600)) as file:
         file.write(orjson.dumps(rows))
         file.flush()
         os.fsync(file.fileno())

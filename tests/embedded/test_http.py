@@ -87,6 +87,21 @@ def test_chunked_request_body(wire: Wire) -> None:
     wire.read_until(RESPONSE_BODY)
 
 
+@pytest.mark.every_case
+@pytest.mark.parametrize("size", [b"zz", b"-5", b"0x5"])
+@pytest.mark.parametrize(("path", "status"), [(b"/db/query", b"400"), (b"/nowhere", b"404")])
+def test_malformed_chunk_size(
+    wire: Wire, caplog: pytest.LogCaptureFixture, size: bytes, path: bytes, status: bytes
+) -> None:
+    request = post(size + b"\r\n", b"Transfer-Encoding: chunked")
+    wire.send(request.replace(b"/db/query", path))
+
+    assert wire.read_all().startswith(b"HTTP/1.1 " + status)
+    [record] = caplog.records
+    assert "malformed chunk size" in record.getMessage()
+    assert record.exc_info is None
+
+
 def test_continue(wire: Wire) -> None:
     head = post(SELECT, b"Expect: 100-continue").removesuffix(SELECT)
     wire.send(head)

@@ -223,7 +223,8 @@ def test_unstored_lines_are_sent_after_a_restart(
             with monkeypatch.context() as patch:
                 patch.setattr("logs.spool.STOP_SECONDS", 0.05)
                 await first.run()
-            assert len(list(tmp_path.iterdir())) == 1
+            [file] = tmp_path.iterdir()
+            assert file.stat().st_mode & 0o077 == 0
             store.failures = []
             second = Spool(tmp_path, store)
             second.add(b"two", "a")
