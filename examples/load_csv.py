@@ -13,8 +13,16 @@ ROWS_AT_ONCE = 10_000
 
 
 def main(url: str, path: str, table: str) -> int:
-    with open(path, newline="") as file:
-        reader = csv.reader(file)
+    # Excel's "CSV UTF-8" begins with a byte order mark, and an editor may leave blank lines.
+    with open(path, newline="", encoding="utf-8-sig") as file:
+        try:
+            for _ in file:  # before anything is stored
+                continue
+        except UnicodeDecodeError:
+            sys.exit(f'{path} is not UTF-8: save it as "CSV UTF-8"')
+
+        file.seek(0)
+        reader = filter(None, csv.reader(file))
         names = next(reader)
         connection = pyrqlite.connect(url, autocommit=True)
         columns = ", ".join(quoted(name) for name in names)

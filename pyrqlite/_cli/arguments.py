@@ -11,27 +11,16 @@ import sys
 import warnings
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
-from urllib.parse import parse_qsl, unquote, urlencode
 
 import pyrqlite
-from pyrqlite._options.values import FALSE
-from pyrqlite.node import split_nodes
-from pyrqlite.options import TLS_OPTIONS, Options, resolve
+from pyrqlite._options.spellings import plain_target
+from pyrqlite.options import Options, resolve
 
 Commands: TypeAlias = "argparse._SubParsersAction[Any]"
 
 # A bare address cannot include credentials: guessing the scheme could send them unencrypted.
 _HOST_AND_PORT = r"(?:[\w.-]+|\[[\da-fA-F:.]+\]):\d+"
 _BARE_ADDRESS = re.compile(rf"(?!file:){_HOST_AND_PORT}(?:,{_HOST_AND_PORT})*/?(?:\?[^@]*)?")
-_FRAMEWORK_URL = re.compile(
-    r"(?:rqlite(?:\+\w+)?|(?P<sqlite>sqlite)\+rqlite)://(?P<credentials>[^:/@]*(?::[^@]*)?@)?"
-    r"(?P<hosts>\[[^/?@]*\]|[^/?@]*?)(?P<port>:\d+)?(?:/(?P<name>[^?@]*))?(?:\?(?P<query>[^@]*))?"
-)
-# Options in such a URL that configure the framework, and mean nothing to a command.
-_FRAMEWORK_OPTIONS = re.compile(
-    r"(?i)check_same_thread|cached_statements|transaction_mode|init_command|atomic_requests"
-    r"|autocommit|conn_max_age|conn_health_checks|disable_server_side_cursors"
-)
 
 
 def add_url_command(
@@ -102,44 +91,10 @@ def _default_url(options: argparse.Namespace) -> str:
 
 def with_scheme(address: str, scheme: str = "http") -> str:
     """Turn `host:4001` or an `rqlite://` URL into a target for `connect`. Keep other strings."""
-    if url := _FRAMEWORK_URL.fullmatch(address):
-        return _from_framework_url(url)
+    address = plain_target(address)
     if _BARE_ADDRESS.fullmatch(address):
         return f"{scheme}://{address}"
     return address
-
-
-def _from_framework_url(url: re.Match[str]) -> str:
-    """Translate a URL for SQLAlchemy or a DATABASE_URL parser, which may not be installed."""
-    query = parse_qsl(url["query"])
-    query_hosts = [text for key, text in query if key == "host"]
-    hosts = ",".join(host for host in [url["hosts"], *query_hosts] if host)
-
-    names_server = hosts or url["port"] or url["credentials"]
-    if url["name"] and not names_server:
-        if url["name"] == ":memory:":
-            return ":memory:"
-        return f"file:{unquote(url['name'])}"
-
-    options = {key: text for key, text in query if not _FRAMEWORK_OPTIONS.fullmatch(key)}
-    options.pop("host", None)
-    has_tls = any(options.get(key, "no").lower() not in FALSE for key in TLS_OPTIONS)
-    scheme = options.pop("scheme", "https" if has_tls else "http")
-    if url["sqlite"] and "timeout" in options:  # as in `sqlite3.connect`
-        options.setdefault("lock_timeout", options.pop("timeout"))
-    if url["name"]:
-        options["name"] = url["name"]
-
-    # The final port applies to every node that has none.
-    nodes = []
-    for node in split_nodes(hosts or "localhost"):
-        if url["port"] and not re.search(r":\d+$", node):
-            node += url["port"]
-        nodes.append(node)
-
-    credentials = (url["credentials"] or "").replace("?", "%3F")
-    target = f"{scheme}://{credentials}{','.join(nodes)}/?{urlencode(options)}"
-    return target.removesuffix("/?")
 
 
 def connect(url: str) -> contextlib.closing[pyrqlite.Connection]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from urllib.parse import unquote
+from urllib.parse import parse_qsl, unquote
 
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import SEVERAL_NODES, Node, split_address, split_nodes
@@ -29,8 +29,8 @@ def split_url(url: str) -> tuple[dict[str, str], str]:
     scheme = scheme.lower()
     if not separator or scheme not in ("http", "https"):
         raise InterfaceError(
-            "invalid connection target: expected http://host:4001, https://host:4001, :memory: "
-            f"or file:PATH. {SEVERAL_IN_URL}"
+            "invalid connection target: expected http://host:4001, https://host:4001, "
+            f"rqlite://host:4001, :memory: or file:PATH. {SEVERAL_IN_URL}"
         )
 
     authority, _, query = rest.partition("?")
@@ -60,6 +60,17 @@ def split_url(url: str) -> tuple[dict[str, str], str]:
         if colon:
             options["password"] = unquote(password)
     return options, query
+
+
+def split_query(query: str) -> dict[str, str]:
+    """Return the text of each option in a query string."""
+    # Ignoring `?autocommit`, like an empty option, would lose the writes of whoever meant "true".
+    if any(part and "=" not in part for part in query.split("&")):
+        raise InterfaceError(
+            "a query parameter is not a valid URL option without a value: write option=value. A ? "
+            "in the URL's password must be percent-encoded"
+        )
+    return dict(parse_qsl(query, keep_blank_values=True))
 
 
 def split_password(url: str) -> tuple[str, str | None]:
@@ -106,13 +117,13 @@ def check_path(path: str) -> None:
         )
 
 
-def split_embedded(target: str) -> tuple[str, str | None]:
-    """Return the name of an embedded database, and the text of its `foreign_keys` option or None."""
-    name, has_option, text = target.partition("?foreign_keys=")
+def split_embedded(target: str) -> tuple[str, str]:
+    """Return the name of an embedded database, and the text of its `foreign_keys` option, if any."""
+    name, _, text = target.partition("?foreign_keys=")
     if re.search(_OPTION_IN_FILE_NAME, name) or "&" in text:
         raise InterfaceError(
             "only foreign_keys=on or foreign_keys=off may follow the name of an embedded database: "
             "pass other options as keyword arguments. If the ? is part of an existing file's name, "
             "rename the file, and its -wal or -journal file if there is one"
         )
-    return name, text if has_option else None
+    return name, text

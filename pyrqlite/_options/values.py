@@ -17,7 +17,8 @@ from pyrqlite.errors import InterfaceError
 Fields = Mapping[str, Field[Any]]
 
 DEFAULT_TIMEOUT = 60.0
-TRUE = ("1", "true", "yes", "on", "")
+TLS_OPTIONS = ("ca_cert", "client_cert", "client_key", "insecure", "ssl_context")
+TRUE = ("1", "true", "yes", "on")
 FALSE = ("0", "false", "no", "off")
 _DURATION = r"(?:\d+(?:\.\d*)?(?:ns|us|µs|ms|s|m|h))+"
 
@@ -49,7 +50,10 @@ def parse_freshness(text: str) -> str | float:
 
 
 def parse_option(fields: Fields, key: str, text: str) -> Any:
-    """Parse a URL parameter. Raise InterfaceError if its name or value is invalid."""
+    """Parse a URL parameter. Raise InterfaceError if its name or value is invalid.
+
+    An empty value gives the option's default.
+    """
     parsers = {}
     for option in fields.values():
         if option.metadata["parse"]:
@@ -68,8 +72,8 @@ def parse_option(fields: Fields, key: str, text: str) -> Any:
             shown = "a query parameter"
         raise InterfaceError(f"{shown} is not a valid URL option. {suggest(key, sorted(parsers))}")
 
-    if key == "insecure" and not text:  # an unset variable must not turn verification off
-        raise InterfaceError("the URL option insecure needs a value: true or false")
+    if not text:  # as from an unset variable in a template
+        return fields[key].default
 
     with suppress(ValueError):  # the ValueError would quote the value
         return parsers[key](text)

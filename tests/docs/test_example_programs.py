@@ -31,6 +31,19 @@ def test_load_csv(
     assert capsys.readouterr().out == "2 rows loaded\nUlm, 126000\nBonn, 331000\n"
 
 
+def test_load_csv_reads_what_excel_saves(server: RunningServer, tmp_path: Path) -> None:
+    file = tmp_path / "towns.csv"
+    text = "name,people\r\nKöln,1084000\r\n\r\n"
+    file.write_bytes(text.encode("cp1252"))
+    with pytest.raises(SystemExit, match="CSV UTF-8"):
+        load("load_csv").main(server.url, str(file), "towns")
+
+    file.write_bytes(text.encode("utf-8-sig"))
+    load("load_csv").main(server.url, str(file), "towns")
+    with pyrqlite.connect(server.url) as connection:
+        assert connection.execute("SELECT name FROM towns").fetchall() == [("Köln",)]
+
+
 def test_counter_service(server: RunningServer) -> None:
     service = load("counter_service").make_server(server.url, 0)
     thread = threading.Thread(target=service.serve_forever)

@@ -92,7 +92,7 @@ def test_settings_keep_the_punctuation_of_a_password(tmp_path: Path) -> None:
     from logs.kafka import read_settings
 
     path = tmp_path / "kafka.properties"
-    path.write_text("# login\n\nsasl.username = logs\nsasl.password=a #b%c==\n")
+    path.write_text("# login\n\nsasl.username = logs\nsasl.password=a #b%c==\n", "utf-8-sig")
     assert read_settings(path) == {"sasl.username": "logs", "sasl.password": "a #b%c=="}
 
 
