@@ -6,12 +6,14 @@ A write cannot be recalled once it is sent, so it runs to completion and reports
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from time import monotonic
 from typing import Any, TypeVar
 
 from pyrqlite._database.state.session import pending_writes
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._transport.sans_io import Flow, Send, Sleep, TransportError, interrupt
+from pyrqlite._transport.wakeup import Wakeup
 from pyrqlite.errors import DatabaseError
 
 T = TypeVar("T")
@@ -19,7 +21,8 @@ T = TypeVar("T")
 # The server does not report progress, so we estimate SQLite VM instructions from elapsed time.
 _SECONDS_PER_INSTRUCTION = 2e-8
 _MIN_INSTRUCTIONS = 5  # every statement executes at least this many
-_MAX_SLEEP = 0.01
+# How often a progress handler is called during a wait. SQLite's busy handler sleeps this long.
+_HANDLER_SECONDS = 0.1
 
 
 class Interrupts:
@@ -29,6 +32,13 @@ class Interrupts:
         self.calls = 0  # number of `interrupt()` calls
         self.handler: Callable[[], object] | None = None
         self.instructions = 0  # VM instructions between handler calls
+        self.sleepers: set[Wakeup[None]] = set()
+
+    def interrupt(self) -> None:
+        """Interrupt the running statements. Any thread or signal handler may call this."""
+        self.calls += 1
+        for sleeper in self.sleepers.copy():
+            sleeper.set_result(None)
 
 
 class ProgressMonitor:
@@ -103,17 +113,26 @@ class ProgressMonitor:
             return (yield io_operation._replace(request=request))
         if not isinstance(io_operation, Sleep):
             return (yield io_operation)
+        return (yield from self._sleep(io_operation))
 
-        # Sleep in short steps, to notice an interrupt soon.
-        end = monotonic() + io_operation.seconds
-        while True:
-            remaining = end - monotonic()
-            if remaining <= 0 or self.must_stop():
-                break
-            yield io_operation._replace(seconds=min(remaining, _MAX_SLEEP))
-            if io_operation.wakeup is not None and io_operation.wakeup.done():
-                break
-        return None
+    def _sleep(self, sleep: Sleep) -> Flow[None]:
+        """Perform a sleep that an interrupt or the progress handler can end early."""
+        end = monotonic() + sleep.seconds
+        woken: Wakeup[None] = Wakeup()
+        if sleep.wakeup is not None:
+            sleep.wakeup.when_done(partial(woken.set_result, None))
+
+        try:
+            self._interrupts.sleepers.add(woken)  # before the check, so that no interrupt is missed
+            while not self.must_stop() and not woken.done():
+                seconds = end - monotonic()
+                if seconds <= 0:
+                    break
+                if self._interrupts.handler is not None:
+                    seconds = min(seconds, _HANDLER_SECONDS)
+                yield Sleep(seconds, woken)
+        finally:
+            self._interrupts.sleepers.discard(woken)
 
 
 def interrupted() -> DatabaseError:

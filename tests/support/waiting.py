@@ -32,6 +32,7 @@ class Clock:
         monkeypatch.setattr(lock_waits, "Sleep", self.sleep)
         monkeypatch.setattr(lock_waits, "find_local_ticket", lambda _: None)
         monkeypatch.setattr(lock_queue.Ticket, "is_of_caller", False)
+        monkeypatch.setattr(lock_queue, "taken_by_caller", lambda _: [])
 
     def sleep(self, seconds: float, wakeup: Wakeup[None] | None = None) -> Sleep:
         before, self.now = self.now, self.now + max(seconds, 0.25)
