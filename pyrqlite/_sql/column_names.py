@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
-from pyrqlite._sql.text_edits import Edit
+from pyrqlite._sql.text_edits import Edit, starting_in
 
 
 def unnamed_results(root: tree.AstNode) -> list[tree.ResultColumn]:
@@ -38,8 +38,9 @@ def keep_names(
     >>> splice(statement.text, edits + keep_names(unnamed_results(statement.tree), edits))
     'SELECT 42 AS "random()"'
     """
+    parts = sorted(changed, key=lambda part: part.start)
     return [
         Edit(result.stop, result.stop, f" AS {quote_name(result.label)}")
         for result in unnamed
-        if any(result.start <= part.start < result.stop for part in changed)
+        if starting_in(parts, result.start, result.stop)
     ]

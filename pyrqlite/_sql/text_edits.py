@@ -8,8 +8,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import NamedTuple
+from bisect import bisect_left, insort
+from collections.abc import Iterable, Sequence
+from operator import attrgetter
+from typing import NamedTuple, TypeVar
+
+T = TypeVar("T")
+
+_START = attrgetter("start")
 
 
 class Edit(NamedTuple):
@@ -45,6 +51,17 @@ def splice_span(text: str, start: int, stop: int, edits: Iterable[Edit]) -> str:
     inside = (edit for edit in edits if start <= edit.start < stop)
     moved = (Edit(edit.start - start, edit.stop - start, edit.text) for edit in inside)
     return splice(text[start:stop], moved)
+
+
+def starting_in(spans: Sequence[T], start: int, stop: int) -> Sequence[T]:
+    """Return the edits or placeholders that start in a span. They must be sorted by `start`."""
+    return spans[bisect_left(spans, start, key=_START) : bisect_left(spans, stop, key=_START)]
+
+
+def add_in_order(edits: list[Edit], *added: Edit) -> None:
+    """Add edits to a list that is sorted by `start`, after others with the same start."""
+    for edit in added:
+        insort(edits, edit, key=_START)
 
 
 def _can_join(character: str) -> bool:

@@ -21,7 +21,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.column_names import keep_names, unnamed_results
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, parse_once
-from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.text_edits import Edit, add_in_order, splice
 from pyrqlite._sql.volatile_functions import (
     Volatility,
     is_computed,
@@ -86,7 +86,8 @@ def _with_guards(statement: Statement, guards: Mapping[tree.Expression, _Guard])
     if not guards:
         return statement
 
-    edits = keep_names(unnamed_results(statement.tree), list(guards))
+    edits: list[Edit] = []
+    add_in_order(edits, *keep_names(unnamed_results(statement.tree), list(guards)))
 
     # Process inner arguments first, so that copies of outer arguments include their guards.
     for argument in sorted(guards, key=lambda argument: argument.stop):
@@ -99,8 +100,8 @@ def _with_guards(statement: Statement, guards: Mapping[tree.Expression, _Guard])
 
         before, after = guards[argument]
         copy = statement.numbered(argument.start, argument.stop, edits)
-        edits.append(Edit(argument.start, argument.start, before))
-        edits.append(Edit(argument.stop, argument.stop, f"{after} ELSE {copy} END"))
+        add_in_order(edits, Edit(argument.start, argument.start, before))
+        add_in_order(edits, Edit(argument.stop, argument.stop, f"{after} ELSE {copy} END"))
 
     return parse_once(splice(statement.text, edits))
 
