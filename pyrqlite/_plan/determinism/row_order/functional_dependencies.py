@@ -20,9 +20,12 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.functions import AGGREGATES
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import ROWID_NAMES, Index, Schema, Table
+from pyrqlite.errors import NotSupportedError
 
 _NUMERIC = ("INTEGER", "REAL", "NUMERIC")
 _ROWID = "\0rowid"  # no column can have this name
+# The analysis recurses five calls deep for each query that reads from another.
+_MAX_DEPTH = 160
 
 
 class RelationScope(NamedTuple):
@@ -32,6 +35,8 @@ class RelationScope(NamedTuple):
     # A CTE maps to None inside its own definition.
     ctes: Mapping[str, tuple[tree.CTE, RelationScope] | None]
     outer: ResolvedQuery | None = None
+    # The CTEs that have been resolved, since many queries may read each of them.
+    resolved: dict[tree.CTE, ResolvedQuery] | None = None
 
     def with_tables(self, clause: tree.With | None) -> RelationScope:
         """Return the scope after a WITH clause."""
@@ -40,7 +45,7 @@ class RelationScope(NamedTuple):
 
         # Each CTE is defined in the new scope, so it can refer to all the others.
         ctes = dict(self.ctes)
-        scope = self._replace(ctes=ctes)
+        scope = self._replace(ctes=ctes, resolved={})
         for table in clause.tables:
             ctes[table.name.folded] = (table, scope)
         return scope
@@ -52,21 +57,33 @@ class RelationScope(NamedTuple):
         recursive definition is not expanded forever.
         """
         entered = {other: None for other, cte in self.ctes.items() if cte is None}
+        _check_depth(len(entered))
         return defined._replace(ctes={**defined.ctes, **entered, name: None})
 
     def reads_stored_rows(self, node: tree.AstNode) -> bool:
         """Return whether a node may read a table or view, whose statistics affect its plan."""
-        for table in node.walk(tree.TableRef):
-            name = table.name.folded
-            if name in self.schema.tables or name in self.schema.views:
-                return True
-
-            cte = self.ctes.get(name)
-            if cte is not None:
-                definition, defined = cte
-                if self.inside(name, defined).reads_stored_rows(definition):
+        waiting = [(node, self)]
+        visited = set()
+        while waiting:
+            node, scope = waiting.pop()
+            for table in node.walk(tree.TableRef):
+                name = table.name.folded
+                if name in self.schema.tables or name in self.schema.views:
                     return True
+
+                cte = scope.ctes.get(name)
+                if cte is not None and cte[0] not in visited:
+                    visited.add(cte[0])
+                    waiting.append(cte)
         return False
+
+
+def _check_depth(depth: int) -> None:
+    if depth > _MAX_DEPTH:
+        raise NotSupportedError(
+            f"the statement has a chain of over {_MAX_DEPTH} CTEs, views or subqueries that each "
+            "read the next: store an intermediate result in a table"
+        )
 
 
 @dataclass(eq=False)
@@ -185,6 +202,10 @@ class ResolvedQuery:
         if select is not None and select.from_ is not None:
             self.sources = select.from_.sources
         self.relations = [_relation(source, self.scope) for source in self.sources]
+
+        inner = [relation.resolved for relation in self.relations if relation.resolved]
+        self.depth: int = max((query.depth + 1 for query in inner), default=0)
+        _check_depth(self.depth)
 
         # The analysis of one query asks the same questions many times.
         self._column_refs: dict[tree.Expression, RelationColumn | None] = {}
@@ -606,7 +627,8 @@ def _relation(source: tree.Source, scope: RelationScope) -> Relation:
     if isinstance(source.relation, tree.From):
         return Relation(alias)
     if isinstance(source.relation, tree.Subquery):
-        return _derived(alias or f"({source.start})", source.relation.query, None, scope)
+        resolved = ResolvedQuery(source.relation.query, scope)
+        return _derived(alias or f"({source.start})", resolved, None)
 
     written = source.relation.name
     name = written.folded
@@ -617,7 +639,11 @@ def _relation(source: tree.Source, scope: RelationScope) -> Relation:
         if cte is None:
             return Relation(alias)
         node, defined = cte
-        return _derived(alias, node.subquery.query, node.columns, scope.inside(name, defined))
+        known = defined.resolved
+        assert known is not None  # `with_tables` has made this scope
+        if node not in known:
+            known[node] = ResolvedQuery(node.subquery.query, scope.inside(name, defined))
+        return _derived(alias, known[node], node.columns)
 
     view = scope.schema.views.get(name)
     if view is not None:
@@ -625,7 +651,7 @@ def _relation(source: tree.Source, scope: RelationScope) -> Relation:
         if isinstance(view.definition, tree.Unknown) or is_recursive:
             return Relation(alias)
         scope = scope.inside(name, RelationScope(scope.schema, {}))
-        return _derived(alias, view.definition.query, view.definition.columns, scope)
+        return _derived(alias, ResolvedQuery(view.definition.query, scope), view.definition.columns)
 
     table = scope.schema.tables.get(name)
     if table is None and name == "json_each":
@@ -636,18 +662,14 @@ def _relation(source: tree.Source, scope: RelationScope) -> Relation:
     return Relation(alias, table, None, columns, has_one_order=name.startswith("sqlite_"))
 
 
-def _derived(
-    alias: str, query: tree.Query, names: tree.NameList | None, scope: RelationScope
-) -> Relation:
-    resolved = ResolvedQuery(query, scope)
-
+def _derived(alias: str, resolved: ResolvedQuery, names: tree.NameList | None) -> Relation:
     columns = None
     if names is not None:
         columns = names.folded
     elif resolved.results:
         columns = tuple(name for name, _ in resolved.results)
 
-    has_one_order = not scope.reads_stored_rows(query)
+    has_one_order = not resolved.scope.reads_stored_rows(resolved.query)
     return Relation(alias, None, resolved, columns, has_one_order)
 
 
