@@ -31,7 +31,7 @@ _MAX_SQL_LENGTH = 500_000
 # A string literal, quoted identifier, comment, word or single character. As in SQLite, an unclosed
 # bracket or comment takes the rest of the text.
 TOKEN = re.compile(
-    r"""(?:'[^']*')+|(?:"[^"]*")+|`[^`]*`|\[[^]]*]?|--[^\n]*|/\*.*?(?:\*/|\Z)|\w+|.""", re.DOTALL
+    r"""(?:'[^']*')++|(?:"[^"]*")++|`[^`]*`|\[[^]]*]?|--[^\n]*|/\*.*?(?:\*/|\Z)|\w+|.""", re.DOTALL
 )
 _HEAD_OR_TOKEN = re.compile(rf"{re.escape(_HEAD)}[a-z,]+\) AS \(SELECT |{TOKEN.pattern}", re.DOTALL)
 _COLUMN = re.compile(r'"[^"]*"(\."[^"]*")?')
