@@ -1,7 +1,8 @@
 """Plain SQL replacements for the functions that Django's SQLite backend implements in Python.
 
 A template contains `%(expressions)s` at most once. To reuse its arguments, it names them a, b and c
-in a let-expression.
+in a let-expression. It reads a CTE that holds the arguments only once, and not through a WHERE
+clause: SQLite copies the CTE for each such use, so nested calls would multiply.
 
 Some functions have no plain SQL equivalent. rqlite's SQLite build lacks math functions, REGEXP and
 hashes, so these require server extensions. On a server that has `tan()`, `COT(angle)` becomes:
@@ -113,13 +114,16 @@ REMAINDER_OF_INTEGERS = _with_names(
 ).sql
 # Binary long division: repeatedly subtract the largest b * 2^n that fits. Every step is exact.
 # `r` is the remainder so far, `p` is b * 2^n, and `up` is true while `p` is still being doubled.
+# As in SQLite's mod(), the result is NULL if an operand is no number, or the divisor is zero.
 _REMAINDER = (
     "(WITH RECURSIVE _given(a,b) AS (SELECT %(expressions)s),"
-    "_mod(r,p,up) AS (SELECT abs(a+0.0),abs(b+0.0),1 FROM _given WHERE b<>0 AND abs(a+0.0)<9e999 UNION ALL "
+    "_mod(r,p,up,divisor,sign) AS (SELECT abs(CASE "
+    "WHEN a<>CAST(a AS NUMERIC) OR b<>CAST(b AS NUMERIC) THEN NULL "
+    f"{_OF_WHOLE_NUMBERS.replace('%', '%%')} WHEN b+0.0<>0 AND abs(a+0.0)<9e999 THEN a+0.0 END),"
+    "abs(b+0.0),1,abs(b+0.0),CASE WHEN a+0.0<0 THEN -1 ELSE 1 END FROM _given UNION ALL "
     "SELECT CASE WHEN up OR r<p THEN r ELSE r-p END,CASE WHEN up AND p<=r/2 THEN p*2 WHEN up THEN p ELSE p/2 END,"
-    "up AND p<=r/2 FROM _mod,_given WHERE (up OR p>=abs(b+0.0)) AND abs(b+0.0)<9e999) "
-    f"SELECT CASE {_OF_WHOLE_NUMBERS.replace('%', '%%')} "
-    "WHEN a<0 THEN -(SELECT min(r) FROM _mod) ELSE (SELECT min(r) FROM _mod) END FROM _given)"
+    "up AND p<=r/2,divisor,sign FROM _mod WHERE r>=divisor) "
+    "SELECT min(r)*min(sign)+0.0 FROM _mod)"
 )
 
 
@@ -178,7 +182,9 @@ def _variance(divisor: str, root: bool) -> tuple[FunctionTemplate, ...]:
     """Return templates for variance, or standard deviation if `root` is true. NULLs are ignored."""
     square = f"sum((value-_mean)*(value-_mean))/nullif({divisor},0)"
     cte = f"WITH _given(a) AS (SELECT {_LIST})"
-    source = "(SELECT a,(SELECT avg(value) FROM json_each(a)) AS _mean FROM _given),json_each(a)"
+    # OFFSET keeps SQLite from flattening the subquery, and computing the mean again for each value.
+    mean = "SELECT a,(SELECT avg(value) FROM json_each(a)) AS _mean FROM _given LIMIT -1 OFFSET 0"
+    source = f"({mean}),json_each(a)"
 
     if not root:
         return (FunctionTemplate(f"({cte} SELECT {square} FROM {source})"),)
@@ -252,9 +258,10 @@ TEMPLATES: dict[str, tuple[FunctionTemplate, ...]] = {
     "REPEAT": (_with_names("a,b", f"CASE WHEN b IS NOT NULL THEN {_repeated('b', 'a')} END"),),
     "REVERSE": (
         FunctionTemplate(
-            "(WITH RECURSIVE _given(a) AS (SELECT %(expressions)s),"
-            "_reversed(i,s) AS (SELECT length(a),'' FROM _given UNION ALL "
-            "SELECT i-1,s||substr(a,i,1) FROM _reversed,_given WHERE i>0) SELECT s FROM _reversed WHERE i=0)",
+            "(WITH _given(a) AS (SELECT %(expressions)s) "
+            "SELECT (WITH RECURSIVE _reversed(i,s) AS (SELECT length(a),'' UNION ALL "
+            "SELECT i-1,s||substr(a,i,1) FROM _reversed WHERE i>0) "
+            "SELECT s FROM _reversed WHERE i=0) FROM _given)",
             has_loop=True,
         ),
     ),
