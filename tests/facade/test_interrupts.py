@@ -10,6 +10,9 @@ from contextlib import closing
 import pytest
 
 from pyrqlite import sqlite3
+from pyrqlite._facade.interrupts import Interrupts, ProgressMonitor
+from pyrqlite._transport.sans_io import Flow, Sleep
+from pyrqlite._transport.wakeup import Wakeup
 from tests.support.clients import count_requests
 from tests.support.proxy import SECONDS, Proxy
 from tests.support.servers import RunningServer
@@ -112,3 +115,35 @@ def test_a_write_interrupted_in_flight_returns_its_result(connection: sqlite3.Co
 def test_an_instruction_limit_does_not_interrupt_small_queries(compare: Compare) -> None:
     compare(lambda connection: connection.set_progress_handler(lambda: True, 2_000_000_000))
     assert compare(lambda connection: connection.execute("SELECT count(*) FROM log"))[1] == [(3,)]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("ends_by", ["interrupt", "wakeup"])
+def test_a_wait_is_one_sleep(ends_by: str) -> None:
+    interrupts = Interrupts()
+    wakeup: Wakeup[None] = Wakeup()
+
+    def wait_for_lock() -> Flow[None]:
+        yield Sleep(600, wakeup)
+
+    flow = ProgressMonitor(interrupts).watch(wait_for_lock())
+    sleep = next(flow)
+    assert sleep.seconds > 300
+    assert not sleep.wakeup.done()
+
+    if ends_by == "interrupt":
+        interrupts.interrupt()
+    else:
+        wakeup.set_result(None)
+    assert sleep.wakeup.done()
+    with pytest.raises(sqlite3.OperationalError if ends_by == "interrupt" else StopIteration):
+        next(flow)
+    assert not interrupts.sleepers
+
+
+def test_an_interrupt_ends_a_lock_wait(
+    connection: sqlite3.Connection, server: RunningServer
+) -> None:
+    connection.execute("INSERT INTO empty VALUES (1)")
+    with closing(sqlite3.connect(server.url, timeout=60)) as waiter:
+        interrupt_until_it_ends(waiter, "INSERT INTO empty VALUES (2)")
