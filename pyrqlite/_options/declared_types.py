@@ -29,9 +29,9 @@ _TYPES: dict[Any, tuple[Any, str]] = {
 }
 
 
-def check_types(options: object) -> None:
+def check_types(options: Any) -> None:
     """Raise InterfaceError if an attribute of the dataclass `options` has the wrong type."""
-    for name, classes, wanted in _type_checks(type(options)):
+    for name, classes, wanted in _type_checks(options.__class__):
         value = getattr(options, name)
         if not isinstance(value, classes):
             # The value may be a password.
