@@ -35,7 +35,7 @@ def translate(target: str, *, is_secure: bool = False) -> tuple[str, dict[str, s
     if target[:5].lower() == "file:":
         return f"file:{_path(target[5:])}", {}
 
-    target = target.rstrip("\r\n")
+    target = target.strip()
     if target.lower().startswith(_FRAMEWORK_SCHEMES):
         url = re.fullmatch(_FRAMEWORK_URL, target)
         if url is not None:

@@ -26,7 +26,7 @@ from tests.support.servers import RunningServer
         ("http://a/?autocommit=&timeout=&isolation_level=&name=", "http://a"),
         ("https://a/?insecure=&replica=&level=none", "https://a/?level=none"),
         ("file:app.db?foreign_keys=", "file:app.db"),
-        ("HTTPS://a/\r\n", "https://a"),
+        (" HTTPS://a/\r\n", "https://a"),
         ("http://a/?level=none\n", "http://a/?level=none"),
         ("FILE:app.db\n", "file:app.db"),
         (":memory:\n", ":memory:"),
