@@ -15,7 +15,7 @@ import re
 
 from pyrqlite._sql.statement import Statement
 
-_NAME = rb"""(?:(?:"[^"]*")+|(?:'[^']*')+|`[^`]*`|\[[^\]]*\]|\w+)"""
+_NAME = rb"""(?:(?:"[^"]*")++|(?:'[^']*')++|`[^`]*`|\[[^\]]*\]|\w+)"""
 _HEAD = re.compile(
     rb"\s*((?:INSERT(?:\s+OR\s+\w+)?|REPLACE)\s+INTO\s+%s\s*(?:\((?:%s|[\s,])*+\))?)\s*VALUES"
     % (_NAME, _NAME),

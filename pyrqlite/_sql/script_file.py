@@ -30,7 +30,7 @@ _STRINGS = rb"""'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|/\*.*?(?:\*/|\Z)"""
 # SQLite allows unterminated comments. Repetitions are capped to bound the regex engine's memory.
 _PARTS = re.compile(rb"""(?:[^;'"`\[/-]+|%s|[/-]){0,1000}(;)?""" % _STRINGS, re.DOTALL)
 _LEAD = re.compile(
-    rb"""(?:\s|--[^\n]*\n|/\*.*?(?:\*/|\Z)|\xef\xbb\xbf)*(\w+(?:\s+\w+){0,2})?""", re.DOTALL
+    rb"""(?:\s|--[^\n]*\n|/\*.*?(?:\*/|\Z)|\xef\xbb\xbf)*+(\w+(?:\s+\w+){0,2})?""", re.DOTALL
 )
 _TRIGGER = re.compile(rb"CREATE(\s+TEMP|\s+TEMPORARY)?\s+TRIGGER", re.IGNORECASE)
 _ABOUT_OWN_TABLE = re.compile(
@@ -38,7 +38,7 @@ _ABOUT_OWN_TABLE = re.compile(
     rb"""\s+["'`\[]?(%s\w+)""" % INTERNAL_PREFIX.encode(),
     re.IGNORECASE,
 )
-_INSERT = re.compile(rb"""\s*INSERT\s+INTO\s+(?:(?:"[^"]*")+|\w+)(?=[\s(])""", re.IGNORECASE)
+_INSERT = re.compile(rb"""\s*INSERT\s+INTO\s+(?:(?:"[^"]*")++|\w+)(?=[\s(])""", re.IGNORECASE)
 _UPSERT = re.compile(rb"CONFLICT", re.IGNORECASE)
 _DUMP_VERBS = ("ANALYZE", "CREATE", "DELETE", "INSERT")
 # Settings that a file may change temporarily. All default to off, except foreign_keys with -fk.

@@ -20,7 +20,7 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import numbering
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
-from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.text_edits import Edit, add_in_order, splice
 from pyrqlite._sql.volatile_functions import (
     CURRENT_TIME,
     TimeArgument,
@@ -102,21 +102,23 @@ def _bind_time(query: Statement, values: Sequence[Value]) -> Statement | None:
     for call in sorted(query.tree.walk(tree.FunctionCall), key=lambda call: call.stop):
         closing = call.stop - 1
         if call.function in _KEYWORDS and not call.arguments:
-            edits.append(Edit(call.start, call.stop, f"{_KEYWORDS[call.function]}({now})"))
+            add_in_order(edits, Edit(call.start, call.stop, f"{_KEYWORDS[call.function]}({now})"))
         elif omits_time(call):
-            edits.append(Edit(closing, closing, f", {now}" if call.arguments else now))
+            add_in_order(edits, Edit(closing, closing, f", {now}" if call.arguments else now))
 
         for time in times_of(call):
             meaning = known_meaning(time, values)
             if meaning in CURRENT_TIME and not isinstance(bare(time), tree.Reference):
-                edits += _replace_value(time, now)
+                add_in_order(edits, *_replace_value(time, now))
                 if meaning is TimeArgument.SUBSECOND and call.function != "timediff":
-                    edits.append(Edit(closing, closing, ", 'subsec'"))
+                    add_in_order(edits, Edit(closing, closing, ", 'subsec'"))
             elif meaning is TimeArgument.NOW or _may_compute_now(time, values):
                 # Only SQLite knows whether "now" in double quotes is a column.
                 copy = query.numbered(time.start, time.stop, edits)
-                edits.append(Edit(time.start, time.start, "CASE lower("))
-                edits.append(Edit(time.stop, time.stop, f") WHEN 'now' THEN {now} ELSE {copy} END"))
+                add_in_order(edits, Edit(time.start, time.start, "CASE lower("))
+                add_in_order(
+                    edits, Edit(time.stop, time.stop, f") WHEN 'now' THEN {now} ELSE {copy} END")
+                )
 
     if not edits:
         return None
