@@ -27,7 +27,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from pyrqlite._protocol.error_mapping import is_sqlite_error, without_html
-from pyrqlite._transport.sans_io import RequestKind, Response, TransportError
+from pyrqlite._transport.sans_io import Request, RequestKind, Response, TransportError
 
 
 class Failure(enum.Enum):
@@ -45,7 +45,8 @@ class Failure(enum.Enum):
     STALE = "200 `stale read`: the node is too far behind"
     DISTURBED = "200 with an inter-node or lost-leadership error"  # 16 of 30; 24 of 24 twice
     UNSURE = "200 with any other request-level error that is not from SQLite"
-    GATEWAY = "a proxy error: 502, 504, 520 and similar, or a 503 that is not from rqlite"
+    GATEWAY = "a proxy error: 502, 504, 520 and similar, or a 404, 500 or 503 not from rqlite"
+    BLOCKED = "403 and similar from a firewall, which may have replaced the response"
     BROKEN = "408, any other 500, or a status that is neither success nor rejection"
     REFUSED = "any other status, or 200 `timed out enqueuing operation`"
 
@@ -73,6 +74,7 @@ _ACTIONS = {
     Failure.DISTURBED: (RetryAction.WAIT, RetryAction.UNKNOWN),
     Failure.UNSURE: (RetryAction.FAIL, RetryAction.UNKNOWN),
     Failure.GATEWAY: (RetryAction.ELSEWHERE, RetryAction.UNKNOWN),
+    Failure.BLOCKED: (RetryAction.FAIL, RetryAction.UNKNOWN),
     Failure.BROKEN: (RetryAction.FAIL, RetryAction.UNKNOWN),
     Failure.REFUSED: (RetryAction.FAIL, RetryAction.FAIL),
 }
@@ -109,16 +111,21 @@ _FAILURES_BY_MESSAGE = {
 _BETWEEN_NODES = re.compile(
     "^(not leader|leader not found|leadership lost|dial tcp|(read|write) |raft is already shutdown)"
 )
+_NO_LEADER = "leader not found"
+# rqlite 10's response to a queued write. From /readyz and /nodes, it is the requested information.
+_NO_LEADER_ADDRESS = f"leader address: {_NO_LEADER}"
 _STATUSES = {
     301: Failure.REDIRECTED,
     408: Failure.BROKEN,
-    500: Failure.BROKEN,
     503: Failure.REFUSED,
 }
+# With these statuses, a proxy judges a request before passing it on. A firewall can put any other
+# 4xx status in the place of a response.
+_REJECTIONS = frozenset({400, 401, 405, 407, 411, 413, 414, 415, 429, 431})
 
 
 def classify_response(
-    response: Response, kind: RequestKind, *, is_forwarded: bool
+    response: Response, request: Request, *, is_forwarded: bool
 ) -> FailedAttempt | None:
     """Classify the failure in a response, or return None if the request succeeded.
 
@@ -129,42 +136,65 @@ def classify_response(
         if server_message is None:
             return None
 
-        is_forwarded_write = is_forwarded and not kind.repeatable
+        is_forwarded_write = is_forwarded and not request.kind.repeatable
         failure = _failure_from_message(server_message, is_forwarded_write)
         if failure is None:
             return None
         return FailedAttempt(failure, f"200 {server_message}", response)
 
     text = without_html(response.body.decode(errors="replace"))
-    failure = _failure_of(response.status)
-    if response.status in (500, 503) and text == "leader not found":
-        failure = Failure.LEADERLESS
-    elif response.status == 503 and not response.headers.get("x-rqlite-version", ""):
-        # Some gateways return 503 after losing a node that had already received the request.
-        failure = Failure.GATEWAY
+    failure = _failure_of(response, text, request)
     return FailedAttempt(failure, f"{response.status} {text}".strip(), response)
+
+
+def _failure_of(response: Response, text: str, request: Request) -> Failure:
+    status = response.status
+    lacks_leader = text == _NO_LEADER or (text == _NO_LEADER_ADDRESS and request.method != "GET")
+    if status in (500, 503) and lacks_leader:
+        return Failure.LEADERLESS
+    if status == 500 and (request.is_transfer() or not request.is_for_database):
+        return Failure.BROKEN  # rqlite's usual way to refuse a backup, a load or an admin call
+
+    # A command such as /remove has no idempotency key, and its endpoint may be closed on purpose.
+    is_command = not (request.kind.repeatable or request.is_for_database)
+    if is_gateway_error(response) and (status > 500 or not is_command):
+        return Failure.GATEWAY
+    if is_from_proxy(response) and is_blocking_status(status) and not is_command:
+        return Failure.BLOCKED
+
+    if status in _STATUSES:
+        return _STATUSES[status]
+    return Failure.REFUSED if 300 <= status < 500 else Failure.BROKEN
+
+
+def is_from_proxy(response: Response) -> bool:
+    """Return whether the response may be a proxy's own. Some proxies also remove rqlite's header."""
+    is_of_rqlite = response.body.strip() == _NO_LEADER.encode()
+    return not (is_of_rqlite or response.headers.get("x-rqlite-version"))
+
+
+def is_gateway_error(response: Response) -> bool:
+    """Return whether a proxy may have lost its node, before or after passing on the request.
+
+    Traefik returns 404 once a node's container has stopped, and nginx if its error page is missing.
+    """
+    status = response.status
+    if status in (404, 500, 503):
+        return is_from_proxy(response)
+    return status > 500  # gateways have many statuses of their own
 
 
 def is_backend_down(response: Response) -> bool:
     """Return whether the response comes from a proxy that could not reach the node.
 
-    Status 504 does not count, because a slow query can also cause it.
+    Other gateway errors do not prove that. A slow query can cause 504, and a hidden endpoint 404.
     """
-    return (
-        response.status in (502, 503)
-        and not response.headers.get("x-rqlite-version", "")
-        and response.body.strip() != b"leader not found"
-    )
+    return response.status in (502, 503) and is_from_proxy(response)
 
 
-def _failure_of(status: int) -> Failure:
-    if status in _STATUSES:
-        return _STATUSES[status]
-    if status > 500:
-        return Failure.GATEWAY  # gateways have many statuses of their own
-    if 300 <= status < 500:
-        return Failure.REFUSED
-    return Failure.BROKEN
+def is_blocking_status(status: int) -> bool:
+    """Return whether a firewall may have blocked either the request or its response."""
+    return 400 <= status < 500 and status not in _REJECTIONS and status not in (404, 408)
 
 
 def request_error_text(body: bytes) -> str | None:

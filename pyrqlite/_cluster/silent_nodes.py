@@ -25,7 +25,7 @@ from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.leader_probe import STATUS
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite._cluster.node_pool import NodePool
-from pyrqlite._cluster.retry_decision import is_backend_down
+from pyrqlite._cluster.retry_decision import is_gateway_error
 from pyrqlite._runtime.fork_safety import fork_barrier
 from pyrqlite._transport.sans_io import Background, Request, Response, Send
 from pyrqlite.node import Node
@@ -69,7 +69,7 @@ def return_check(cluster: Cluster, node: Node) -> Send:
     nodes = cluster.nodes
 
     def record_return(response: Response) -> None:
-        if not is_backend_down(response):
+        if not is_gateway_error(response):
             nodes.mark_alive(node)
             nodes.configuration = None
 

@@ -3,7 +3,7 @@
 The other transports open their own sockets, so only this transport supports a session's proxies and
 adapters. Exceptions from `requests` do not say whether the request was sent. To avoid applying a
 write twice, an exception becomes NotSent only if it proves that the node did not receive the full
-request.
+request. A session that retries by itself reports only its last attempt, which proves nothing.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import ssl
 from collections.abc import Iterator
 
 import requests
+from requests.adapters import HTTPAdapter
 from urllib3.exceptions import (
     ConnectTimeoutError,
     LocationParseError,
@@ -25,11 +26,14 @@ from pyrqlite._transport.sans_io import (
     NotSent,
     Request,
     Response,
+    ResponseLost,
     Upload,
     sending_error,
 )
 from pyrqlite.errors import InterfaceError, hides_locals
 from pyrqlite.node import Node
+
+_CONNECT_ERRORS = (NewConnectionError, NameResolutionError, ConnectTimeoutError)
 
 
 class RequestsTransport:
@@ -66,10 +70,11 @@ class RequestsTransport:
         elif "Authorization" in options.headers:
             auth = _keep
 
+        url = f"{node}{request.target}"
         try:
             response = self._session.request(
                 request.method,
-                f"{node}{request.target}",
+                url,
                 data=request.body if request.upload is None else _Body(request.upload),
                 headers=dict(options.headers),
                 timeout=(connect_seconds, request.timeout),
@@ -80,7 +85,7 @@ class RequestsTransport:
             )
             body = _read(response, request)
         except requests.RequestException as error:
-            if _was_not_sent(error):
+            if _was_not_sent(error) and not self._may_resend(url, request):
                 raise NotSent(reason(error, "connection", connect_seconds)) from error
 
             cause = innermost(error)
@@ -94,8 +99,29 @@ class RequestsTransport:
                 f"the TLS certificates cannot be read ({error}): check ca_cert, client_cert and client_key"
             ) from error
 
+        has_failed = response.status_code != 200 or b'"error"' in body
+        if has_failed and not request.kind.repeatable and _was_resent(response):
+            raise ResponseLost(f"the session resent the write, and got HTTP {response.status_code}")
+
         headers = {name.lower(): value for name, value in response.headers.items()}
         return Response(response.status_code, headers, body, node)
+
+    def _may_resend(self, url: str, request: Request) -> bool:
+        """Return whether the session would send this write again after a node has received it."""
+        if request.kind.repeatable:
+            return False
+
+        try:
+            adapter = self._session.get_adapter(url)
+        except requests.exceptions.InvalidSchema:
+            return False
+        if not isinstance(adapter, HTTPAdapter):
+            return False
+
+        retry = adapter.max_retries
+        is_allowed = not retry.allowed_methods or request.method in retry.allowed_methods
+        has_retries = retry.total != 0 and (retry.read != 0 or retry.status != 0)
+        return is_allowed and has_retries
 
     def close(self) -> None:
         """Do nothing: the user closes the session."""
@@ -148,7 +174,14 @@ def _was_not_sent(error: requests.RequestException) -> bool:
 
     cause = error.args[0] if error.args else None
     cause = getattr(cause, "reason", cause)
-    return isinstance(cause, (NewConnectionError, NameResolutionError, ConnectTimeoutError))
+    return isinstance(cause, _CONNECT_ERRORS)
+
+
+def _was_resent(response: requests.Response) -> bool:
+    """Return whether an earlier attempt of the session may have reached a node."""
+    retry = getattr(response.raw, "retries", None)  # a custom adapter need not use urllib3
+    attempts = retry.history if retry else ()
+    return any(not isinstance(attempt.error, _CONNECT_ERRORS) for attempt in attempts)
 
 
 def _anonymous(request: requests.PreparedRequest) -> requests.PreparedRequest:

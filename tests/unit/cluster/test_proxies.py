@@ -1,0 +1,149 @@
+"""Each node has its own reverse proxy, which outlives it."""
+
+from __future__ import annotations
+
+import pytest
+
+from pyrqlite._cluster.cluster import Cluster
+from pyrqlite._cluster.discovery import update_nodes
+from pyrqlite._cluster.failover import send_request
+from pyrqlite._transport.sans_io import Request, Response, SendResult
+from pyrqlite.errors import NoLeaderError, OperationalError, OutcomeUnknownError
+from pyrqlite.node import Node
+from tests.support.canned_nodes import Nodes, Reply, redirect
+from tests.support.fake_cluster import (
+    LOCAL,
+    OK,
+    READ,
+    WRITE,
+    FakeCluster,
+    NodeState,
+    make_cluster,
+    node_list,
+    play,
+)
+
+each_status = pytest.mark.parametrize("status", [404, 500, 504, 521])
+NO_LEADER_ADDRESS = Reply(500, b"leader address: leader not found\n", {"x-rqlite-version": "v10"})
+
+
+class Proxied(FakeCluster):
+    """Three nodes led by `a`. The proxies in `errors` answer every probe with their status."""
+
+    def __init__(self) -> None:
+        listed = node_list(*"abc")
+        super().__init__({host: NodeState(leads=host == "a", nodes=listed) for host in "abc"})
+        self.errors: dict[str, int] = {}
+
+    def respond(self, node: Node, target: str) -> SendResult | None:
+        if node.host in self.errors:
+            return SendResult(node, Response(self.errors[node.host], {}, b"", node), 0.001)
+        return super().respond(node, target)
+
+    def discovered(self) -> Cluster:
+        cluster = make_cluster()
+        play(self, update_nodes(cluster))
+        return cluster
+
+
+@each_status
+def test_read_goes_to_the_new_leader(status: int) -> None:
+    network = Proxied()
+    cluster = network.discovered()
+    network.errors["a"] = status
+    network.states["c"].leads = True
+
+    _, nodes = play(network, send_request(cluster, READ), Reply(status), OK)
+    assert nodes.hosts == ["a", "c"]
+    assert cluster.nodes.failing == [cluster.nodes.seeds[0]]
+
+
+@each_status
+def test_resent_write_goes_to_the_new_leader(status: int) -> None:
+    network = Proxied()
+    cluster = network.discovered()
+    network.errors["a"] = status
+    network.states["c"].leads = True
+
+    with pytest.raises(OutcomeUnknownError):
+        play(network, send_request(cluster, WRITE), Reply(status))
+    assert play(network, send_request(cluster, WRITE), OK)[1].hosts == ["c"]
+
+
+@each_status
+def test_live_leader_without_a_route_is_reached_through_a_follower(status: int) -> None:
+    network = Proxied()
+    cluster = network.discovered()
+    network.errors["a"] = status
+    network.states["b"] = NodeState(contact=0, seconds=0)
+
+    replies = (Reply(status), redirect("http://a:4001/"), OK)
+    _, nodes = play(network, send_request(cluster, READ), *replies)
+    assert nodes.hosts == ["a", "b", "b"]
+
+
+@pytest.mark.parametrize("status", [500, 504])
+def test_request_that_fails_twice_at_a_healthy_leader_is_given_up(status: int) -> None:
+    network = Proxied()
+    nodes = Nodes(*[Reply(status)] * 2, together=network.together)
+
+    with pytest.raises(OperationalError, match=f"HTTP {status}") as caught:
+        nodes.play(send_request(network.discovered(), READ))
+    assert not isinstance(caught.value, NoLeaderError)
+
+
+def test_wrong_addresses_fail_without_a_wait() -> None:
+    network = Proxied()
+    network.errors = dict.fromkeys("abc", 404)
+    nodes = Nodes(*[Reply(404)] * 3, together=network.together)
+
+    with pytest.raises(OperationalError, match=r"HTTP 404.*address of an rqlite node"):
+        nodes.play(send_request(make_cluster(), READ))
+    assert nodes.slept == []
+
+
+def test_hidden_endpoint_does_not_fail_its_node() -> None:
+    network = Proxied()
+    cluster = network.discovered()
+
+    with pytest.raises(OperationalError, match="HTTP 404"):
+        play(network, send_request(cluster, Request("GET", "/nodes")), *[Reply(404)] * 3)
+    assert cluster.nodes.is_settled
+
+
+@pytest.mark.parametrize("status", [403, 404])
+def test_refused_admin_command_is_not_called_unknown(status: int) -> None:
+    remove = WRITE._replace(method="DELETE", path="/remove")
+    with pytest.raises(OperationalError) as caught:
+        Nodes(Reply(status)).play(send_request(make_cluster("a"), remove))
+    assert type(caught.value) is OperationalError
+
+
+@pytest.mark.parametrize("request_", [READ, WRITE, LOCAL], ids=["read", "write", "level none"])
+@pytest.mark.parametrize(("status", "count"), [(301, 2), (302, 1), (308, 1)])
+def test_redirect_to_https_is_named(status: int, count: int, request_: Request) -> None:
+    reply = Reply(status, b"", {"location": "https://www.a/db/query?level=none"})
+    nodes = Nodes(*[reply] * count)
+
+    with pytest.raises(OperationalError, match=r"redirects to 'https://www\.a/db/query'") as caught:
+        nodes.play(send_request(make_cluster("a"), request_))
+    assert type(caught.value) is OperationalError
+    assert (nodes.slept, nodes.looks) == ([], [])
+
+
+def test_leader_with_tls_behind_a_proxy_that_removes_headers() -> None:
+    nodes = Nodes(Reply(301, b"", {"location": "https://b:4001/"}), OK)
+    nodes.play(send_request(make_cluster("a"), WRITE))
+    assert [sent.request.wants_redirect for sent in nodes.sent] == [True, False]
+
+
+def test_idle_timeout_mentions_no_write() -> None:
+    with pytest.raises(OperationalError, match=r"a:4001 returned HTTP 408.*proxy") as caught:
+        Nodes(Reply(408)).play(send_request(make_cluster("a"), READ))
+    assert "write" not in str(caught.value)
+
+
+def test_readiness_check_does_not_wait_for_a_leader() -> None:
+    nodes = Nodes(NO_LEADER_ADDRESS)
+    with pytest.raises(OperationalError, match="HTTP 500"):
+        nodes.play(send_request(make_cluster("a"), Request("GET", "/readyz")))
