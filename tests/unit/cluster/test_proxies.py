@@ -102,6 +102,16 @@ def test_wrong_addresses_fail_without_a_wait() -> None:
     assert nodes.slept == []
 
 
+@pytest.mark.parametrize("hosts", ["a", "a,b,c"])
+def test_first_write_to_a_wrong_address_is_not_called_unknown(hosts: str) -> None:
+    network = Proxied()
+    network.errors = dict.fromkeys("abc", 404)
+
+    with pytest.raises(OperationalError, match="HTTP 404") as caught:
+        play(network, send_request(make_cluster(hosts), WRITE), Reply(404))
+    assert type(caught.value) is OperationalError
+
+
 def test_hidden_endpoint_does_not_fail_its_node() -> None:
     network = Proxied()
     cluster = network.discovered()
