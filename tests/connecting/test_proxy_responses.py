@@ -131,9 +131,10 @@ class TestRetryingSession:
         ],
     )
     def test_refused_connection(self, retry: Retry | int, kind: RequestKind, error: Any) -> None:
+        node = Node("http", "127.0.0.1", free_port())
+        request = Request("POST", "/", b"", kind)
         with self.session(retry) as session, pytest.raises(error):
-            transport = RequestsTransport(TransportOptions({}), session)
-            transport.send(Node("http", "127.0.0.1", free_port()), Request("POST", "/", b"", kind))
+            RequestsTransport(TransportOptions({}), session).send(node, request)
 
     @pytest.mark.parametrize("exactly_once", [True, False])
     def test_rejected_second_attempt(self, proxy: Proxy, exactly_once: bool) -> None:

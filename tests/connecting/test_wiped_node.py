@@ -21,7 +21,7 @@ from tests.support.io_modes import IOMode
 from tests.support.plain_http import send_once
 from tests.support.proxy import READ, TABLE, Message, Proxy, Reply, forward
 from tests.support.rqlited import free_port
-from tests.support.servers import RunningServer
+from tests.support.servers import RunningServer, reset_server
 
 CREATE = "CREATE TABLE IF NOT EXISTS orders (item TEXT)"
 ConnectAt = Callable[..., pyrqlite.Connection]
@@ -154,6 +154,23 @@ class TestNewDatabase:
         with Proxy(server.url, {READ: [create_first]}) as follower:
             connect(server.url, follower.url).execute(CREATE)
             assert surveys(follower) == 2
+
+    def test_call_with_a_deadline_does_not_wait_for_another_threads_survey(
+        self, server: RunningServer, connect: ConnectAt, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        connection = connect(server.url, f"127.0.0.1:{free_port()}", deadline=60)
+        monkeypatch.delattr(connection._session.database, "survey")
+        connection.execute(CREATE)
+
+    def test_foreign_restore_beside_a_retired_node(
+        self, server: RunningServer, connect: ConnectAt
+    ) -> None:
+        connection = connect(server.url, f"127.0.0.1:{free_port()}")
+        connection.execute(CREATE)
+
+        reset_server(server.url)
+        connection.execute("CREATE TABLE customers (name TEXT)")
+        assert "customers" in tables_at(server.url)
 
     def test_threads_write_to_one_node_under_two_names(self, server: RunningServer) -> None:
         url = f"{server.url},localhost:{server.url.rpartition(':')[2]}"

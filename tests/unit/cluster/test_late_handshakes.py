@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from typing import Any
 
 import pytest
@@ -27,6 +28,7 @@ from tests.support.fake_cluster import (
     play,
     search,
 )
+from tests.support.haproxy import configuration
 
 LATE = NodeSilent("no connection within 1.5 s")
 REFUSED = NotSent("refused")
@@ -101,7 +103,7 @@ class TestLeader:
         assert nodes.hosts == ["a", "a"]
         assert limits(nodes) == [1.5, 3.5]
         assert cluster.nodes.leader == cluster.nodes.seeds[0]
-        assert not (cluster.nodes.failing or nodes.slept or caplog.records)
+        assert (cluster.nodes.failing, nodes.slept, caplog.records) == ([], [], [])
 
     def test_wiped_node_under_two_names_is_one_witness(self) -> None:
         network, cluster = led_by_a()
@@ -142,6 +144,15 @@ class TestLevelNone:
 
         assert send(network, cluster, LOCAL, LATE, OK).hosts == ["a", "b"]
         assert search(network, cluster).leader == cluster.nodes.seeds[0]
+
+
+def test_haproxy_of_the_guide_outlasts_a_lost_packet_and_two_missed_checks() -> None:
+    text = configuration("balancer:4001", ["a:4001", "b:4001", "c:4001"])
+    [milliseconds] = re.findall(r"timeout connect (\d+)ms", text)
+    [checks] = re.findall(r" fall (\d+)", text)
+
+    assert int(milliseconds) > 1000
+    assert int(checks) > 2
 
 
 class TestLimit:
