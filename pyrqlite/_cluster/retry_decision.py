@@ -152,6 +152,7 @@ def _failure_of(response: Response, text: str, request: Request) -> Failure:
     lacks_leader = text == _NO_LEADER or (text == _NO_LEADER_ADDRESS and request.method != "GET")
     if status in (500, 503) and lacks_leader:
         return Failure.LEADERLESS
+
     if status == 500 and (request.is_transfer() or not request.is_for_database):
         return Failure.BROKEN  # rqlite's usual way to refuse a backup, a load or an admin call
 
@@ -159,7 +160,7 @@ def _failure_of(response: Response, text: str, request: Request) -> Failure:
     is_command = not (request.kind.repeatable or request.is_for_database)
     if is_gateway_error(response) and (status > 500 or not is_command):
         return Failure.GATEWAY
-    if is_from_proxy(response) and is_blocking_status(status) and not is_command:
+    if is_blocking_status(status) and not is_command:  # a firewall may keep rqlite's headers
         return Failure.BLOCKED
 
     if status in _STATUSES:
