@@ -127,7 +127,8 @@ class TestRetryingSession:
             (Retry(2, read=0, status=0, allowed_methods=None), RequestKind.WRITE, NotSent),
             (Retry(2, allowed_methods=["POST"]), RequestKind.READ, NotSent),
             (Retry(2, allowed_methods=["POST"]), RequestKind.WRITE, ResponseLost),
-            (Retry(2, allowed_methods=None), RequestKind.WRITE, ResponseLost),
+            (Retry(2, status=0, allowed_methods=None), RequestKind.WRITE, ResponseLost),
+            (Retry(2, read=0, allowed_methods=None), RequestKind.WRITE, ResponseLost),
         ],
     )
     def test_refused_connection(self, retry: Retry | int, kind: RequestKind, error: Any) -> None:
