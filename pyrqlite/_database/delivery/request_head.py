@@ -6,7 +6,8 @@ depends on the node's flags and history, so the head first makes it the same on 
 | # | statement | without it | defined in |
 |---|---|---|---|
 | 1 | raise the watermark | a restored database would go unnoticed | `version_table` |
-| 2 | record the `name` option | two names could share one cluster | `database_name` |
+| 2a | record the `name` option | two names could share one cluster | `database_name` |
+| 2b | check the instance's term | an old instance could write after a takeover | `instance_fence` |
 | 3 | mark the database lock as leaving | a failed commit would keep the lock | `lock_tickets` |
 | 4 | `COMMIT` | 1 to 3 would be lost on a node where the write fails | |
 | 5 | `PRAGMA foreign_keys` | each node would follow its own `-fk` flag | `foreign_key_choice` |
@@ -27,7 +28,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 from typing import NamedTuple
 
-from pyrqlite._database.delivery import database_name
+from pyrqlite._database.delivery import database_name, instance_fence
 from pyrqlite._database.state.database import FkFlag
 from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables import lock_tickets, shared_statistics, version_table
@@ -127,10 +128,11 @@ def write_head(
     """Return the head of a write that is sent alone, and releases the database lock `ticket_id`."""
     watermark = version_table.raise_watermark(session.database.clock)
     begin, *rest = _begin(setup)
-    if session.options.name is None and ticket_id is None:  # joined to reduce overhead
+    if session.options.name is None and ticket_id is None and session.instance_term is None:
+        # Joined to reduce overhead.
         return [[f"{watermark[0]}; {begin}", *watermark[1:]], *rest]
 
-    head: list[WireStatement] = [watermark, *database_name.record(session)]
+    head: list[WireStatement] = [watermark, *_assert_writer(session)]
     if ticket_id is not None:
         successor_id = session.database.locks.successor_id(ticket_id)
         head += lock_tickets.mark_leaving(ticket_id, successor_id, stores_count=asserts_ticket)
@@ -141,7 +143,15 @@ def group_head(
     session: Session, setup: NodeSetup, watermark: WireStatement, checks: Iterable[WireStatement]
 ) -> list[WireStatement]:
     """Return the first transaction of a group commit. No member runs if it fails."""
-    return [*_begin(setup), watermark, *database_name.record(session), *checks]
+    return [*_begin(setup), watermark, *_assert_writer(session), *checks]
+
+
+def _assert_writer(session: Session) -> list[WireStatement]:
+    """Return steps 2a and 2b, which fail unless this connection may write to the database."""
+    checks = database_name.record(session)
+    if session.instance_term is not None:
+        checks.append(instance_fence.assert_term(session.instance_term))
+    return checks
 
 
 def _begin(setup: NodeSetup) -> list[str]:
@@ -158,6 +168,7 @@ def _begin(setup: NodeSetup) -> list[str]:
 
 def queue_head(session: Session, setup: NodeSetup) -> list[WireStatement]:
     """Return the head of a queued write, which has no transaction and cannot be sent again."""
+    assert session.instance_term is None  # a failed check could not abort the write
     head: list[WireStatement] = [version_table.raise_watermark(session.database.clock)]
     if setup.foreign_keys is not None:
         # With `-write-queue-tx`, SQLite ignores the first PRAGMA. Otherwise, the COMMIT fails.
