@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -66,6 +67,22 @@ def test_pause_searches_again_only_if_a_process_was_continued(sleeper: Process) 
 
     pause.resume()
     assert state_of(sleeper.id) != "T"
+
+
+def test_each_pause_begins_with_a_search(sleeper: Process) -> None:
+    """The other supervisor has stopped the only process that the first pause finds."""
+    os.kill(sleeper.id, signal.SIGSTOP)
+    wait_for_stop(sleeper.id)
+    find = Mock(return_value=[read_process(sleeper.id)])
+
+    pause = Pause(find)
+    pause.stop()
+    pause.resume()
+    assert state_of(sleeper.id) == "T"
+
+    find.reset_mock()
+    pause.stop()
+    assert find.called
 
 
 @pytest.mark.slow
