@@ -29,8 +29,8 @@ from tests.support.plain_http import send_once
 SAMPLES = Path(__file__).with_name("format_1")
 TOKENS = json.loads((SAMPLES / "tokens.json").read_text())
 STORED_VALUES = "SELECT value FROM item ORDER BY id"
-# Releases of format 1 ignore this table.
-ADDED_TABLES = {"_pyrqlite_statistics"}
+# Releases of format 1 ignore these tables.
+ADDED_TABLES = {"_pyrqlite_statistics", "_pyrqlite_term"}
 
 
 @pytest.fixture
