@@ -301,6 +301,7 @@ class Window(AstNode):
     base: Name | None
     partition: list[Expression]
     order: list[OrderingTerm]
+    units: str  # ROWS, RANGE, GROUPS, or empty without a frame
     bounds: list[Expression]  # the frame offsets before PRECEDING and FOLLOWING
 
 

@@ -263,9 +263,10 @@ class ExpressionRules(TokenReader, ABC):
             partition = self.list_of(self.expression)
 
         order = self.order_by()
-        bounds = self._frame() if self.accept(*_FRAMES) else []
+        units = self.accept(*_FRAMES)
+        bounds = self._frame() if units else []
         self.expect(")")
-        return self.span(first, tree.Window(base, partition, order, bounds))
+        return self.span(first, tree.Window(base, partition, order, units, bounds))
 
     def _frame(self) -> list[tree.Expression]:
         has_two_bounds = bool(self.accept("BETWEEN"))
