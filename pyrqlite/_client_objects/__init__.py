@@ -12,6 +12,7 @@ This is an optional feature. The core uses it only through the `ClientObjects` p
 | `executor`, `split_executor`, `upsert` | execute statements that use client objects |
 | `pushdown`, `projection`, `inlined_tables` | push most of a query down to the server |
 | `prefetch_plan`, `constant_folding` | minimize the rows fetched from the cluster |
+| `server_behavior` | give the rest of a statement the meaning that it has on a node |
 | `client_state`, `connection_sandbox` | store a connection's client objects |
 | `python_functions`, `attach` | register functions and attach files |
 """

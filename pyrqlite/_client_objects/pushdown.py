@@ -14,6 +14,7 @@ from pyrqlite._client_objects.name_resolution import Placement
 from pyrqlite._client_objects.prefetch_plan import is_fetched_by_keys, uses_time_zone
 from pyrqlite._client_objects.projection import CannotPushDown, Projection
 from pyrqlite._client_objects.routing import client_cause, operations_of
+from pyrqlite._client_objects.server_behavior import with_text_patterns
 from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._plan.binding.used_tables import views_in
@@ -111,6 +112,7 @@ def _project(
     with sandbox.with_tables(None, ()):
         staged = sandbox.stage(len(places), inputs)
         query = projection.for_server.variant(f"SELECT {projection.select_list} FROM ({staged})")
+        query = with_text_patterns(query, client.functions.names)
         columns, results = sandbox.execute(query, arranged(query, values), session.must_stop)
 
     rows = [

@@ -14,15 +14,14 @@ from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.sandboxing.supported_sql import check_supported
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import CLOCK_KEYWORDS, GUARDED_FUNCTIONS
-from pyrqlite._sql.identifiers import words
+from pyrqlite._sql.pattern_operands import PATTERN_FUNCTIONS, casts_to_text, pattern_operands
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._sql.statement import Statement
-from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.text_edits import splice
 
-_PATTERN_FUNCTIONS = words("glob like")
 _NAMES_PATTERN = re.compile(r"\b(glob|like)\W")
 # These functions vary between SQLite versions for some arguments, so each call is checked.
-CHECKED_FUNCTIONS = GUARDED_FUNCTIONS - _PATTERN_FUNCTIONS
+CHECKED_FUNCTIONS = GUARDED_FUNCTIONS - PATTERN_FUNCTIONS
 # Tables with these prefixes can differ between databases that hold the same user data.
 _INTERNAL = ("sqlite_", "pragma_", INTERNAL_PREFIX)
 
@@ -35,7 +34,7 @@ def text_for_replica(statement: Statement, schema: Schema) -> str:
         >>> from pyrqlite._sql.statement import parse
         >>> empty_schema = Schema()
         >>> print(text_for_replica(parse("SELECT ? LIKE 'a%'"), empty_schema))
-        SELECT CAST(? AS TEXT) LIKE CAST('a%' AS TEXT)
+        SELECT CAST(? AS TEXT) LIKE 'a%'
     """
     query = statement.tree
     if not isinstance(query, tree.Query):
@@ -45,14 +44,10 @@ def text_for_replica(statement: Statement, schema: Schema) -> str:
         check_supported(node, schema)
         if any(call.function in CLOCK_KEYWORDS for call in node.walk(tree.FunctionCall)):
             raise NeedsServer("the query reads the clock")
-        if node is not query and any(True for _ in _pattern_operands(node)):
+        if node is not query and any(pattern_operands(node)):
             raise NeedsServer("a view or a generated column uses LIKE or GLOB")
 
-    # In apsw's SQLite build, patterns never match blobs. The server treats blobs as text.
-    edits: list[Edit] = []
-    for operand in _pattern_operands(query):
-        edits.append(Edit(operand.start, operand.start, "CAST("))
-        edits.append(Edit(operand.stop, operand.stop, " AS TEXT)"))
+    edits = casts_to_text(query)
     if edits and any(_NAMES_PATTERN.search(name.folded) for name in query.walk(tree.Name)):
         raise NeedsServer("rewriting LIKE or GLOB could rename a subquery column")
 
@@ -100,13 +95,3 @@ def _with_definitions(query: tree.Query, schema: Schema) -> Iterator[tree.AstNod
                 elif table and any(column.generated for column in table.columns):
                     generated = list(table.definition.walk(tree.Generated))
                     waiting += generated or [table.definition]
-
-
-def _pattern_operands(root: tree.AstNode) -> Iterator[tree.AstNode]:
-    """Yield both operands of every LIKE and GLOB."""
-    for node in root.walk(tree.Expression):
-        if isinstance(node, tree.Like):
-            yield node.operand
-            yield node.pattern
-        elif isinstance(node, tree.FunctionCall) and node.function in _PATTERN_FUNCTIONS:
-            yield from node.arguments[:2]
