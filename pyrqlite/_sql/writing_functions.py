@@ -1,4 +1,4 @@
-"""The SpatiaLite functions that write to the database.
+"""The functions of SpatiaLite and sqlite-vector that write to the database.
 
 Nodes run queries on a read-only connection. Other functions that try to write raise an error there,
 but these silently return 0, -1 or NULL. SQLite does not report which functions write, so the driver
@@ -30,8 +30,15 @@ _WRITES = re.compile(
     """,
     re.VERBOSE,
 )
+# These depend on an earlier vector_init() on the node's connection, which a restart forgets.
+_NEED_CONNECTION_STATE = ("vector_quantize", "vector_quantize_cleanup")
 
 
 def is_writing_function(name: str) -> bool:
     """Return whether the function is known to write to the database. `name` must be lowercase."""
+    return is_replicable_write(name) or name in _NEED_CONNECTION_STATE
+
+
+def is_replicable_write(name: str) -> bool:
+    """Return whether the function writes, and has the same effect on every node."""
     return _WRITES.fullmatch(name) is not None

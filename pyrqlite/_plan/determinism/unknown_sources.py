@@ -24,7 +24,7 @@ from pyrqlite._sql.functions import SANDBOX_FUNCTIONS
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
 from pyrqlite._sql.volatile_functions import source_of_call
-from pyrqlite._sql.writing_functions import is_writing_function
+from pyrqlite._sql.writing_functions import is_replicable_write
 
 # These lack the flag although they are pure. `ulid` without an argument has a rule of its own.
 _PURE_FUNCTIONS = re.compile(
@@ -89,13 +89,27 @@ def suspects_in(parts: Iterable[Part], schema: Schema) -> list[Suspect]:
         if isinstance(node, tree.Unknown):
             calls = [(name, None) for name in sorted(names_in(node) - SANDBOX_FUNCTIONS)]
         for name, count in calls:
-            if not (_PURE_FUNCTIONS.fullmatch(name) or is_writing_function(name)):
+            if not (_PURE_FUNCTIONS.fullmatch(name) or is_replicable_write(name)):
                 suspects.append(Suspect(place, name, arguments=count))
 
         for name in _relations(node):
             if not (name in schema.tables or name in schema.views or _PURE_MODULES.fullmatch(name)):
                 suspects.append(Suspect(place, name, is_table=True))
     return suspects
+
+
+def only_sets_up_connection(query: tree.AstNode, extensions: Extensions) -> bool:
+    """Return whether a query is just `SELECT vector_init('...', ...)`, which a script must leave out.
+
+    It would set up each node's write connection, which serves no search. It could also fail there on
+    all nodes but one that has restarted since an earlier call.
+    """
+    match query:
+        case tree.Query(select=tree.Select(columns=[tree.ResultColumn(call)], from_=None)):
+            calls = [each.function for each in query.walk(tree.FunctionCall)]
+            is_setup = isinstance(call, tree.FunctionCall) and calls == ["vector_init"]
+            return is_setup and extensions.may_vary("vector_init", None)
+    return False
 
 
 def table_refusals(parts: Iterable[Part], schema: Schema) -> Iterator[Refusal]:
