@@ -3,4 +3,5 @@
 `query` sends the query and decodes its rows. `snapshot` reads the version clock in the same
 snapshot as the query. `query_time` gives the query the connection's time of day. For streams,
 `paged_read` reads a large result in pages, and `stored_rows` keeps them in a temporary file.
+`search_refresh` prepares full-text indexes for an integrity check.
 """

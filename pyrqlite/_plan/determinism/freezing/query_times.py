@@ -33,9 +33,11 @@ from pyrqlite._sql.volatile_functions import (
     source_of_call,
     times_of,
 )
+from pyrqlite.errors import NotSupportedError
 from pyrqlite.types import Value
 
 _KEYWORDS = {"current_timestamp": "datetime", "current_date": "date", "current_time": "time"}
+_OF_CONNECTION = Volatility.CLOCK | Volatility.STATE
 _BUILT_IN = ("sqlite_", "pragma_")
 
 
@@ -54,9 +56,10 @@ class QueryTimes:
             references = filter(self._may_be_view, stored_references(root))
             self.relations = frozenset(each.name.folded for each in references)
 
-        # All of its views, if one of them reads the clock.
+        # All of its views, if one of them reads the clock or a counter.
         views = views_in(stored_references(root), schema) if self.relations else []
-        self.views = views if any(Volatility.CLOCK in view.sources for view in views) else []
+        self.views = views if any(view.sources & _OF_CONNECTION for view in views) else []
+        self.counter_views = [view.name for view in views if Volatility.STATE in view.sources]
         self.view_names = frozenset(fold(view.name) for view in self.views)
 
         calls = root.walk(tree.FunctionCall) if is_query and may_have_calls(statement.text) else ()
@@ -72,6 +75,12 @@ class QueryTimes:
         """Return the query that takes the time after `values`, or None if it reads no clock."""
         if not (self.has_calls or self.views):
             return None
+        if self.counter_views:
+            raise NotSupportedError(
+                f"view {self.counter_views[0]} reads last_insert_rowid(), changes() or "
+                "total_changes(), which all clients share on a node: call the function in the query"
+            )
+
         if any(known_meaning(each, values) in CURRENT_TIME for each in self._parameters):
             return _bind_time(self._with_views, values)
         return self._usual_statement
