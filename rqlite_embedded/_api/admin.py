@@ -154,6 +154,7 @@ def load(service: ServiceState, request: ServerRequest) -> ServerResponse:
         timed=request.params.timings,
         returning=False,
         roll_back_on_error=True,
+        accepts_newer_sql=True,
         time_limit=service.time_limit,
         is_gone=request.is_gone,
     )
