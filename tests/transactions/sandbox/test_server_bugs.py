@@ -106,6 +106,23 @@ def test_negative_zero_in_a_write_that_runs_later(client: Connection, other: Con
     assert repr(seen) == repr(query(other, sql))
 
 
+def test_update_of_a_new_table_in_the_order_of_its_index(
+    client: Connection, other: Connection
+) -> None:
+    sql = "SELECT id, place FROM task ORDER BY id"
+    client.execute("BEGIN")
+    client.execute("CREATE TABLE task (id INTEGER PRIMARY KEY, due INTEGER, place INTEGER)")
+    client.execute("CREATE INDEX by_due ON task (due)")
+    client.execute("INSERT INTO task VALUES (1, 3, 0), (2, 2, 0), (3, 1, 0)")
+    next_place = "SELECT max(place) + 1 FROM task AS other WHERE other.id <> task.id"
+    client.execute(f"UPDATE task SET place = ({next_place}) WHERE due BETWEEN 1 AND 3")
+
+    seen = query(client, sql)
+    client.commit()
+
+    assert seen == query(other, sql)
+
+
 INDEXED_PAGES = """
     CREATE TABLE page (id INTEGER PRIMARY KEY, body);
     CREATE VIRTUAL TABLE search USING fts5(body);
