@@ -48,6 +48,7 @@ FOR_SERVER = [
     ("INSERT INTO account (raw) VALUES (-0.0)", "SELECT raw FROM account"),
     ("UPDATE account SET points = -9223372036854775808.0", "SELECT points FROM account"),
     ("UPDATE account SET raw = raw + 'inf'", "SELECT raw FROM account"),
+    ("UPDATE tag SET name = 'Inf'", "SELECT sum(name) FROM tag"),
     ("INSERT INTO stock VALUES (1, 0)", "SELECT loss FROM stock"),
     ("UPDATE account SET points = round(raw - 0.2)", "SELECT points FROM account"),
     ("UPDATE account SET points = round((SELECT 0.2 - raw), 0)", "SELECT points FROM account"),
@@ -157,6 +158,7 @@ def test_statement_raises_the_error_of_its_index_trigger(
     ("step", "write"),
     [
         ("REPLACE", "UPDATE page SET body = 'new' WHERE id = 1"),
+        ("REPLACE", PAGE_UPSERT.replace("(1,", "(2,")),
         ("DELETE FROM search WHERE rowid = old.id; INSERT", PAGE_UPSERT),
     ],
 )
