@@ -8,9 +8,8 @@ from __future__ import annotations
 import apsw
 
 from pyrqlite._sql import tree
-from pyrqlite._sql.grammar.parser import parse_definition
 from pyrqlite._sql.identifiers import quote_string
-from pyrqlite._sql.schema import affinity_of
+from pyrqlite._sql.schema import Table, affinity_of
 from pyrqlite._sql.text_edits import Edit, splice
 
 _VERSION_OFFSET = 96  # in the file's header, of the SQLite version that last wrote to it
@@ -38,7 +37,7 @@ def read_defaults_as_written(database: apsw.Connection) -> None:
 
 def _with_quoted_defaults(sql: str) -> str:
     edits = []
-    for column in parse_definition(sql, tree.CreateTable).walk(tree.ColumnDefinition):
+    for column in Table("", "table", sql).definition.walk(tree.ColumnDefinition):
         if column.type is None or affinity_of(column.type.words) != "TEXT":
             continue
 
