@@ -25,6 +25,7 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Column, Schema, Table
 
 _PLAIN_PATH = re.compile(r"[^\\]*[^\\\]]")  # no escape sequence, and no array index at its end
+_KINDS = frozenset({tree.In, tree.FunctionCall, tree.Window, tree.TableRef})
 _VIRTUAL = 2  # the `Column.hidden` of a virtual generated column
 
 
@@ -32,9 +33,10 @@ def check_server_bugs(root: tree.AstNode, schema: Schema) -> None:
     """Raise NeedsServer if a statement has one of the forms, apart from the upsert."""
     has_window = False
     for node in root.walk(tree.AstNode):
+        if type(node) not in _KINDS:
+            continue
+
         match node:
-            case tree.Name() | tree.Reference() | tree.Parameter():
-                continue  # fast path for the most common nodes
             case tree.In() if _may_miss_null(node, schema) and node not in _filters(root):
                 raise NeedsServer("SQLite versions disagree on NULL in a descending index")
             case tree.FunctionCall("group_concat" | "string_agg") if node.over:
