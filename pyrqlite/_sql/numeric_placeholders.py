@@ -7,6 +7,7 @@ Later versions reject a sequence.
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable
 from typing import Any
 
 from pyrqlite._sql.statement import parse
@@ -14,11 +15,22 @@ from pyrqlite._sql.statement import parse
 
 def by_appearance(sql: object, parameters: Any) -> Any:
     """Return a statement's parameters, as a mapping if `sqlite3` would give them to `:1` and so on."""
-    if not isinstance(sql, str) or ":1" not in sql or sys.version_info >= (3, 14):
+    if not _may_differ(sql):
         return parameters
 
-    names = parse(sql).placeholders.names
+    names = parse(str(sql)).placeholders.names
     has_unique_names = None not in names and len(set(names)) == len(names)
     if isinstance(parameters, tuple | list) and has_unique_names and len(parameters) == len(names):
         return dict(zip(names, parameters, strict=True))
     return parameters
+
+
+def sets_by_appearance(sql: object, parameter_sets: Iterable[Any]) -> Iterable[Any]:
+    """Apply `by_appearance` to each parameter set of `executemany`, as it is read."""
+    if not _may_differ(sql):
+        return parameter_sets
+    return (by_appearance(sql, parameters) for parameters in parameter_sets)
+
+
+def _may_differ(sql: object) -> bool:
+    return isinstance(sql, str) and ":1" in sql and sys.version_info < (3, 14)
