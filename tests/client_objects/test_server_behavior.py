@@ -114,3 +114,7 @@ def test_temporary_objects_read_the_connections_rowid(
         return connection.execute("SELECT * FROM saved, newest")
 
     assert len(compare(run)[1]) == 2
+
+
+def test_modifier_that_is_not_text(python: Connection) -> None:
+    assert query(python, "SELECT same(date('2027-02-10', ?))", None) == [(None,)]

@@ -171,3 +171,17 @@ def test_sound_index_trigger_needs_no_dry_run(
     client.execute(write)
 
     assert not any(call.dry_runs for call in calls)
+
+
+def test_upsert_overrides_the_index_trigger_of_another_table(
+    client: Connection, other: Connection
+) -> None:
+    other.executescript(f"""
+        {INDEXED_PAGES.format("REPLACE").replace("AFTER UPDATE", "AFTER INSERT")};
+        CREATE TRIGGER published AFTER UPDATE ON tag BEGIN
+            DELETE FROM page WHERE id = 1; INSERT INTO page VALUES (1, 'new');
+        END
+    """)
+
+    with pytest.raises(IntegrityError):
+        client.execute("INSERT INTO tag (id) VALUES (1) ON CONFLICT DO UPDATE SET name = 'b'")
