@@ -36,8 +36,9 @@ _Sender = Callable[[Sequence[WireStatement]], Flow[BatchResult]]
 _TRIGGERS = ""
 _VIEWS = "SELECT 1 FROM main.sqlite_schema WHERE type = 'view' AND"
 _CLOCK_WORDS = ("current_", "date(", "time(", "timediff(", "julianday(", "unixepoch(", "now")
+_COUNTER_WORDS = ("changes(", "last_insert_rowid(")  # a query of such a view is refused
 _MENTIONS_CLOCK = " OR ".join(
-    f"instr(replace(lower(sql), ' ', ''), '{word}')" for word in _CLOCK_WORDS
+    f"instr(replace(lower(sql), ' ', ''), '{word}')" for word in _CLOCK_WORDS + _COUNTER_WORDS
 )
 _MAY_BE_CLOCK_VIEW = (
     f"EXISTS ({_VIEWS} instr(?, json_quote(lower(name)))) AND EXISTS ({_VIEWS} ({_MENTIONS_CLOCK}))"
@@ -105,7 +106,8 @@ def read_at_own_time(
         try:
             cursor_result = yield from run(at_time(session, query, schema), check)
         except DatabaseError:
-            if check is None or not check.holds:
+            may_be_repaired = times.counter_views and not is_current
+            if not may_be_repaired and (check is None or not check.holds):
                 raise
         else:
             if check is None or not check.holds:
