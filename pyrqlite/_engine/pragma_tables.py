@@ -1,8 +1,6 @@
 """Give a `pragma_*` table the rows of its PRAGMA, if the server's table would have other rows.
 
-The server knows neither the settings that the driver emulates, nor Python's functions. And as a table,
-an integrity check can use a full-text index that the server's connection has cached, and then report
-a sound index as damaged.
+The server knows neither the settings that the driver emulates, nor Python's functions.
 """
 
 from __future__ import annotations
@@ -30,11 +28,12 @@ def run_with_pragma_rows(
 ) -> Flow[CursorResult]:
     """Run the PRAGMA of each emulated table in `query`, and then the query with their rows."""
     edits = []
-    for source, name, pragma in _emulated_sources(query):
+    for source, name in _emulated_sources(query):
         if name == "pragma_function_list" and not (session.client and session.client.names):
             continue  # the server's list is complete
 
-        cursor_result = yield from run(session, parse(pragma), [()], options.replace(batch_rows=0))
+        pragma = parse(name.replace("pragma_", "PRAGMA "))
+        cursor_result = yield from run(session, pragma, [()], options.replace(batch_rows=0))
         alias = "" if source.alias else f" AS {name}"
         table = source.relation
         edits.append(Edit(table.start, table.stop, f"({_as_query(cursor_result)}){alias}"))
@@ -49,27 +48,12 @@ def run_with_pragma_rows(
     return (yield from run(session, rewritten, parameter_sets, options))
 
 
-def _emulated_sources(query: Statement) -> Iterator[tuple[tree.Source, str, str]]:
-    """Yield each emulated table, with its name and its PRAGMA statement."""
-    hidden = {"arg", "schema"}.intersection(
-        column.name.folded for column in query.tree.walk(tree.Reference)
-    )
+def _emulated_sources(query: Statement) -> Iterator[tuple[tree.Source, str]]:
+    """Yield each emulated table that has no arguments, with its name."""
     for source in query.tree.walk(tree.Source):
-        table = source.relation
-        if not isinstance(table, tree.TableRef) or table.name.folded not in EMULATED_TABLES:
-            continue
-
-        name = table.name.folded
-        pragma = name.replace("pragma_", "PRAGMA ")
-        is_check = name.endswith("_check")
-        if is_check and hidden:  # these columns pass the arguments
-            continue
-
-        match table.arguments:
-            case None | tree.Parentheses([]):
-                yield source, name, pragma
-            case tree.Parentheses([tree.Literal() as argument]) if is_check:
-                yield source, name, f"{pragma}({query.text_of(argument)})"
+        match source.relation:
+            case tree.TableRef(name, None | tree.Parentheses([])) if name.folded in EMULATED_TABLES:
+                yield source, name.folded
 
 
 def _as_query(cursor_result: CursorResult) -> str:
