@@ -23,7 +23,10 @@ def tokens(engine: Engine) -> list[Any]:
         run("CREATE TABLE token (expires TEXT, scopes json)")
         run("INSERT INTO token VALUES (?, ?)", [(noon, "[1]"), (noon.replace(hour=8), "")])
         result = run("SELECT *, '2' AS \"n [json]\" FROM token WHERE expires <= ?", (noon,))
-        return [list(result.keys()), *map(tuple, result)]
+        found = [list(result.keys()), *map(tuple, result)]
+
+        sql = "SELECT scopes FROM token WHERE expires = ?"
+        return found + list(map(tuple, run(sql, (noon,), {"stream_results": True})))
 
 
 @both_engines
