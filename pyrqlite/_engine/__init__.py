@@ -17,8 +17,15 @@ Special cases, which an ordinary transaction does not use:
 |-----------------------|----------------------------------------------------------------|
 | implicit_transaction  | transactions that the driver begins for a statement or script  |
 | script                | `executescript`                                                |
+| script_progress       | how much of a script has taken effect                          |
+| script_queries        | running a script's query to its end                            |
 | script_counters       | `last_insert_rowid()` and `changes()` inside a script          |
 | script_schema         | the schema after a script's DDL, without a dry run             |
+| failed_calls          | the rules for batches and scripts that fail as on a file       |
+| partial_script        | `executescript` that keeps the statements before an error      |
+| partial_batch         | `executemany` that keeps the rows before an error              |
+| parameter_source      | the rows that a failed batch leaves to a retry                 |
+| batch_lookups         | whether a batch's generator queries the batch's rows           |
 | stream                | reading large results in batches                               |
 | pragma_emulation      | per-connection PRAGMAs                                         |
 | table_change          | changing a table in place, for the frameworks' migrations      |

@@ -1,0 +1,127 @@
+"""Give a repeated `executemany` the parameter sets that a failed call has read but not used.
+
+`sqlite3` takes one parameter set at a time, so a program can skip a duplicate by passing the same
+iterator again. The driver reads ahead, and an iterator cannot be rewound. The connection therefore
+keeps the unused sets, and yields them first if it meets that iterator again.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from types import GeneratorType
+from typing import Any
+
+from pyrqlite.errors import ProgrammingError
+
+# Most iterators other than generators allow no weak reference, so only the latest are kept.
+_MAX_ITERATORS = 8
+
+
+@dataclass(slots=True)
+class AdaptedSets:
+    """Like `map(adapt, parameter_sets)`, but a retry can recognize the application's iterator."""
+
+    adapt: Callable[[Any], Any]
+    parameter_sets: Iterable[Any]
+
+    def __iter__(self) -> Iterator[Any]:
+        return map(self.adapt, self.parameter_sets)
+
+
+@dataclass(slots=True)
+class _Raised:
+    """An exception that takes the place of a parameter set."""
+
+    error: BaseException
+
+
+class UnusedSets:
+    """The parameter sets that a connection has read ahead, by iterator."""
+
+    def __init__(self) -> None:
+        self._of_generators = weakref.WeakKeyDictionary[Any, deque[Any]]()
+        # The key is the iterator's `id`, which the reference in the value keeps unique.
+        self._of_others: dict[int, tuple[Iterator[Any], deque[Any]]] = {}
+
+    def take(self, iterator: Iterator[Any]) -> deque[Any]:
+        """Remove and return the sets that come before the next item of `iterator`."""
+        if isinstance(iterator, GeneratorType):
+            return self._of_generators.pop(iterator, deque())
+        _, unused = self._of_others.pop(id(iterator), (iterator, deque()))
+        return unused
+
+    def keep(self, iterator: Iterator[Any], unused: deque[Any]) -> None:
+        """Store the sets that come before the next item of `iterator`."""
+        if not unused:
+            return
+        if isinstance(iterator, GeneratorType):
+            self._of_generators[iterator] = unused
+            return
+
+        self._of_others[id(iterator)] = (iterator, unused)
+        if len(self._of_others) > _MAX_ITERATORS:
+            del self._of_others[next(iter(self._of_others))]
+
+
+class ParameterSource:
+    """Yields the parameter sets of one call, and remembers them until they are used."""
+
+    def __init__(self, unused_sets: UnusedSets, iterator: Iterator[Any]) -> None:
+        self._unused_sets = unused_sets
+        self._iterator = iterator
+        self._taken: list[Any] = []
+        #: The sets that an earlier call has left.
+        self.waiting = unused_sets.take(iterator)
+
+    def __iter__(self) -> Iterator[Any]:
+        while self.waiting:
+            item = self.waiting.popleft()
+            self._taken.append(item)
+            if isinstance(item, _Raised):
+                raise item.error
+            yield item
+
+        while True:
+            try:
+                item = next(self._iterator)
+            except StopIteration:
+                return
+            except BaseException as error:
+                self._taken.append(_Raised(error))
+                raise
+
+            # A generator may reuse one object for all rows.
+            self._taken.append(item.copy() if isinstance(item, (list, dict)) else item)
+            yield item
+
+    def peek(self) -> Any:
+        """Return the first parameter set or None, and leave it for the next call."""
+        try:
+            return next(iter(self), None)
+        except BaseException:
+            self.mark_used()
+            raise
+        finally:
+            self.close()
+
+    def mark_used(self, count: int | None = None) -> None:
+        """Forget the oldest `count` sets that were yielded. By default, forget all of them."""
+        del self._taken[:count]
+
+    def lose_position(self) -> None:
+        """Make a retry fail, because it is unknown which parameter sets it should get."""
+        error = ProgrammingError(
+            "an earlier executemany() has read ahead in this iterator, and cannot tell where it "
+            "stopped: pass a new iterator"
+        )
+        self._taken = [_Raised(error)]
+        self.waiting.clear()
+
+    def close(self) -> int:
+        """Leave the unused sets to a retry, and return their number."""
+        self.waiting.extendleft(reversed(self._taken))
+        self._unused_sets.keep(self._iterator, self.waiting)
+        return len(self.waiting)

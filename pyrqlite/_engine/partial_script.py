@@ -1,0 +1,152 @@
+"""Run a script as `sqlite3` does, which keeps the statements before an error.
+
+`failed_calls.py` describes the method. The server usually reports which statement has failed, so
+a failure takes three requests: the whole script, the part before the statement, and the statement.
+
+| rule                                                | without it                                 |
+|-----------------------------------------------------|--------------------------------------------|
+| a part that ends after BEGIN leaves it open         | the program's ROLLBACK would fail          |
+| nothing is kept of a rebuild that a file might run  | the cluster would drop a table, and stop   |
+| nothing is kept while rows are only in a TEMP table | they would be lost with the connection     |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence, Set
+
+from pyrqlite._database.state.session import CallOptions
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._engine.execute import execute
+from pyrqlite._engine.failed_calls import is_statement_error, size_of_part
+from pyrqlite._engine.script import in_autocommit_mode, run_statements
+from pyrqlite._engine.script_progress import ScriptProgress
+from pyrqlite._engine.transaction_control import commit_open
+from pyrqlite._plan.binding.used_tables import relations_in
+from pyrqlite._protocol.error_mapping import SKIPPED_ACTION
+from pyrqlite._sql import tree
+from pyrqlite._sql.statement import Statement, StatementKind, parse, split
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import Error
+
+# Another build of SQLite, or one with the application's extensions, may not raise these errors.
+_OF_THIS_BUILD = (
+    "no such function",
+    "no such collation",
+    "no such module",
+    "no such tokenizer",
+    'near "limit"',
+    'near "order"',
+)
+
+
+def execute_partial_script(session: EngineSession, script: str, options: CallOptions) -> Flow[None]:
+    """Run a script's statements up to the first that fails."""
+    session.drop_refused()
+    joins_transaction = is_in_callers_transaction(session)
+    if not joins_transaction:
+        yield from commit_open(session)
+
+    statements = [parse(text) for text in split(script)]
+    options = options.replace(queue=False, wait=False)
+    progress = ScriptProgress(session, statements)
+    with progress.preventing_retry():
+        if joins_transaction:
+            for statement in statements:
+                yield from progress.run_alone(execute(session, statement.text, None, options))
+        else:
+            yield from _run_parts(session, progress, options)
+
+
+def is_in_callers_transaction(session: EngineSession) -> bool:
+    """Return whether `sqlite3` would run a script without committing first.
+
+    Only LEGACY_TRANSACTION_CONTROL commits, and Django uses it for a file.
+    """
+    if not session.compatibility.always_in_transaction or session.mode.is_legacy:
+        return False
+    transaction = session.transaction
+    return session.mode.is_always_open or (transaction is not None and transaction.is_open)
+
+
+def _run_parts(session: EngineSession, progress: ScriptProgress, options: CallOptions) -> Flow[None]:
+    statements = progress.statements
+    failed = None  # the position of the statement that is known to fail
+    failed_stop = 0  # the end of the latest attempt that failed at an unknown position
+    while (start := progress.done) < len(statements):
+        suspects = max(failed_stop - start, 0)
+        if failed is not None and failed >= start:
+            stop = failed
+        elif suspects == 1:
+            stop = start
+        else:
+            stop = start + size_of_part(suspects, len(statements) - start)
+
+        if session.transaction is None:
+            stop = _end_of_request(statements, start, stop)
+        if stop == start or session.transaction is not None:
+            with in_autocommit_mode(session):
+                sql = statements[start].text
+                yield from progress.run_alone(execute(session, sql, None, options))
+            continue
+
+        try:
+            yield from run_statements(session, statements[start:stop], options, progress)
+        except Error as error:
+            if progress.is_alone or not _keeps_earlier_statements(session, progress, stop, error):
+                raise
+            failed = progress.failed
+            failed_stop = stop if failed is None else 0
+            progress.undo_attempt()
+
+
+def _end_of_request(statements: Sequence[Statement], start: int, stop: int) -> int:
+    """Return the first position that `run_statements` cannot run as SQLite would, or `stop`."""
+    in_transaction = False
+    for position in range(start, stop):
+        statement = statements[position]
+        if statement.kind is not StatementKind.CONTROL:
+            if in_transaction and statement.verb == "VACUUM":
+                return position
+        elif isinstance(statement.tree, tree.Commit if in_transaction else tree.Begin):
+            in_transaction = not in_transaction
+        else:
+            return position
+    return stop
+
+
+def _keeps_earlier_statements(
+    session: EngineSession, progress: ScriptProgress, stop: int, error: Error
+) -> bool:
+    """Return whether to run the statements before the one that failed in an attempt."""
+    if not is_statement_error(error):
+        return False
+
+    attempt = progress.statements[progress.done : stop]
+    message = str(error)
+    if message.lower().startswith(_OF_THIS_BUILD) or message.endswith(SKIPPED_ACTION):
+        return not any(statement.verb in ("ALTER", "DELETE", "DROP") for statement in attempt)
+
+    temporary = set() if session.client is None else set(session.client.temporary)
+    for statement in attempt:
+        if statement.is_temporary and isinstance(statement.tree, tree.Create):
+            temporary.add(statement.tree.name.folded)
+
+    failed = None if progress.failed is None else progress.failed - progress.done
+    return not (temporary and _strands_rows(attempt, failed, temporary))
+
+
+def _strands_rows(attempt: Sequence[Statement], failed: int | None, temporary: Set[str]) -> bool:
+    """Return whether the error may lie between emptying a table and refilling it from TEMP."""
+    has_emptied = False
+    for index, statement in enumerate(attempt):
+        is_after_error = failed is not None and index >= failed
+        is_before_error = failed is not None and index < failed
+        match statement.tree:
+            case tree.Drop("table", name=name) | tree.Delete(target=tree.Target(name=name), where=None):
+                if name.folded not in temporary and not is_after_error:
+                    has_emptied = True
+            case tree.Insert(target=tree.Target(name=name)) | tree.CreateTableAs(name=name):
+                is_refill = name.folded not in temporary and relations_in(statement.tree) & temporary
+                if has_emptied and is_refill and not is_before_error:
+                    return True
+    return False
