@@ -8,6 +8,7 @@ from pyrqlite._plan.binding.used_tables import relations_in, views_in
 from pyrqlite._plan.determinism.evaluated_parts import all_changes
 from pyrqlite._plan.effects.pragma_effects import RECURSION, with_recursion
 from pyrqlite._sql import tree
+from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.sans_io import Flow
 
@@ -17,6 +18,7 @@ def may_see(session: EngineSession, query: Statement, write: Statement) -> Flow[
     if not query.is_stateless or not isinstance(write.tree, tree.Write):
         return True
 
+    schema: Schema | None
     transaction = session.transaction
     if transaction is not None and transaction.takes_statements and transaction.log.changes_schema:
         schema = yield from transaction.own_schema()

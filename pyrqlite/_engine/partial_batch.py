@@ -21,6 +21,7 @@ from copy import copy
 from itertools import islice, takewhile
 from typing import Any
 
+from pyrqlite._database.leases import release_locks
 from pyrqlite._database.prepare import adapt_parameter_sets, drop_returning
 from pyrqlite._database.state.cursor_result import ConnectionState
 from pyrqlite._database.state.session import CallOptions, CursorResult, pending_writes
@@ -35,6 +36,7 @@ from pyrqlite._engine.failed_calls import (
 )
 from pyrqlite._engine.parameter_source import AdaptedSets, ParameterSource
 from pyrqlite._engine.script import in_autocommit_mode
+from pyrqlite._engine.transaction_control import rollback
 from pyrqlite._plan.binding.statement_shape import begins_with_cte
 from pyrqlite._plan.replaced_builtins import operations_in
 from pyrqlite._runtime.context import set_temporarily
@@ -107,7 +109,9 @@ class PartialBatch:
         read_error = None
         try:
             with set_temporarily(collecting, self):
-                adapt_parameter_sets(self._statement, self._until_failure(parameter_sets), self._rows)
+                adapt_parameter_sets(
+                    self._statement, self._until_failure(parameter_sets), self._rows
+                )
         except BaseException as error:  # even `sys.exit` leaves the earlier rows on a file
             read_error = error
 
@@ -191,6 +195,7 @@ class PartialBatch:
             count = size_of_part(suspects, len(self._rows))
             statement, rows = drop_returning(self._statement, self._rows[:count])
             earlier_state = copy(session.state)
+            had_transaction = session.transaction is not None
             try:
                 result = yield from execute_with_state(session, statement, rows, self._options)
             except BaseException as error:
@@ -211,6 +216,10 @@ class PartialBatch:
                     self._source.lose_position()
                     raise
 
+                if not (had_transaction or isinstance(error, Error)):
+                    # The statement has not been compiled yet. An invalid one begins no transaction.
+                    rollback(session)
+                    yield from release_locks(session)
                 _restore_counters(session.state, earlier_state)
                 suspects = count
                 continue
@@ -235,7 +244,7 @@ class PartialBatch:
         mode = self._session.mode
         if self._session.transaction is not None:
             return True
-        if mode.is_legacy and begins_with_cte(self._statement):
+        if self._options.queue or (mode.is_legacy and begins_with_cte(self._statement)):
             return False
         return not mode.autocommit
 

@@ -68,7 +68,9 @@ def is_in_callers_transaction(session: EngineSession) -> bool:
     return session.mode.is_always_open or (transaction is not None and transaction.is_open)
 
 
-def _run_parts(session: EngineSession, progress: ScriptProgress, options: CallOptions) -> Flow[None]:
+def _run_parts(
+    session: EngineSession, progress: ScriptProgress, options: CallOptions
+) -> Flow[None]:
     statements = progress.statements
     failed = None  # the position of the statement that is known to fail
     failed_stop = 0  # the end of the latest attempt that failed at an unknown position
@@ -142,11 +144,16 @@ def _strands_rows(attempt: Sequence[Statement], failed: int | None, temporary: S
         is_after_error = failed is not None and index >= failed
         is_before_error = failed is not None and index < failed
         match statement.tree:
-            case tree.Drop("table", name=name) | tree.Delete(target=tree.Target(name=name), where=None):
+            case (
+                tree.Drop("table", name=name)
+                | tree.Delete(target=tree.Target(name=name), where=None)
+            ):
                 if name.folded not in temporary and not is_after_error:
                     has_emptied = True
             case tree.Insert(target=tree.Target(name=name)) | tree.CreateTableAs(name=name):
-                is_refill = name.folded not in temporary and relations_in(statement.tree) & temporary
+                is_refill = (
+                    name.folded not in temporary and relations_in(statement.tree) & temporary
+                )
                 if has_emptied and is_refill and not is_before_error:
                     return True
     return False

@@ -142,13 +142,13 @@ def test_statements_have_the_results_of_sqlite(compare: Compare, script: str) ->
     run_all(compare, script)
 
 
-def test_executemany_is_all_or_nothing(connection: sqlite3.Connection) -> None:
+def test_executemany_keeps_the_rows_before_an_error(connection: sqlite3.Connection) -> None:
     connection.executescript(PICKED)
     sql = "INSERT INTO picked (id, n) VALUES (?, ?)"
     assert connection.executemany(sql, [("a", 1), ("b", 2)]).rowcount == 2
     with pytest.raises(sqlite3.IntegrityError):
         connection.executemany(sql, [("c", 1), ("d", 0)])
-    assert connection.execute("SELECT count(*) FROM picked").fetchone() == (4,)
+    assert connection.execute("SELECT count(*) FROM picked").fetchone() == (5,)
 
 
 def test_temp_only_statements_send_no_requests(connection: sqlite3.Connection) -> None:

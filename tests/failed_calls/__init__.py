@@ -1,0 +1,1 @@
+"""Batches and scripts that fail half way, on the interfaces that replace SQLite."""

@@ -1,0 +1,151 @@
+"""Random batches and scripts leave the same rows, settings and transaction as on a file."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from random import Random
+from typing import Any
+
+import pytest
+
+import pyrqlite
+import pyrqlite.sqlite3
+from pyrqlite import hooks
+from pyrqlite._sql.statement import split
+from pyrqlite.options import LEGACY_TRANSACTION_CONTROL
+from tests.support.generators import failing_calls
+from tests.support.generators.failing_calls import Batch, Script
+from tests.support.properties import SCALE
+from tests.support.servers import RunningServer
+
+EXAMPLES = round(30 * SCALE)
+MODES: dict[str, dict[str, Any]] = {
+    "default": {},
+    "immediate": {"isolation_level": "IMMEDIATE"},
+    "no_level": {"isolation_level": None},
+    "autocommit": {"autocommit": True},
+    "always_open": {"autocommit": False},
+    "asyncio_dialect": {},
+    "django": {"isolation_level": None},
+}
+TABLES = ("item", "line", "ticket", "audit", "note", "extra", "basket")
+PRAGMAS = ("foreign_keys", "user_version", "recursive_triggers", "busy_timeout")
+
+
+class WithoutLegacyControl(sqlite3.Connection):
+    """Runs scripts as a connection with `autocommit` does, which Python 3.11 lacks."""
+
+    def executescript(self, script: str, /) -> Any:
+        for statement in split(script):
+            self.execute(statement).fetchall()
+
+
+def open_file(mode: str) -> sqlite3.Connection:
+    if "autocommit" in MODES[mode]:
+        return sqlite3.connect(":memory:", isolation_level=None, factory=WithoutLegacyControl)
+    return sqlite3.connect(":memory:", **MODES[mode])
+
+
+def open_cluster(url: str, mode: str) -> Any:
+    if mode == "django":
+        connection = pyrqlite.connect(url, autocommit=True)
+        hooks.keep_earlier_work(connection)
+        hooks.set_gapless_keys(connection, True)
+    elif mode == "asyncio_dialect":
+        connection = pyrqlite.connect(
+            url, isolation_level="", autocommit=LEGACY_TRANSACTION_CONTROL
+        )
+        hooks.use_sqlite3_interface(connection)
+    elif mode == "always_open":
+        connection = pyrqlite.sqlite3.connect(url, autocommit=True)  # until it is set up
+    else:
+        connection = pyrqlite.sqlite3.connect(url, **MODES[mode])
+    return connection
+
+
+def state_of(connection: Any) -> dict[str, Any]:
+    state = {}
+    for name in TABLES:
+        try:
+            state[name] = connection.execute(f"SELECT * FROM {name} ORDER BY rowid").fetchall()
+        except sqlite3.OperationalError as error:
+            state[name] = str(error)
+    for name in PRAGMAS:
+        state[name] = connection.execute(f"PRAGMA {name}").fetchall()
+    return state
+
+
+def outcome_of(call: Batch | Script, connection: Any) -> str:
+    try:
+        call.run(connection)
+    except (sqlite3.Error, ValueError, OverflowError) as error:
+        return next(c for c in type(error).__mro__ if "pyrqlite" not in c.__module__).__name__
+    return "success"
+
+
+def assert_same(seen: object, expected: object) -> None:
+    assert seen == expected, f"the cluster has {seen}, and the file {expected}"
+
+
+def compare(url: str, mode: str, seed: int) -> None:
+    random = Random(f"{mode} {seed}")
+    is_always_open = mode == "always_open"
+    setup = ["PRAGMA busy_timeout = 5000", f"PRAGMA foreign_keys = {random.randrange(2)}"]
+    if random.random() < 0.5:
+        setup.append(failing_calls.TEMP_TABLE)
+
+    with closing(pyrqlite.connect(url, autocommit=True)) as owner:
+        owner.executescript(failing_calls.SCHEMA)
+    with closing(open_file(mode)) as file, closing(open_cluster(url, mode)) as cluster:
+        file.executescript(failing_calls.SCHEMA)
+        for connection in file, cluster:
+            connection.create_function("inverse", 1, lambda number: 100 // number)
+            for statement in setup:
+                connection.execute(statement)
+        if is_always_open:
+            file.execute("BEGIN")
+            cluster.autocommit = False
+
+        calls: list[Batch | Script] = []
+        try:
+            for _ in range(random.randint(1, 3)):
+                if random.random() < 0.5:
+                    calls.append(failing_calls.batch(random))
+                else:
+                    calls.append(failing_calls.script(random, has_control=not is_always_open))
+
+                assert_same(outcome_of(calls[-1], cluster), outcome_of(calls[-1], file))
+                if not is_always_open:
+                    assert cluster.in_transaction == file.in_transaction
+                elif (
+                    not file.in_transaction
+                ):  # `sqlite3` begins no other after a conflict's ROLLBACK
+                    file.execute("BEGIN")
+
+            if random.random() < 0.3:
+                assert_same(state_of(cluster), state_of(file))
+            end = random.choice(["COMMIT", "COMMIT", "ROLLBACK"])
+            if file.in_transaction:
+                file.execute(end)
+                cluster.execute(end)
+            assert_same(state_of(cluster), state_of(file))
+        except BaseException as error:
+            error.add_note(f"seed {seed}: {setup} {calls}")
+            raise
+        finally:
+            cluster.rollback()
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("mode", MODES)
+def test_calls_match_a_file(server: RunningServer, mode: str) -> None:
+    for seed in range(EXAMPLES):
+        compare(server.url, mode, seed)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mode", MODES)
+def test_calls_match_a_file_on_nodes_with_foreign_keys(fk_server: str, mode: str) -> None:
+    for seed in range(EXAMPLES):
+        compare(fk_server, mode, -seed - 1)

@@ -1,0 +1,101 @@
+"""`executescript` keeps the statements before an error, unless that would lose a table."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing, suppress
+from typing import Any
+
+import pytest
+
+import pyrqlite
+from tests.support.meter import measure
+from tests.support.servers import RunningServer
+from tests.support.sqlite3_comparison import Compare
+
+# A script does not depend on the isolation level.
+pytestmark = pytest.mark.parametrize("connection", [""], indirect=True)
+
+BOB = "INSERT INTO author (name) VALUES ('Bob')"
+ANN = "INSERT INTO author (name) VALUES ('Ann')"
+LOG = "INSERT INTO log VALUES (1)"
+COPY = "CREATE TEMP TABLE copy AS SELECT * FROM author"
+STRICTER = "CREATE TABLE author (id INTEGER PRIMARY KEY, name CHECK (name != 'Ann'))"
+REFILL = "INSERT INTO author SELECT * FROM copy"
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"{BOB}; ALTER TABLE author ADD name; {LOG}",
+        f"{BOB}; CREATE TABLE author (a); INSERT INTO author VALUES (1); {LOG}",
+        f"{BOB}; not SQL; {LOG}",
+        f"{BOB}; SELECT misspelled(1); {LOG}",
+        f"{LOG}; BEGIN; {BOB}; {ANN}; COMMIT",
+        f"{LOG}; BEGIN; {BOB}; {ANN.replace('INSERT', 'INSERT OR ROLLBACK')}; COMMIT",
+        f"{LOG}; VACUUM; {LOG}; PRAGMA foreign_keys = ON; {LOG}; {ANN}",
+        f"PRAGMA foreign_keys = ON; {BOB}; INSERT INTO book VALUES (9, 'x'); {LOG}",
+        f"BEGIN; {BOB}; SAVEPOINT a; {LOG}; ROLLBACK TO a; COMMIT; {LOG}; COMMIT; {LOG}",
+        f"{COPY}; DELETE FROM author; {REFILL}; {BOB}; {ANN}",
+        f"{COPY}; {BOB}; {REFILL}",
+    ],
+)
+def test_result_matches_a_file(compare: Compare, script: str) -> None:
+    assert issubclass(compare(lambda database: database.executescript(script)), sqlite3.Error)
+
+
+def test_pragma_after_the_error_has_no_effect(compare: Compare) -> None:
+    def program(database: Any) -> Any:
+        with suppress(sqlite3.IntegrityError):
+            database.executescript(f"PRAGMA busy_timeout = 7; {ANN}; PRAGMA busy_timeout = 9")
+        return database.execute("PRAGMA busy_timeout").fetchall()
+
+    assert compare(program) == [(7,)]
+
+
+def test_failure_takes_three_entries(connection: Any) -> None:
+    def run() -> None:
+        with pytest.raises(sqlite3.IntegrityError):
+            connection.executescript(";".join([LOG] * 70 + [ANN] + [LOG] * 30))
+
+    assert measure(run).entries == 3
+    assert connection.execute("SELECT count(*) FROM log").fetchall() == [(70,)]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"{COPY}; DROP TABLE author; {STRICTER}; {REFILL}",
+        f"PRAGMA foreign_keys = OFF; {COPY}; DROP TABLE author; {STRICTER}; {REFILL}",
+        f"{COPY}; DELETE FROM author; not SQL; {REFILL}",
+        "DROP TABLE author; CREATE VIRTUAL TABLE author USING only_on_the_client",
+        "DROP TABLE author; CREATE TABLE author (id, name CHECK (is_valid(name)))",
+    ],
+)
+def test_rebuild_is_undone_whole(connection: Any, script: str) -> None:
+    connection.create_function("is_valid", 1, str.isalpha, deterministic=True)
+    with pytest.raises(sqlite3.Error):
+        connection.executescript(script)
+    assert connection.execute("SELECT name FROM author").fetchall() == [("Ann",)]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT json(what) FROM log",
+        "SELECT what, what, json(what) FROM history",
+        "WITH old AS (SELECT * FROM log) SELECT json(what) FROM old",
+        "SELECT 1 UNION ALL SELECT json('{')",
+        "VALUES (1), (json('{'))",
+    ],
+)
+def test_query_that_fails_at_a_later_row(
+    connection: Any, compare: Compare, server: RunningServer, query: str
+) -> None:
+    script = f"INSERT INTO log VALUES ('[]'), ('['); {query}; DELETE FROM author"
+    with closing(pyrqlite.connect(server.url)) as own, pytest.raises(pyrqlite.OperationalError):
+        own.executescript(script)
+    assert compare(lambda database: database.executescript(script)) is sqlite3.OperationalError
