@@ -44,6 +44,8 @@ def invites_retry(error: BaseException) -> bool:
         return False
     if isinstance(error, NotSupportedError | OutcomeUnknownError):
         return False
+    if type(error) is OperationalError and str(error).startswith("cannot "):
+        return False  # SQLite's messages for a misplaced BEGIN, COMMIT or VACUUM
     return error.sqlite_errorname not in ("SQLITE_INTERRUPT", "SQLITE_READONLY")
 
 

@@ -54,7 +54,7 @@ _SCRIPT_STATEMENTS = [
     "CREATE UNIQUE INDEX one_line ON line (item)",
     "ALTER TABLE item ADD price",
     "ALTER TABLE item ADD stock",
-    "UPDATE note SET body = '{' WHERE rowid = 2",
+    "UPDATE note SET body = '{' WHERE body = '[]'",
     "SELECT json(body) FROM note",
     "INSERT INTO audit VALUE (1)",
     "PRAGMA foreign_keys = ON",
