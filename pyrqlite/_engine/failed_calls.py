@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from pyrqlite.errors import (
     DatabaseError,
+    InvalidStatementError,
     NotSupportedError,
     OperationalError,
     OutcomeUnknownError,
@@ -33,6 +34,8 @@ def is_statement_error(error: BaseException) -> bool:
         return True
     if isinstance(error, NotSupportedError | OutcomeUnknownError | SerializationError):
         return False
+    if isinstance(error, InvalidStatementError) and error.sqlite_errorname is None:
+        return True  # the driver has found the mistake
     if not isinstance(error, DatabaseError) or error.sqlite_errorname is None:
         return False
     return error.sqlite_errorname.startswith(_CAUSED_BY_STATEMENT)

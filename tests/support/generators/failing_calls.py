@@ -67,7 +67,8 @@ _SCRIPT_STATEMENTS = [
     "INSERT INTO item (code, stock) SELECT code, amount FROM basket ORDER BY rowid",
 ]
 _CONTROL = ["BEGIN", "COMMIT", "ROLLBACK", "SAVEPOINT a", "ROLLBACK TO a", "RELEASE a", "VACUUM"]
-_BAD_ROWS: list[Any] = [(1,), (2**70, 1), (object, 1), (9, None)]
+# For an invalid first value, `sqlite3` would repeat the connection's previous error.
+_BAD_ROWS: list[Any] = [(1,), (1, 2**70), (1, object), (9, None)]
 
 
 @dataclass
