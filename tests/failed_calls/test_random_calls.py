@@ -79,8 +79,9 @@ def state_of(connection: Any) -> dict[str, Any]:
 def outcome_of(call: Batch | Script, connection: Any) -> str:
     try:
         call.run(connection)
+    except pyrqlite.OutcomeUnknownError:
+        raise  # it would pass for a file's OperationalError
     except (sqlite3.Error, ValueError, OverflowError) as error:
-        assert not isinstance(error, pyrqlite.OutcomeUnknownError)
         return next(c for c in type(error).__mro__ if "pyrqlite" not in c.__module__).__name__
     return "success"
 
