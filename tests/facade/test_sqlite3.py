@@ -69,6 +69,7 @@ def test_vacuum_in_a_script(server: RunningServer) -> None:
     assert connection.execute("PRAGMA freelist_count").fetchall() == [(0,)]
     with pytest.raises(sqlite3.OperationalError, match="cannot VACUUM from within"):
         connection.executescript("BEGIN; DELETE FROM made; VACUUM; COMMIT")
+    connection.rollback()
     with pytest.raises(sqlite3.OperationalError, match="no such table"):
         connection.executescript("INSERT INTO made VALUES (2); VACUUM; DELETE FROM missing")
     assert connection.execute("SELECT * FROM made").fetchall() == [(1,), (2,)]
