@@ -20,6 +20,7 @@ from functools import partial
 from typing import Any, Generic, TypeVar
 
 from pyrqlite import types
+from pyrqlite._engine.parameter_source import AdaptedSets
 from pyrqlite.types import Adapter, Converter
 
 K = TypeVar("K")
@@ -116,7 +117,7 @@ def sets_with_sqlite3_adapters(parameter_sets: Iterable[Any]) -> Iterable[Any]:
     """Apply `with_sqlite3_adapters` to each parameter set of `executemany`, as it is read."""
     if not application_adapters():
         return parameter_sets
-    return map(with_sqlite3_adapters, parameter_sets)
+    return AdaptedSets(with_sqlite3_adapters, parameter_sets)
 
 
 def sqlite3_converter(

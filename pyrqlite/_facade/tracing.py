@@ -6,12 +6,13 @@ began a transaction.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any
 
 from pyrqlite._base.connection_base import BaseConnection
 from pyrqlite._database.prepare import adapt_parameters
+from pyrqlite._engine.parameter_source import AdaptedSets
 from pyrqlite._sql.identifiers import quote_string
 from pyrqlite._sql.literals import real_literal
 from pyrqlite._sql.statement import StatementKind, find_statements, parse, split
@@ -62,11 +63,14 @@ class Trace:
                         self._callback(_expanded(sql, parameters))
 
 
-def recording(parameter_sets: Iterable[Any], recorded: list[Any]) -> Iterator[Any]:
-    """Yield the parameter sets, and append each to `recorded`."""
-    for parameters in parameter_sets:
+def recording(parameter_sets: Iterable[Any], recorded: list[Any]) -> Iterable[Any]:
+    """Return the parameter sets, each of which is added to `recorded` when it is read."""
+
+    def record(parameters: Any) -> Any:
         recorded.append(parameters)
-        yield parameters
+        return parameters
+
+    return AdaptedSets(record, parameter_sets)
 
 
 def _expanded(sql: str, parameters: Any) -> str:

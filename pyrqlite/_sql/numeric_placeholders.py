@@ -7,7 +7,6 @@ Later versions reject a sequence.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
 from typing import Any
 
 from pyrqlite._sql.statement import parse
@@ -15,7 +14,7 @@ from pyrqlite._sql.statement import parse
 
 def by_appearance(sql: object, parameters: Any) -> Any:
     """Return a statement's parameters, as a mapping if `sqlite3` would give them to `:1` and so on."""
-    if not _may_differ(sql):
+    if not may_differ(sql):
         return parameters
 
     names = parse(str(sql)).placeholders.names
@@ -25,12 +24,6 @@ def by_appearance(sql: object, parameters: Any) -> Any:
     return parameters
 
 
-def sets_by_appearance(sql: object, parameter_sets: Iterable[Any]) -> Iterable[Any]:
-    """Apply `by_appearance` to each parameter set of `executemany`, as it is read."""
-    if not _may_differ(sql):
-        return parameter_sets
-    return (by_appearance(sql, parameters) for parameters in parameter_sets)
-
-
-def _may_differ(sql: object) -> bool:
+def may_differ(sql: object) -> bool:
+    """Return whether `by_appearance` may change the parameters of a statement."""
     return isinstance(sql, str) and ":1" in sql and sys.version_info < (3, 14)
