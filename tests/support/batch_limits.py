@@ -19,9 +19,9 @@ from pyrqlite._transaction.workspace.predicate_queries import scale_for
 @contextmanager
 def large_batches_above(rows: int) -> Iterator[None]:
     """Make a batch of more than `rows` rows count as large, and scale the other limits to match."""
-    factor = in_sandbox._MAX_RUNS // rows
+    factor = in_sandbox._MAX_PARAMETER_SETS // rows
     scaled = [
-        (in_sandbox, "_MAX_RUNS", 1),
+        (in_sandbox, "_MAX_PARAMETER_SETS", 1),
         (transaction_write, "_SLICE", min(2, rows)),
         (key_sets, "MIN_KEYS", 2),
         (predicate_ranges, "MAX_BUCKETS", 2),

@@ -16,7 +16,7 @@ from pyrqlite._sql.schema import written_table
 from pyrqlite._sql.statement import Statement, parse
 
 
-def can_run_by_row(session: Session, plan: Plan, parameter_sets: ParameterSets) -> bool:
+def can_run_as_parameter_sets(session: Session, plan: Plan, parameter_sets: ParameterSets) -> bool:
     """Return whether the rows are independent of each other, and can be sent as JSON."""
     statement = plan.statement
     table = written_table(statement, plan.schema)

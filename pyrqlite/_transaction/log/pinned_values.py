@@ -50,7 +50,7 @@ class PinnedValues:
         self._columns = volatile_after(statement, plan.schema, earlier)
         if not statement.is_dml or decides_outcome(statement, plan.schema, self._columns):
             self.are_shown = True
-        elif statement.has_returning or write.runs > 1:  # it may see its own triggers' values
+        elif statement.has_returning or write.set_count > 1:  # it may see its own triggers' values
             self.are_shown = may_read(statement, plan.schema, self._columns)
         elif uses_earlier:
             self.are_shown = may_read(statement, plan.schema, earlier)

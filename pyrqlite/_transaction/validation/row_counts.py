@@ -29,7 +29,7 @@ def with_count_checks(write: Write) -> Sequence[WireStatement]:
     statements = write.wire_statements
     if write.rowcount < 0 or not write.plan.has_uncertain_count:
         return statements
-    if write.runs == 1 or len(statements) == 1:
+    if write.set_count == 1 or len(statements) == 1:
         return [*statements[:-1], _with_check(statements[-1], write.rowcount)]
 
     counts = write.counts
