@@ -52,7 +52,9 @@ def execute_partial_script(session: EngineSession, script: str, options: CallOpt
     with progress.preventing_retry():
         if joins_transaction:
             for statement in statements:
-                yield from progress.run_alone(execute(session, statement.text, None, options))
+                yield from progress.run_alone(
+                    execute(session, statement.text_with_locking, None, options)
+                )
         else:
             yield from _run_parts(session, progress, options)
 
@@ -87,7 +89,7 @@ def _run_parts(
             stop = _end_of_request(statements, start, stop)
         if stop == start or session.transaction is not None:
             with in_autocommit_mode(session):
-                sql = statements[start].text
+                sql = statements[start].text_with_locking
                 yield from progress.run_alone(execute(session, sql, None, options))
             continue
 

@@ -85,7 +85,7 @@ def _expanded(sql: str, parameters: Any) -> str:
         return sql
 
     if statement.locks:  # the offsets refer to the text without FOR UPDATE
-        sql = statement.text + statement.locking.text
+        sql = statement.text_with_locking
     [(offset, _)] = find_statements(sql)
     edits = [
         Edit(offset + mark.start, offset + mark.stop, _literal(values[mark.number - 1]))

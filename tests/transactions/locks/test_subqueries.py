@@ -133,6 +133,24 @@ def test_executemany_locks_the_table(connect: Connect, holder: Connection) -> No
     assert worker.executemany(sql, [TAKE_VALUES] * 2).rowcount == 2
 
 
+@pytest.mark.parametrize(
+    "script",
+    [
+        "UPDATE job SET state = 'taken' WHERE number IN (SELECT 1 FROM job FOR UPDATE)",
+        "BEGIN; SELECT * FROM job FOR UPDATE; UPDATE job SET state = 'taken' WHERE number = 1; END",
+    ],
+)
+def test_script_waits(connect: Connect, holder: Connection, script: str) -> None:
+    worker = connect(autocommit=True, lock_timeout=0)
+    with pytest.raises(OperationalError, match="database is locked"):
+        worker.executescript(script)
+    worker.rollback()
+
+    holder.rollback()
+    worker.executescript(script)
+    assert query(holder, "SELECT number FROM job WHERE state = 'taken'") == [(1,)]
+
+
 def test_queued_write_is_refused(other: Connection) -> None:
     with pytest.raises(NotSupportedError, match="queued"):
         other.execute(TAKE.format(""), TAKE_VALUES, queue=True)
