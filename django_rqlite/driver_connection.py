@@ -8,7 +8,9 @@ from typing import NoReturn
 import pyrqlite
 
 _USE_DEADLINE = "limit the duration of statements with the `deadline` option"
-_USE_SERVER_EXTENSIONS = "start every node with `-extensions-path` (see docs/guides/upgrade.md)"
+_USE_SERVER_EXTENSIONS = (
+    'start every node with `-extensions-path` (see "Add an extension to a cluster" in the manual)'
+)
 _SERVER_DECIDES = "SQLite runs on the server, which chooses its own settings and limits"
 
 

@@ -350,7 +350,7 @@ def missing_function(name: str, functions: str) -> NotSupportedError:
     return NotSupportedError(
         f"{name} needs the SQL function {functions}, which is missing or incompatible on the "
         f"server: start every rqlited with -extensions-path and {extension} that provides it. "
-        "For a cluster in use, follow docs/guides/upgrade.md"
+        'For a cluster in use, follow "Add an extension to a cluster" in the manual'
     )
 
 
