@@ -23,6 +23,7 @@ from pyrqlite._cli.commands import (
     load,
     nodes,
     run,
+    run_sql,
     start_cluster,
     track,
     verify,
@@ -30,7 +31,7 @@ from pyrqlite._cli.commands import (
 from pyrqlite._cli.exit_codes import exit_code_of
 from pyrqlite._cli.termination import interrupt_on_termination
 
-_MODULES = (run, start_cluster, nodes, check, verify, load, backup, track, changes)
+_MODULES = (run_sql, run, start_cluster, nodes, check, verify, load, backup, track, changes)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -42,7 +43,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         # On Windows, redirected output defaults to a legacy code page.
         sys.stdout.reconfigure(encoding="utf-8", errors=sys.stdout.errors)
 
-    parser = _ArgumentParser(prog="pyrqlite", description="Administer an rqlite cluster.")
+    parser = _ArgumentParser(prog="pyrqlite", description="Query and administer an rqlite cluster.")
     parser.add_argument("--version", action="version", version=f"pyrqlite {pyrqlite.__version__}")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
     for module in _MODULES:
@@ -52,6 +53,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     command = commands.choices.get(words[0]) if words else None
     if command and command.get_default("takes_url"):
         options = parse_url_command(command, words[1:])
+        if command.get_default("handles_signals"):
+            return _run(options)
         with interrupt_on_termination():
             return _run(options)
 

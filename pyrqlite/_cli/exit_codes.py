@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 
 import pyrqlite
+from pyrqlite._cli.terminal_text import report
 
 
 def exit_code_of(command: Callable[[], int | None]) -> int:
@@ -21,4 +21,4 @@ def exit_code_of(command: Callable[[], int | None]) -> int:
 
 
 def _print_error(message: str, error: BaseException) -> None:
-    print(message, *getattr(error, "__notes__", ()), sep="\n", file=sys.stderr)
+    report("\n".join([message, *getattr(error, "__notes__", ())]))

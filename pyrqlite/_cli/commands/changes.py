@@ -55,24 +55,25 @@ def _changes(options: argparse.Namespace) -> None:
 def _json_line(change: pyrqlite.Change) -> str:
     row = "null"
     if change.row is not None:
-        row = _json_object((name, _json_value(value)) for name, value in change.row.items())
+        row = json_object((name, json_value(value)) for name, value in change.row.items())
 
     fields = {
-        "table": _json_value(change.table),
-        "key": f"[{', '.join(map(_json_value, change.key))}]",
+        "table": json_value(change.table),
+        "key": f"[{', '.join(map(json_value, change.key))}]",
         "row": row,
-        "is_reset": _json_value(change.is_reset),
-        "position": _json_value(change.position),
+        "is_reset": json_value(change.is_reset),
+        "position": json_value(change.position),
     }
-    return _json_object(fields.items())
+    return json_object(fields.items())
 
 
-def _json_object(fields: Iterable[tuple[str, str]]) -> str:
+def json_object(fields: Iterable[tuple[str, str]]) -> str:
+    """Return an object with these names, and values that are already JSON."""
     members = [f"{json.dumps(name)}: {text}" for name, text in fields]
     return "{" + ", ".join(members) + "}"
 
 
-def _json_value(value: object) -> str:
+def json_value(value: object) -> str:
     """Encode a value as JSON, representing blobs as base64 and infinity as 9e999."""
     if isinstance(value, bytes):
         return json.dumps({"base64": base64.b64encode(value).decode()})

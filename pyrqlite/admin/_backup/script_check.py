@@ -1,11 +1,12 @@
-"""Refuse an SQL file whose statements could store different rows on each node.
+"""Refuse to send an SQL file whose statements could store different rows on each node.
 
-`load` sends the file as it is, so the driver can neither freeze its calls nor supply the inputs of
-pinned triggers. `executescript` does both.
+A load sends the file as it is, so the driver can neither freeze its calls nor supply the inputs of
+pinned triggers. The commands run such a file one statement at a time instead.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from pyrqlite._database.prepare import check_unplanned, stores_rows
@@ -28,29 +29,38 @@ from pyrqlite._plan.plan import WritePlan
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import pragma_name, requested_setting
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.script_digest import beginning
-from pyrqlite._sql.script_file import ScriptFile
-from pyrqlite._sql.statement import Statement, StatementKind, parse_once
+from pyrqlite._sql.script_digest import Step
+from pyrqlite._sql.script_file import changed_settings, distinct
+from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import NotSupportedError
 
-_ADVICE = "run the file with executescript(), or build a SQLite file from it and load that"
+_ADVICE = "run the file with executescript() or `pyrqlite shell`"
 # These are the same on all nodes after `set_rowid`.
 _COUNTERS = ("last_insert_rowid", "changes")
 
 
 def check_statements(
-    session: Session, script: ScriptFile, stored: Schema | None, name: str
+    session: Session, steps: Sequence[Step], stored: Schema | None
 ) -> Flow[list[str]]:
-    """Return the guards that must precede a file, or raise NotSupportedError."""
-    statements = list(map(parse_once, script.digest.texts()))
-    check = _ScriptCheck(session, script, stored, statements)
-    for statement in statements:
+    """Return the guards that must precede a file's steps, or raise NotSupportedError."""
+    check = _ScriptCheck(session, steps, stored)
+    seen: set[int] = set()
+    for step in steps:
+        if step.is_added:
+            seen.clear()  # the step may switch foreign keys
+        if id(step.statement) in seen or (step.is_added and step.statement.verb != "PRAGMA"):
+            continue
+        seen.add(id(step.statement))
+
         try:
-            yield from check.add(statement)
+            yield from check.add(step.statement)
         except NotSupportedError as error:
-            start = beginning(statement)
-            error.args = (f"{name} was not loaded: {error}. The statement begins: {start}",)
+            source, line, text = step.command
+            start = text[: step.rows_at or None].decode()[:200]
+            error.args = (
+                f"{source} was not loaded: {error}. The statement begins: {start} (line {line})",
+            )
             raise
         yield Sleep(0)  # a long file would starve other tasks
     return list(check.guards)
@@ -59,19 +69,13 @@ def check_statements(
 class _ScriptCheck:
     """Follows a file's DDL, and examines each write with the schema that it would meet."""
 
-    def __init__(
-        self,
-        session: Session,
-        script: ScriptFile,
-        stored: Schema | None,
-        statements: list[Statement],
-    ) -> None:
+    def __init__(self, session: Session, steps: Sequence[Step], stored: Schema | None) -> None:
         self._session = session
         self._is_blind = stored is None
         self._stored = stored or Schema()
-        self._has_recursion = "recursive_triggers" in script.settings
-        self._has_foreign_keys = session.foreign_keys is not False and not script.children
-        self._has_large_keys = any(map(_has_large_number, statements))
+        self._has_recursion = "recursive_triggers" in changed_settings(steps)
+        self._has_foreign_keys = session.foreign_keys is not False
+        self._has_large_keys = any(_has_large_number(step.statement) for step in distinct(steps))
 
         self._definitions = ScriptDefinitions(replace(self._stored, enforces_foreign_keys=True))
         self._schema = self._stored

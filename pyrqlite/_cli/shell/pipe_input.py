@@ -1,0 +1,106 @@
+"""Read standard input in parts that the script runner can examine as a whole.
+
+A file is one part. So is a pipe, unless its writer pauses: that writer may be waiting for a result,
+or may send statements for hours, so the commands that have arrived must run.
+"""
+
+from __future__ import annotations
+
+import io
+import queue
+import sys
+import threading
+import time
+from collections.abc import Iterator
+
+from pyrqlite._cli.shell.script_runner import has_output
+from pyrqlite._sql.script_digest import digest
+from pyrqlite._sql.script_reader import Command, ScriptReader, read_commands
+from pyrqlite._sql.script_transactions import ScriptProgress
+
+_NAME = "<stdin>"
+# The seconds that a part waits for more input in total, and at most after a query.
+_WAIT = 0.5
+_WAIT_AFTER_QUERY = 0.02
+
+
+def input_parts() -> Iterator[list[Command]]:
+    """Yield the commands on standard input, which is read as UTF-8 whatever the locale is."""
+    if not isinstance(sys.stdin, io.TextIOWrapper):  # a caller of `dbshell` has replaced it
+        yield read_commands((line.encode() for line in sys.stdin), _NAME)
+    elif sys.stdin.seekable():
+        yield read_commands(sys.stdin.buffer, _NAME)
+    else:
+        yield from _pipe_parts(sys.stdin.fileno())
+
+
+def _pipe_parts(descriptor: int) -> Iterator[list[Command]]:
+    # Windows cannot wait for a pipe with a timeout, so a thread reads it.
+    lines: queue.Queue[bytes | OSError] = queue.Queue(10_000)
+    threading.Thread(target=_read_lines, args=(descriptor, lines), daemon=True).start()
+
+    reader = ScriptReader(_NAME)
+    part = _Part()
+    while not reader.has_quit:
+        try:
+            line = lines.get_nowait()
+        except queue.Empty:
+            line_or_none = part.wait_for(lines)
+            if line_or_none is None:
+                yield part.commands
+                part = _Part()
+                continue
+            line = line_or_none
+
+        if isinstance(line, OSError):
+            raise line
+        if not line:
+            break
+        part.commands += reader.feed(line)
+
+    yield part.commands + reader.finish()
+
+
+def _read_lines(descriptor: int, lines: queue.Queue[bytes | OSError]) -> None:
+    try:
+        # Python could not exit while a thread holds the lock of `sys.stdin`.
+        with open(descriptor, "rb", closefd=False) as pipe:
+            for line in pipe:
+                lines.put(line)
+    except OSError as error:
+        lines.put(error)
+    lines.put(b"")
+
+
+class _Part:
+    """The commands that have not run yet."""
+
+    def __init__(self) -> None:
+        self.commands: list[Command] = []
+        self._waited = 0.0
+        self._examined = 0
+        self._progress = ScriptProgress()
+        self._creates = False
+        self._has_output = False
+
+    def wait_for(self, lines: queue.Queue[bytes | OSError]) -> bytes | OSError | None:
+        """Return the next line, or None if the commands must run first."""
+        for step in digest(self.commands[self._examined :]):
+            self._progress.add(step)
+            self._creates |= step.statement.verb == "CREATE"
+            self._has_output |= has_output(step)
+        self._examined = len(self.commands)
+
+        # Nobody can see a dump's transaction before it ends, so a slow dump stays whole.
+        is_in_dump = self._creates and self._progress.begin is not None and not self._has_output
+        if is_in_dump or not self.commands:
+            return lines.get()
+
+        started = time.monotonic()
+        limit = _WAIT_AFTER_QUERY if self._has_output else _WAIT
+        try:
+            return lines.get(timeout=max(limit - self._waited, 0))
+        except queue.Empty:
+            return None
+        finally:
+            self._waited += time.monotonic() - started

@@ -1,0 +1,276 @@
+"""Run SQL files for `shell`, `dbshell` and `load`, and stop at the first error.
+
+Statements go through the driver one at a time, with its locks and retries. That is too slow for a
+dump, so a dump is sent to the nodes in one request (`admin/_backup/script_load.py`). `load` does the
+same with any file that the nodes can run alike. Either way, the same code splits the file, chooses
+the foreign key setting, and says what was applied.
+"""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Iterable, Sequence
+from copy import copy
+from dataclasses import replace
+from itertools import chain, islice, takewhile
+
+from pyrqlite._cli.shell.dot_commands import expand, run_dot_command
+from pyrqlite._cli.shell.result_formats import Printer
+from pyrqlite._cli.terminal_text import report
+from pyrqlite._database.schema_loader import current_schema
+from pyrqlite._database.state.session import DEFAULT
+from pyrqlite._plan.effects.script_keys import explain_check, key_choice, with_key_switches
+from pyrqlite._sql import tree
+from pyrqlite._sql.pragma import PragmaKind, pragma_kind
+from pyrqlite._sql.script_digest import Step
+from pyrqlite._sql.script_file import (
+    ScriptFile,
+    changed_settings,
+    check_ending,
+    distinct,
+    parse_script,
+    subject_of,
+)
+from pyrqlite._sql.script_reader import Command
+from pyrqlite._sql.script_transactions import ScriptProgress, as_one_transaction, is_write
+from pyrqlite._sql.statement import StatementKind
+from pyrqlite.admin._backup import backup_and_load, raft_log
+from pyrqlite.admin._backup.backup_files import FileUpload, SourceFile, refuse_replica
+from pyrqlite.admin._backup.script_load import plan_load
+from pyrqlite.connection import Connection
+from pyrqlite.errors import (
+    AccessDeniedError,
+    DatabaseError,
+    Error,
+    NotSupportedError,
+    OperationalError,
+    OutcomeUnknownError,
+    ProgrammingError,
+)
+
+# A shorter dump is quick enough through the driver.
+_MIN_DUMP_STATEMENTS = 100
+
+
+class ScriptRunner:
+    """Runs scripts on a connection in autocommit mode, and prints their results."""
+
+    def __init__(self, connection: Connection, printer: Printer) -> None:
+        self._connection = connection
+        self._printer = printer
+        self._progress = ScriptProgress()
+        self._running: Step | None = None
+        self._is_loading = False  # the error of a load already says what was applied
+
+    def run_file(self, parts: Iterable[Sequence[Command]], *, is_atomic: bool = False) -> None:
+        """Run a file whose commands arrive in parts. An error says where it stopped.
+
+        A transaction that the file begins does not outlast it. `is_atomic` adds one around the file.
+        """
+        self._progress = ScriptProgress()
+        self._running = None
+        self._is_loading = False
+        is_nested = self._connection.in_transaction
+        if is_atomic:
+            parts = [list(chain.from_iterable(parts))]
+
+        try:
+            for commands in parts:
+                script = parse_script(list(expand(commands)))
+                if is_atomic:
+                    script = replace(script, steps=as_one_transaction(script.steps))
+                self._run(script)
+
+            begin = self._progress.begin
+            if begin is not None and not is_nested:
+                raise ProgrammingError(f"{begin.place}: the input ends without COMMIT")
+        except (Error, KeyboardInterrupt) as error:
+            if not self._is_loading:
+                self._explain(error, is_nested=is_nested)
+            raise
+        finally:
+            if not is_nested:
+                self._connection.rollback()
+
+        for rollback in self._progress.rollbacks:
+            report(f"warning: {rollback}")
+
+    def run_typed(self, commands: Sequence[Command]) -> None:
+        """Run the commands of a typed line. A transaction can stay open, even after an error."""
+        if any(command.is_dot_command for command in commands):
+            self.run_file([commands])
+        else:
+            self._progress = ScriptProgress()
+            self._run(parse_script(commands))
+
+    def _explain(self, error: BaseException, *, is_nested: bool) -> None:
+        """Add the place and the outcome to the message of an error."""
+        step = self._running
+        progress = self._progress
+        is_unknown = isinstance(error, OutcomeUnknownError | KeyboardInterrupt)
+
+        if is_nested and self._connection.in_transaction:
+            outcome = "the transaction that was open before the file is not committed"
+        elif step is not None and is_unknown and progress.may_commit(step):
+            outcome = "it may still be applied; later statements were not"
+        else:
+            outcome = progress.outcome(step)
+
+        place = "" if step is None else f"{step.command.place}: "
+        if isinstance(error, KeyboardInterrupt):
+            error.add_note(f"{place}stopped ({outcome})")
+        else:
+            error.args = (f"{place}{error} ({outcome})",)
+
+    def _run(self, script: ScriptFile) -> None:
+        if script.steps:
+            refuse_replica(script.steps[0].command.source, script.own_tables)
+
+        # Finish an open transaction, and set aside the queries around a dump.
+        start = 0
+        for step in script.steps:
+            if not (self._connection.in_transaction or has_output(step)):
+                break
+            self._execute(step)
+            start += 1
+        queries = list(takewhile(has_output, reversed(script.steps[start:])))
+        stop = len(script.steps) - len(queries)
+        body = replace(script, steps=script.steps[start:stop])
+
+        if _is_dump(body) and not self._progress.has_applied and self._may_load(body):
+            self._load(body)
+            self._execute_all(script.steps[stop:])
+        else:
+            self._execute_all(script.steps[start:])
+
+    def _may_load(self, script: ScriptFile) -> bool:
+        if self._progress.begin is not None or not can_load(self._connection, script):
+            return False
+
+        try:
+            self._connection._run(backup_and_load.check_load_permission(self._connection._session))
+        except AccessDeniedError:
+            return False
+        return True
+
+    def _load(self, script: ScriptFile) -> None:
+        """Send a dump in one request."""
+        session = self._connection._session
+        name = script.steps[0].command.source
+        size = sum(len(step.command.text) for step in script.steps)
+        source = SourceFile(io.BytesIO(), name, size, script)
+
+        self._is_loading = True
+        check_ending(script)
+        if check_size := raft_log.size_check(session, force=False):
+            check_size(name, size, False)
+        try:
+            self._connection._run(backup_and_load.load(session, FileUpload(source, None), DEFAULT))
+            self._connection._run(raft_log.drop_loaded_file_or_warn(session, source, DEFAULT))
+        except KeyboardInterrupt as interrupt:
+            interrupt.add_note(f"{name} may have been applied, or may be applied later.")
+            raise
+        self._is_loading = False
+
+        # The file's setting also applies to later input.
+        for step in script.steps:
+            if key_choice(step) is not None and self._progress.begin is None:
+                self._execute(step)
+            else:
+                self._progress.add(step)
+
+    def _execute_all(self, steps: Sequence[Step]) -> None:
+        """Run statements through the driver, with foreign keys off where the file needs that."""
+        connection = self._connection
+        session = connection._session
+        if session.state.foreign_keys is None and any(is_write(step.statement) for step in steps):
+            session.database.expire_schema()  # another client may have added a foreign key
+            schema = connection._run(current_schema(session))
+            steps = with_key_switches(steps, schema, session.foreign_keys)
+
+        before_switch = None
+        try:
+            for step in steps:
+                choice = key_choice(step) if step.is_added else None
+                if choice and before_switch is not None:
+                    session.state.restore_foreign_keys(before_switch)
+                    before_switch = None
+                    continue
+
+                if choice is False:
+                    before_switch = copy(session.state)
+                self._execute(step)
+        except BaseException:
+            if before_switch is not None:
+                connection.rollback()  # its keys would never be checked
+                session.state.restore_foreign_keys(before_switch)
+            raise
+
+    def _execute(self, step: Step) -> None:
+        self._running = step
+        if self._printer.is_closed:
+            raise OperationalError("the output was closed")
+
+        try:
+            if step.command.is_dot_command:
+                run_dot_command(self._connection, self._printer, step.command)
+            elif has_output(step) and not step.is_added:
+                self._print_result(step.command.text.decode())
+            else:
+                self._connection.execute(step.command.text.decode())
+        except DatabaseError as error:
+            raise explain_check(error, step) from None
+
+        self._progress.add(step)
+        self._running = None
+
+    def _print_result(self, sql: str) -> None:
+        cursor = self._connection.cursor()
+        with cursor.stream(sql) as rows:
+            first_row = list(islice(rows, 1))  # runs the statement
+            if cursor.description:
+                columns = [column[0] for column in cursor.description]
+                self._printer.print_rows(columns, chain(first_row, rows))
+
+
+def can_load(connection: Connection, script: ScriptFile) -> bool:
+    """Return whether all nodes can run a file as it is, and would store the same rows."""
+    try:
+        connection._run(plan_load(connection._session, script))
+    except NotSupportedError:
+        return False
+    return True
+
+
+def has_output(step: Step) -> bool:
+    """Return whether a step is a dot command, or has a result that its author wants to see."""
+    statement = step.statement
+    node = statement.tree
+    if isinstance(node, tree.Pragma):
+        return pragma_kind(statement) is PragmaKind.READ
+    if isinstance(node, tree.Write):
+        return node.returning is not None
+    is_query = statement.kind in (StatementKind.READ, StatementKind.EXPLAIN)
+    return is_query or step.command.is_dot_command
+
+
+def _is_dump(script: ScriptFile) -> bool:
+    """Return whether a file only defines and fills its own tables, and is better sent whole.
+
+    Other files may change rows that another client has locked, which a load does not wait for.
+    """
+    steps = distinct(script.steps)
+    nodes = [step.statement.tree for step in steps]
+    created = {node.name.folded for node in nodes if isinstance(node, tree.Create)}
+    for step in steps:
+        if has_output(step) or step.statement.verb in ("ALTER", "UPDATE"):
+            return False
+        if step.statement.kind is StatementKind.WRITE:
+            table = subject_of(step.statement) or ""
+            if table not in created and not table.startswith("sqlite_"):
+                return False
+
+    # The driver does not let a statement write to sqlite_schema or to its own tables.
+    if script.own_tables or "writable_schema" in changed_settings(steps):
+        return True
+    return bool(created) and len(script.steps) >= _MIN_DUMP_STATEMENTS

@@ -1,0 +1,90 @@
+"""Open the shell's connection, and run its arguments, a file, a pipe or the prompt."""
+
+from __future__ import annotations
+
+import argparse
+import io
+import sys
+import warnings
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from typing import Any
+
+from pyrqlite import hooks
+from pyrqlite._cli.shell.pipe_input import input_parts
+from pyrqlite._cli.shell.prompt import interact
+from pyrqlite._cli.shell.result_formats import Printer
+from pyrqlite._cli.shell.script_runner import ScriptRunner
+from pyrqlite._cli.termination import interrupt_on_termination
+from pyrqlite._sql.script_reader import Command, read_commands
+from pyrqlite.connection import Connection
+from pyrqlite.errors import PerformanceWarning, hides_locals
+from pyrqlite.options import Options, resolve
+
+
+@contextmanager
+def shell_connection(options: Options[Any]) -> Iterator[Connection]:
+    """Connect with the behaviour of the `sqlite3` shell, whatever an application's options say."""
+    options = resolve(options)
+    has_foreign_keys = options.foreign_keys
+
+    # Statements commit at once, and DROP TABLE keeps child rows until a PRAGMA says otherwise.
+    # A replica would download the whole database for one session.
+    options = replace(
+        options,
+        autocommit=False,
+        isolation_level=None,
+        foreign_keys=False if has_foreign_keys is False else None,
+        replica=None,
+        detect_types=0,
+        row_factory=None,
+    )
+
+    with closing(Connection(options)) as connection, warnings.catch_warnings():
+        warnings.simplefilter("ignore", PerformanceWarning)  # they advise on application code
+        # A person who leaves a transaction open must not stop the application's writes.
+        hooks.allow_lock_lapse(connection, True)
+        if has_foreign_keys:
+            hooks.default_to_foreign_keys(connection)
+        yield connection
+
+
+@hides_locals
+def run_shell(options: Options[Any], arguments: argparse.Namespace) -> None:
+    """Run the shell with the `arguments` of `add_shell_arguments`. Raise a script's error."""
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        if sys.stdout.isatty():
+            sys.stdout.reconfigure(errors="backslashreplace")
+        else:
+            sys.stdout.reconfigure(encoding="utf-8", newline="\n")  # values stay exact on Windows
+
+    if arguments.sql and arguments.script:
+        arguments.parser.error("give either SQL or a file. To combine them, use .read FILE as SQL")
+
+    parts: Iterable[Sequence[Command]] | None = None
+    if arguments.sql:
+        parts = [_commands_in(arguments.sql)]
+    elif arguments.script not in (None, "-"):
+        with open(arguments.script, "rb") as file:
+            parts = [read_commands(file, arguments.script)]
+    elif arguments.script or arguments.single_transaction or not sys.stdin.isatty():
+        parts = input_parts()
+
+    printer = Printer(arguments.mode)
+    with shell_connection(options) as connection:
+        if parts is None:
+            interact(connection, printer)
+            return
+
+        with interrupt_on_termination():
+            runner = ScriptRunner(connection, printer)
+            runner.run_file(parts, is_atomic=arguments.single_transaction)
+
+
+def _commands_in(texts: Sequence[str]) -> list[Command]:
+    commands = []
+    for number, text in enumerate(texts, 1):
+        lines = io.BytesIO(text.encode(errors="surrogateescape"))
+        commands += read_commands(lines, f"argument {number}")
+    return commands

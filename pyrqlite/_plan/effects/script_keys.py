@@ -1,0 +1,277 @@
+"""Turn foreign keys off for the parts of an SQL file that assume SQLite's default.
+
+Exports and rebuild scripts rarely have a PRAGMA, because the `sqlite3` shell starts with foreign keys
+off. A *group* is a transaction, or a run of statements outside transactions that run no foreign key
+action. Until the file sets the PRAGMA itself, the first matching row applies to each group:
+
+| the group                                  | foreign keys    | otherwise                      |
+|--------------------------------------------|-----------------|--------------------------------|
+| begins with an OFF that SQLite ignores     | off             | its author's intent is lost    |
+| drops a table that others refer to         | off and checked | DROP TABLE deletes child rows  |
+| may run an ON DELETE or ON UPDATE action   | on              | a DELETE does not cascade      |
+| fills a child table before its parent      | off and checked | a sound export is refused      |
+| does anything else                         | on              |                                |
+
+A checked group runs as one transaction, which fails if the tables that it has changed have orphans.
+Deferring the keys instead would make SQLite scan the child table for each parent row.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+from pyrqlite._protocol.foreign_keys import check_related_keys, raise_violation
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import quote_string
+from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, requested_setting
+from pyrqlite._sql.schema import Schema, reachable
+from pyrqlite._sql.script_digest import Step, added_step
+from pyrqlite._sql.script_transactions import ScriptProgress, is_write, split_at_transactions
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite.errors import DatabaseError, IntegrityError
+
+KEYS_OFF = "PRAGMA foreign_keys = OFF"
+KEYS_ON = "PRAGMA foreign_keys = ON"
+
+
+@dataclass
+class _Group:
+    """Consecutive steps, and what they do to tables. Names are folded."""
+
+    is_transaction: bool
+    steps: list[Step] = field(default_factory=list)
+    created: set[str] = field(default_factory=set)
+    written: set[str] = field(default_factory=set)
+    may_lack_rows: set[str] = field(default_factory=set)  # that other tables refer to
+    needed: set[str] = field(default_factory=set)  # the parents of the rows so far
+    drops_parent: bool = False
+    has_action: bool = False
+    has_child_first: bool = False
+
+
+class _Tables:
+    """The foreign keys and triggers of the stored schema, and of the file's DDL so far."""
+
+    def __init__(self, schema: Schema | None) -> None:
+        self._is_blind = schema is None
+        self._schema = schema or Schema()
+        self._new_triggers = defaultdict[str, list[tree.AstNode]](list)
+        self._replacing: set[str] = set()  # new tables with ON CONFLICT REPLACE
+        # The parents of each table, and whether a key to that parent has an action.
+        self._parents = defaultdict[str, dict[str, bool]](dict)
+        for name, table in self._schema.tables.items():
+            for key in table.foreign_keys:
+                self._add_key(name, key.parent, has_action=key.has_action)
+
+    def _add_key(self, child: str, parent: str, *, has_action: bool) -> None:
+        parents = self._parents[child]
+        parents[parent] = has_action or parents.get(parent, False)
+
+    def runs_action(self, statement: Statement) -> bool:
+        """Return whether a statement, or a trigger that it fires, may run a foreign key action."""
+        for write in self._writes_of(statement):
+            name = write.target.name.folded
+            if self._may_remove_rows(write) and not name.startswith("sqlite_"):
+                if self._is_blind or any(keys.get(name) for keys in self._parents.values()):
+                    return True
+        return False
+
+    def record(self, statement: Statement, group: _Group) -> None:
+        """Note the effects of the group's next statement."""
+        if statement.kind is StatementKind.DDL:
+            self._define(statement.tree, group)
+
+        for write in self._writes_of(statement):
+            name = write.target.name.folded
+            group.written.add(name)
+            if self._may_remove_rows(write):
+                group.may_lack_rows.add(name)
+            if not isinstance(write, tree.Insert):
+                continue
+
+            # A row can precede its parent in the same table, unless it is committed by itself.
+            parents = self._parents[name].keys()
+            if not (group.is_transaction or name in group.created):
+                group.needed |= parents - {name}
+            else:
+                group.needed |= parents
+            if name in group.needed:
+                group.has_child_first = True
+
+    def _define(self, node: tree.AstNode, group: _Group) -> None:
+        match node:
+            case tree.Drop(kind="table", name=name):
+                self._parents.pop(name.folded, None)
+                self._new_triggers.pop(name.folded, None)
+                if self._is_blind or any(name.folded in keys for keys in self._parents.values()):
+                    group.drops_parent = True
+                group.may_lack_rows.discard(name.folded)  # as in SQLite, its children stay
+            case tree.AlterTable(action="RENAME TO", name=old, new=tree.Name() as new):
+                self._parents[new.folded] = self._parents.pop(old.folded, {})
+                for child, keys in self._parents.items():
+                    if old.folded in keys:  # the key keeps the old name in a legacy rename
+                        self._add_key(child, new.folded, has_action=keys[old.folded])
+                group.may_lack_rows.add(new.folded)
+                if old.folded in group.written:
+                    group.written.add(new.folded)
+            case tree.CreateTrigger(table=table):
+                self._new_triggers[table.folded].append(node)
+            case tree.CreateTable() | tree.CreateTableAs():
+                name = node.name
+                group.created.add(name.folded)
+                group.may_lack_rows.add(name.folded)
+                if name.folded in group.needed:
+                    group.has_child_first = True
+                if _has_replace(node):
+                    self._replacing.add(name.folded)
+
+        if isinstance(node, tree.CreateTable | tree.AlterTable):
+            for key in node.walk(tree.ForeignKeyClause):
+                has_action = {key.on_delete, key.on_update} != {"NO ACTION"}
+                self._add_key(node.name.folded, key.parent.folded, has_action=has_action)
+
+    def _writes_of(self, statement: Statement) -> list[tree.Write]:
+        """Return a write, and the writes in all triggers of the tables that it may reach."""
+        if not isinstance(statement.tree, tree.Write):
+            return []
+
+        def targets(name: str) -> list[str]:
+            return [write.target.name.folded for write in self._trigger_writes(name)]
+
+        names = reachable([statement.tree.target.name.folded], targets)
+        return [statement.tree, *(write for name in names for write in self._trigger_writes(name))]
+
+    def _trigger_writes(self, name: str) -> Iterator[tree.Write]:
+        stored = [trigger.definition for trigger in self._schema.triggers_on(name)]
+        for trigger in (*stored, *self._new_triggers[name]):
+            yield from (part for part in trigger.children() if isinstance(part, tree.Write))
+
+    def _may_remove_rows(self, write: tree.Write) -> bool:
+        if not isinstance(write, tree.Insert) or write.resolution == "REPLACE" or write.upserts:
+            return True
+
+        name = write.target.name.folded
+        stored = self._schema.table(name)
+        return name in self._replacing or (stored is not None and _has_replace(stored.definition))
+
+
+def _has_replace(table: tree.AstNode) -> bool:
+    return any(getattr(node, "resolution", "") == "REPLACE" for node in table.walk(tree.Constraint))
+
+
+def with_key_switches(
+    steps: Sequence[Step], schema: Schema | None, is_enforced: bool | None
+) -> list[Step]:
+    """Add the steps that turn foreign keys off, check them, and turn them on again.
+
+    `is_enforced` is the connection's setting. If it is unknown, the keys stay off once they are off.
+    """
+    tables = _Tables(schema)
+    has_chosen = is_enforced is False
+    result: list[Step] = []
+
+    for group in _groups(steps, tables):
+        first = group.steps[0]
+        last = group.steps[-1]
+        choices = [choice for step in group.steps if (choice := key_choice(step)) is not None]
+        if not group.is_transaction and choices:
+            has_chosen = True
+
+        if group.is_transaction and ScriptProgress(group.steps).begin is not None:
+            result += group.steps  # it continues in later input, so nothing can be checked
+            continue
+
+        body = group.steps
+        if group.is_transaction:
+            body = [step for step in body if key_choice(step) is None]
+        is_out_of_order = group.has_child_first and not group.has_action
+        if has_chosen or not (group.drops_parent or is_out_of_order or False in choices):
+            result += body
+            continue
+
+        if not group.is_transaction:
+            body = [added_step("BEGIN", first), *body, added_step("COMMIT", last)]
+        if is_enforced and last.statement.verb != "ROLLBACK" and not _begins_with_off(group):
+            children = map(quote_string, group.written)
+            check = check_related_keys(children, map(quote_string, group.may_lack_rows))
+            body = [*body[:-1], added_step(check, last), body[-1]]
+
+        result += [added_step(KEYS_OFF, first), *body]
+        if choices[-1:] == [False]:
+            has_chosen = True
+        elif is_enforced:
+            result.append(added_step(KEYS_ON, last))
+
+    return result
+
+
+def explain_check(error: DatabaseError, step: Step) -> DatabaseError:
+    """Return the error to report for a step, which may be the check of a group."""
+    if not (step.is_added and step.statement.kind is StatementKind.READ):
+        return error
+
+    try:
+        raise_violation(str(error))
+    except IntegrityError as violation:
+        error = violation
+    error.args = (
+        f"{error}. The statements up to here drop a parent table or fill a child table first, so "
+        "they ran without foreign key actions, and were checked at the end. Move any DELETE that "
+        f"must cascade into its own transaction, or allow orphans with {KEYS_OFF}",
+    )
+    return error
+
+
+def _groups(steps: Sequence[Step], tables: _Tables) -> Iterator[_Group]:
+    for part, is_transaction in split_at_transactions(steps):
+        group = _Group(is_transaction)
+        previous = None
+        stands_alone = False
+        for step in part:
+            statement = step.statement
+            is_repeated = statement is previous  # most of a dump's statements
+            previous = statement
+            if not is_repeated:
+                has_action = tables.runs_action(statement)
+                stands_alone = not is_transaction and (has_action or _needs_autocommit(step))
+
+            if stands_alone:
+                if group.steps:
+                    yield group
+                yield _Group(is_transaction, [step])
+                group = _Group(is_transaction)
+                continue
+
+            group.steps.append(step)
+            if not is_repeated:
+                group.has_action |= has_action
+                tables.record(statement, group)
+
+        if group.steps:
+            yield group
+
+
+def key_choice(step: Step) -> bool | None:
+    """Return the value that a step assigns to `PRAGMA foreign_keys`, or None for other steps."""
+    statement = step.statement
+    if not isinstance(statement.tree, tree.Pragma) or pragma_name(statement) != "foreign_keys":
+        return None
+
+    value = requested_setting(statement)
+    return None if value is None else value != "0"
+
+
+def _needs_autocommit(step: Step) -> bool:
+    statement = step.statement
+    if isinstance(statement.tree, tree.Pragma):
+        return key_choice(step) is not None or pragma_kind(statement) is PragmaKind.TUNING
+    return statement.verb == "VACUUM" or statement.kind is StatementKind.CONTROL
+
+
+def _begins_with_off(group: _Group) -> bool:
+    for step in group.steps:
+        if key_choice(step) is False or is_write(step.statement):
+            return key_choice(step) is False
+    return False

@@ -1,0 +1,178 @@
+r"""Split the lines of an SQL file into statements and dot commands, as the `sqlite3` shell does.
+
+>>> lines = [b"-- stars\r\n", b"SELECT 'a;\r\n", b"b'; SELECT 2;\r\n", b".quit\r\n", b"SELECT 3"]
+>>> [(command.line, command.text) for command in read_commands(lines, "stars.sql")]
+[(2, b"SELECT 'a;\nb'"), (3, b'SELECT 2')]
+
+A CR LF inside a string is ambiguous: a browser may have sent it, or Windows may have added the CR
+when it saved the file. The line end that follows the statement decides.
+"""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from pyrqlite._sql.statement import split
+from pyrqlite.errors import ProgrammingError
+
+_QUOTED = rb"""'[^']*+'|"[^"]*+"|`[^`]*+`|\[[^\]]*+\]"""
+_COMMENT = rb"--[^\n]*+|/\*.*?\*/"
+# Old Windows tools end a file with Ctrl-Z. Joined files have it, or a BOM, in the middle.
+_CTRL_Z = b"\x1a"
+_GAP = re.compile(rb"(?:[\s;%s]++|%s|%s)*+" % (_CTRL_Z, codecs.BOM_UTF8, _COMMENT), re.DOTALL)
+# Stops at a semicolon, or at a string or comment that continues in the next line.
+_CODE = re.compile(rb"""(?:[^;'"`\[/-]++|%s|%s|/(?!\*)|-)*+""" % (_QUOTED, _COMMENT), re.DOTALL)
+_CLOSERS = {b"'": b"'", b'"': b'"', b"`": b"`", b"[": b"]", b"/": b"*/"}
+_MAY_HAVE_BODY = re.compile(rb"CREATE|EXPLAIN", re.IGNORECASE)
+# The separators of SQL Server and Oracle, which the sqlite3 shell accepts too.
+_SEPARATORS = (b"go", b"/")
+_QUIT_COMMANDS = (b".q", b".quit", b".exit")
+
+
+class Command(NamedTuple):
+    """A statement without its semicolon, or a dot command. `line` is its first line, from 1."""
+
+    source: str
+    line: int
+    text: bytes  # valid UTF-8
+
+    @property
+    def is_dot_command(self) -> bool:
+        """Whether this is a command for the shell, such as `.tables`."""
+        return self.text.startswith(b".")
+
+    @property
+    def place(self) -> str:
+        """The file and line, for a message."""
+        return f"{self.source}, line {self.line}"
+
+
+class ScriptReader:
+    """Turns lines into commands as they arrive. `has_quit` is true after a `.quit`."""
+
+    def __init__(self, source: str) -> None:
+        self.has_quit = False
+        self._source = source
+        self._count = 0
+        self._has_crlf = False
+        self._parts: list[bytes] = []  # of the unfinished statement
+        self._first_line = 0  # of the unfinished statement; 0 if there is none
+        self._closer = b""  # what ends the unfinished string or comment
+
+    @property
+    def is_between_statements(self) -> bool:
+        """Whether the next line can be a dot command."""
+        return not (self._first_line or self._closer)
+
+    def feed(self, line: bytes) -> list[Command]:
+        """Return the commands that end in a line. Raise ProgrammingError if it is not text."""
+        self._count += 1
+        self._check_text(line)
+
+        if self.is_between_statements:
+            bare = line.removeprefix(codecs.BOM_UTF8).strip()
+            if bare.startswith(b"#") or bare.lower() in _SEPARATORS:
+                return []
+            if bare.startswith(b"."):
+                text = bare.rstrip(b"; \t" + _CTRL_Z)
+                self.has_quit = text in _QUIT_COMMANDS
+                return [] if self.has_quit else [Command(self._source, self._count, text)]
+
+        statements = self._scan(line)
+        if line.endswith(b"\n") and self._closer in (b"", b"*/"):
+            self._has_crlf = line.endswith(b"\r\n")
+        return [self._command(first_line, text) for first_line, text in statements]
+
+    def finish(self) -> list[Command]:
+        """Return the last statement if it has no semicolon."""
+        if not self._first_line:
+            return []
+
+        # An unfinished comment would swallow whatever is sent after the statement.
+        [text] = split(b"".join(self._parts).rstrip().removesuffix(_CTRL_Z).decode())
+        return [self._command(self._first_line, text.encode())]
+
+    def _check_text(self, line: bytes) -> None:
+        try:
+            is_text = "\0" not in line.decode()
+        except UnicodeDecodeError:
+            is_text = False
+
+        if not is_text:
+            raise ProgrammingError(
+                f"{self._source} is not SQL in UTF-8: line {self._count} has a null character or "
+                "an invalid byte. The accepted forms are SQL in UTF-8 and, with `load`, a SQLite "
+                "file, or either one compressed with gzip. The usual causes are UTF-16, which "
+                "Windows PowerShell writes, a Windows code page, a zip archive, and a damaged or "
+                "encrypted database"
+            )
+
+    def _scan(self, line: bytes) -> list[tuple[int, bytes]]:
+        """Return the first line and the text of each statement that ends in a line."""
+        statements = []
+        start = 0
+        position = 0
+        while position < len(line):
+            if self._closer:
+                position = line.find(self._closer, position)
+                if position < 0:
+                    break
+                position += len(self._closer)
+                self._closer = b""
+
+            if not self._first_line:
+                position = _end_of(_GAP, line, position)
+                start = position
+                if position < len(line) and not line.startswith(b"/*", position):
+                    self._first_line = self._count
+            if self._first_line:
+                position = _end_of(_CODE, line, position)
+
+            character = line[position : position + 1]
+            if character == b";":
+                self._parts.append(line[start:position])
+                start = position
+                text = b"".join(self._parts)
+                if not _MAY_HAVE_BODY.match(text) or is_complete(f"{text.decode()};"):
+                    statements.append((self._first_line, text))
+                    self._parts = []
+                    self._first_line = 0
+            elif character:
+                self._closer = _CLOSERS[character]
+            position += len(self._closer) or 1
+
+        if self._first_line:
+            self._parts.append(line[start:])
+        return statements
+
+    def _command(self, line: int, text: bytes) -> Command:
+        if self._has_crlf:
+            text = text.replace(b"\r\n", b"\n")
+        return Command(self._source, line, text)
+
+
+def _end_of(pattern: re.Pattern[bytes], line: bytes, position: int) -> int:
+    match = pattern.match(line, position)
+    assert match is not None  # the pattern can be empty
+    return match.end()
+
+
+def is_complete(sql: str) -> bool:
+    """Return whether `sql` ends with a semicolon outside strings, comments and trigger bodies."""
+    import apsw
+
+    return apsw.complete(sql)
+
+
+def read_commands(lines: Iterable[bytes], source: str) -> list[Command]:
+    """Return the commands of a whole file, up to its `.quit`. `source` is its name in messages."""
+    reader = ScriptReader(source)
+    commands = []
+    for line in lines:
+        commands += reader.feed(line)
+        if reader.has_quit:
+            break
+    return commands + reader.finish()

@@ -1,0 +1,42 @@
+"""Check the syntax of an SQL file without running it."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import apsw
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.script_digest import Step
+from pyrqlite._sql.script_file import ScriptFile
+from pyrqlite._sql.statement import StatementKind
+from pyrqlite.errors import InvalidStatementError
+
+_SYNTAX_ERRORS = ("near ", "unrecognized token", "incomplete input", "all VALUES must have")
+
+
+def check_syntax(script: ScriptFile) -> None:
+    """Raise InvalidStatementError for the first statement that is not in SQLite's dialect."""
+    with closing(apsw.Connection(":memory:", statementcachesize=0)) as empty:
+        for step in script.steps:
+            if problem := _problem(empty, step):
+                raise InvalidStatementError(f"{step.command.place}: {problem}. Nothing was sent.")
+
+
+def _problem(empty: apsw.Connection, step: Step) -> str | None:
+    statement = step.statement
+    if statement.kind is StatementKind.EMPTY:
+        return None
+
+    # SQLite applies a PRAGMA while it compiles it, and stops reading DDL at an unknown table.
+    if statement.kind in (StatementKind.PRAGMA, StatementKind.EXPLAIN, StatementKind.DDL):
+        return statement.tree.reason if isinstance(statement.tree, tree.Unknown) else None
+
+    try:
+        empty.execute(step.command.text.decode(), explain=1).close()
+    except apsw.SQLError as error:
+        if str(error).startswith(_SYNTAX_ERRORS):
+            return str(error)
+    except apsw.BindingsError:
+        return "a file has no values for placeholders"
+    return None

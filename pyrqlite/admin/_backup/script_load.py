@@ -1,0 +1,237 @@
+"""Run an SQL file on the nodes in one request, and find out where it stopped.
+
+/db/load stops at the first error, and a separate cleanup request might arrive late or never.
+/db/execute continues after an error, so one Raft entry can run the file and restore the settings.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from pyrqlite._cluster.failover import send_request
+from pyrqlite._cluster.failover_errors import unknown_outcome
+from pyrqlite._database.delivery.exactly_once import share_statistics
+from pyrqlite._database.delivery.request_head import NodeSetup, load_head, with_statistics
+from pyrqlite._database.delivery.send import send_statements
+from pyrqlite._database.delivery.server_versions import list_versions
+from pyrqlite._database.schema_loader import current_schema
+from pyrqlite._database.state.session import Session
+from pyrqlite._plan.binding.system_table_names import CREATE, create
+from pyrqlite._plan.determinism.row_order.statistics_use import StatisticsUse
+from pyrqlite._plan.effects.script_keys import explain_check, key_choice, with_key_switches
+from pyrqlite._protocol.chained_transactions import CLEAR_FLAG, FLAGGED
+from pyrqlite._protocol.endpoints import (
+    EXECUTE,
+    FOREIGN_KEYS_OFF,
+    FOREIGN_KEYS_ON,
+    NO_PRAGMAS,
+    parameters_of,
+)
+from pyrqlite._protocol.error_mapping import request_error, statement_error
+from pyrqlite._protocol.foreign_keys import AS_WRITE, RECORD_SETTING, RESTORE_SETTING, is_expected
+from pyrqlite._protocol.messages import WireResult, WireStatement, parse_batch_result
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.script_digest import Step
+from pyrqlite._sql.script_file import ScriptFile, changed_settings, distinct, steps_for_nodes
+from pyrqlite._sql.script_transactions import ScriptProgress, split_at_transactions
+from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Sleep
+from pyrqlite.admin._backup.backup_files import FileUpload
+from pyrqlite.admin._backup.script_check import check_statements
+from pyrqlite.admin._backup.script_request import Chunk, one_by_one, pack
+from pyrqlite.errors import DatabaseError, InternalError
+
+
+class LoadPlan(NamedTuple):
+    """What the nodes run for a file."""
+
+    steps: list[Step]
+    guards: list[str]
+    merges_rows: bool
+
+
+class Failure(NamedTuple):
+    """Why a file has stopped, and whether it had committed anything."""
+
+    error: DatabaseError
+    has_applied: bool
+
+
+def plan_load(session: Session, script: ScriptFile) -> Flow[LoadPlan]:
+    """Examine a file. Raise NotSupportedError if the nodes cannot run it as it is, or not alike."""
+    steps = steps_for_nodes(script)
+
+    session.database.expire_schema()  # the request does not assert it
+    schema = yield from current_schema(session)
+    if not session.options.is_embedded:
+        yield from list_versions(session.database, session.options.deadline, must_wait=True)
+
+    steps = with_key_switches(steps, schema, session.foreign_keys)
+    guards = yield from check_statements(session, steps, schema)
+    return LoadPlan(steps, guards, _may_merge_rows(session, steps, schema))
+
+
+def _may_merge_rows(session: Session, steps: Sequence[Step], schema: Schema | None) -> bool:
+    """Return whether an INSERT with many rows has the effect of one INSERT for each row."""
+    has_keys = schema is None or any(table.foreign_keys for table in schema.tables.values())
+    is_enforced = session.foreign_keys is not False
+    for step in distinct(steps):
+        if step.statement.calls_state:  # `changes()` would count all rows
+            return False
+        if (choice := key_choice(step)) is not None:
+            is_enforced = choice
+        has_keys = has_keys or step.statement.tree.has(tree.ForeignKeyClause)
+
+        # SQLite checks foreign keys at the end of a statement, and more of them for several rows.
+        if step.rows_at and has_keys and is_enforced:
+            return False
+    return True
+
+
+def send_script(
+    session: Session, script: ScriptFile, request: Request, upload: FileUpload
+) -> Flow[Failure | None]:
+    """Run a file in `request`, whose body is `upload`. Return its failure, if it stops early."""
+    plan = yield from plan_load(session, script)
+    yield from share_statistics(session, StatisticsUse.CATALOG)
+    yield from _create_own_tables(session, sorted(script.own_tables & set(CREATE)), request.timeout)
+
+    chunks = []
+    for chunk in pack(plan.steps, merges_rows=plan.merges_rows):
+        chunks.append(chunk)
+        yield Sleep(0)  # a long file would starve other tasks
+
+    request = request._replace(path=EXECUTE.path, parameters=parameters_of(EXECUTE))
+    index, message = yield from _send(session, plan, chunks, request, upload)
+    if not message:
+        return None
+
+    done = [step for chunk in chunks[:index] for step in chunk.steps]
+    suspects = chunks[index].steps
+    count = 0
+    if len(suspects) > 1:
+        count, message = yield from _find_step(session, plan, done, suspects, request, message)
+
+    progress = ScriptProgress([*done, *suspects[:count]])
+    failed = suspects[min(count, len(suspects) - 1)]
+    error = explain_check(statement_error(message), failed)
+    error.args = (f"{failed.command.place}: {error} ({progress.outcome(failed)})",)
+    return Failure(error, progress.has_applied)
+
+
+def _find_step(
+    session: Session,
+    plan: LoadPlan,
+    done: list[Step],
+    suspects: list[Step],
+    request: Request,
+    message: str,
+) -> Flow[tuple[int, str]]:
+    """Run the INSERTs of a failed chunk singly. Return how many succeed, and the error.
+
+    The chunk was undone, together with its transaction. That transaction is repeated up to the
+    chunk, and rolled back again.
+    """
+    transaction = []
+    if ScriptProgress(done).begin is not None:
+        transaction, _ = split_at_transactions(done)[-1]
+    earlier = done[: len(done) - len(transaction)]
+    settings = [step for step in earlier if changed_settings([step]) - {"defer_foreign_keys"}]
+
+    head = list(pack([*settings, *transaction], merges_rows=plan.merges_rows))
+    chunks = [*head, *one_by_one(suspects)]
+    try:
+        index, own_message = yield from _send(session, plan, chunks, request, None)
+    except DatabaseError:  # its message is not about the file, and must not cause a retry
+        last = suspects[-1].command.line
+        doubt = "" if transaction else ", some of which may have been applied"
+        return 0, f"{message}, in one of the statements up to line {last}{doubt}"
+    if not own_message:  # another client has removed the cause
+        return len(suspects), f"{message}, in an earlier attempt at the statements up to this one"
+    return max(index - len(head), 0), own_message
+
+
+def _send(
+    session: Session,
+    plan: LoadPlan,
+    chunks: Sequence[Chunk],
+    request: Request,
+    upload: FileUpload | None,
+) -> Flow[tuple[int, str]]:
+    """Send chunks. Return the index and the error of the one that failed, or else (0, "")."""
+    before = _before(session, plan)
+    wire_statements = [*before, *(chunk.sql for chunk in chunks), *_after(plan)]
+    body = json.dumps(wire_statements, ensure_ascii=False).encode()
+    if upload is None:
+        request = request._replace(body=body, upload=None)
+    else:
+        upload.use_body(body)
+
+    response = yield from send_request(session.cluster, request)
+    for index, result in enumerate(load_results(response), -len(before)):
+        if result.error is None or is_expected(result):
+            continue
+        if 0 <= index < len(chunks):
+            return index, result.error
+
+        error = statement_error(result.error)
+        if index == -1:  # a guard
+            error.args = (f"{error} (nothing was applied)",)
+        else:
+            error.args = (f"{error} (the statements of the file may have been applied)",)
+        raise error
+    return 0, ""
+
+
+def _before(session: Session, plan: LoadPlan) -> list[str]:
+    """Return the wire statements that make all nodes run the file alike."""
+    setting = None
+    if session.foreign_keys is not None:
+        setting = FOREIGN_KEYS_ON if session.foreign_keys else FOREIGN_KEYS_OFF
+    setup = with_statistics(
+        session, NodeSetup(setting, NO_PRAGMAS), StatisticsUse.CATALOG, may_be_chain=False
+    )
+
+    # Each node saves its own `foreign_keys` setting, and restores it afterwards.
+    guards = ";".join([AS_WRITE, CLEAR_FLAG, *plan.guards, FLAGGED.set_mark])
+    return [RECORD_SETTING, *load_head(setup), guards]
+
+
+def _after(plan: LoadPlan) -> list[str]:
+    """Return the wire statements that end the file's transaction, and undo its settings."""
+    # The savepoint keeps ROLLBACK from failing when no transaction is open.
+    wire_statements = [f"SAVEPOINT cleanup; ROLLBACK; {CLEAR_FLAG}"]
+    for name in sorted(changed_settings(plan.steps) - {"foreign_keys"}):
+        # RESET also reloads the schema, in case the file added virtual tables.
+        value = "RESET" if name == "writable_schema" else "OFF"
+        wire_statements.append(f"PRAGMA {name}={value}")
+    return [*wire_statements, RESTORE_SETTING]
+
+
+def _create_own_tables(
+    session: Session, tables: Sequence[str], timeout: float | None
+) -> Flow[None]:
+    """Create the internal tables that a dump's triggers need. The dump's own DDL is skipped."""
+    if not tables:
+        return
+
+    wire_statements: list[WireStatement] = list(map(create, tables))
+    batch_result = yield from send_statements(
+        session, EXECUTE, wire_statements, timeout, RequestKind.REPEATABLE_WRITE
+    )
+
+    for result in batch_result.results:
+        result.check()
+
+
+def load_results(response: Response) -> list[WireResult]:
+    """Return the results of a load, or raise the error of the request as a whole."""
+    try:
+        batch_result = parse_batch_result(response.body)
+    except InternalError as error:
+        raise unknown_outcome(response.node, str(error)) from error
+    if batch_result.error is not None:
+        raise request_error(batch_result.error, str(response.node))
+    return batch_result.results
