@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import sys
 
-from benchmarks import change_log, everyday, imports, peers, scale
+from benchmarks import change_log, everyday, imports, peers, scale, sql_dump
 from benchmarks.cold import compare as cold
 from benchmarks.jobs import compare as jobs
 from benchmarks.latency import compare as latency
@@ -20,6 +20,7 @@ BENCHMARKS = {
     "everyday": everyday,
     "postgres": compare,
     "imports": imports,
+    "sql_dump": sql_dump,
     "jobs": jobs,
     "latency": latency,
     "cold": cold,

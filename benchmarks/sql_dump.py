@@ -68,13 +68,14 @@ def load_seconds(binary: Path, path: Path, rows: int) -> tuple[float, float]:
     return seconds
 
 
-def main() -> None:
-    """Print one line for each size, with the least time of the rounds."""
-    parser = argparse.ArgumentParser(description=__doc__)
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add this benchmark's options."""
     parser.add_argument("--megabytes", type=float, nargs="+", default=[5, 10, 20])
     parser.add_argument("--rounds", type=int, default=3)
-    options = parser.parse_args()
 
+
+def run(options: argparse.Namespace) -> None:
+    """Print one line for each size, with the least time of the rounds."""
     binary = find_rqlited()
     if binary is None:
         sys.exit(how_to_install())
@@ -92,7 +93,3 @@ def main() -> None:
 
         figures = (f"{figure:.2f}" for figure in (shell, node, node / shell, client))
         print(LINE.format(f"{size:.1f}", rows, *figures), flush=True)
-
-
-if __name__ == "__main__":
-    main()

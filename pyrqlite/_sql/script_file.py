@@ -14,8 +14,8 @@ from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.script_digest import Step, digest
+from pyrqlite._sql.script_progress import ScriptProgress, is_write, split_at_transactions
 from pyrqlite._sql.script_reader import Command, is_complete
-from pyrqlite._sql.script_transactions import ScriptProgress, is_write, split_at_transactions
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._sql.tokenizer import TokenKind
 from pyrqlite.errors import Error, NotSupportedError, ProgrammingError
@@ -44,10 +44,9 @@ class ScriptFile:
 
     @property
     def is_one_transaction(self) -> bool:
-        """Whether all writes are in one transaction."""
+        """Whether the file has one transaction, and no write outside it."""
         parts = split_at_transactions(self.steps)
-        writing = [is_atomic for steps, is_atomic in parts if _has_write(steps)]
-        return writing == [True]
+        return [is_atomic for steps, is_atomic in parts if is_atomic or _has_write(steps)] == [True]
 
 
 def _has_write(steps: Iterable[Step]) -> bool:

@@ -5,7 +5,7 @@ r"""Split the lines of an SQL file into statements and dot commands, as the `sql
 [(2, b"SELECT 'a;\nb'"), (3, b'SELECT 2')]
 
 A CR LF inside a string is ambiguous: a browser may have sent it, or Windows may have added the CR
-when it saved the file. The line end that follows the statement decides.
+when it saved the file. It counts as a line end if this statement or an earlier one ends with CR LF.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ _GAP = re.compile(rb"(?:[\s;%s]++|%s|%s)*+" % (_CTRL_Z, codecs.BOM_UTF8, _COMMEN
 # Stops at a semicolon, or at a string or comment that continues in the next line.
 _CODE = re.compile(rb"""(?:[^;'"`\[/-]++|%s|%s|/(?!\*)|-)*+""" % (_QUOTED, _COMMENT), re.DOTALL)
 _CLOSERS = {b"'": b"'", b'"': b'"', b"`": b"`", b"[": b"]", b"/": b"*/"}
+_UP_TO_BARE_CR = re.compile(rb"""(?:[^'"`\[\r-]++|%s|--[^\r]*+|-)*+\r""" % _QUOTED)
 _MAY_HAVE_BODY = re.compile(rb"CREATE|EXPLAIN", re.IGNORECASE)
 # The separators of SQL Server and Oracle, which the sqlite3 shell accepts too.
 _SEPARATORS = (b"go", b"/")
@@ -57,7 +58,8 @@ class ScriptReader:
         self.has_quit = False
         self._source = source
         self._count = 0
-        self._has_crlf = False
+        self._has_crlf = False  # in the latest line that ends outside a string
+        self._had_crlf = False  # between any two statements
         self._parts: list[bytes] = []  # of the unfinished statement
         self._first_line = 0  # of the unfinished statement; 0 if there is none
         self._closer = b""  # what ends the unfinished string or comment
@@ -69,6 +71,9 @@ class ScriptReader:
 
     def feed(self, line: bytes) -> list[Command]:
         """Return the commands that end in a line. Raise ProgrammingError if it is not text."""
+        if not self._count and not line.endswith(b"\n") and _UP_TO_BARE_CR.match(line):
+            return self._feed_old_mac_file(line)
+
         self._count += 1
         self._check_text(line)
 
@@ -84,6 +89,7 @@ class ScriptReader:
         statements = self._scan(line)
         if line.endswith(b"\n") and self._closer in (b"", b"*/"):
             self._has_crlf = line.endswith(b"\r\n")
+            self._had_crlf |= self._has_crlf and not self._first_line
         return [self._command(first_line, text) for first_line, text in statements]
 
     def finish(self) -> list[Command]:
@@ -92,8 +98,16 @@ class ScriptReader:
             return []
 
         # An unfinished comment would swallow whatever is sent after the statement.
-        [text] = split(b"".join(self._parts).rstrip().removesuffix(_CTRL_Z).decode())
-        return [self._command(self._first_line, text.encode())]
+        texts = split(b"".join(self._parts).rstrip().removesuffix(_CTRL_Z).decode())
+        return [self._command(self._first_line, text.encode()) for text in texts]
+
+    def _feed_old_mac_file(self, text: bytes) -> list[Command]:
+        """Read a file whose lines end with CR. Its first comment would otherwise hide the rest."""
+        commands = []
+        for line in text.split(b"\r"):
+            if not self.has_quit:
+                commands += self.feed(line + b"\n")
+        return commands
 
     def _check_text(self, line: bytes) -> None:
         try:
@@ -101,13 +115,14 @@ class ScriptReader:
         except UnicodeDecodeError:
             is_text = False
 
+        if line.startswith(b"SQLite format 3\0"):
+            raise ProgrammingError(f"{self._source} is a SQLite file, not SQL: use `pyrqlite load`")
         if not is_text:
             raise ProgrammingError(
-                f"{self._source} is not SQL in UTF-8: line {self._count} has a null character or "
-                "an invalid byte. The accepted forms are SQL in UTF-8 and, with `load`, a SQLite "
-                "file, or either one compressed with gzip. The usual causes are UTF-16, which "
-                "Windows PowerShell writes, a Windows code page, a zip archive, and a damaged or "
-                "encrypted database"
+                f"{self._source} is neither a SQLite file nor SQL in UTF-8: line {self._count} has "
+                "a null character or an invalid byte. Only those forms are accepted, and `load` "
+                "also takes them gzipped. The usual causes are UTF-16, which Windows PowerShell "
+                "writes, a Windows code page, a zip archive, and a damaged or encrypted database"
             )
 
     def _scan(self, line: bytes) -> list[tuple[int, bytes]]:
@@ -149,7 +164,7 @@ class ScriptReader:
         return statements
 
     def _command(self, line: int, text: bytes) -> Command:
-        if self._has_crlf:
+        if self._has_crlf or self._had_crlf:
             text = text.replace(b"\r\n", b"\n")
         return Command(self._source, line, text)
 

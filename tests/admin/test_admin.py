@@ -339,7 +339,7 @@ class TestLoads:
             connection.admin.load(io.BytesIO(whole))
         assert connection.execute("SELECT * FROM t").fetchall() == []
         chunks = b"INSERT INTO t VALUES (1); INSERT INTO nope VALUES (1);"
-        with pytest.raises(ProgrammingError, match="may have been applied"):
+        with pytest.raises(ProgrammingError, match=r"line 1: .*before it were applied"):
             connection.admin.load(io.BytesIO(chunks))
         with pytest.raises(ProgrammingError, match="does not end it"):
             connection.admin.load(io.BytesIO(b"BEGIN; INSERT INTO t VALUES (1);"))

@@ -11,7 +11,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite._cli import main
-from pyrqlite.admin._backup.backup_files import StatementsUpload
+from pyrqlite.admin._backup.backup_files import FileUpload
 from tests.support.rqlited import NodeOptions, running_node
 from tests.support.servers import RunningServer
 
@@ -68,13 +68,14 @@ def test_children_before_parents(url: str, part: slice, end: str) -> None:
 @pytest.mark.parametrize("part", [slice(None), slice(1, -1)], ids=["transaction", "none"])
 def test_an_orphan_row_aborts_the_load(url: str, capsys: Output, part: slice) -> None:
     assert load(url, dump(SHOP + ORPHAN)[part]) == 1
-    message = "a row of sale refers to a missing row of sale (nothing was applied)"
-    assert message in capsys.readouterr().err
+    message = capsys.readouterr().err
+    assert "a row of sale refers to a missing row of sale" in message
+    assert "(nothing was applied)" in message
     assert not tables(url)
 
 
 def test_a_failing_statement_aborts_the_load(url: str, capsys: Output) -> None:
-    assert load(url, [*dump(SHOP), "INSERT INTO sale VALUES ('a', NULL);"]) == 1
+    assert load(url, [*dump(SHOP)[:-1], "INSERT INTO sale VALUES ('a', NULL); COMMIT;"]) == 1
     assert "UNIQUE constraint failed: sale.id (nothing was applied)" in capsys.readouterr().err
     assert not tables(url)
 
@@ -97,15 +98,15 @@ def test_a_replay_of_the_load_keeps_a_new_fk(
 
 
 def test_ctrl_c_before_the_last_chunk(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    original = StatementsUpload.read
+    original = FileUpload.read
 
-    def read(self: StatementsUpload, *maximum: int) -> bytes:
+    def read(self: FileUpload, *maximum: int) -> bytes:
         chunk = original(self, *maximum)
         if not self.left:
             raise KeyboardInterrupt
         return chunk
 
-    monkeypatch.setattr(StatementsUpload, "read", read)
+    monkeypatch.setattr(FileUpload, "read", read)
     assert load(url, dump(SHOP)) == 130
     assert not tables(url)
 

@@ -168,7 +168,7 @@ def test_backup_of_a_cluster_that_another_tool_restored_from_a_replica(
     blog: pyrqlite.Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as another_tool:
-        another_tool.setattr(backup_files, "_refuse_replica", lambda *_: None)
+        another_tool.setattr(backup_files, "refuse_replica", lambda *_: None)
         blog.admin.load("pages.db")
 
     blog.execute("INSERT INTO post VALUES (3, 'third')")

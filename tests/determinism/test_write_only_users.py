@@ -92,6 +92,8 @@ REFUSED = {
 @pytest.mark.parametrize("way", WAYS)
 def test_refused_writes(owner: Connection, sensor: Connection, way: str) -> None:
     for sql, reason in REFUSED.items():
+        if (way, sql) == ("load", "DROP TABLE parent"):  # by default, a file keeps the child rows
+            sql = f"PRAGMA foreign_keys = ON; {sql}"
         with pytest.raises(NotSupportedError, match=reason):
             WAYS[way](sensor, sql)
 

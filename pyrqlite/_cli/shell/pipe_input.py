@@ -15,8 +15,8 @@ from collections.abc import Iterator
 
 from pyrqlite._cli.shell.script_runner import has_output
 from pyrqlite._sql.script_digest import digest
+from pyrqlite._sql.script_progress import ScriptProgress
 from pyrqlite._sql.script_reader import Command, ScriptReader, read_commands
-from pyrqlite._sql.script_transactions import ScriptProgress
 
 _NAME = "<stdin>"
 # The seconds that a part waits for more input in total, and at most after a query.

@@ -31,8 +31,8 @@ from pyrqlite._sql.script_file import (
     parse_script,
     subject_of,
 )
+from pyrqlite._sql.script_progress import ScriptProgress, as_one_transaction, is_write
 from pyrqlite._sql.script_reader import Command
-from pyrqlite._sql.script_transactions import ScriptProgress, as_one_transaction, is_write
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite.admin._backup import backup_and_load, raft_log
 from pyrqlite.admin._backup.backup_files import FileUpload, SourceFile, refuse_replica
@@ -137,14 +137,17 @@ class ScriptRunner:
         stop = len(script.steps) - len(queries)
         body = replace(script, steps=script.steps[start:stop])
 
-        if _is_dump(body) and not self._progress.has_applied and self._may_load(body):
+        # The writer of a pipe may be waiting for the result of a query before it sends COMMIT.
+        may_continue = len(body.steps) < len(script.steps) and ScriptProgress(body.steps).begin
+        if not may_continue and _is_dump(body) and self._may_load(body):
             self._load(body)
             self._execute_all(script.steps[stop:])
         else:
             self._execute_all(script.steps[start:])
 
     def _may_load(self, script: ScriptFile) -> bool:
-        if self._progress.begin is not None or not can_load(self._connection, script):
+        # The message of a failed load knows nothing of earlier writes.
+        if self._progress.has_applied or not can_load(self._connection, script):
             return False
 
         try:

@@ -4,16 +4,17 @@ Exports and rebuild scripts rarely have a PRAGMA, because the `sqlite3` shell st
 off. A *group* is a transaction, or a run of statements outside transactions that run no foreign key
 action. Until the file sets the PRAGMA itself, the first matching row applies to each group:
 
-| the group                                  | foreign keys    | otherwise                      |
-|--------------------------------------------|-----------------|--------------------------------|
-| begins with an OFF that SQLite ignores     | off             | its author's intent is lost    |
-| drops a table that others refer to         | off and checked | DROP TABLE deletes child rows  |
-| may run an ON DELETE or ON UPDATE action   | on              | a DELETE does not cascade      |
-| fills a child table before its parent      | off and checked | a sound export is refused      |
-| does anything else                         | on              |                                |
+| the group                                 | foreign keys    | otherwise                      |
+|-------------------------------------------|-----------------|--------------------------------|
+| begins with an OFF that SQLite ignores    | off             | its author's intent is lost    |
+| drops a table that others refer to        | off and checked | DROP TABLE deletes child rows  |
+| may run an ON DELETE or ON UPDATE action  | on              | a DELETE does not cascade      |
+| fills no child table before its parent    | on              |                                |
+| is short, and creates no table            | deferred        | older orphans fail the check   |
+| does anything else                        | off and checked | a sound export is refused      |
 
 A checked group runs as one transaction, which fails if the tables that it has changed have orphans.
-Deferring the keys instead would make SQLite scan the child table for each parent row.
+Deferring the keys of a long group would make SQLite scan the child table for each parent row.
 """
 
 from __future__ import annotations
@@ -28,12 +29,13 @@ from pyrqlite._sql.identifiers import quote_string
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, requested_setting
 from pyrqlite._sql.schema import Schema, reachable
 from pyrqlite._sql.script_digest import Step, added_step
-from pyrqlite._sql.script_transactions import ScriptProgress, is_write, split_at_transactions
+from pyrqlite._sql.script_progress import ScriptProgress, is_write, split_at_transactions
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.errors import DatabaseError, IntegrityError
 
 KEYS_OFF = "PRAGMA foreign_keys = OFF"
 KEYS_ON = "PRAGMA foreign_keys = ON"
+_MAX_DEFERRED_BYTES = 100_000
 
 
 @dataclass
@@ -91,12 +93,9 @@ class _Tables:
             if not isinstance(write, tree.Insert):
                 continue
 
-            # A row can precede its parent in the same table, unless it is committed by itself.
-            parents = self._parents[name].keys()
-            if not (group.is_transaction or name in group.created):
-                group.needed |= parents - {name}
-            else:
-                group.needed |= parents
+            # A row for an existing table that is committed by itself is not part of an export.
+            if group.is_transaction or name in group.created:
+                group.needed |= self._parents[name].keys()
             if name in group.needed:
                 group.has_child_first = True
 
@@ -186,9 +185,15 @@ def with_key_switches(
         body = group.steps
         if group.is_transaction:
             body = [step for step in body if key_choice(step) is None]
+        must_be_off = group.drops_parent or False in choices
         is_out_of_order = group.has_child_first and not group.has_action
-        if has_chosen or not (group.drops_parent or is_out_of_order or False in choices):
+        if has_chosen or not (must_be_off or is_out_of_order):
             result += body
+            continue
+
+        size = sum(len(step.command.text) for step in body)
+        if not (must_be_off or group.created or size > _MAX_DEFERRED_BYTES):
+            result += [first, added_step("PRAGMA defer_foreign_keys = ON", first), *body[1:]]
             continue
 
         if not group.is_transaction:

@@ -36,7 +36,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.script_digest import Step
 from pyrqlite._sql.script_file import ScriptFile, changed_settings, distinct, steps_for_nodes
-from pyrqlite._sql.script_transactions import ScriptProgress, split_at_transactions
+from pyrqlite._sql.script_progress import ScriptProgress, split_at_transactions
 from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Sleep
 from pyrqlite.admin._backup.backup_files import FileUpload
 from pyrqlite.admin._backup.script_check import check_statements
@@ -134,7 +134,7 @@ def _find_step(
     The chunk was undone, together with its transaction. That transaction is repeated up to the
     chunk, and rolled back again.
     """
-    transaction = []
+    transaction: list[Step] = []
     if ScriptProgress(done).begin is not None:
         transaction, _ = split_at_transactions(done)[-1]
     earlier = done[: len(done) - len(transaction)]

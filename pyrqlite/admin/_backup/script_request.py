@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from pyrqlite._protocol.chained_transactions import FLAGGED
 from pyrqlite._sql.script_digest import Step
-from pyrqlite._sql.script_transactions import split_at_transactions
+from pyrqlite._sql.script_progress import split_at_transactions
 
 _MAX_BYTES = 1 << 15
 _MAX_STATEMENTS = 20

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from pyrqlite._sql.script_file import check_script
+from pyrqlite._sql.script_file import check_ending, parse_script
+from pyrqlite._sql.script_reader import read_commands
 from pyrqlite.errors import ProgrammingError
 
 TRIGGER = (
@@ -19,8 +20,14 @@ TRIGGER = (
 def check(tmp_path: Path, text: str | bytes) -> bool:
     file = tmp_path / "script.sql"
     file.write_bytes(text if isinstance(text, bytes) else text.encode())
+    return check_file(file)
+
+
+def check_file(file: Path) -> bool:
     with file.open("rb") as opened:
-        return check_script(opened, "script.sql").is_one_transaction
+        script = parse_script(read_commands(opened, "script.sql"))
+    check_ending(script)
+    return script.is_one_transaction
 
 
 @pytest.mark.parametrize(
@@ -113,8 +120,7 @@ def test_memory_is_bounded_for_large_statements(tmp_path: Path) -> None:
     size = file.stat().st_size
     tracemalloc.start()
     try:
-        with file.open("rb") as opened:
-            assert check_script(opened, "script.sql").is_one_transaction
+        assert check_file(file)
         maximum = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()

@@ -1,0 +1,149 @@
+"""`pyrqlite shell` with arguments, files and pipes."""
+
+from __future__ import annotations
+
+import csv
+import io
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection
+from pyrqlite._cli import main
+from tests.support.clients import query
+from tests.support.rqlited import wait_until
+from tests.support.servers import RunningServer
+
+Output = pytest.CaptureFixture[str]
+STAR = "CREATE TABLE star (name TEXT UNIQUE, magnitude)"
+VALUES = "SELECT NULL AS a, '' AS b, x'ff' AS c, 'NULL' AS d, 'X''FF''' AS e, 1.5 AS f"
+
+
+@pytest.fixture
+def db(
+    server: RunningServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Connection]:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("RQLITE_URL", server.url)
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+        connection.executescript(
+            f"{STAR}; INSERT INTO star VALUES ('Sirius', -1.46), ('北極星', 2)"
+        )
+        yield connection
+
+
+def printed(capsys: Output, *arguments: str) -> str:
+    assert main(["shell", *arguments]) == 0
+    return capsys.readouterr().out
+
+
+def test_table(db: Connection, capsys: Output, server: RunningServer) -> None:
+    assert printed(capsys, server.url, "SELECT * FROM star").splitlines() == [
+        "name   | magnitude",
+        "-------+----------",
+        "Sirius |     -1.46",
+        "北極星 |         2",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("mode", "row"),
+    [
+        ("table", "NULL | '' | X'FF' | 'NULL' | 'X''FF''' | 1.5"),
+        ("csv", ""","",X'FF',NULL,"X'FF'",1.5"""),
+        ("list", "||X'FF'|NULL|X'FF'|1.5"),
+    ],
+)
+def test_special_values(db: Connection, capsys: Output, mode: str, row: str) -> None:
+    assert printed(capsys, f".mode {mode}", VALUES).splitlines()[-1] == row
+
+
+def test_json(db: Connection, capsys: Output) -> None:
+    row = {"a": None, "b": "", "c": {"base64": "/w=="}, "d": "NULL", "e": "X'FF'", "f": 1.5}
+
+    assert json.loads(printed(capsys, "--json", f"{VALUES} FROM star")) == [row, row]
+    assert json.loads(printed(capsys, "--json", f"{VALUES} WHERE 0")) == []
+
+
+def test_csv_keeps_text_exactly(db: Connection, capsys: Output) -> None:
+    text = 'a,"b"\r\n\x1b[2J 12:00'
+    db.execute("UPDATE star SET magnitude = ?", (text,))
+
+    output = printed(capsys, "SELECT magnitude AS 'at 12:00' FROM star LIMIT 1", "--csv")
+
+    assert list(csv.reader(io.StringIO(output, newline=""))) == [["at 12:00"], [text]]
+
+
+def test_long_result(db: Connection, capsys: Output) -> None:
+    numbers = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 12000) SELECT i FROM n"
+
+    lines = printed(capsys, numbers).splitlines()
+
+    assert list(map(int, lines[2:])) == list(range(1, 12001))
+
+
+def test_dot_commands_hide_the_drivers_objects(db: Connection, capsys: Output) -> None:
+    index = "CREATE INDEX bright ON star (magnitude)"
+    db.executescript(f"{index}; CREATE VIEW names AS SELECT name FROM star")
+    db.admin.track("star")
+
+    assert printed(capsys, ".tables") == "names\nstar\n"
+    assert printed(capsys, ".indexes") == "bright\n"
+    assert printed(capsys, ".schema st%") == f"{STAR};\n{index};\n"
+    assert ".read FILE" in printed(capsys, ".help")
+
+
+def test_read(db: Connection, capsys: Output) -> None:
+    Path("my stars.sql").write_text("DELETE FROM star RETURNING 1;\n.quit\nSELECT 2;")
+    Path("loop.sql").write_text(".read loop.sql")
+
+    assert printed(capsys, "--mode=list", '.read "my stars.sql"', "SELECT 3") == "1\n1\n3\n"
+    assert main(["shell", "-f", "loop.sql"]) == 1
+    assert "reads itself" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("own", ["{}", "BEGIN; {} COMMIT;"])
+def test_single_transaction(db: Connection, capsys: Output, own: str) -> None:
+    add = own.format("INSERT INTO star VALUES ('Vega', 0);")
+
+    assert main(["shell", "--single-transaction", f"{add}\n{add}"]) == 1
+    assert "line 2: UNIQUE constraint failed: star.name (nothing" in capsys.readouterr().err
+    assert query(db, "SELECT count(*) FROM star") == [(2,)]
+
+    assert main(["shell", "-1", add]) == 0
+    assert query(db, "SELECT count(*) FROM star") == [(3,)]
+
+
+def test_missing_commit(db: Connection, capsys: Output) -> None:
+    assert main(["shell", "UPDATE star SET magnitude = 0;\nBEGIN; DELETE FROM star"]) == 1
+
+    assert "line 2 was rolled back; the statements before it were" in capsys.readouterr().err
+    assert query(db, "SELECT magnitude FROM star") == [(0,), (0,)]
+
+
+def test_pipe_runs_statements_while_its_writer_waits(db: Connection) -> None:
+    with subprocess.Popen(
+        [sys.executable, "-m", "pyrqlite", "shell", "--mode", "list"],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        env={**os.environ, "PYTHONIOENCODING": "cp1252"},
+        bufsize=0,
+    ) as shell:
+        assert shell.stdin is not None
+        assert shell.stdout is not None
+
+        dump = b"CREATE TABLE t (a);" + b"INSERT INTO t VALUES (1);" * 100
+        shell.stdin.write(b"BEGIN;" + dump + "SELECT 'Ælfræd';\n".encode())
+        assert shell.stdout.readline().decode() == "Ælfræd\n"
+
+        shell.stdin.write(b"DELETE FROM star; COMMIT;\n")
+        wait_until(lambda: not query(db, "SELECT * FROM star"), what="the commit", seconds=120)
+        shell.stdin.write(b".quit\n")
+        assert shell.wait(120) == 0

@@ -1,0 +1,313 @@
+"""`shell` and `load` leave what SQLite leaves after an SQL file, and say where they stopped."""
+
+from __future__ import annotations
+
+import io
+import sqlite3
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection
+from pyrqlite._cli import main
+from pyrqlite._sql.script_file import parse_script
+from pyrqlite._sql.script_reader import read_commands
+from pyrqlite.admin._backup.script_request import pack
+from tests.support.clients import count_requests, query
+
+Output = pytest.CaptureFixture[str]
+Run = Callable[[str | bytes], int]
+
+TOWNS = """
+    CREATE TABLE city (id INTEGER PRIMARY KEY, name TEXT);
+    CREATE TABLE address (city INTEGER REFERENCES city ON DELETE CASCADE, street TEXT);
+    INSERT INTO city VALUES (1, 'Ulm'), (2, 'Bon');
+    INSERT INTO address VALUES (1, 'a'), (2, 'b');
+"""
+CITY = """
+    DROP TABLE IF EXISTS "city";
+    CREATE TABLE "city" ("id" INTEGER, "name" TEXT, PRIMARY KEY("id"));
+    INSERT INTO "city" VALUES (1,'Ulm');
+    INSERT INTO "city" VALUES (2,'Bonn');
+"""
+REBUILD = """
+    CREATE TABLE next (id INTEGER PRIMARY KEY, name TEXT NOT NULL);
+    INSERT INTO next SELECT * FROM city;
+    DROP TABLE city;
+    ALTER TABLE next RENAME TO city;
+"""
+SHOP = """
+    CREATE TABLE IF NOT EXISTS "line" ("sale" INTEGER, FOREIGN KEY("sale") REFERENCES "sale"("id"));
+    CREATE TABLE IF NOT EXISTS "sale" ("id" INTEGER, PRIMARY KEY("id"));
+    INSERT INTO "line" VALUES (1);
+    INSERT INTO "sale" VALUES (1);
+"""
+STARS = "CREATE TABLE star (id INTEGER PRIMARY KEY, name);\n"
+
+
+def stars(ids: range) -> str:
+    return "".join(f"INSERT INTO star VALUES ({n}, 'star {n}');\n" for n in ids)
+
+
+@pytest.fixture
+def db(fk_server: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Connection]:
+    monkeypatch.chdir(tmp_path)
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as connection:
+        connection.executescript(TOWNS)
+        yield connection
+
+
+@pytest.fixture(params=["shell", "load"])
+def run(request: pytest.FixtureRequest, fk_server: str, db: Connection) -> Run:
+    def run_file(script: str | bytes) -> int:
+        Path("file.sql").write_bytes(script.encode() if isinstance(script, str) else script)
+        option = "--file" if request.param == "shell" else "--yes"
+        return main([request.param, fk_server, option, "file.sql"])
+
+    return run_file
+
+
+def contents(connection: Connection | sqlite3.Connection) -> dict[str, list[object]]:
+    tables = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB '_pyrqlite*'"
+    names = [name for (name,) in connection.execute(tables).fetchall()]
+    return {name: list(connection.execute(f"SELECT * FROM {name}")) for name in names}
+
+
+def in_sqlite(script: str) -> dict[str, list[object]]:
+    with closing(sqlite3.connect(":memory:")) as oracle:
+        oracle.executescript(TOWNS + script)
+        return contents(oracle)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        pytest.param(f"BEGIN; {CITY} COMMIT;", id="export of a parent"),
+        pytest.param(CITY, id="export without a transaction"),
+        pytest.param(f"BEGIN; {REBUILD} COMMIT;", id="rebuild"),
+        pytest.param(f"SAVEPOINT a; {REBUILD} RELEASE a;", id="rebuild in a savepoint"),
+        pytest.param(f"{REBUILD} VACUUM; {CITY}", id="two rebuilds"),
+        pytest.param("ALTER TABLE city RENAME TO old; DROP TABLE old;", id="renamed parent"),
+        pytest.param(f"BEGIN; {SHOP} COMMIT;", id="child first"),
+        pytest.param(f"BEGIN; {SHOP} {STARS} {stars(range(200))} COMMIT;", id="long export"),
+        "BEGIN; INSERT INTO address VALUES (3, 'c'); INSERT INTO city VALUES (3, 'Hof'); END",
+        "PRAGMA foreign_keys = off; BEGIN; DELETE FROM city; COMMIT; PRAGMA foreign_keys = on;",
+        "BEGIN; PRAGMA foreign_keys = 0; DELETE FROM city; PRAGMA foreign_keys = 1; COMMIT;",
+        "PRAGMA foreign_keys = ON; DROP TABLE city;",
+        "CREATE TEMP TABLE ids AS SELECT 1; UPDATE city SET name = 'x' WHERE id IN ids;",
+        f"{STARS} {stars(range(3))} INSERT INTO star VALUES (9, changes());",
+        f"{STARS} BEGIN; {stars(range(3))} ROLLBACK; {stars(range(5, 7))}",
+    ],
+)
+def test_rows_are_those_of_sqlite(run: Run, db: Connection, script: str) -> None:
+    assert run(script) == 0
+
+    assert contents(db) == in_sqlite(script)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "{delete}",
+        f"{CITY} {{delete}}",
+        f"{{delete}} BEGIN; {REBUILD} COMMIT;",
+        "CREATE TABLE scratch (a); BEGIN; DROP TABLE scratch; {delete} COMMIT;",
+        "BEGIN; INSERT INTO address VALUES (1, 'c'); INSERT INTO city (id) VALUES (3); {delete} END",
+        f"CREATE TABLE purge (id); CREATE TRIGGER t AFTER INSERT ON purge BEGIN {{delete}} END; "
+        f"{CITY} INSERT INTO purge VALUES (1);",
+    ],
+)
+def test_delete_cascades(run: Run, db: Connection, script: str) -> None:
+    assert run(script.format(delete="DELETE FROM city WHERE id = 1;")) == 0
+
+    assert query(db, "SELECT * FROM address") == [(2, "b")]
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"BEGIN; {SHOP} INSERT INTO line VALUES (7); COMMIT;",
+        f"{SHOP} INSERT INTO line VALUES (7);",
+        f"BEGIN; {CITY} DELETE FROM city WHERE id = 1; COMMIT;",
+        CITY.replace("(2,'Bonn')", "(3,'Hof')"),
+    ],
+)
+def test_orphan_is_an_error(run: Run, db: Connection, capsys: Output, script: str) -> None:
+    assert run(script) == 1
+
+    message = capsys.readouterr().err
+    assert "refers to a missing row" in message
+    assert "nothing was applied" in message
+    assert contents(db) == in_sqlite("")
+
+
+def test_older_orphan_does_not_stop_new_rows(run: Run, db: Connection) -> None:
+    assert run("PRAGMA foreign_keys = OFF; INSERT INTO address VALUES (9, 'lost');") == 0
+    script = "BEGIN; INSERT INTO address VALUES ({}, 'c'); INSERT INTO city VALUES (3, 'Hof'); END"
+
+    assert run(script.format(4)) == 1
+    assert run(script.format(3)) == 0
+
+    assert query(db, "SELECT city FROM address") == [(1,), (2,), (9,), (3,)]
+
+
+@pytest.mark.parametrize(
+    ("before", "begin", "outcome"),
+    [
+        ("", "", "the statements before it were applied"),
+        ("", "BEGIN;", "nothing was applied"),
+        ("DELETE FROM address;", "BEGIN;", "line 1 was rolled back; the statements before it were"),
+    ],
+)
+@pytest.mark.parametrize("count", [3, 2000])
+def test_error_names_its_line(
+    run: Run, db: Connection, capsys: Output, before: str, begin: str, outcome: str, count: int
+) -> None:
+    good = f"{STARS}{stars(range(count))}"
+    end = "COMMIT;" if begin else ""
+
+    assert run(f"{before}{begin}{good}{stars(range(1))}{stars(range(count, count + 9))}{end}") == 1
+
+    message = capsys.readouterr().err
+    assert f"file.sql, line {count + 2}: UNIQUE constraint failed" in message
+    assert outcome in message
+    assert contents(db) == in_sqlite(before if begin else good)
+
+
+@pytest.mark.parametrize("end", [".quit\nDELETE FROM city;", "\x1a", ".exit\r\n", "GO\n/* the end"])
+def test_end_of_a_file(run: Run, db: Connection, end: str) -> None:
+    script = "BEGIN;\nUPDATE city SET name = name || '!';\nCOMMIT;\n"
+
+    assert run(script + end) == 0
+
+    assert contents(db) == in_sqlite(script)
+
+
+def test_rolled_back_dump_is_reported(run: Run, db: Connection, capsys: Output) -> None:
+    run(f"BEGIN;\n{STARS}ROLLBACK; -- due to errors\n")
+
+    printed = capsys.readouterr()
+    assert "line 3: ROLLBACK undoes" in printed.err
+    assert "loaded" not in printed.out
+    assert contents(db) == in_sqlite("")
+
+
+def test_unknown_dot_command_runs_nothing(run: Run, db: Connection, capsys: Output) -> None:
+    Path("inner.sql").write_text("\n.import stars.csv star\n")
+
+    assert run("DELETE FROM address;\n.read inner.sql\n") == 1
+
+    assert "inner.sql, line 2: .import is not supported" in capsys.readouterr().err
+    assert contents(db) == in_sqlite("")
+
+
+@pytest.mark.parametrize(
+    ("line_end", "written", "stored"),
+    [
+        ("\r\n", "a\r\nb", "a\nb"),
+        ("\r\n", "a\r\r\nb", "a\r\nb"),
+        ("\r", "a\rb", "a\nb"),
+        ("\n", "a\r\nb\rc", "a\r\nb\rc"),
+        ("\n", "Zürich\n.quit\n-- ;\x1a", "Zürich\n.quit\n-- ;\x1a"),
+    ],
+)
+def test_text_arrives_exactly(
+    run: Run, db: Connection, line_end: str, written: str, stored: str
+) -> None:
+    assert run(f"\ufeff-- a note{line_end}UPDATE city SET name = '{written}';{line_end}") == 0
+
+    assert query(db, "SELECT DISTINCT name FROM city") == [(stored,)]
+
+
+def test_mixed_line_ends(run: Run, db: Connection) -> None:
+    assert run("BEGIN;\r\nUPDATE city SET name = 'a\r\nb';\nCOMMIT;") == 0
+
+    assert query(db, "SELECT DISTINCT name FROM city") == [("a\nb",)]
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "cp1252"])
+def test_other_encodings_are_refused(
+    run: Run, db: Connection, capsys: Output, encoding: str
+) -> None:
+    assert run("DELETE FROM address;\nSELECT 'Zürich';".encode(encoding)) == 1
+
+    assert "The usual causes are UTF-16" in capsys.readouterr().err
+    assert contents(db) == in_sqlite("")
+
+
+def test_clock_and_random_values_go_through_the_driver(run: Run, db: Connection) -> None:
+    script = """
+        CREATE TABLE account (token DEFAULT (hex(randomblob(8))), made DEFAULT CURRENT_TIMESTAMP);
+        INSERT INTO account DEFAULT VALUES; INSERT INTO account DEFAULT VALUES;
+    """
+    with pytest.raises(pyrqlite.NotSupportedError):
+        db.admin.load(io.BytesIO(script.encode()))
+
+    assert run(script) == 0
+
+    assert query(db, "SELECT count(DISTINCT token), count(made) FROM account") == [(2, 2)]
+
+
+def test_export_of_a_backup(run: Run, db: Connection) -> None:
+    db.admin.backup("backup.db")
+    db.executescript("DROP TABLE address; DROP TABLE city")
+    with closing(sqlite3.connect("backup.db")) as backup:
+        lines = [line for line in backup.iterdump() if not line.startswith("PRAGMA")]
+    script = "\n".join(lines).replace("CREATE TABLE", "CREATE TABLE IF NOT EXISTS")
+
+    assert run(script) == 0
+
+    assert contents(db) == in_sqlite("")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "id,name\n1,Vega\n",
+        "SET client_encoding = 'UTF8';\nCREATE TABLE public.star (name text);\n",
+        "CREATE TABLE star (id INT AUTO_INCREMENT) ENGINE=InnoDB;",
+        "INSERT INTO city VALUES (3 'Hof');",
+        "INSERT INTO city VALUES (3, 'Hof'::text);",
+        ".headers on\n",
+    ],
+)
+def test_dry_run_fails(fk_server: str, db: Connection, capsys: Output, text: str) -> None:
+    Path("file.sql").write_text(f"DELETE FROM address;\n{text}")
+
+    assert main(["load", fk_server, "file.sql", "--dry-run"]) == 1
+
+    assert "file.sql, line 2: " in capsys.readouterr().err
+
+
+def test_dry_run_changes_nothing(fk_server: str, db: Connection) -> None:
+    Path("file.sql").write_text(f"PRAGMA foreign_keys = OFF; BEGIN; {REBUILD} {SHOP} COMMIT;")
+
+    assert main(["load", fk_server, "file.sql", "--dry-run"]) == 0
+
+    assert contents(db) == in_sqlite("")
+
+
+def test_file_with_a_finished_journal(fk_server: str, db: Connection) -> None:
+    with closing(sqlite3.connect("app.db")) as database:
+        database.executescript(f"PRAGMA journal_mode = PERSIST; {STARS}")
+    assert Path("app.db-journal").stat().st_size
+
+    db.admin.load("app.db")
+
+    assert contents(db) == {"star": []}
+
+
+def test_dump_is_one_request_of_short_statements(db: Connection) -> None:
+    """A node copies the rest of a wire statement after each of its SQL statements."""
+    steps = parse_script(read_commands(io.BytesIO(stars(range(5000)).encode()), "dump")).steps
+    for merges_rows in (False, True):
+        assert max(chunk.sql.count(";") for chunk in pack(steps, merges_rows=merges_rows)) < 50
+    sent = count_requests(db)
+
+    db.admin.load(io.BytesIO(f"BEGIN; {STARS}{stars(range(5000))} COMMIT;".encode()))
+
+    assert len(sent.paths) < 15
+    assert query(db, "SELECT count(*) FROM star") == [(5000,)]
