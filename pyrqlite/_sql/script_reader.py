@@ -28,8 +28,8 @@ _CODE = re.compile(rb"""(?:[^;'"`\[/-]++|%s|%s|/(?!\*)|-)*+""" % (_QUOTED, _COMM
 _CLOSERS = {b"'": b"'", b'"': b'"', b"`": b"`", b"[": b"]", b"/": b"*/"}
 _UP_TO_BARE_CR = re.compile(rb"""(?:[^'"`\[\r-]++|%s|--[^\r]*+|-)*+\r""" % _QUOTED)
 _MAY_HAVE_BODY = re.compile(rb"CREATE|EXPLAIN", re.IGNORECASE)
-# The separators of SQL Server and Oracle, which the sqlite3 shell accepts too.
-_SEPARATORS = (b"go", b"/")
+# A dot command, or what the sqlite3 shell skips: a comment, or SQL Server's or Oracle's separator.
+_SHELL_LINE = re.compile(rb"(?is)(?:%s)?\s*+(?:(\..*)|#.*|go\s*|/\s*)" % codecs.BOM_UTF8)
 _QUIT_COMMANDS = (b".q", b".quit", b".exit")
 
 
@@ -75,16 +75,13 @@ class ScriptReader:
             return self._feed_old_mac_file(line)
 
         self._count += 1
-        self._check_text(line)
+        if line.startswith(b"SQLite format 3\0"):
+            raise ProgrammingError(f"{self._source} is a SQLite file, not SQL: use `pyrqlite load`")
+        if b"\0" in line:
+            raise self._not_text(self._count)
 
-        if self.is_between_statements:
-            bare = line.removeprefix(codecs.BOM_UTF8).strip()
-            if bare.startswith(b"#") or bare.lower() in _SEPARATORS:
-                return []
-            if bare.startswith(b"."):
-                text = bare.rstrip(b"; \t" + _CTRL_Z)
-                self.has_quit = text in _QUIT_COMMANDS
-                return [] if self.has_quit else [Command(self._source, self._count, text)]
+        if self.is_between_statements and (shell_line := _SHELL_LINE.fullmatch(line)):
+            return self._dot_command(shell_line[1]) if shell_line[1] else []
 
         statements = self._scan(line)
         if line.endswith(b"\n") and self._closer in (b"", b"*/"):
@@ -98,8 +95,16 @@ class ScriptReader:
             return []
 
         # An unfinished comment would swallow whatever is sent after the statement.
-        texts = split(b"".join(self._parts).rstrip().removesuffix(_CTRL_Z).decode())
+        rest = b"".join(self._parts).rstrip().removesuffix(_CTRL_Z)
+        self._check_encoding(rest, self._first_line)
+        texts = split(f"{rest.decode()}\n")
         return [self._command(self._first_line, text.encode()) for text in texts]
+
+    def _dot_command(self, line: bytes) -> list[Command]:
+        text = line.rstrip(b"; \t\r\n" + _CTRL_Z)
+        self._check_encoding(text, self._count)
+        self.has_quit = text in _QUIT_COMMANDS
+        return [] if self.has_quit else [Command(self._source, self._count, text)]
 
     def _feed_old_mac_file(self, text: bytes) -> list[Command]:
         """Read a file whose lines end with CR. Its first comment would otherwise hide the rest."""
@@ -109,21 +114,25 @@ class ScriptReader:
                 commands += self.feed(line + b"\n")
         return commands
 
-    def _check_text(self, line: bytes) -> None:
-        try:
-            is_text = "\0" not in line.decode()
-        except UnicodeDecodeError:
-            is_text = False
+    def _check_encoding(self, text: bytes, first_line: int) -> None:
+        """Raise ProgrammingError unless a command is UTF-8.
 
-        if line.startswith(b"SQLite format 3\0"):
-            raise ProgrammingError(f"{self._source} is a SQLite file, not SQL: use `pyrqlite load`")
-        if not is_text:
-            raise ProgrammingError(
-                f"{self._source} is neither a SQLite file nor SQL in UTF-8: line {self._count} has "
-                "a null character or an invalid byte. Only those forms are accepted, and `load` "
-                "also takes them gzipped. The usual causes are UTF-16, which Windows PowerShell "
-                "writes, a Windows code page, a zip archive, and a damaged or encrypted database"
-            )
+        The comments between statements are never decoded: SQLiteStudio writes the date there in the
+        system's code page.
+        """
+        try:
+            if not text.isascii():
+                text.decode()
+        except UnicodeDecodeError as error:
+            raise self._not_text(first_line + text.count(b"\n", 0, error.start)) from None
+
+    def _not_text(self, line: int) -> ProgrammingError:
+        return ProgrammingError(
+            f"{self._source} is neither a SQLite file nor SQL in UTF-8: line {line} has a null "
+            "character or an invalid byte. Only those forms are accepted, and `load` also takes "
+            "them gzipped. The usual causes are UTF-16, which Windows PowerShell writes, a Windows "
+            "code page, a zip archive, and a damaged or encrypted database"
+        )
 
     def _scan(self, line: bytes) -> list[tuple[int, bytes]]:
         """Return the first line and the text of each statement that ends in a line."""
@@ -151,6 +160,7 @@ class ScriptReader:
                 self._parts.append(line[start:position])
                 start = position
                 text = b"".join(self._parts)
+                self._check_encoding(text, self._first_line)
                 if not _MAY_HAVE_BODY.match(text) or is_complete(f"{text.decode()};"):
                     statements.append((self._first_line, text))
                     self._parts = []

@@ -238,6 +238,14 @@ def test_other_encodings_are_refused(
     assert contents(db) == in_sqlite("")
 
 
+def test_comment_in_a_code_page(run: Run, db: Connection) -> None:
+    header = "--\n-- File generated with SQLiteStudio on sáb fev 24\n--\n".encode("cp1252")
+
+    assert run(header + CITY.encode()) == 0
+
+    assert contents(db) == in_sqlite(CITY)
+
+
 def test_clock_and_random_values_go_through_the_driver(run: Run, db: Connection) -> None:
     script = """
         CREATE TABLE account (token DEFAULT (hex(randomblob(8))), made DEFAULT CURRENT_TIMESTAMP);

@@ -19,7 +19,7 @@ DOCUMENTED = re.findall(r"^(?:\.\. \w+::| +) (pyrqlite\.[\w.]+)$", PAGE, re.MULT
 WITH_MEMBERS = re.findall(r"autoclass:: (\S+)\n +:members:", PAGE)
 # The `sqlite3` and version 2 interfaces are documented on separate pages.
 KEPT = {"sqlite3", "dbapi2", "connections", "cursors", "constants", "exceptions", "extensions"}
-INTERNAL = {"hooks"}
+INTERNAL = {"dbshell", "hooks"}
 # These import the package of the same name.
 OPTIONAL = {"harlequin", "opentelemetry"}
 MODULES = [

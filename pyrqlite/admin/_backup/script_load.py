@@ -171,10 +171,10 @@ def _send(
 
     response = yield from send_request(session.cluster, request)
     for index, result in enumerate(load_results(response), -len(before)):
+        if result.error is not None and 0 <= index < len(chunks):
+            return index, result.error
         if result.error is None or is_expected(result):
             continue
-        if 0 <= index < len(chunks):
-            return index, result.error
 
         error = statement_error(result.error)
         if index == -1:  # a guard
