@@ -132,6 +132,7 @@ def test_delete_cascades(run: Run, db: Connection, script: str) -> None:
         f"BEGIN; {SHOP} INSERT INTO line VALUES (7); COMMIT;",
         f"{SHOP} INSERT INTO line VALUES (7);",
         f"BEGIN; {CITY} DELETE FROM city WHERE id = 1; COMMIT;",
+        "BEGIN; DELETE FROM city WHERE id = 1; PRAGMA foreign_keys = OFF; COMMIT;",
         CITY.replace("(2,'Bonn')", "(3,'Hof')"),
     ],
 )
