@@ -72,8 +72,8 @@ def parse_url_command(parser: argparse.ArgumentParser, words: Sequence[str]) -> 
     options = parser.parse_intermixed_args(words)
 
     # Every address contains a colon. If the first word has none, the URL was omitted and the word
-    # is the next argument, as in `status store.raft`.
-    if ":" not in (options.url or ""):
+    # is the next argument, as in `status store.raft`. SQL can have a colon after a space.
+    if not re.match(r"\s*[^\s'\"]*:", options.url or ""):
         options = parser.parse_intermixed_args([_default_url(options), *words])
 
     # With an application's URL, a command must not download a replica or install its triggers.

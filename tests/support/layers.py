@@ -38,7 +38,7 @@ OPTIONAL_FEATURES = {
     "version_2": "_version2 dbapi2 connections cursors constants exceptions extensions",
     "contrib": "contrib hooks",
     "test_tools": "local_cluster pytest_plugin",
-    "_cli": "_cli __main__",
+    "_cli": "_cli __main__ dbshell",
 }
 _LAYER_OF = {
     name: layer for layer, names in (CORE | OPTIONAL_FEATURES).items() for name in names.split()
