@@ -15,8 +15,9 @@ from pyrqlite._database.prepare import adapt_parameters
 from pyrqlite._engine.parameter_source import AdaptedSets
 from pyrqlite._sql.identifiers import quote_string
 from pyrqlite._sql.literals import real_literal
-from pyrqlite._sql.statement import StatementKind, find_statements, parse, split
+from pyrqlite._sql.statement import StatementKind, parse, split
 from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.tokenizer import TokenKind, significant
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DataError, Error, IntegrityError, ProgrammingError
 from pyrqlite.types import Value
@@ -84,12 +85,11 @@ def _expanded(sql: str, parameters: Any) -> str:
     if not values:
         return sql
 
-    if statement.locks:  # the offsets refer to the text without FOR UPDATE
-        sql = statement.text_with_locking
-    [(offset, _)] = find_statements(sql)
+    # The placeholders' own offsets refer to the text without leading comments and FOR UPDATE.
+    tokens = [token for token in significant(sql) if token.kind is TokenKind.PARAMETER]
     edits = [
-        Edit(offset + mark.start, offset + mark.stop, _literal(values[mark.number - 1]))
-        for mark in statement.placeholders.all
+        Edit(token.start, token.end, _literal(values[mark.number - 1]))
+        for token, mark in zip(tokens, statement.placeholders.all, strict=True)
     ]
     return splice(sql, edits)
 

@@ -22,12 +22,13 @@ from itertools import chain
 from pyrqlite._plan.determinism.freezing.views import stored_references
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.row_locks import MAX_KEY_VALUES, CannotClaimError
+from pyrqlite._plan.stable_column_names import rewrite
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.parameters import numbering
 from pyrqlite._sql.schema import ROWID_NAMES, Schema
 from pyrqlite._sql.statement import Statement
-from pyrqlite._sql.text_edits import Edit, splice, splice_span
+from pyrqlite._sql.text_edits import Edit, splice_span
 from pyrqlite.types import Value
 
 
@@ -82,8 +83,7 @@ class LockedSubquery:
         else:
             edits = [Edit(select.from_.stop, select.from_.stop, f" WHERE {has_key}")]
 
-        text = splice(statement.text, [*edits, *self._numbers])
-        return statement.variant(text), [*self._values, *key_values]
+        return rewrite(statement, [*edits, *self._numbers]), [*self._values, *key_values]
 
 
 def query_of_tables(write: Statement) -> Statement:

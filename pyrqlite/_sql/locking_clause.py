@@ -35,6 +35,7 @@ class LockingClause(NamedTuple):
     # If the statement's only clause is a subquery's: that clause, and an offset in the subquery.
     subquery_text: str = ""
     subquery_offset: int = 0
+    statement_text: str = ""  # the whole statement, with its clauses in their places
 
 
 NO_CLAUSE = LockingClause()
@@ -81,6 +82,8 @@ def cut_locking_clauses(
         outer = LockingClause(f" FOR UPDATE OF {ALL_TABLES} {policy}", (ALL_TABLES,), policy, True)
         if len(edits) == 1:
             outer = outer._replace(subquery_text=inner.text, subquery_offset=offset)
+    if edits:
+        outer = outer._replace(statement_text=text)
     return splice(text, edits), outer
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from sqlalchemy import Engine, select
+from sqlalchemy import Engine, insert, select, union, update
 from sqlalchemy.exc import OperationalError
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, aliased, joinedload
@@ -65,6 +65,32 @@ def test_skip_locked(run: Run, query: Any, options: dict[str, Any]) -> None:
             session.commit()
 
     run(claim)
+
+
+NEXT = FIRST.with_only_columns(Book.id).with_for_update(skip_locked=True)
+COPY = NEXT.with_only_columns(Book.id + 10, Book.title + " copy", Book.author_id)
+
+
+@pytest.mark.parametrize(
+    "claim",
+    [
+        select(NEXT.subquery()),
+        update(Book).where(Book.id.in_(NEXT)).values(price=1).returning(Book.id),
+        update(Book).where(Book.id == NEXT.cte().c.id).values(price=1).returning(Book.id),
+        insert(Book).from_select(["id", "title", "author_id"], COPY).returning(Book.id - 10),
+    ],
+)
+def test_subquery_skips_a_locked_row(run: Run, claim: Any) -> None:
+    def take(one: Session, two: Session) -> None:
+        one.get_one(Book, 1, with_for_update=True)
+        assert two.scalars(claim).all() == [2]
+
+    run(take)
+
+
+def test_union_has_no_locking_clause(engine: Engine) -> None:
+    locking = select(Book.id).with_for_update()
+    assert "FOR UPDATE" not in str(union(locking, locking).compile(engine))
 
 
 def test_nowait(run: Run) -> None:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+import pyrqlite.sqlite3
 from tests.support.sqlite3_comparison import Compare
 
 
@@ -33,3 +34,12 @@ def test_as_on_a_file(compare: Compare, isolation_level: str | None) -> None:
         return journal
 
     compare(journal_of)
+
+
+def test_values_after_for_update(connection: pyrqlite.sqlite3.Connection) -> None:
+    journal: list[str] = []
+    connection.set_trace_callback(journal.append)
+
+    sql = "DELETE FROM sale WHERE price IN (SELECT price FROM sale FOR UPDATE) AND price = ?"
+    connection.execute(sql, [7])
+    assert journal[-1] == sql.replace("?", "7")

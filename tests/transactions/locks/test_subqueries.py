@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import pytest
 
-from pyrqlite import Connection, NotSupportedError, OperationalError, PerformanceWarning
+from pyrqlite import Connection, NotSupportedError, OperationalError, PerformanceWarning, sqlite3
 from tests.support.clients import Connect, count_requests, query
 from tests.support.fake_clock import FakeClock
+from tests.support.servers import RunningServer
 from tests.transactions.with_replica import nodes_only, replica_is_quick
 
 has_replica = replica_is_quick
@@ -149,6 +152,26 @@ def test_script_waits(connect: Connect, holder: Connection, script: str) -> None
     holder.rollback()
     worker.executescript(script)
     assert query(holder, "SELECT number FROM job WHERE state = 'taken'") == [(1,)]
+
+
+def test_script_skips_a_held_row(connect: Connect, holder: Connection) -> None:
+    worker = connect(autocommit=True, lock_timeout=0)
+    free = "SELECT number FROM job ORDER BY number LIMIT 1 FOR UPDATE SKIP LOCKED"
+    worker.executescript(f"INSERT INTO started VALUES (({free}))")
+    assert query(worker, "SELECT number FROM started") == [(2,)]
+
+
+def test_executemany_of_sqlite3_skips_a_held_row(server: RunningServer, holder: Connection) -> None:
+    with closing(sqlite3.connect(server.url)) as worker:
+        sql = TAKE.format("SKIP LOCKED").removesuffix(" RETURNING number")
+        worker.executemany(sql, [TAKE_VALUES])
+        worker.commit()
+        assert query(worker, "SELECT number FROM job WHERE state = 'running'") == [(2,)]
+
+
+def test_column_keeps_its_name(other: Connection) -> None:
+    cursor = other.execute("SELECT ?, (SELECT number FROM job LIMIT 1 FOR UPDATE)", [7])
+    assert cursor.column_names == ("?", "(SELECT number FROM job LIMIT 1)")
 
 
 def test_queued_write_is_refused(other: Connection) -> None:
