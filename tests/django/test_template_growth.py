@@ -13,6 +13,7 @@ import pytest
 from django.apps.registry import Apps
 from django.db import models
 from django.db.models import F
+from django.db.models.functions import Coalesce
 from django.test.utils import CaptureQueriesContext
 
 from django_rqlite.functions import SUBQUERY_AGGREGATES, TEMPLATES, template_of
@@ -97,7 +98,8 @@ def test_aggregates_are_linear(sqlite: apsw.Connection, name: str) -> None:
     ],
 )
 def test_bulk_update_adds_durations_once(shop: Any, field: Any, start: date) -> None:
-    licence = model(Apps(), "Licence", issued=field(), expires=field(null=True))
+    term = models.DurationField(default=timedelta(30))
+    licence = model(Apps(), "Licence", issued=field(), expires=field(null=True), term=term)
     create(shop, licence)
     issued = start - timedelta(400)
 
@@ -108,6 +110,8 @@ def test_bulk_update_adds_durations_once(shop: Any, field: Any, start: date) -> 
             (F("expires") + duration, start + duration),
             (F("expires") - duration, start - duration),
             (duration + F("issued"), issued + duration),
+            (F("issued") + F("term"), issued + timedelta(30)),
+            (Coalesce("expires", "issued") + duration, start + duration),
         ]
     licence.objects.bulk_create(
         licence(id=key, issued=issued, expires=start) for key in range(len(changes))
