@@ -12,7 +12,7 @@ from pyrqlite.node import split_nodes
 
 _FRAMEWORK_SCHEMES = ("rqlite:", "rqlite+", "sqlite+")
 _FRAMEWORK_URL = (
-    r"(?i)(?:rqlite(?:\+\w+)?|(?P<sqlite>sqlite)\+rqlite)://(?P<credentials>[^:/@]*(?::[^@]*)?@)?"
+    r"(?i)(?:rqlite(?:\+\w+)?|(?P<sqlite>sqlite)\+rqlite)://(?P<credentials>[^:/?]*(?::[^@]*)?@)?"
     r"(?P<hosts>\[[^/?@]*\]|[^/?@]*?)(?P<port>:\d+)?(?:/(?P<name>[^?@]*))?(?:\?(?P<query>[^@]*))?"
 )
 # Options in such a URL that configure the framework, and mean nothing to the driver.
@@ -50,12 +50,15 @@ def translate(target: str, *, is_secure: bool = False) -> tuple[str, dict[str, s
 def plain_target(target: str) -> str:
     """Return the driver's own spelling of a target, as one string for a tool that connects to it.
 
-    A framework's URL loses `autocommit`, which the tool chooses, and an embedded database's options.
+    A framework's URL loses `autocommit`, which the tool chooses. An embedded database keeps only
+    `foreign_keys`.
     """
     target, options = translate(target)
     options.pop("autocommit", None)
     if options and target.startswith("http"):
         return f"{target}/?{urlencode(options)}"
+    if "foreign_keys" in options:
+        return f"{target}?foreign_keys={options['foreign_keys']}"
     return target
 
 

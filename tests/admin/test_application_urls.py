@@ -31,7 +31,9 @@ from tests.support.servers import RunningServer
         "rqlite+aiopyrqlite://ann@a/?ca_cert=/etc/ca.pem&timeout=2.5",
         "rqlite://a/?insecure=false",
         "sqlite+rqlite://ann:secret@[a:1,b:2]/shop?check_same_thread=false",
+        "rqlite://ann@example.com:secret@a/shop",
         "rqlite:///app.db",
+        "rqlite:///app.db?foreign_keys=on",
         "sqlite+rqlite:////srv/app.db",
     ],
 )
