@@ -19,7 +19,7 @@ from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.failed_calls import is_statement_error, size_of_part
 from pyrqlite._engine.script import in_autocommit_mode, run_statements
-from pyrqlite._engine.script_progress import ScriptProgress
+from pyrqlite._engine.script_position import ScriptPosition
 from pyrqlite._engine.transaction_control import commit_open
 from pyrqlite._plan.binding.used_tables import relations_in
 from pyrqlite._protocol.error_mapping import SKIPPED_ACTION
@@ -48,7 +48,7 @@ def execute_partial_script(session: EngineSession, script: str, options: CallOpt
 
     statements = [parse(text) for text in split(script)]
     options = options.replace(queue=False, wait=False)
-    progress = ScriptProgress(session, statements)
+    progress = ScriptPosition(session, statements)
     with progress.preventing_retry():
         if joins_transaction:
             for statement in statements:
@@ -71,7 +71,7 @@ def is_in_callers_transaction(session: EngineSession) -> bool:
 
 
 def _run_parts(
-    session: EngineSession, progress: ScriptProgress, options: CallOptions
+    session: EngineSession, progress: ScriptPosition, options: CallOptions
 ) -> Flow[None]:
     statements = progress.statements
     failed = None  # the position of the statement that is known to fail
@@ -119,7 +119,7 @@ def _end_of_request(statements: Sequence[Statement], start: int, stop: int) -> i
 
 
 def _keeps_earlier_statements(
-    session: EngineSession, progress: ScriptProgress, stop: int, error: Error
+    session: EngineSession, progress: ScriptPosition, stop: int, error: Error
 ) -> bool:
     """Return whether to run the statements before the one that failed in an attempt."""
     if not is_statement_error(error):

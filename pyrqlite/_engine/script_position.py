@@ -1,0 +1,66 @@
+"""Track how much of a script has taken effect, for the error that may follow."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from copy import copy
+from typing import TypeVar
+
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._engine.failed_calls import invites_retry, partly_applied
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import Error
+
+T = TypeVar("T")
+
+
+class ScriptPosition:
+    """The position in a script. Positions are indexes into `statements`."""
+
+    def __init__(self, session: EngineSession, statements: Sequence[Statement]) -> None:
+        self._session = session
+        self.statements = statements
+        #: The statements before this position are stored, or belong to the open transaction.
+        self.done = 0
+        #: The position of the statement that made the latest attempt fail, if that is known.
+        self.failed: int | None = None
+        #: The statement at `done` is running, or has failed, outside a larger attempt.
+        self.is_alone = False
+        self._committed = 0  # the value of `done` when no transaction was open
+        self._state = copy(session.state)
+
+    def advance(self, position: int) -> None:
+        """Record that the statements before `position` have taken effect."""
+        self.done = position
+        self._state = copy(self._session.state)
+        if self._session.transaction is None:
+            self._committed = position
+
+    def run_alone(self, flow: Flow[T]) -> Flow[None]:
+        """Run a flow that executes only the next statement."""
+        self.is_alone = True
+        yield from flow
+        self.is_alone = False
+        self.advance(self.done + 1)
+
+    def undo_attempt(self) -> None:
+        """Restore the settings and counters. An attempt applies its PRAGMAs before it is sent."""
+        vars(self._session.state).update(vars(self._state))
+        self.failed = None
+
+    @contextmanager
+    def preventing_retry(self) -> Iterator[None]:
+        """Replace an error that invites a retry, if that would apply a statement twice."""
+        try:
+            yield
+        except Error as error:
+            transaction = self._session.transaction
+            is_usable = transaction is not None and transaction.takes_statements
+            kept = self.done if is_usable else self._committed
+
+            kinds = {statement.kind for statement in self.statements[:kept]}
+            if invites_retry(error) and kinds & {StatementKind.WRITE, StatementKind.DDL}:
+                raise partly_applied("executescript", kept, "statement") from error
+            raise
