@@ -24,12 +24,14 @@ from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.row_locks import MAX_KEY_VALUES, CannotClaimError
 from pyrqlite._plan.stable_column_names import rewrite
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.identifiers import quote_name, words
 from pyrqlite._sql.parameters import numbering
 from pyrqlite._sql.schema import ROWID_NAMES, Schema
 from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.text_edits import Edit, splice_span
 from pyrqlite.types import Value
+
+_JSON_COLUMNS = words("key value type atom id parent fullkey path")
 
 
 class LockedSubquery:
@@ -113,6 +115,8 @@ def _uses_outer_names(query: tree.Query, root: tree.AstNode, schema: Schema) -> 
 
     aliases = {column.alias.folded for column in query.walk(tree.ResultColumn) if column.alias}
     known = {"true", "false", *ROWID_NAMES, *aliases}
+    if any(reference.name.folded in ("json_each", "json_tree") for reference in references):
+        known |= _JSON_COLUMNS
 
     for column in query.walk(tree.Reference):
         if column.table is not None:

@@ -16,6 +16,8 @@ _BAD_PATH = re.compile("(?:bad JSON path: |JSON path error near )'(.*)'", re.DOT
 # The messages of a commit that finds other rows than its transaction has seen.
 OTHER_COUNT = "other row count"
 OTHER_ROW = "changed locked row"
+# The message of a write that must respect a lock.
+HELD_LOCK = "held lock"
 
 
 def fail_with_value(expression: str) -> str:

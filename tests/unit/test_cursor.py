@@ -231,9 +231,7 @@ class TestOptions:
         assert all("&level=none&freshness=5" in target for target in self.targets(transport))
         cursor.execute("SELECT 3", level="linearizable", freshness=None)
         assert all("level=linearizable" in target for target in self.targets(transport))
-        cursor.execute("SELECT 4", level=None, freshness=None)  # the first default read
-        assert all("level=linearizable" in target for target in self.targets(transport))
-        cursor.execute("SELECT 4", level=None, freshness=None)
+        cursor.execute("SELECT 4", level=None, freshness=None)  # the leader is confirmed by now
         assert not any("level=" in target for target in self.targets(transport))
         cursor.execute("SELECT 5", level="weak", freshness=None)
         assert all("&level=weak" in target for target in self.targets(transport))

@@ -19,6 +19,7 @@ JOBS = """
         PRIMARY KEY (queue, number)
     );
     CREATE TABLE started (number INT);
+    CREATE VIEW oldest AS SELECT number FROM job WHERE number = 1;
     INSERT INTO job VALUES ('mail', 1, 'new', NULL), ('mail', 2, 'new', NULL),
         ('mail', 3, 'new', NULL);
 """
@@ -36,6 +37,11 @@ FORMS = {
     "delete": (f"DELETE FROM job WHERE number = ({NEXT}) RETURNING number", ["new"]),
     "insert": (f"INSERT INTO started SELECT * FROM ({NEXT}) RETURNING number", ["new"]),
     "query": (f"WITH next AS ({NEXT}) SELECT number FROM next", ["new"]),
+    "json": (
+        "DELETE FROM job WHERE number IN (SELECT number FROM job WHERE number IN "
+        "(SELECT value FROM json_each(?)) FOR UPDATE {}) RETURNING number",
+        ["[1, 2]"],
+    ),
     "named": (
         "UPDATE job SET state = :state WHERE number = (SELECT j.number FROM job AS j WHERE NOT "
         "EXISTS (SELECT 1 FROM started WHERE started.number = j.number) ORDER BY 1 FOR UPDATE {} "
@@ -74,7 +80,7 @@ def test_held_row_is_skipped(
 
 
 @pytest.mark.parametrize("policy", ["", "NOWAIT"])
-@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("form", [form for form in FORMS if form != "json"])
 def test_held_row_is_awaited(connect: Connect, holder: Connection, form: str, policy: str) -> None:
     sql, values = FORMS[form]
     worker = connect(lock_timeout=0)
@@ -109,6 +115,7 @@ def test_workers_take_different_jobs(connect: Connect, other: Connection) -> Non
         "SELECT number FROM job ORDER BY number DESC LIMIT 1 OFFSET 2",
         "SELECT number FROM job WHERE is_first(number)",
         "SELECT number FROM job WHERE number LIKE '1'",
+        "SELECT number FROM oldest",
     ],
 )
 def test_other_subqueries_lock_the_table(
@@ -177,6 +184,19 @@ def test_column_keeps_its_name(other: Connection) -> None:
 def test_queued_write_is_refused(other: Connection) -> None:
     with pytest.raises(NotSupportedError, match="queued"):
         other.execute(TAKE.format(""), TAKE_VALUES, queue=True)
+
+
+@nodes_only
+def test_autocommit_needs_one_request_unless_rows_are_locked(
+    other: Connection, holder: Connection
+) -> None:
+    sql = TAKE.format("SKIP LOCKED")
+    assert other.execute(sql, TAKE_VALUES).fetchall() == [(2,)]
+    holder.rollback()
+
+    sent = count_requests(other)
+    assert other.execute(sql, TAKE_VALUES).fetchall() == [(1,)]
+    assert len(sent.paths) == 1
 
 
 @nodes_only

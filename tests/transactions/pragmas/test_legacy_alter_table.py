@@ -68,12 +68,8 @@ def test_renames_match_sqlite(fk_server: str, keys: str, program: str) -> None:
     compare(fk_server, [f"PRAGMA foreign_keys = {keys}", *PROGRAMS[program]])
 
 
-def test_a_failed_script_applies_nothing(fk_server: str) -> None:
-    with closing(sqlite3.connect(fk_server)) as connection:
-        connection.executescript(f"PRAGMA foreign_keys = ON; {SCHEMA}")
-        before = [outcome(connection, sql) for sql in STATE]
-        assert "already another table" in outcome(connection, "; ".join(WITH_ERROR))
-        assert [outcome(connection, sql) for sql in STATE] == before
+def test_a_failed_script_keeps_its_earlier_renames(fk_server: str) -> None:
+    compare(fk_server, ["PRAGMA foreign_keys = ON", "; ".join(WITH_ERROR)])
 
 
 @pytest.mark.cluster

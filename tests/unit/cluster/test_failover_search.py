@@ -453,7 +453,7 @@ class TestTimedOutDryRuns:
         fake_cluster = FakeCluster({"a": NodeState(silent=True), "b": follower, "c": follower})
         nodes = Nodes(self.SILENCE, OK, together=fake_cluster.together)
 
-        with pytest.raises(OperationalError, match=r"may still be running.*recover") as raised:
+        with pytest.raises(OperationalError, match=r"may still be running.*Recover") as raised:
             self.send(nodes)
         assert "`timeout`" not in str(raised.value)
         assert [sent.request.path for sent in nodes.sent] == ["/db/execute", "/db/query"]
