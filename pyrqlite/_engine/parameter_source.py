@@ -2,7 +2,8 @@
 
 `sqlite3` takes one parameter set at a time, so a program can skip a duplicate by passing the same
 iterator again. The driver reads ahead, and an iterator cannot be rewound. The connection therefore
-keeps the unused sets, and yields them first if it meets that iterator again.
+keeps the unused sets, and yields them first if it meets that iterator again, unless the
+iterator has started over, like a cursor with a new query or the reader of a rewound file.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from itertools import islice
 from types import GeneratorType
 from typing import Any
 
@@ -26,6 +28,8 @@ class AdaptedSets:
 
     adapt: Callable[[Any], Any]
     parameter_sets: Iterable[Any]
+    #: Called with a count, after that many of the adapted sets have run.
+    on_run: Callable[[int], None] | None = None
 
     def __iter__(self) -> Iterator[Any]:
         return map(self.adapt, self.parameter_sets)
@@ -36,6 +40,23 @@ class _Raised:
     """An exception that takes the place of a parameter set."""
 
     error: BaseException
+
+
+@dataclass(slots=True)
+class _End:
+    """Follows the last parameter set of an iterator. If that is a cursor, it identifies the result."""
+
+    description: Any
+    rowcount: int
+
+    @classmethod
+    def of(cls, iterator: Iterator[Any]) -> _End:
+        return cls(getattr(iterator, "description", None), getattr(iterator, "rowcount", -1))
+
+    def is_same(self, other: _End) -> bool:
+        if self.rowcount < 0:  # `sqlite3` counts no rows, but describes each result anew
+            return self.description is other.description
+        return self == other
 
 
 class UnusedSets:
@@ -76,6 +97,18 @@ class ParameterSource:
         #: The sets that an earlier call has left.
         self.waiting = unused_sets.take(iterator)
 
+        self._end: _End | None = None
+        if self.waiting and isinstance(self.waiting[-1], _End):
+            self._check_end(self.waiting.pop())
+
+    def _check_end(self, end: _End) -> None:
+        """Drop the waiting sets if the iterator has started over since it reached `end`."""
+        first = list(islice(self._iterator, 1))
+        if first or not end.is_same(_End.of(self._iterator)):
+            self.waiting = deque(first)
+        else:
+            self._end = end
+
     def __iter__(self) -> Iterator[Any]:
         while self.waiting:
             item = self.waiting.popleft()
@@ -88,6 +121,7 @@ class ParameterSource:
             try:
                 item = next(self._iterator)
             except StopIteration:
+                self._end = _End.of(self._iterator)
                 return
             except BaseException as error:
                 self._taken.append(_Raised(error))
@@ -123,5 +157,8 @@ class ParameterSource:
     def close(self) -> int:
         """Leave the unused sets to a retry, and return their number."""
         self.waiting.extendleft(reversed(self._taken))
+        count = len(self.waiting)
+        if count and self._end is not None:
+            self.waiting.append(self._end)
         self._unused_sets.keep(self._iterator, self.waiting)
-        return len(self.waiting)
+        return count

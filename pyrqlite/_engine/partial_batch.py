@@ -72,6 +72,7 @@ class PartialBatch:
 
         self._source = ParameterSource(session.unused_sets, iter(()))
         self._rows: list[ParameterSet] = []  # collected, but not written
+        self._on_run: Callable[[int], None] | None = None
         self._written = 0
         self._rowcount = 0
         self._has_begun = False
@@ -83,6 +84,7 @@ class PartialBatch:
         adapters = []
         while isinstance(parameter_sets, AdaptedSets):
             adapters.append(parameter_sets.adapt)
+            self._on_run = self._on_run or parameter_sets.on_run
             parameter_sets = parameter_sets.parameter_sets
         if isinstance(parameter_sets, Iterator):
             self._source = ParameterSource(self._session.unused_sets, parameter_sets)
@@ -238,6 +240,8 @@ class PartialBatch:
     def _mark_used(self, count: int) -> None:
         del self._rows[:count]
         self._source.mark_used(count)
+        if self._on_run is not None:
+            self._on_run(count)
 
     def _is_in_transaction(self) -> bool:
         """Return whether the next row belongs to a transaction, which it may have to begin."""

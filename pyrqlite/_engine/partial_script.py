@@ -12,19 +12,24 @@ a failure takes three requests: the whole script, the part before the statement,
 
 from __future__ import annotations
 
-from collections.abc import Sequence, Set
+from collections.abc import Callable, Sequence, Set
+from functools import partial
+from itertools import groupby
+from typing import Any
 
 from pyrqlite._database.state.session import CallOptions
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.failed_calls import is_statement_error, size_of_part
-from pyrqlite._engine.script import in_autocommit_mode, run_statements
+from pyrqlite._engine.implicit_transaction import in_own_transaction
+from pyrqlite._engine.script import fits_transaction, in_autocommit_mode, is_atomic, run_statements
 from pyrqlite._engine.script_progress import ScriptProgress
 from pyrqlite._engine.transaction_control import commit_open
 from pyrqlite._plan.binding.used_tables import relations_in
 from pyrqlite._protocol.error_mapping import SKIPPED_ACTION
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
+from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import Error
 
@@ -39,8 +44,13 @@ _OF_THIS_BUILD = (
 )
 
 
-def execute_partial_script(session: EngineSession, script: str, options: CallOptions) -> Flow[None]:
-    """Run a script's statements up to the first that fails."""
+def execute_partial_script(
+    session: EngineSession,
+    script: str,
+    options: CallOptions,
+    on_run: Callable[[int], None] | None = None,
+) -> Flow[None]:
+    """Run a script's statements up to the first that fails, and tell `on_run` how many have run."""
     session.drop_refused()
     joins_transaction = is_in_callers_transaction(session)
     if not joins_transaction:
@@ -49,14 +59,46 @@ def execute_partial_script(session: EngineSession, script: str, options: CallOpt
     statements = [parse(text) for text in split(script)]
     options = options.replace(queue=False, wait=False)
     progress = ScriptProgress(session, statements)
-    with progress.preventing_retry():
-        if joins_transaction:
-            for statement in statements:
-                yield from progress.run_alone(
-                    execute(session, statement.text_with_locking, None, options)
-                )
-        else:
-            yield from _run_parts(session, progress, options)
+    try:
+        with progress.preventing_retry():
+            if joins_transaction:
+                for statement in statements:
+                    yield from progress.run_alone(
+                        execute(session, statement.text_with_locking, None, options)
+                    )
+            else:
+                yield from _run_parts(session, progress, options)
+    finally:
+        if on_run is not None:
+            on_run(progress.done + 1 if progress.is_alone else progress.done)
+
+
+def run_singly(
+    session: EngineSession, progress: ScriptProgress, run_one: Callable[[int], Flow[Any]]
+) -> Flow[None]:
+    """Call `run_one` with each position of a script, but do not stop a rebuild half way."""
+
+    def run_together(stop: int, _: Transaction) -> Flow[None]:
+        for position in range(progress.done, stop):
+            progress.failed = position
+            yield from run_one(position)
+        progress.failed = None
+
+    for fits, group in groupby(progress.statements, fits_transaction):
+        part = list(group)
+        stop = progress.done + len(part)
+        if fits and session.transaction is None and is_atomic(session, part, is_whole=False):
+            try:
+                yield from in_own_transaction(session, partial(run_together, stop))
+            except Error as error:
+                if not _keeps_earlier_statements(session, progress, stop, error):
+                    raise
+                progress.undo_attempt()
+            else:
+                progress.advance(stop)
+
+        for position in range(progress.done, stop):
+            yield from progress.run_alone(run_one(position))
 
 
 def is_in_callers_transaction(session: EngineSession) -> bool:

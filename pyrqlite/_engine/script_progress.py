@@ -9,6 +9,7 @@ from typing import TypeVar
 
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.failed_calls import invites_retry, partly_applied
+from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import Error
@@ -60,7 +61,13 @@ class ScriptProgress:
             is_usable = transaction is not None and transaction.takes_statements
             kept = self.done if is_usable else self._committed
 
-            kinds = {statement.kind for statement in self.statements[:kept]}
-            if invites_retry(error) and kinds & {StatementKind.WRITE, StatementKind.DDL}:
+            if invites_retry(error) and not all(map(_is_repeatable, self.statements[:kept])):
                 raise partly_applied("executescript", kept, "statement") from error
             raise
+
+
+def _is_repeatable(statement: Statement) -> bool:
+    """Return whether a second run of a statement changes no table."""
+    if isinstance(statement.tree, tree.Create):
+        return statement.tree.if_not_exists
+    return statement.kind not in (StatementKind.WRITE, StatementKind.DDL)

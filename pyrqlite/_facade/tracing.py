@@ -6,7 +6,8 @@ began a transaction.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any
 
@@ -33,44 +34,65 @@ class Trace:
         with suppress(Exception):
             self._callback(sql)
 
-    def report_script(self, script: str) -> None:
-        """Report each statement of a script."""
-        for text in split(script):
+    def report_script(self, script: str, count: int) -> None:
+        """Report the first `count` statements of a script."""
+        for text in split(script)[:count]:
             self.report(f"{text};")
 
     def around(
-        self, connection: BaseConnection, sql: str, parameter_sets: Sequence[Any], run: Flow[None]
+        self, connection: BaseConnection, sql: str, parameters: Any, run: Flow[None]
     ) -> Flow[None]:
-        """Run a statement. Then report the BEGIN that it implied, and each of its executions."""
+        """Run a statement. Then report the BEGIN that it implied, and the statement."""
         was_open = connection.in_transaction
         has_started = True
         try:
             yield from run
         except Error as error:
-            # An invalid parameter set ends `executemany` after the earlier ones have run.
             is_of_parameters = type(error) is ProgrammingError
             has_started = is_of_parameters or isinstance(error, IntegrityError | DataError)
             raise
         finally:
             is_control = parse(sql).kind is StatementKind.CONTROL
             if connection.in_transaction and not (was_open or is_control):
-                is_legacy = connection._mode.is_legacy
-                self.report(f"BEGIN {connection.isolation_level}" if is_legacy else "BEGIN")
-
+                self._report_begin(connection)
             if has_started:
-                for parameters in parameter_sets:
-                    with suppress(Exception):  # the statement has raised an invalid value's error
-                        self._callback(_expanded(sql, parameters))
+                self._report_expanded(sql, parameters)
 
+    def around_batch(
+        self,
+        connection: BaseConnection,
+        sql: str,
+        parameter_sets: Iterable[Any],
+        run: Callable[[Iterable[Any]], Flow[None]],
+    ) -> Flow[None]:
+        """Run `executemany`, and report the sets that have run, but not those that it read ahead."""
+        has_begun = connection.in_transaction
+        waiting = deque[Any]()
 
-def recording(parameter_sets: Iterable[Any], recorded: list[Any]) -> Iterable[Any]:
-    """Return the parameter sets, each of which is added to `recorded` when it is read."""
+        def record(parameters: Any) -> Any:
+            waiting.append(parameters)
+            return parameters
 
-    def record(parameters: Any) -> Any:
-        recorded.append(parameters)
-        return parameters
+        def report_sets(count: int) -> None:
+            nonlocal has_begun
+            if connection.in_transaction and not has_begun:
+                has_begun = True
+                self._report_begin(connection)
+            for _ in range(count):
+                self._report_expanded(sql, waiting.popleft())
 
-    return AdaptedSets(record, parameter_sets)
+        try:
+            yield from run(AdaptedSets(record, parameter_sets, report_sets))
+        finally:
+            report_sets(0)
+
+    def _report_begin(self, connection: BaseConnection) -> None:
+        is_legacy = connection._mode.is_legacy
+        self.report(f"BEGIN {connection.isolation_level}" if is_legacy else "BEGIN")
+
+    def _report_expanded(self, sql: str, parameters: Any) -> None:
+        with suppress(Exception):  # the statement has raised an invalid value's error
+            self._callback(_expanded(sql, parameters))
 
 
 def _expanded(sql: str, parameters: Any) -> str:

@@ -6,24 +6,28 @@ Later versions reject a sequence.
 
 from __future__ import annotations
 
+import re
 import sys
+from collections.abc import Mapping
 from typing import Any
 
 from pyrqlite._sql.statement import parse
 
+_NUMBERED = re.compile(r"[:@$]\d")
+
 
 def by_appearance(sql: object, parameters: Any) -> Any:
     """Return a statement's parameters, as a mapping if `sqlite3` would give them to `:1` and so on."""
-    if not may_differ(sql):
+    if parameters is None or isinstance(parameters, Mapping) or not may_differ(sql):
         return parameters
 
-    names = parse(str(sql)).placeholders.names
-    has_unique_names = None not in names and len(set(names)) == len(names)
-    if isinstance(parameters, tuple | list) and has_unique_names and len(parameters) == len(names):
-        return dict(zip(names, parameters, strict=True))
+    placeholders = parse(str(sql)).placeholders
+    names = placeholders.names
+    if names and None not in names and len(set(names)) == len(names):
+        return dict(zip(names, placeholders.in_order(parameters), strict=True))
     return parameters
 
 
 def may_differ(sql: object) -> bool:
     """Return whether `by_appearance` may change the parameters of a statement."""
-    return isinstance(sql, str) and ":1" in sql and sys.version_info < (3, 14)
+    return sys.version_info < (3, 14) and isinstance(sql, str) and bool(_NUMBERED.search(sql))

@@ -48,6 +48,14 @@ def test_pattern_matches_a_blob_in_a_temporary_table(python: Connection) -> None
     assert python.execute("DELETE FROM copy WHERE path LIKE ?", ["a%"]).rowcount == 1
 
 
+def test_pattern_uses_the_index_of_a_temporary_table(python: Connection) -> None:
+    python.execute("CREATE TEMP TABLE seen (path TEXT UNIQUE, size)")
+    python.execute("INSERT INTO seen VALUES ('ab', 1), ('aa', 2)")
+
+    # A scan would return the rows in the order of their insertion.
+    assert query(python, "SELECT size FROM seen WHERE path GLOB 'a*'") == [(2,), (1,)]
+
+
 def test_column_keeps_its_name(python: Connection) -> None:
     cursor = python.execute("SELECT path LIKE 'a%' FROM file WHERE same(id) = 1")
 

@@ -7,6 +7,7 @@ import sys
 
 import pytest
 from sqlalchemy import Connection, create_engine
+from sqlalchemy.exc import ProgrammingError
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from tests.support.servers import RunningServer
@@ -20,6 +21,10 @@ def restock(connection: Connection) -> list[tuple[object, ...]]:
     run("INSERT INTO item (stock, id) VALUES (:2, :1)", [(7, 1), (8, 2)])
     run("UPDATE item SET stock = :2 WHERE id = :1", (2, 1))
     run("UPDATE item SET stock = stock + ?2 WHERE id = ?1", (2, 10))
+    run("UPDATE item SET stock = stock + $2 WHERE id = $1", (2, 1))
+    run("UPDATE item SET stock = stock + :2 * :2", (3,))
+    with pytest.raises(ProgrammingError, match="Incorrect number of bindings"):
+        run("UPDATE item SET stock = :2 * :2", (3, 4))
     return list(map(tuple, run("SELECT * FROM item")))
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import csv
+import io
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
@@ -93,6 +95,23 @@ def test_own_interface_stays_atomic(connection: Any, server: RunningServer) -> N
         assert own.execute("SELECT name FROM author").fetchall() == [("Ann",)]
 
 
+@pytest.mark.every_case
+@pytest.mark.parametrize("bad", ["'Ann'", "json('{')"])
+def test_trace_ends_at_the_failed_row(compare: Compare, bad: str) -> None:
+    def program(database: Any) -> Any:
+        journal: list[str] = []
+        database.set_trace_callback(journal.append)
+        with suppress(sqlite3.DatabaseError):
+            insert = f"INSERT INTO author (name) VALUES (coalesce(?, {bad}))"
+            database.executemany(insert, [["Bob"], [None], ["Cy"]])
+        with suppress(sqlite3.DatabaseError):
+            database.executescript(f"INSERT INTO author (name) VALUES ({bad});DELETE FROM author;")
+        database.set_trace_callback(None)
+        return journal
+
+    compare(program)
+
+
 class TestRetry:
     @pytest.mark.every_case
     @pytest.mark.parametrize("iterate", [rows_of, in_one_list, zip])
@@ -109,6 +128,34 @@ class TestRetry:
             return database.executemany(INSERT, rows).rowcount
 
         assert compare(program) == 100
+
+    @pytest.mark.every_case
+    @pytest.mark.parametrize("names", ['["Ed"]', "[]"])
+    @pytest.mark.parametrize("is_own", [False, True])
+    def test_cursor_with_a_new_query_gives_only_its_rows(
+        self, compare: Compare, names: str, is_own: bool
+    ) -> None:
+        def program(database: Any) -> None:
+            with closing(sqlite3.connect(":memory:")) as other:
+                source = (database if is_own else other).cursor()
+                query = "SELECT value FROM json_each(?)"
+                insert_skipping_duplicates(database, source.execute(query, ['["Ann", "Bob"]']))
+                with suppress(sqlite3.IntegrityError):
+                    database.executemany(INSERT, source.execute(query, ['["Ann", "Cy"]']))
+                database.executemany(INSERT, source.execute(query, [names]))
+
+        compare(program)
+
+    def test_rewound_file_gives_each_row_once(self, compare: Compare) -> None:
+        def program(database: Any) -> Any:
+            file = io.StringIO("Bob\nCy\n")
+            reader = csv.reader(file)
+            with suppress(sqlite3.OperationalError):
+                database.executemany("INSERT INTO writer VALUES (?)", reader)
+            file.seek(0)
+            return database.executemany("INSERT INTO log VALUES (?)", reader).rowcount
+
+        assert compare(program) == 2
 
     def test_meets_the_error_of_the_iterator(self, compare: Compare) -> None:
         def program(database: Any) -> None:

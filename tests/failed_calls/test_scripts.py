@@ -45,6 +45,24 @@ def test_result_matches_a_file(compare: Compare, script: str) -> None:
     assert issubclass(compare(lambda database: database.executescript(script)), sqlite3.Error)
 
 
+def test_lowered_limit_keeps_the_earlier_statements(compare: Compare) -> None:
+    def program(database: Any) -> None:
+        database.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
+        database.executescript("INSERT INTO log VALUES (1); ALTER TABLE log ADD what")
+
+    assert compare(program) is sqlite3.OperationalError
+
+
+def test_lock_after_repeatable_statements(connection: Any, server: RunningServer) -> None:
+    connection.execute("PRAGMA busy_timeout = 0")
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as rival:
+        rival.execute("BEGIN IMMEDIATE")
+        with pytest.raises(sqlite3.OperationalError, match="database is locked"):
+            connection.executescript(
+                "CREATE TABLE IF NOT EXISTS log (what); PRAGMA foreign_keys = ON; DELETE FROM log"
+            )
+
+
 def test_pragma_after_the_error_has_no_effect(compare: Compare) -> None:
     def program(database: Any) -> Any:
         with suppress(sqlite3.IntegrityError):
@@ -74,7 +92,9 @@ def test_failure_takes_three_entries(connection: Any) -> None:
         "DROP TABLE author; CREATE TABLE author (id, name CHECK (is_valid(name)))",
     ],
 )
-def test_rebuild_is_undone_whole(connection: Any, script: str) -> None:
+@pytest.mark.parametrize("attached_limit", [10, 0])
+def test_rebuild_is_undone_whole(connection: Any, script: str, attached_limit: int) -> None:
+    connection.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, attached_limit)
     connection.create_function("is_valid", 1, str.isalpha, deterministic=True)
     with pytest.raises(sqlite3.Error):
         connection.executescript(script)
