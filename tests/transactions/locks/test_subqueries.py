@@ -203,7 +203,8 @@ def test_autocommit_needs_one_request_unless_rows_are_locked(
 def test_polls_of_an_empty_queue_only_read(other: Connection) -> None:
     sql = TAKE.format("SKIP LOCKED")
     values = ["running", "late", "mail"]
-    other.execute(sql, values)
+    for _ in range(2):  # the first creates the table of tickets
+        other.execute(sql, values)
 
     sent = count_requests(other)
     assert other.execute(sql, values).fetchall() == []
