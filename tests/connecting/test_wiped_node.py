@@ -107,7 +107,7 @@ class TestWipedLeader:
             return [resolve("127.0.0.1", each, *rest, **options)[0] for each in ports]
 
         monkeypatch.setattr(socket, "getaddrinfo", resolve_name)
-        with pytest.raises(pyrqlite.OperationalError, match="lost its data"):
+        with pytest.raises(pyrqlite.OperationalError, match=r"db.test:4001 \(127.0.0.1\) has it"):
             connect("db.test:4001").execute(CREATE)
         assert tables_at(server.url) == []
 
