@@ -30,7 +30,10 @@ def _problem(empty: apsw.Connection, step: Step) -> str | None:
 
     # SQLite applies a PRAGMA while it compiles it, and stops reading DDL at an unknown table.
     if statement.kind in (StatementKind.PRAGMA, StatementKind.EXPLAIN, StatementKind.DDL):
-        return statement.tree.reason if isinstance(statement.tree, tree.Unknown) else None
+        if isinstance(statement.tree, tree.Unknown):
+            return statement.tree.reason
+        if statement.kind is not StatementKind.DDL:
+            return None
 
     try:
         empty.execute(step.command.text.decode(), explain=1).close()

@@ -9,7 +9,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -126,6 +126,22 @@ def test_missing_commit(db: Connection, capsys: Output) -> None:
 
     assert "line 2 was rolled back; the statements before it were" in capsys.readouterr().err
     assert query(db, "SELECT magnitude FROM star") == [(0,), (0,)]
+
+
+def test_dump_waits_for_the_database_lock(db: Connection) -> None:
+    rows = "".join(f"REPLACE INTO star VALUES ('star {n}', {n});" for n in range(100))
+    dump = f"CREATE TABLE IF NOT EXISTS star (name TEXT UNIQUE, magnitude); {rows}"
+    db.execute("BEGIN IMMEDIATE")
+    (count,) = db.execute("SELECT count(*) FROM star").fetchall()[0]
+    db.execute("INSERT INTO star VALUES ('count', ?)", (count,))
+
+    with subprocess.Popen([sys.executable, "-m", "pyrqlite", "shell", dump]) as shell:
+        with suppress(subprocess.TimeoutExpired):
+            shell.wait(3)
+        db.execute("COMMIT")
+        assert shell.wait(120) == 0
+
+    assert query(db, "SELECT count(*) FROM star") == [(103,)]
 
 
 def test_pipe_runs_statements_while_its_writer_waits(db: Connection) -> None:

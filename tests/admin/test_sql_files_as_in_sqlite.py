@@ -145,9 +145,11 @@ def test_orphan_is_an_error(run: Run, db: Connection, capsys: Output, script: st
     assert contents(db) == in_sqlite("")
 
 
-def test_older_orphan_does_not_stop_new_rows(run: Run, db: Connection) -> None:
+@pytest.mark.parametrize("ddl", ["", STARS])
+def test_older_orphan_does_not_stop_new_rows(run: Run, db: Connection, ddl: str) -> None:
     assert run("PRAGMA foreign_keys = OFF; INSERT INTO address VALUES (9, 'lost');") == 0
-    script = "BEGIN; INSERT INTO address VALUES ({}, 'c'); INSERT INTO city VALUES (3, 'Hof'); END"
+    rows = "INSERT INTO address VALUES ({}, 'c'); INSERT INTO city VALUES (3, 'Hof');"
+    script = f"BEGIN; {ddl} {rows} END"
 
     assert run(script.format(4)) == 1
     assert run(script.format(3)) == 0
@@ -278,6 +280,8 @@ def test_export_of_a_backup(run: Run, db: Connection) -> None:
         "id,name\n1,Vega\n",
         "SET client_encoding = 'UTF8';\nCREATE TABLE public.star (name text);\n",
         "CREATE TABLE star (id INT AUTO_INCREMENT) ENGINE=InnoDB;",
+        "CREATE TABLE star (seen timestamp DEFAULT now());",
+        "CREATE TABLE star (name nvarchar(max));",
         "INSERT INTO city VALUES (3 'Hof');",
         "INSERT INTO city VALUES (3, 'Hof'::text);",
         ".headers on\n",

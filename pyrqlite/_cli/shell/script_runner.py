@@ -167,12 +167,19 @@ class ScriptRunner:
         check_ending(script)
         if check_size := raft_log.size_check(session, force=False):
             check_size(name, size, False)
+        self._is_loading = False
+
+        # A load ignores locks, and would make the commit of a client that has one fail.
+        self._connection.execute("BEGIN IMMEDIATE")
+        self._is_loading = True
         try:
             self._connection._run(backup_and_load.load(session, FileUpload(source, None), DEFAULT))
             self._connection._run(raft_log.drop_loaded_file_or_warn(session, source, DEFAULT))
         except KeyboardInterrupt as interrupt:
             interrupt.add_note(f"{name} may have been applied, or may be applied later.")
             raise
+        finally:
+            self._connection.rollback()
         self._is_loading = False
 
         # The file's setting also applies to later input.

@@ -10,7 +10,7 @@ action. Until the file sets the PRAGMA itself, the first matching row applies to
 | drops a table that others refer to        | off and checked | DROP TABLE deletes child rows  |
 | may run an ON DELETE or ON UPDATE action  | on              | a DELETE does not cascade      |
 | fills no child table before its parent    | on              |                                |
-| is short, and creates no table            | deferred        | older orphans fail the check   |
+| is short, and creates no parent table     | deferred        | older orphans fail the check   |
 | does anything else                        | off and checked | a sound export is refused      |
 
 A checked group runs as one transaction, which fails if the tables that it has changed have orphans.
@@ -192,7 +192,8 @@ def with_key_switches(
             continue
 
         size = sum(len(step.command.text) for step in body)
-        if not (must_be_off or group.created or size > _MAX_DEFERRED_BYTES):
+        may_defer = group.is_transaction and group.created.isdisjoint(group.needed)
+        if may_defer and not must_be_off and size <= _MAX_DEFERRED_BYTES:
             result += [first, added_step("PRAGMA defer_foreign_keys = ON", first), *body[1:]]
             continue
 
