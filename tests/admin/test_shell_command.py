@@ -9,7 +9,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -128,20 +128,36 @@ def test_missing_commit(db: Connection, capsys: Output) -> None:
     assert query(db, "SELECT magnitude FROM star") == [(0,), (0,)]
 
 
-def test_dump_waits_for_the_database_lock(db: Connection) -> None:
-    rows = "".join(f"REPLACE INTO star VALUES ('star {n}', {n});" for n in range(100))
-    dump = f"CREATE TABLE IF NOT EXISTS star (name TEXT UNIQUE, magnitude); {rows}"
+def dump_of(count: int) -> str:
+    rows = "".join(f"REPLACE INTO star VALUES ('star {n}', {n});\n" for n in range(count))
+    return f"BEGIN; CREATE TABLE IF NOT EXISTS star (name TEXT UNIQUE, magnitude);\n{rows}COMMIT;"
+
+
+def test_dump_respects_the_database_lock(
+    db: Connection, server: RunningServer, capsys: Output
+) -> None:
+    command = ["shell", f"{server.url}?lock_timeout=0", dump_of(100)]
     db.execute("BEGIN IMMEDIATE")
-    (count,) = db.execute("SELECT count(*) FROM star").fetchall()[0]
-    db.execute("INSERT INTO star VALUES ('count', ?)", (count,))
+    assert main(command) == 1
+    assert "database is locked" in capsys.readouterr().err
 
-    with subprocess.Popen([sys.executable, "-m", "pyrqlite", "shell", dump]) as shell:
-        with suppress(subprocess.TimeoutExpired):
-            shell.wait(3)
-        db.execute("COMMIT")
-        assert shell.wait(120) == 0
+    db.execute("COMMIT")
+    assert main(command) == 0
+    assert query(db, "SELECT count(*) FROM star") == [(102,)]
 
-    assert query(db, "SELECT count(*) FROM star") == [(103,)]
+
+def test_large_dump_is_refused_before_its_end_is_read(
+    db: Connection, capsys: Output, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyrqlite.admin._backup.raft_log.MAX_LOAD_BYTES", 10_000)
+    Path("dump.sql").write_text(dump_of(1000) + "\n\0")
+    assert main(["shell", "--file", "dump.sql"]) == 1
+    assert "Split the script" in capsys.readouterr().err
+    assert query(db, "SELECT count(*) FROM star") == [(2,)]
+
+    Path("updates.sql").write_text(f"UPDATE star SET magnitude = magnitude + 1 {' ' * 3000};\n" * 9)
+    assert main(["shell", "--file", "updates.sql"]) == 0
+    assert query(db, "SELECT max(magnitude) FROM star") == [(11,)]
 
 
 def test_pipe_runs_statements_while_its_writer_waits(db: Connection) -> None:

@@ -1,7 +1,8 @@
-"""Read standard input in parts that the script runner can examine as a whole.
+"""Read a file or standard input in parts that the script runner can examine as a whole.
 
 A file is one part. So is a pipe, unless its writer pauses: that writer may be waiting for a result,
-or may send statements for hours, so the commands that have arrived must run.
+or may send statements for hours, so the commands that have arrived must run. A part also ends once it
+has more than `max_bytes`, so that a dump which is too large is refused before it fills the memory.
 """
 
 from __future__ import annotations
@@ -11,12 +12,12 @@ import queue
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from pyrqlite._cli.shell.script_runner import has_output
 from pyrqlite._sql.script_digest import digest
 from pyrqlite._sql.script_progress import ScriptProgress
-from pyrqlite._sql.script_reader import Command, ScriptReader, read_commands
+from pyrqlite._sql.script_reader import Command, ScriptReader
 
 _NAME = "<stdin>"
 # The seconds that a part waits for more input in total, and at most after a query.
@@ -24,17 +25,31 @@ _WAIT = 0.5
 _WAIT_AFTER_QUERY = 0.02
 
 
-def input_parts() -> Iterator[list[Command]]:
+def file_parts(lines: Iterable[bytes], source: str, max_bytes: float) -> Iterator[list[Command]]:
+    """Yield the commands of a file, up to its `.quit`."""
+    reader = ScriptReader(source)
+    part = _Part()
+    for line in lines:
+        part.add(reader.feed(line))
+        if reader.has_quit:
+            break
+        if part.size > max_bytes:
+            yield part.commands
+            part = _Part()
+    yield part.commands + reader.finish()
+
+
+def input_parts(max_bytes: float) -> Iterator[list[Command]]:
     """Yield the commands on standard input, which is read as UTF-8 whatever the locale is."""
     if not isinstance(sys.stdin, io.TextIOWrapper):  # a caller of `dbshell` has replaced it
-        yield read_commands((line.encode() for line in sys.stdin), _NAME)
+        yield from file_parts((line.encode() for line in sys.stdin), _NAME, max_bytes)
     elif sys.stdin.seekable():
-        yield read_commands(sys.stdin.buffer, _NAME)
+        yield from file_parts(sys.stdin.buffer, _NAME, max_bytes)
     else:
-        yield from _pipe_parts(sys.stdin.fileno())
+        yield from _pipe_parts(sys.stdin.fileno(), max_bytes)
 
 
-def _pipe_parts(descriptor: int) -> Iterator[list[Command]]:
+def _pipe_parts(descriptor: int, max_bytes: float) -> Iterator[list[Command]]:
     # Windows cannot wait for a pipe with a timeout, so a thread reads it.
     lines: queue.Queue[bytes | OSError] = queue.Queue(10_000)
     threading.Thread(target=_read_lines, args=(descriptor, lines), daemon=True).start()
@@ -56,7 +71,10 @@ def _pipe_parts(descriptor: int) -> Iterator[list[Command]]:
             raise line
         if not line:
             break
-        part.commands += reader.feed(line)
+        part.add(reader.feed(line))
+        if part.size > max_bytes:
+            yield part.commands
+            part = _Part()
 
     yield part.commands + reader.finish()
 
@@ -77,11 +95,18 @@ class _Part:
 
     def __init__(self) -> None:
         self.commands: list[Command] = []
+        self.size = 0  # in bytes
         self._waited = 0.0
         self._examined = 0
         self._progress = ScriptProgress()
         self._creates = False
         self._has_output = False
+
+    def add(self, commands: list[Command]) -> None:
+        """Append commands."""
+        for command in commands:
+            self.commands.append(command)
+            self.size += len(command.text)
 
     def wait_for(self, lines: queue.Queue[bytes | OSError]) -> bytes | OSError | None:
         """Return the next line, or None if the commands must run first."""

@@ -164,9 +164,9 @@ class ScriptRunner:
         source = SourceFile(io.BytesIO(), name, size, script)
 
         self._is_loading = True
-        check_ending(script)
         if check_size := raft_log.size_check(session, force=False):
             check_size(name, size, False)
+        check_ending(script)
         self._is_loading = False
 
         # A load ignores locks, and would make the commit of a client that has one fail.

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import argparse
 import io
+import math
 import sys
 import warnings
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from typing import Any
 
 from pyrqlite import hooks
-from pyrqlite._cli.shell.pipe_input import input_parts
+from pyrqlite._cli.shell.pipe_input import file_parts, input_parts
 from pyrqlite._cli.shell.prompt import interact
 from pyrqlite._cli.shell.result_formats import Printer
 from pyrqlite._cli.shell.script_runner import ScriptRunner
 from pyrqlite._cli.termination import interrupt_on_termination
 from pyrqlite._sql.script_reader import Command, read_commands
+from pyrqlite.admin._backup import raft_log
 from pyrqlite.connection import Connection
 from pyrqlite.errors import PerformanceWarning, hides_locals
 from pyrqlite.options import Options, resolve
@@ -62,17 +64,19 @@ def run_shell(options: Options[Any], arguments: argparse.Namespace) -> None:
     if arguments.sql and arguments.script:
         arguments.parser.error("give either SQL or a file. To combine them, use .read FILE as SQL")
 
-    parts: Iterable[Sequence[Command]] | None = None
-    if arguments.sql:
-        parts = [_commands_in(arguments.sql)]
-    elif arguments.script not in (None, "-"):
-        with open(arguments.script, "rb") as file:
-            parts = [read_commands(file, arguments.script)]
-    elif arguments.script or arguments.single_transaction or not sys.stdin.isatty():
-        parts = input_parts()
+    max_bytes = math.inf if resolve(options).is_embedded else raft_log.MAX_LOAD_BYTES
+    with ExitStack() as stack:
+        parts: Iterable[Sequence[Command]] | None = None
+        if arguments.sql:
+            parts = [_commands_in(arguments.sql)]
+        elif arguments.script not in (None, "-"):
+            file = stack.enter_context(open(arguments.script, "rb"))
+            parts = file_parts(file, arguments.script, max_bytes)
+        elif arguments.script or arguments.single_transaction or not sys.stdin.isatty():
+            parts = input_parts(max_bytes)
 
-    printer = Printer(arguments.mode)
-    with shell_connection(options) as connection:
+        printer = Printer(arguments.mode)
+        connection = stack.enter_context(shell_connection(options))
         if parts is None:
             interact(connection, printer)
             return
