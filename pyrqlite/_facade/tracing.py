@@ -16,9 +16,8 @@ from pyrqlite._database.prepare import adapt_parameters
 from pyrqlite._engine.parameter_source import AdaptedSets
 from pyrqlite._sql.identifiers import quote_string
 from pyrqlite._sql.literals import real_literal
-from pyrqlite._sql.statement import StatementKind, parse, split
+from pyrqlite._sql.statement import StatementKind, find_placeholders, parse, split
 from pyrqlite._sql.text_edits import Edit, splice
-from pyrqlite._sql.tokenizer import TokenKind, significant
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DataError, Error, IntegrityError, ProgrammingError
 from pyrqlite.types import Value
@@ -108,10 +107,11 @@ def _expanded(sql: str, parameters: Any) -> str:
         return sql
 
     # The placeholders' own offsets refer to the text without leading comments and FOR UPDATE.
-    tokens = [token for token in significant(sql) if token.kind is TokenKind.PARAMETER]
     edits = [
-        Edit(token.start, token.end, _literal(values[mark.number - 1]))
-        for token, mark in zip(tokens, statement.placeholders.all, strict=True)
+        Edit(start, stop, _literal(values[mark.number - 1]))
+        for (start, stop), mark in zip(
+            find_placeholders(sql), statement.placeholders.all, strict=True
+        )
     ]
     return splice(sql, edits)
 

@@ -45,8 +45,9 @@ MALFORMED = [
     "http://h:1@app:s3cret",
     "http:/app:s3cret@h:1",
     "http//app:s3cret@h:1",
-    " http://app:s3cret@h:1",
-    "rqlite://app:s3cret@h:1",
+    "rqlite://app:s3cret",
+    "rqlite://app:x@s3cret@h:1",
+    "postgres://app:s3cret@h:1",
     "app:s3cret@h:1",
 ]
 
