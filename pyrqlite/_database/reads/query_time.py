@@ -47,9 +47,13 @@ _HAS_CLOCK_TRIGGER = f"EXISTS (SELECT 1 FROM main.sqlite_schema WHERE instr(sql,
 
 
 class SchemaCheck:
-    """A condition that travels with a query, and holds if the query needs a newer schema."""
+    """A condition that travels with a query, and holds if the query needs a newer schema.
 
-    def __init__(self, condition: str, values: Sequence[object]) -> None:
+    `has_time` tells whether the query has been given a time, which such a schema could change.
+    """
+
+    def __init__(self, condition: str, values: Sequence[object], *, has_time: bool) -> None:
+        self.has_time = has_time
         self._wire_statement: WireStatement = [f"SELECT {condition} AS holds", *values]
         self.holds = False
 
@@ -157,4 +161,7 @@ def _check_for(times: QueryTimes, unknown: list[str], schema: Schema | None) -> 
         values.append(dumps(names).decode())
     if _TRIGGERS in unknown:
         conditions.append(_HAS_CLOCK_TRIGGER)
-    return SchemaCheck(" OR ".join(conditions), values) if conditions else None
+    if not conditions:
+        return None
+    has_time = times.has_calls or bool(times.views)
+    return SchemaCheck(" OR ".join(conditions), values, has_time=has_time)
