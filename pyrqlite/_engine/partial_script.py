@@ -13,7 +13,6 @@ a failure takes three requests: the whole script, the part before the statement,
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence, Set
-from functools import partial
 from itertools import groupby
 from typing import Any
 
@@ -21,7 +20,6 @@ from pyrqlite._database.state.session import CallOptions
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
 from pyrqlite._engine.failed_calls import is_statement_error, size_of_part
-from pyrqlite._engine.implicit_transaction import in_own_transaction
 from pyrqlite._engine.script import fits_transaction, in_autocommit_mode, is_atomic, run_statements
 from pyrqlite._engine.script_position import ScriptPosition
 from pyrqlite._engine.transaction_control import commit_open
@@ -29,7 +27,6 @@ from pyrqlite._plan.binding.used_tables import relations_in
 from pyrqlite._protocol.error_mapping import SKIPPED_ACTION
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, StatementKind, parse, split
-from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import Error
 
@@ -77,25 +74,16 @@ def run_singly(
     session: EngineSession, progress: ScriptPosition, run_one: Callable[[int], Flow[Any]]
 ) -> Flow[None]:
     """Call `run_one` with each position of a script, but do not stop a rebuild half way."""
-
-    def run_together(stop: int, _: Transaction) -> Flow[None]:
-        for position in range(progress.done, stop):
-            progress.failed = position
-            yield from run_one(position)
-        progress.failed = None
-
     for fits, group in groupby(progress.statements, fits_transaction):
         part = list(group)
         stop = progress.done + len(part)
         if fits and session.transaction is None and is_atomic(session, part, is_whole=False):
             try:
-                yield from in_own_transaction(session, partial(run_together, stop))
+                yield from progress.run_together(stop, run_one)
             except Error as error:
                 if not _keeps_earlier_statements(session, progress, stop, error):
                     raise
                 progress.undo_attempt()
-            else:
-                progress.advance(stop)
 
         for position in range(progress.done, stop):
             yield from progress.run_alone(run_one(position))

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from copy import copy
 from typing import TypeVar
 
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.failed_calls import invites_retry, partly_applied
+from pyrqlite._engine.implicit_transaction import in_own_transaction
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import Error
 
@@ -45,6 +47,18 @@ class ScriptPosition:
         yield from flow
         self.is_alone = False
         self.advance(self.done + 1)
+
+    def run_together(self, stop: int, run_one: Callable[[int], Flow[T]]) -> Flow[None]:
+        """Call `run_one` with each position before `stop`, all in one transaction."""
+
+        def attempt(_: Transaction) -> Flow[None]:
+            for position in range(self.done, stop):
+                self.failed = position
+                yield from run_one(position)
+            self.failed = None
+
+        yield from in_own_transaction(self._session, attempt)
+        self.advance(stop)
 
     def undo_attempt(self) -> None:
         """Restore the settings and counters. An attempt applies its PRAGMAs before it is sent."""
