@@ -34,7 +34,7 @@ def casts_to_text(root: tree.AstNode, functions: Set[str] = PATTERN_FUNCTIONS) -
     """Return the edits that cast the operands which may be blobs."""
     # These must keep the form that their partial index has.
     index_conditions = [upsert.index_where for upsert in root.walk(tree.Upsert)]
-    kept = {node for each in filter(None, index_conditions) for node in each.walk(tree.Expression)}
+    kept = {node for term in filter(None, index_conditions) for node in term.walk(tree.Expression)}
 
     edits = []
     for operand in pattern_operands(root, functions):

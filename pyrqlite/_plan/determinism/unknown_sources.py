@@ -106,7 +106,7 @@ def only_sets_up_connection(query: tree.AstNode, extensions: Extensions) -> bool
     """
     match query:
         case tree.Query(select=tree.Select(columns=[tree.ResultColumn(call)], from_=None)):
-            calls = [each.function for each in query.walk(tree.FunctionCall)]
+            calls = [inner.function for inner in query.walk(tree.FunctionCall)]
             is_setup = isinstance(call, tree.FunctionCall) and calls == ["vector_init"]
             return is_setup and extensions.may_vary("vector_init", None)
     return False
