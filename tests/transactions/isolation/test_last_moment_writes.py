@@ -117,6 +117,10 @@ def test_retry_leaves_a_wrong_count_to_the_server(client: Connection) -> None:
         ("SELECT name FROM part LIMIT 1 FOR UPDATE SKIP LOCKED", "name = 'nut'"),
         ("SELECT typeof(note) FROM part FOR UPDATE NOWAIT", "note = 1"),
         ("SELECT id FROM job j LEFT JOIN part p ON p.job = j.id FOR UPDATE", "job = 2"),
+        ("SELECT count(price) FROM part WHERE shop = 'a' FOR UPDATE", "price = NULL"),
+        ("SELECT shop AS s, max(name) FROM part WHERE s < 'c' GROUP BY s FOR UPDATE", "name = 'x'"),
+        ("SELECT DISTINCT name FROM part FOR UPDATE", "name = 'nut'"),
+        ("SELECT name FROM part, (SELECT 1) FOR UPDATE", "name = 'nut'"),
     ],
 )
 def test_locked_row(
@@ -133,6 +137,35 @@ def test_locked_row(
     client.rollback()
     query(client, sql)
     client.execute(LOG)
+    client.commit()
+
+
+@pytest.mark.parametrize("index", ["", "CREATE INDEX by_name ON counter (name)"])
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT n FROM counter WHERE name = ? FOR UPDATE",
+        "SELECT n, ? FROM counter WHERE name IS NULL FOR UPDATE",
+        "SELECT sum(n) FROM counter WHERE name = ? FOR UPDATE",
+        "SELECT n FROM job LEFT JOIN counter ON id = 1 AND name = ? FOR UPDATE",
+    ],
+)
+def test_locked_row_without_a_primary_key(
+    client: Connection, other: Connection, server: RunningServer, sql: str, index: str
+) -> None:
+    other.executescript(f"""
+        CREATE TABLE counter (name TEXT COLLATE NOCASE, n INT);
+        INSERT INTO counter VALUES ('Ours', 1), ('theirs', 1), (NULL, NULL);
+        {index}
+    """)
+    client.execute(sql, ["ours"])
+    client.execute(LOG)
+    assert_conflict(client, server, "UPDATE counter SET n = 2")
+
+    client.rollback()
+    client.execute(sql, ["ours"])
+    client.execute(LOG)
+    post(server.url, "/db/execute", ["UPDATE counter SET n = 3 WHERE name = 'theirs'"])
     client.commit()
 
 

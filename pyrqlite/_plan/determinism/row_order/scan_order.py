@@ -16,12 +16,14 @@ from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.lazy_schema_copy import LazySchemaCopy
 from pyrqlite._plan.binding.schema_copy import empty_copy
 from pyrqlite._plan.binding.used_tables import relations_in
+from pyrqlite._plan.determinism.row_order.automatic_indexes import sort_columns, used_columns
 from pyrqlite._plan.determinism.row_order.functional_dependencies import Relation
 from pyrqlite._plan.determinism.row_order.tied_queries import TiedQuery
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.planner_statistics import Statistics
 from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.text_edits import Edit, splice_span
 from pyrqlite.types import Value
 
@@ -65,11 +67,14 @@ ScanOrder = tuple[Loop, ...] | None
 
 
 class StandaloneQuery:
-    """A query that has been cut out of the write `text`, so that it can be planned by itself."""
+    """A query that has been cut out of a write, so that it can be planned by itself."""
 
-    def __init__(self, tied: TiedQuery, text: str) -> None:
+    def __init__(self, tied: TiedQuery, write: Statement) -> None:
         resolved = tied.resolved
         query = resolved.query
+        text = write.text
+        self.write = write
+        self.used_columns = [] if tied.is_copy else used_columns(resolved)
         self.relations = resolved.relations
         self.has_inner_order = resolved.has_inner_order
         self.is_ordered = bool(query.order)
@@ -136,7 +141,7 @@ def _partial_index_names(relations: Iterable[Relation]) -> set[str]:
 
 
 def scan_orders(
-    queries: Iterable[StandaloneQuery],
+    queries: Sequence[StandaloneQuery],
     values: Sequence[Value],
     schema: Schema,
     server: ServerPlanner,
@@ -148,11 +153,30 @@ def scan_orders(
     except IndexError:
         planner = _Planner(schema, server.statistics)
 
-    orders = tuple(planner.scan_order(query, query.values(values, server)) for query in queries)
+    # Without statistics, SQLite builds no automatic index for a query of one table.
+    nested_steps = []
+    if server.statistics and any(query.used_columns for query in queries):
+        nested_steps = planner.nested_steps(queries[0].write, values)
+
+    orders = []
+    for query in queries:
+        order = _automatic_order(query, nested_steps)
+        orders.append(order or planner.scan_order(query, query.values(values, server)))
 
     # An interrupt skips this step, because the copy may then lack an index or its statistics.
     idle.append(planner)
-    return orders
+    return tuple(orders)
+
+
+def _automatic_order(query: StandaloneQuery, nested_steps: Sequence[str]) -> ScanOrder:
+    """Return the order of the automatic index that the write's plan has for a query, if any."""
+    if not query.used_columns:
+        return None
+
+    names = sort_columns(nested_steps, query.relations[0].name, query.used_columns)
+    if names is None:
+        return None
+    return (Loop(0, "", tuple(IndexColumn(name, "BINARY", False) for name in names)),)
 
 
 def _idle_planners(_statistics: Statistics | None) -> list[_Planner]:
@@ -183,20 +207,33 @@ class _Planner:
             return None  # the write itself reports invalid SQL or values
         return tuple(loops)
 
-    def _steps(self, query: StandaloneQuery, values: Sequence[Value]) -> list[str]:
-        """Return the folded top-level lines of a query's plan."""
+    def nested_steps(self, write: Statement, values: Sequence[Value]) -> list[str]:
+        """Return the folded lines of the subqueries in a write's plan."""
         import apsw
 
-        sql = f"EXPLAIN QUERY PLAN {query.sql}"
+        root = write.tree
+        self._parts.allow_reads(relations_in(root))
+        if isinstance(root, tree.Write):
+            self._parts.allow_writes([root.target.name.folded])
+        try:
+            return self._steps(write.text, values, is_nested=True)
+        except (apsw.Error, OverflowError, UnicodeError):
+            return []  # its queries may still compile by themselves
+
+    def _steps(self, sql: str, values: Sequence[Value], *, is_nested: bool = False) -> list[str]:
+        """Return the folded lines of a statement's plan: the top-level ones, or all others."""
+        import apsw
+
+        sql = f"EXPLAIN QUERY PLAN {sql}"
         try:
             rows = self._copy.connection.execute(sql, values).fetchall()
         except apsw.SQLError:
             self._copy.accepts(sql)  # adds stand-ins for the server's functions and collations
             rows = self._copy.connection.execute(sql, values).fetchall()
-        return [fold(str(text)) for _, parent, _, text in rows if not parent]
+        return [fold(str(text)) for _, parent, _, text in rows if bool(parent) == is_nested]
 
     def _loops(self, query: StandaloneQuery, values: Sequence[Value]) -> list[Loop]:
-        steps = self._steps(query, values)
+        steps = self._steps(query.sql, values)
         if any(step.startswith("right-join") for step in steps):
             return []  # the unmatched rows follow in a second pass
 

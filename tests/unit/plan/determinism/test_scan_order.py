@@ -34,7 +34,7 @@ SCHEMA = schema_of(DATABASE)
 SERVER = ServerPlanner(Statistics('[["job", "by_state", "900 900"], ["job", "by_due", "900 1"]]'))
 DELETE = "DELETE FROM job WHERE id IN (SELECT id FROM job WHERE {} LIMIT 1)"
 BATCH = parse(DELETE.format("state = 1 AND due BETWEEN 1 AND 5 ORDER BY name"))
-QUERIES = [StandaloneQuery(tied, BATCH.text) for tied in find_ties(BATCH.tree, SCHEMA)]
+QUERIES = [StandaloneQuery(tied, BATCH) for tied in find_ties(BATCH.tree, SCHEMA)]
 
 
 def expect_index(name: str = "by_due", server: ServerPlanner = SERVER) -> None:
