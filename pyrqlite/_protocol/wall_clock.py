@@ -58,6 +58,14 @@ class WallClock:
         """Return the time that SQL reads."""
         return self.corrected(round(time.time() * 1e6))
 
+    def is_off(self) -> bool:
+        """Return whether the time that SQL reads is known to differ from the leader's."""
+        if self._offsets is None:
+            return False
+
+        least, most = self._offsets
+        return not least - MAX_LEAD <= self.now() - uptime() <= most + MAX_LEAD
+
     def corrected(self, own: int) -> int:
         """Return the time that SQL reads while this machine's clock shows `own`."""
         if self._offsets is None or not self._has_triggers:

@@ -7,6 +7,9 @@ than the query before it had shown.
     a view with a clock, as a copy     asserts the view's text      the view has changed
     a name that is not a known table   asks whether it is a view    it is one, and reads the clock
     the clock, without a schema        asks for triggers' clocks    they correct the time
+
+A column may hold 'now' too. Guarding against that slows every date function, so it is done only
+while the connection's clock differs from the leader's.
 """
 
 from __future__ import annotations
@@ -71,13 +74,13 @@ def at_time(
     now: datetime | None = None,
 ) -> ParameterizedStatement:
     """Return a query that reads `now` or the connection's time, with copies of `schema`'s views."""
-    original = ReadPlan.of(query.original, schema).times.statement_for(query.values)
+    original = _times(session, query.original, schema).statement_for(query.values)
     if original is None:
         return query
 
     statement: Statement | None = original
     if query.statement is not query.original:
-        statement = ReadPlan.of(query.statement, schema).times.statement_for(query.values)
+        statement = _times(session, query.statement, schema).statement_for(query.values)
     if statement is None:  # it is frozen already
         return query
 
@@ -87,7 +90,7 @@ def at_time(
 
 def may_read_clock(session: Session, query: ParameterizedStatement) -> bool:
     """Return whether a query needs `read_at_own_time`."""
-    times = ReadPlan.of(query.original, session.database.schema_cache.at_node).times
+    times = _times(session, query.original, session.database.schema_cache.at_node)
     return times.has_calls or bool(times.relations and (times.views or _unknown(session, times)))
 
 
@@ -103,7 +106,7 @@ def read_at_own_time(
     schema = cache.at_node
     is_current = False
     for _ in range(MAX_PREPARATIONS):
-        times = ReadPlan.of(query.original, schema).times
+        times = _times(session, query.original, schema)
         unknown = [] if is_current else _unknown(session, times)
         check = _check_for(times, unknown, schema)
         cursor_result = None
@@ -128,12 +131,19 @@ def read_at_own_time(
         cache.record_clockless(unknown)
 
         reads_clock = (
-            times.has_calls or times.views or ReadPlan.of(query.original, schema).times.views
+            times.has_calls or times.views or _times(session, query.original, schema).views
         )
         if cursor_result is not None and not reads_clock:
             return cursor_result
 
     raise schema_keeps_changing()
+
+
+def _times(session: Session, query: Statement, schema: Schema | None) -> QueryTimes:
+    times = ReadPlan.of(query, schema).times
+    if times.has_strict_form and (session.options.clock or session.database.clock.wall.is_off()):
+        return times.strict
+    return times
 
 
 def _unknown(session: Session, times: QueryTimes) -> list[str]:

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from pyrqlite import Connection
+from pyrqlite import Connection, NotSupportedError
 from pyrqlite._database.system_tables.version_table import WATERMARK
-from tests.support.clients import Connect, query
+from tests.support.clients import Connect, count_requests, query
 from tests.support.io_modes import sync_only
 from tests.support.meter import measure
 from tests.support.wrong_clocks import YEAR, clock_ahead, date_versions
@@ -92,6 +92,40 @@ def test_a_query_reads_the_connections_clock(
         assert cursor.fetchall() == expected
         assert cursor.column_names == names
     reader.commit()
+
+
+@pytest.fixture
+def stored_now(other: Connection) -> None:
+    other.executescript("""
+        UPDATE job SET ended = iif(id = 1, 'NOW', '1990-01-01');
+        CREATE VIEW ends AS SELECT id, strftime('%Y', ended) AS year FROM job;
+    """)
+
+
+@pytest.mark.parametrize("source", ["(SELECT id, strftime('%Y', ended) AS year FROM job)", "ends"])
+def test_a_stored_now_is_the_connections_time(
+    stored_now: None, reader: Connection, source: str
+) -> None:
+    assert query(reader, f"SELECT year FROM {source} ORDER BY id") == [("2001",), ("1990",)]
+    reader.commit()
+
+
+@pytest.mark.usefixtures("stored_now")
+def test_a_stored_now_is_guarded_only_while_the_clock_is_wrong(other: Connection) -> None:
+    sql = "SELECT unixepoch(ended) FROM job WHERE id = 1"
+    other.execute(BUMP, [1])
+    sent = count_requests(other)
+    [(now,)] = query(other, sql)
+    assert not any(b"lower(" in (request.body or b"") for request in sent.requests)
+
+    with clock_ahead(YEAR):
+        [(later,)] = query(other, sql)
+    assert later >= now + YEAR - 1
+
+
+def test_a_view_with_an_ambiguous_name_is_refused(reader: Connection) -> None:
+    with pytest.raises(NotSupportedError, match=r"view .?due"):
+        query(reader, "WITH due AS (SELECT 7 AS id) SELECT main.due.id FROM main.due")
 
 
 def test_a_column_named_now_stays_a_column(other: Connection) -> None:

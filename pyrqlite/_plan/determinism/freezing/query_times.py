@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pyrqlite._plan.binding.used_tables import views_in
+from pyrqlite._plan.determinism.freezing.computed_times import unindexed_times
 from pyrqlite._plan.determinism.freezing.views import stored_references, with_copies
 from pyrqlite._runtime.fork_safety import cached_property
 from pyrqlite._sql import tree
@@ -42,11 +43,16 @@ _BUILT_IN = ("sqlite_", "pragma_")
 
 
 class QueryTimes:
-    """The ways in which a query may read the clock."""
+    """The ways in which a query may read the clock.
 
-    def __init__(self, statement: Statement, schema: Schema) -> None:
+    Only the `strict` form binds the time for a column that holds 'now', and refuses a view that it
+    cannot copy.
+    """
+
+    def __init__(self, statement: Statement, schema: Schema, *, is_strict: bool = False) -> None:
         self._statement = statement
         self._schema = schema
+        self._is_strict = is_strict
         root = statement.tree
         is_query = isinstance(root, tree.Query)
 
@@ -58,12 +64,25 @@ class QueryTimes:
 
         # All of its views, if one of them reads the clock or a counter.
         views = views_in(stored_references(root), schema) if self.relations else []
-        self.views = views if any(view.sources & _OF_CONNECTION for view in views) else []
+        in_views = any(unindexed_times(view.definition, schema) for view in views)
+        needs_copies = any(view.sources & _OF_CONNECTION for view in views)
+        self.views = views if needs_copies or (is_strict and in_views) else []
         self.counter_views = [view.name for view in views if Volatility.STATE in view.sources]
         self.view_names = frozenset(fold(view.name) for view in self.views)
 
-        calls = root.walk(tree.FunctionCall) if is_query and may_have_calls(statement.text) else ()
-        self.has_calls = any(Volatility.CLOCK in source_of_call(call) for call in calls)
+        self.has_calls = False
+        self.has_strict_form = in_views or needs_copies
+        if is_query and may_have_calls(statement.text):
+            calls = root.walk(tree.FunctionCall)
+            self.has_calls = any(Volatility.CLOCK in source_of_call(call) for call in calls)
+            if unindexed_times(root, schema):
+                self.has_strict_form = True
+                self.has_calls |= is_strict
+
+    @cached_property
+    def strict(self) -> QueryTimes:
+        """The form for a connection whose clock differs from the node's."""
+        return QueryTimes(self._statement, self._schema, is_strict=True)
 
     def _may_be_view(self, reference: tree.TableRef) -> bool:
         name = reference.name.folded
@@ -82,18 +101,31 @@ class QueryTimes:
             )
 
         if any(known_meaning(each, values) in CURRENT_TIME for each in self._parameters):
-            return _bind_time(self._with_views, values)
+            return self._with_time(values)
         return self._usual_statement
 
     @cached_property
     def _with_views(self) -> Statement:
         if not self.views:
             return self._statement
-        return with_copies(self._statement, self.views, self._schema)
+
+        statement = with_copies(self._statement, self.views, self._schema)
+        clock_views = [view.name for view in self.views if Volatility.CLOCK in view.sources]
+        if self._is_strict and clock_views and statement is self._statement:
+            raise NotSupportedError(
+                f"view {clock_views[0]} would read the node's clock, because a view's name is "
+                "ambiguous in this query: rename the CTE or alias, and omit `main.` from columns"
+            )
+        return statement
 
     @cached_property
     def _usual_statement(self) -> Statement | None:
-        return _bind_time(self._with_views, ())
+        return self._with_time(())
+
+    def _with_time(self, values: Sequence[Value]) -> Statement | None:
+        query = self._with_views
+        stored = unindexed_times(query.tree, self._schema) if self._is_strict else []
+        return _bind_time(query, values, set(stored))
 
     @cached_property
     def _parameters(self) -> list[tree.Parameter]:
@@ -102,7 +134,9 @@ class QueryTimes:
         return [parameter for time in times for parameter in time.walk(tree.Parameter)]
 
 
-def _bind_time(query: Statement, values: Sequence[Value]) -> Statement | None:
+def _bind_time(
+    query: Statement, values: Sequence[Value], stored: set[tree.Expression]
+) -> Statement | None:
     marks = query.placeholders
     now = f"?{marks.count + 1}"
     edits: list[Edit] = []
@@ -121,7 +155,7 @@ def _bind_time(query: Statement, values: Sequence[Value]) -> Statement | None:
                 add_in_order(edits, *_replace_value(time, now))
                 if meaning is TimeArgument.SUBSECOND and call.function != "timediff":
                     add_in_order(edits, Edit(closing, closing, ", 'subsec'"))
-            elif meaning is TimeArgument.NOW or _may_compute_now(time, values):
+            elif meaning is TimeArgument.NOW or time in stored or _may_compute_now(time, values):
                 # Only SQLite knows whether "now" in double quotes is a column.
                 copy = query.numbered(time.start, time.stop, edits)
                 add_in_order(edits, Edit(time.start, time.start, "CASE lower("))
