@@ -15,6 +15,7 @@ from sqlalchemy import create_engine
 import pyrqlite.sqlite3
 from pyrqlite import Connection, DatabaseError
 from tests.support.clients import query
+from tests.support.plain_http import post
 from tests.support.servers import RunningServer
 
 JOBS = """
@@ -152,6 +153,30 @@ def test_change_log_is_not_scanned(other: Connection, server: RunningServer) -> 
     other.execute("ANALYZE")
     explain = "EXPLAIN QUERY PLAN SELECT seq, name FROM _pyrqlite_changes WHERE seq >= 9 LIMIT 2"
     assert on_write_connection(server, explain).startswith("SEARCH")
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("is_analyzed", [False, True])
+def test_write_undoes_a_nodes_own_statistics(
+    other: Connection, server: RunningServer, is_analyzed: bool
+) -> None:
+    add = "INSERT INTO visit (day) SELECT max(day) + 1 FROM visit WHERE day > 0 AND page = 'a'"
+    other.executescript("""
+        CREATE TABLE visit (day INT, page TEXT);
+        CREATE INDEX visit_day ON visit (day);
+        INSERT INTO visit VALUES (1, 'a');
+    """)
+    if is_analyzed:
+        other.execute("ANALYZE")
+    other.execute(add)
+
+    post(server.url, "/db/execute", ["ANALYZE"])  # the driver does not see this
+    other.execute(add)
+
+    if is_analyzed:
+        assert query(other, "SELECT stat FROM sqlite_stat1 WHERE tbl = 'visit'") == [("1 1",)]
+    else:
+        assert query(other, "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_stat1'") == []
 
 
 def test_optimize_skips_shadow_tables(other: Connection) -> None:
