@@ -57,6 +57,18 @@ def _server_call(needs: str) -> FunctionTemplate:
     return FunctionTemplate(f"{needs}(%(expressions)s)", frozenset({needs}))
 
 
+def _is_number(value: str) -> str:
+    """Return a condition that is true for a number, also as text. For the rest, math gives NULL."""
+    return f"{value}=CAST({value} AS NUMERIC)"
+
+
+def _only_text(function: str, *others: str) -> str:
+    """Return a CASE branch that refuses the values of `a` whose characters SQL cannot count."""
+    texts = "||".join(["a", *others])
+    refusal = _refusal(f"{function} takes neither bytes nor text with a NUL character")
+    return f"WHEN typeof(a)='blob' OR instr({texts},char(0)) THEN {refusal}"
+
+
 def _upper_half(value: str) -> str:
     """Return SQL that rounds a REAL to 26 bits. The product of two such numbers is exact."""
     return f"({value}*{2**27 + 1}.0-{value}*{2**27}.0)"
@@ -79,7 +91,7 @@ def _root(value: str) -> str:
     """Return SQL for a square root, iterating Newton's method until it stops decreasing."""
     return (
         f"(WITH RECURSIVE _root(v,x) AS (SELECT {value}+0.0,max({value}+0.0,1.0) UNION ALL "
-        "SELECT v,(x+v/x)/2 FROM _root WHERE (x+v/x)/2<x) "
+        "SELECT v,(x+v/x)/2 FROM _root WHERE v>0 AND (x+v/x)/2<x) "
         f"SELECT CASE WHEN v {_SPLITTABLE} THEN {_refine_root('v', 'min(x)')} "
         "WHEN v>0 THEN min(x) WHEN v=0 THEN 0.0 END FROM _root)"
     )
@@ -96,20 +108,22 @@ def _root_without_loop() -> FunctionTemplate:
 
     return _with_names(
         "a",
-        f"CASE WHEN a+0 {_SPLITTABLE} THEN {_refine_root('a', estimate)} WHEN a+0=0 THEN 0.0 "
+        f"CASE WHEN NOT {_is_number('a')} THEN NULL "
+        f"WHEN a+0 {_SPLITTABLE} THEN {_refine_root('a', estimate)} WHEN a+0=0 THEN 0.0 "
         f"WHEN a+0>0 THEN {_refusal('Sqrt takes no number outside of 1e-290 to 1e290 here')} END",
     )
 
 
+_OF_TEXT = f"WHEN NOT {_is_number('a')} OR NOT {_is_number('b')} THEN NULL"
 # SQLite's % operator truncates REAL operands, so it is correct only for whole numbers.
 _OF_WHOLE_NUMBERS = (
     "WHEN a=CAST(a AS INTEGER) AND b=CAST(b AS INTEGER) "
     f"AND max(abs(a+0.0),abs(b+0.0))<{2**63}.0 THEN (a+0.0)%%(b+0.0)"
 )
-# A non-recursive MOD for integers. It repeats its arguments far less than the general template.
-REMAINDER_OF_INTEGERS = _with_names(
-    "a,b",
-    f"CASE {_OF_WHOLE_NUMBERS} WHEN a+b IS NOT NULL "
+# An operand for that operator, as a REAL.
+WHOLE_NUMBER = _with_names(
+    "a",
+    f"CASE WHEN a=CAST(a AS INTEGER) AND abs(a+0.0)<{2**63}.0 THEN a+0.0 WHEN {_is_number('a')} "
     f"THEN {_refusal('Mod of integer fields takes only integers here')} END",
 ).sql
 # Binary long division: repeatedly subtract the largest b * 2^n that fits. Every step is exact.
@@ -118,8 +132,8 @@ REMAINDER_OF_INTEGERS = _with_names(
 _REMAINDER = (
     "(WITH RECURSIVE _given(a,b) AS (SELECT %(expressions)s),"
     "_mod(r,p,up,divisor,sign) AS (SELECT abs(CASE "
-    "WHEN a<>CAST(a AS NUMERIC) OR b<>CAST(b AS NUMERIC) THEN NULL "
-    f"{_OF_WHOLE_NUMBERS.replace('%', '%%')} WHEN b+0.0<>0 AND abs(a+0.0)<9e999 THEN a+0.0 END),"
+    f"{_OF_TEXT} {_OF_WHOLE_NUMBERS.replace('%', '%%')} "
+    "WHEN b+0.0<>0 AND abs(a+0.0)<9e999 THEN a+0.0 END),"
     "abs(b+0.0),1,abs(b+0.0),CASE WHEN a+0.0<0 THEN -1 ELSE 1 END FROM _given UNION ALL "
     "SELECT CASE WHEN up OR r<p THEN r ELSE r-p END,CASE WHEN up AND p<=r/2 THEN p*2 WHEN up THEN p ELSE p/2 END,"
     "up AND p<=r/2,divisor,sign FROM _mod WHERE r>=divisor) "
@@ -142,40 +156,63 @@ def _remainder_without_loop() -> FunctionTemplate:
 
     return _with_names(
         "a,b",
-        f"CASE {_OF_WHOLE_NUMBERS} WHEN abs(a+0.0)<abs(b+0.0) THEN a+0.0 "
+        f"CASE {_OF_TEXT} {_OF_WHOLE_NUMBERS} WHEN abs(a+0.0)<abs(b+0.0) THEN a+0.0 "
         f"WHEN abs((a+0.0)/b)<{2**52} AND abs(b+0.0) {_SPLITTABLE} "
         # If the quotient was rounded up, the remainder has the wrong sign. Correct it by one
         # divisor.
         f"THEN {rest}+(({rest})*sign(a+0.0)<0)*sign(a+0.0)*abs(b+0.0) "
-        "WHEN b<>0 AND abs(a+0.0)<9e999 "
+        "WHEN b+0.0<>0 AND abs(a+0.0)<9e999 "
         f"THEN {_refusal('Mod takes no fractions with a quotient above 4e15 here, nor huge numbers')} END",
     )
 
 
-def _rounded(*, upward: bool) -> FunctionTemplate:
-    """Return a CEILING or FLOOR template that preserves the argument's type, as SQLite does."""
+def _rounded(*, upward: bool) -> str:
+    """Return SQL for CEILING or FLOOR of `a` that preserves its type, as SQLite does."""
     # CAST truncates toward zero. The comparison is 1 if that was the wrong direction.
     if upward:
         correction = "+(a+0>CAST(a+0 AS INTEGER))"
     else:
         correction = "-(a+0<CAST(a+0 AS INTEGER))"
 
-    return _with_names(
-        "a",
+    return (
         "CASE WHEN typeof(a+0)='integer' OR abs(a+0)>=9007199254740992 THEN a+0 "
-        f"ELSE CAST(a+0 AS INTEGER){correction}+0.0 END",
+        f"ELSE CAST(a+0 AS INTEGER){correction}+0.0 END"
     )
+
+
+def _unless_text(body: str) -> FunctionTemplate:
+    """Return a template for `body`, which is NULL if `a` is no number."""
+    return _with_names("a", f"CASE WHEN {_is_number('a')} THEN {body} END")
+
+
+def _reversed(text: str, longest: int) -> str:
+    """Return SQL that reverses a `text` of at most `longest` characters."""
+    parts = [f"substr({text},-{place},1)" for place in range(1, longest + 1)]
+    while len(parts) > 1:  # SQLite limits the depth of an expression
+        groups = ["||".join(parts[start : start + 16]) for start in range(0, len(parts), 16)]
+        parts = [f"({group})" for group in groups]
+    return parts[0]
+
+
+# substr() counts from the start of the text, so halve the text until its parts are short.
+# `s` is a part, `n` is its length, and `p` is its position in the text.
+_REVERSE = (
+    "(WITH RECURSIVE _given(a) AS (SELECT %(expressions)s),_halves(h) AS (VALUES (0),(1)),"
+    f"_part(s,n,p) AS (SELECT CASE {_only_text('Reverse')} ELSE a END,length(a),0 FROM _given "
+    "UNION ALL SELECT substr(s,1+h*(n/2),(n+h)/2),(n+h)/2,p+h*(n/2) FROM _part,_halves WHERE n>16) "
+    "SELECT group_concat(r,'') FROM "
+    f"(SELECT {_reversed('s', 16)} AS r FROM _part WHERE n<=16 ORDER BY p DESC))"
+)
 
 
 def reverse_without_loop(longest: int) -> str:
     """Return a non-recursive REVERSE template that rejects strings over `longest` characters."""
-    parts = [f"substr(a,-{place},1)" for place in range(1, longest + 1)]
-    while len(parts) > 1:  # SQLite limits the depth of an expression
-        groups = ["||".join(parts[start : start + 16]) for start in range(0, len(parts), 16)]
-        parts = [f"({group})" for group in groups]
-
     refusal = _refusal(f"Reverse takes at most {longest} characters here: increase max_length")
-    return _with_names("a", f"CASE WHEN length(a)>{longest} THEN {refusal} ELSE {parts[0]} END").sql
+    return _with_names(
+        "a",
+        f"CASE {_only_text('Reverse')} WHEN length(a)>{longest} THEN {refusal} "
+        f"ELSE {_reversed('a', longest)} END",
+    ).sql
 
 
 def _variance(divisor: str, root: bool) -> tuple[FunctionTemplate, ...]:
@@ -221,28 +258,47 @@ def _hash(name: str) -> tuple[FunctionTemplate, ...]:
     )
 
 
+# The hex digits of a UUID (RFC 9562): the three after its version, and its second half.
+_AFTER_VERSION = "substr(hex(randomblob(2)),2)"
+_SECOND_HALF = "substr('89ab',1+(random()&3),1)||substr(hex(randomblob(8)),2)"
+# A UUID whose first half is the argument.
+COMPLETED_UUID = f"lower(%(expressions)s||{_SECOND_HALF})"
+
+
 def _uuid(first: str, version: int) -> tuple[FunctionTemplate, ...]:
-    """Return a UUID template (RFC 9562). `first` is the SQL for the first 12 hex digits."""
-    variant = "substr('89ab',1+(random()&3),1)"
-    rest = f"substr(hex(randomblob(2)),2)||{variant}||substr(hex(randomblob(8)),2)"
-    return (FunctionTemplate(f"lower({first}||'{version}'||{rest})"),)
+    """Return a UUID template. `first` is the SQL for the first 12 hex digits."""
+    return (FunctionTemplate(f"lower({first}||'{version}'||{_AFTER_VERSION}||{_SECOND_HALF})"),)
 
 
 _MILLISECONDS = "CAST(round(julianday('now')*86400000) AS INTEGER)-210866760000000"  # since 1970
-_PADDING = "CASE WHEN c IS NULL THEN NULL WHEN b<0 THEN substr(a,1,max(length(a)+b,0)) "
+_PADDING = (
+    f"CASE WHEN c IS NULL THEN NULL {_only_text('Padding', 'c')} "
+    "WHEN b<0 THEN substr(a,1,max(length(a)+b,0)) "
+)
+_ON_SERVER = ("ACOS", "ASIN", "ATAN", "ATAN2", "COS", "EXP", "LN", "LOG", "SIN", "TAN")
+_DEGREES_PER_RADIAN = repr(180 / math.pi)
+_RADIANS_PER_DEGREE = repr(math.pi / 180)
 
+# Shorter templates for an argument that cannot be text.
+OF_NUMBERS = {
+    "CEILING": _with_names("a", _rounded(upward=True)).sql,
+    "FLOOR": _with_names("a", _rounded(upward=False)).sql,
+    "DEGREES": f"((%(expressions)s)*{_DEGREES_PER_RADIAN})",
+    "RADIANS": f"((%(expressions)s)*{_RADIANS_PER_DEGREE})",
+}
 TEMPLATES: dict[str, tuple[FunctionTemplate, ...]] = {
     "BITXOR": (_with_names("a,b", "(a|b)-(a&b)"),),
-    "CEILING": (_rounded(upward=True),),
-    "FLOOR": (_rounded(upward=False),),
-    "DEGREES": (FunctionTemplate(f"((%(expressions)s)*{180 / math.pi!r})"),),
-    "RADIANS": (FunctionTemplate(f"((%(expressions)s)*{math.pi / 180!r})"),),
+    "CEILING": (_unless_text(_rounded(upward=True)),),
+    "FLOOR": (_unless_text(_rounded(upward=False)),),
+    "DEGREES": (_unless_text(f"a*{_DEGREES_PER_RADIAN}"),),
+    "RADIANS": (_unless_text(f"a*{_RADIANS_PER_DEGREE}"),),
     "PI": (FunctionTemplate(f"({math.pi!r})"),),
     "MOD": (FunctionTemplate(_REMAINDER, has_loop=True), _remainder_without_loop()),
     "SQRT": (
         _server_call("sqrt"),
         FunctionTemplate(
-            f"(WITH _given(a) AS (SELECT %(expressions)s) SELECT {_root('a')} FROM _given)",
+            "(WITH _given(a) AS (SELECT %(expressions)s) "
+            f"SELECT CASE WHEN {_is_number('a')} THEN {_root('a')} END FROM _given)",
             has_loop=True,
         ),
         _root_without_loop(),
@@ -255,16 +311,15 @@ TEMPLATES: dict[str, tuple[FunctionTemplate, ...]] = {
         ),
     ),
     "RPAD": (_with_names("a,b,c", f"{_PADDING}ELSE substr(a||{_repeated('b', 'c')},1,b) END"),),
-    "REPEAT": (_with_names("a,b", f"CASE WHEN b IS NOT NULL THEN {_repeated('b', 'a')} END"),),
-    "REVERSE": (
-        FunctionTemplate(
-            "(WITH _given(a) AS (SELECT %(expressions)s) "
-            "SELECT (WITH RECURSIVE _reversed(i,s) AS (SELECT length(a),'' UNION ALL "
-            "SELECT i-1,s||substr(a,i,1) FROM _reversed WHERE i>0) "
-            "SELECT s FROM _reversed WHERE i=0) FROM _given)",
-            has_loop=True,
+    "REPEAT": (
+        _with_names(
+            "a,b",
+            # Django would multiply a number.
+            "CASE WHEN b IS NULL THEN NULL WHEN typeof(a) IN ('text','null') "
+            f"THEN {_repeated('b', 'a')} ELSE {_refusal('Repeat takes only text: use Cast')} END",
         ),
     ),
+    "REVERSE": (FunctionTemplate(_REVERSE, has_loop=True),),
     "VAR_POP": _variance("count(value)", root=False),
     "VAR_SAMP": _variance("(count(value)-1)", root=False),
     "STDDEV_POP": _variance("count(value)", root=True),
@@ -279,12 +334,9 @@ TEMPLATES: dict[str, tuple[FunctionTemplate, ...]] = {
     # 53 random bits, like Python's random().
     "RAND": (FunctionTemplate("(((random()>>11)&9007199254740991)/9007199254740992.0)"),),
     "COT": (FunctionTemplate("(1.0/tan(%(expressions)s))", frozenset({"tan"})),),
-    "SIGN": (_server_call("sign"), _with_names("a", "(a+0>0)-(a+0<0)")),
+    "SIGN": (_server_call("sign"), _unless_text("(a+0>0)-(a+0<0)")),
     "POWER": (_server_call("power"), _server_call("pow")),
-    **{
-        name: (_server_call(name.lower()),)
-        for name in ("ACOS", "ASIN", "ATAN", "ATAN2", "COS", "EXP", "LN", "LOG", "SIN", "TAN")
-    },
+    **{name: (_server_call(name.lower()),) for name in _ON_SERVER},
     **{
         name: _hash(name.lower())
         for name in ("MD5", "SHA1", "SHA224", "SHA256", "SHA384", "SHA512")
@@ -295,6 +347,7 @@ SUBQUERY_AGGREGATES = frozenset(
     {"VAR_POP", "VAR_SAMP", "STDDEV_POP", "STDDEV_SAMP", "BIT_AND", "BIT_OR", "BIT_XOR"}
 )
 AGGREGATES = SUBQUERY_AGGREGATES | {"ANY_VALUE"}
+MATH = frozenset({*OF_NUMBERS, *_ON_SERVER, "PI", "MOD", "SQRT", "COT", "SIGN", "POWER"})
 RANDOM = frozenset({"RAND", "UUIDV4", "UUIDV7"})
 _EXTENSIONS = {
     "REGEXP": "regexp",

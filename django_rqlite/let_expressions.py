@@ -42,7 +42,7 @@ class Place(enum.Enum):
     """The context of an expression, which determines whether let-expressions are inlined."""
 
     QUERY = enum.auto()  # inline if short, so that a matching expression index can be used
-    # Inline if possible. Inside the let-expression's subquery, a window function or count(*) would
+    # Always inline. Inside the let-expression's subquery, a window function or count(*) would
     # see only one row instead of the outer query's rows.
     WINDOW = enum.auto()
     SCHEMA = enum.auto()  # always inline
@@ -66,7 +66,7 @@ def has_subquery(sql: str) -> bool:
 def inline(sql: str, params: Sequence[Any], place: Place) -> tuple[str, Sequence[Any]]:
     """Inline the let-expressions in `sql`, and return the new SQL and parameters.
 
-    `place` determines which ones are inlined. With `Place.SCHEMA`, NotSupportedError is raised if
+    `place` determines which ones are inlined. Outside `Place.QUERY`, NotSupportedError is raised if
     inlining would duplicate a random function or make the SQL too long.
     """
     for max_length, cached_inline_text in _CACHES:
@@ -139,7 +139,8 @@ def _let_expression(head: str, tokens: Iterator[str], place: Place) -> str:
     arguments = [value.strip() for value in _items(tokens, place)]
     body = ",".join(_items(tokens, place)).removeprefix(" SELECT ").removesuffix(_TAIL)
 
-    subquery = bind(names, ",".join(arguments), body)
+    # Under another name, the enclosing expressions do not try to inline it again.
+    subquery = f"(WITH _kept({names}) AS (SELECT {','.join(arguments)}) SELECT {body} FROM _kept)"
     if len(arguments) != len(names.split(",")):
         return subquery  # let SQLite report the wrong argument count
 
@@ -158,16 +159,15 @@ def _let_expression(head: str, tokens: Iterator[str], place: Place) -> str:
             repeated.update(TOKEN.findall(value))
 
     if any(map(_RANDOM.fullmatch, repeated)):
-        problem = "would generate a random value several times: use a Python default instead"
+        problem = "would generate a random value several times: compute that value in Python"
     elif length > _MAX_SQL_LENGTH:
-        problem = "would be too long: move its subexpressions into separate generated fields"
+        problem = "would be too long: compute its parts separately, as in generated fields"
     elif place is Place.QUERY and (length > len(subquery) + _MAX_GROWTH or "SELECT" in repeated):
         return subquery
     else:
         return f"({''.join(parts)})"
 
-    if place is Place.SCHEMA:
-        raise NotSupportedError(
-            f"This expression cannot be stored in the schema, because its SQL {problem}"
-        )
-    return subquery
+    if place is Place.QUERY:
+        return subquery
+    use = "be stored in the schema" if place is Place.SCHEMA else "take a window function or count"
+    raise NotSupportedError(f"This expression cannot {use}, because its SQL {problem}")

@@ -71,7 +71,9 @@ def test_inlining_preserves_strings_identifiers_and_parameter_order() -> None:
 @pytest.mark.parametrize("value", ["random()", "(SELECT 1)", "'" + "long" * 500 + "'"])
 def test_some_values_are_not_inlined_in_queries(value: str) -> None:
     sql = bind("a", value, "a-a")
-    assert inline(sql, (), Place.QUERY) == (sql, ())
+    kept, _ = inline(sql, (), Place.QUERY)
+    assert kept.count(value) == 1
+    assert inline(kept, (), Place.WINDOW) == (kept, ())
 
 
 @given(TEXT, COUNT, TEXT)

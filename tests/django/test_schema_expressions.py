@@ -101,6 +101,8 @@ EXPRESSIONS: dict[str, list[Any]] = {
         f.Mod("x", 0.1),
         f.Mod("price", Decimal("0.5")),
         f.Mod(100, "n"),
+        f.Mod(f.Mod(f.Mod("n", 11), "n") * 31 + F("n"), 7),
+        f.Mod(f.Mod("n", 5) / 2, 1),
         f.Floor(f.Mod(f.Ceil("x"), 7)),
         F("n").bitxor(5),
         F("n").bitxor(F("n") % 3).bitxor(-1),
@@ -286,6 +288,7 @@ def test_defaults() -> None:
             "today": models.DateField(db_default=f.TruncDate(f.Now(), tzinfo=BERLIN)),
             "code": models.TextField(db_default=f.Reverse(f.LPad(Value("7%"), 4, Value("0")))),
             "chance": models.FloatField(db_default=f.Random() * f.Floor(Value(2.5))),
+            "angle": models.FloatField(db_default=f.Radians(f.Round(f.Random() * 360))),
         }
 
     sample = model(**fields())
@@ -355,6 +358,57 @@ def test_functions_applied_to_windows_and_aggregates() -> None:
         sample.objects.values("note").annotate(a=f.Mod(Count("*"), 3), b=f.Sqrt(Count("*"))),
     ):
         assert list(query) == list(query.using("stock"))
+
+
+def test_text_is_no_number() -> None:
+    functions = (f.Floor, f.Ceil, f.Degrees, f.Radians, f.Sqrt)
+    expressions = [*(function("x") for function in functions), f.Mod("x", 2), f.Mod(7, "n")]
+    sample = model(**{f"g{n}": generated_field(call) for n, call in enumerate(expressions)})
+    create(sample)
+    for alias in BOTH:
+        # As after an import from CSV.
+        fetch_all(alias, "INSERT INTO sample (n, x) VALUES ('', ''), ('2 kg', '1,5'), (2, 4)")
+
+    assert_same("SELECT * FROM sample ORDER BY id")
+    query = sample.objects.order_by("id").values_list(*expressions)
+    assert list(query) == list(query.using("stock"))
+
+
+def test_text_functions_refuse_what_they_cannot_count() -> None:
+    sample = model()
+    create(sample, "default")
+    sample.objects.create(name="a\0b", n=7)
+    for call in f.Reverse("name"), f.Reverse(Value(b"ab")), f.RPad("name", 5), f.Repeat("n", 2):
+        with pytest.raises(NotSupportedError, match="takes"):
+            list(sample.objects.values_list(call))
+
+
+def test_nested_mod_of_integers_is_linear() -> None:
+    sample = model()
+    create(sample)
+    fill(sample)
+    call = Window(f.Lag("n"), order_by="id")
+    sizes = []
+    for divisor in (1000, 100, 11, 7, 5):
+        call = f.Mod(call, divisor)
+        query = sample.objects.order_by("id").values_list(call)
+        sizes.append(len(str(query.query)))
+
+    assert sizes[-1] < 5 * sizes[0]
+    assert list(query) == list(query.using("stock"))
+
+
+def test_a_window_function_never_enters_a_subquery() -> None:
+    sample = model()
+    rank = Window(f.RowNumber(), order_by="id")
+    for call in f.Floor(rank + f.Random()), f.Sqrt(f.Sqrt(rank)):
+        with pytest.raises(NotSupportedError, match="window function"):
+            list(sample.objects.values_list(call))
+
+    create(sample, "default")
+    sample.objects.bulk_create(sample() for _ in range(3))
+    total = Window(models.Sum(f.Floor(f.Random()) + 1), order_by="id")
+    assert list(sample.objects.order_by("id").values_list(total, flat=True)) == [1, 2, 3]
 
 
 def test_each_row_gets_its_own_random_value() -> None:

@@ -16,10 +16,11 @@ from django.db.models import F
 from django.db.models.functions import Coalesce
 from django.test.utils import CaptureQueriesContext
 
-from django_rqlite.functions import SUBQUERY_AGGREGATES, TEMPLATES, template_of
+from django_rqlite.functions import SUBQUERY_AGGREGATES, template_of
 from tests.django.temporary_models import create, model
 
-VALUES = [None, 0, 7, -7.5, 0.1, 1e300, 5e-324, float("inf"), "", "abc", "12abc", " 3 ", b"7"]
+EXTREMES = [1e300, 5e-324, float("inf")]  # the templates without a loop may refuse these
+VALUES = [None, 0, 7, -7.5, 0.1, *EXTREMES, "", "abc", "12abc", " 3 ", "1.5", b"7"]
 # The functions whose templates have a subquery, and their other arguments.
 NESTABLE = {
     "MOD": ",7",
@@ -28,6 +29,7 @@ NESTABLE = {
     "CEILING": "",
     "FLOOR": "",
     "SIGN": "",
+    "DEGREES": "",
     "BITXOR": ",7",
     "REPEAT": ",2",
     "LPAD": ",9,'x'",
@@ -42,8 +44,8 @@ def sqlite() -> Iterator[apsw.Connection]:
         yield connection
 
 
-def sql_of(name: str, arguments: str) -> str:
-    sql = template_of(name, ()) % {"expressions": arguments, "distinct": ""}
+def sql_of(name: str, arguments: str, *, loops: bool = True) -> str:
+    sql = template_of(name, (), loops=loops) % {"expressions": arguments, "distinct": ""}
     return sql.replace("%%", "%")
 
 
@@ -54,20 +56,36 @@ def steps_of(sqlite: apsw.Connection, sql: str) -> int:
     return next(steps)
 
 
-def test_mod_is_sqlites_for_any_operands(sqlite: apsw.Connection) -> None:
-    sql = f"SELECT {sql_of('MOD', '?1,?2')}, mod(?1, ?2)"
-    sqlite.set_progress_handler(lambda: True, 10_000_000)
-    for operands in itertools.product(VALUES, repeat=2):
-        found, expected = sqlite.execute(sql, operands, can_cache=False).get
+@pytest.mark.every_case
+@pytest.mark.parametrize("loops", [True, False])
+@pytest.mark.parametrize("name", ["MOD", "SQRT", "CEILING", "FLOOR", "DEGREES", "RADIANS", "SIGN"])
+def test_math_is_sqlites_for_any_operands(sqlite: apsw.Connection, name: str, loops: bool) -> None:
+    marks = ["?1", "?2"] if name == "MOD" else ["?1"]
+    arguments = ",".join(marks)
+    sql = f"SELECT {sql_of(name, arguments, loops=loops)}, {name}({arguments})"
+    values = [value for value in VALUES if loops or value not in EXTREMES]
+    steps = itertools.count()
+    sqlite.set_progress_handler(lambda: next(steps) > 100, 100_000)
+    for operands in itertools.product(values, repeat=len(marks)):
+        found, expected = sqlite.execute(sql, operands).get
         assert found == expected, operands
 
 
-def test_other_loops_end(sqlite: apsw.Connection) -> None:
-    looping = {name for name, group in TEMPLATES.items() if any(each.has_loop for each in group)}
-    sqlite.set_progress_handler(lambda: True, 1_000_000)
-    for name, value in itertools.product(looping - {"MOD"}, VALUES):
-        sql = f"SELECT hex({sql_of(name, '?')})"
-        assert sqlite.execute(sql, [value], can_cache=False).fetchall()
+def test_reverse_splits_long_text(sqlite: apsw.Connection) -> None:
+    """SQLite's substr() takes time in proportion to its text."""
+    lengths = []
+
+    def substr(text: str, start: int, count: int) -> str:
+        lengths.append(len(text))
+        return text[start - (start > 0) :][:count] if -start <= len(text) else ""
+
+    text = "".join(map(chr, range(200, 2203)))
+    query = f"SELECT {sql_of('REVERSE', '?')}"
+    assert sqlite.execute(query, [text]).get == text[::-1]
+
+    sqlite.create_scalar_function("substr", substr, 3)
+    assert sqlite.execute(query, [text]).get == text[::-1]
+    assert sum(lengths) < 50 * len(text)
 
 
 @pytest.mark.every_case
