@@ -54,7 +54,8 @@ def _default_factory(types: tuple[object, ...]) -> RowFactory[Any] | None:
         values = []
         for value, parse in zip(row, parsers, strict=True):
             if parse is not None and value is not None:
-                value = parse(str(value)) if value != "" else None
+                text = value.decode() if type(value) is bytes else str(value)
+                value = parse(text) if text else None
             values.append(value)
         return tuple(values)
 

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import NoReturn
 
 import pyrqlite
+from django_rqlite.driver_cursor import DriverCursor
 
 _USE_DEADLINE = "limit the duration of statements with the `deadline` option"
 _USE_SERVER_EXTENSIONS = (
@@ -27,6 +28,8 @@ def _unsupported(name: str, advice: str) -> Callable[..., NoReturn]:
 
 class DriverConnection(pyrqlite.Connection):
     """A driver connection that gives advice to packages that take it for a `sqlite3` connection."""
+
+    _cursor_class = DriverCursor
 
     backup = _unsupported("backup", "use `pyrqlite backup`, or django-dbbackup's default connector")
     blobopen = _unsupported("blobopen", "read and write the whole value with SQL")

@@ -14,7 +14,9 @@ from __future__ import annotations
 
 import datetime
 import decimal
+import math
 import sqlite3
+from collections import ChainMap
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Generic, TypeVar
@@ -61,16 +63,8 @@ def _select_adapters() -> dict[type, Adapter]:
         if kind in _LIBRARY_TYPES and (adapter is str or _is_of_library(adapter)):
             continue
 
-        selected[kind] = partial(_adapt_time, adapter) if kind is datetime.time else adapter
+        selected[kind] = adapter
     return selected
-
-
-def _adapt_time(adapter: Adapter, value: datetime.time) -> Any:
-    """Call `adapter`, but keep the default format if it is a copy of pandas' adapter."""
-    adapted = adapter(value)
-    if adapted == value.isoformat("microseconds"):
-        return value.isoformat()
-    return adapted
 
 
 def _select_converters() -> dict[str, Converter]:
@@ -97,7 +91,7 @@ application_converters = _Selection(_select_converters, sqlite3.converters, type
 def with_sqlite3_adapters(parameters: Any) -> Any:
     """Return a statement's parameters after the application's `sqlite3` adapters."""
     adapters = application_adapters()
-    if not adapters or parameters is None or isinstance(parameters, str | bytes):
+    if not adapters:
         return parameters
 
     def adapt(value: object) -> object:
@@ -106,11 +100,29 @@ def with_sqlite3_adapters(parameters: Any) -> Any:
             return value
         return types.to_sqlite_type(adapter(value))
 
+    return _map_values(adapt, parameters)
+
+
+def as_sqlite3_binds(parameters: Any) -> Any:
+    """Like `with_sqlite3_adapters`, but also turn NaN into NULL, as SQLite does."""
+    return _map_values(_none_for_nan, with_sqlite3_adapters(parameters))
+
+
+def _none_for_nan(value: object) -> object:
+    if isinstance(value, float) and math.isnan(value):
+        return None
+    return value
+
+
+def _map_values(function: Callable[[object], object], parameters: Any) -> Any:
     if isinstance(parameters, Mapping):
-        return {name: adapt(value) for name, value in parameters.items()}
-    if not hasattr(parameters, "__getitem__"):
-        return parameters  # the driver reports the wrong type
-    return list(map(adapt, parameters))
+        mapped = {name: function(value) for name, value in parameters.items()}
+        if hasattr(parameters, "__missing__"):  # such as a defaultdict
+            return ChainMap(mapped, parameters)  # type: ignore[arg-type]
+        return mapped
+    if isinstance(parameters, str | bytes) or not hasattr(parameters, "__getitem__"):
+        return parameters  # the driver accepts None, and reports a wrong type
+    return list(map(function, parameters))
 
 
 def sets_with_sqlite3_adapters(parameter_sets: Iterable[Any]) -> Iterable[Any]:

@@ -6,6 +6,7 @@ import datetime
 import json
 import sqlite3
 import uuid
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import closing
 from decimal import Decimal
@@ -89,13 +90,36 @@ def test_pandas_changes_no_format(shop: Any) -> None:
     assert cursor.execute("SELECT 'soon' AS \"day [date]\"").fetchall() == [(None,)]
 
 
-def test_a_copy_of_pandas_time_adapter_changes_no_format(shop: Any) -> None:
-    query = ("SELECT %s", [datetime.time(1, 2)])
+def test_the_applications_time_adapter_applies(shop: Any) -> None:
     sqlite3.register_adapter(datetime.time, lambda time: time.isoformat("microseconds"))
-    assert shop.cursor().execute(*query).fetchall() == [("01:02:00",)]
+    cursor = shop.cursor().execute("SELECT %s", [datetime.time(1, 2)])
+    assert cursor.fetchall() == [("01:02:00.000000",)]
 
-    sqlite3.register_adapter(datetime.time, lambda time: time.isoformat("minutes"))
-    assert shop.cursor().execute(*query).fetchall() == [("01:02",)]
+
+def use_raw_connection(connection: Any) -> list[Any]:
+    connection.ensure_connection()
+    raw = connection.connection
+    assert raw.execute("CREATE TABLE item (price cents, day date)").fetchall() == []
+    raw.execute("INSERT INTO item VALUES (:price, '2026-03-01')", defaultdict(lambda: 5))
+    raw.execute("INSERT INTO item VALUES (?, '2026-03-02')", [Decimal("1.10")])
+    raw.cursor().executemany("INSERT INTO item VALUES (?, NULL)", [[Decimal(2)]])
+
+    query = "SELECT *, price + 0 FROM item ORDER BY price"
+    results = [raw.execute(query).fetchall()]
+    raw.row_factory = sqlite3.Row
+    raw.text_factory = bytes
+    results += [dict(row) for row in raw.execute(query)]
+    results.append(connection.cursor().execute(query).fetchone()["day"])
+    return results
+
+
+def test_raw_connection_as_on_sqlite(shop: Any) -> None:
+    sqlite3.register_adapter(Decimal, lambda price: int(price * 100))
+    settings = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+    oracle = ConnectionHandler({"default": settings})["default"]
+    expected = use_raw_connection(oracle)
+    oracle.connection.close()
+    assert use_raw_connection(shop) == expected
 
 
 def test_default_converters(shop: Any) -> None:
