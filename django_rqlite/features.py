@@ -8,6 +8,7 @@ from django.db.backends.sqlite3.features import DatabaseFeatures as SQLiteFeatur
 from django.utils.functional import cached_property
 
 from django_rqlite.dbapi import MINIMUM_VERSION
+from django_rqlite.settings import is_url
 from django_rqlite.skips import skips
 
 
@@ -52,8 +53,7 @@ class DatabaseFeatures(SQLiteFeatures):
     @cached_property
     def can_clone_databases(self) -> bool:
         """Whether tests can run in parallel. False if TEST NAME is the URL of a server."""
-        name = self.connection.settings_dict["TEST"]["NAME"] or ":memory:"
-        return not str(name).startswith(("http://", "https://"))
+        return not is_url(self.connection.settings_dict["TEST"]["NAME"])
 
     @cached_property
     def django_test_skips(self) -> dict[str, set[str]]:

@@ -16,6 +16,7 @@ from urllib.parse import unquote, urlsplit
 from weakref import WeakSet
 
 from pyrqlite._client_objects.client_state import ClientState
+from pyrqlite._options.spellings import is_url
 from pyrqlite._plan.stable_column_names import arranged, with_numbers
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import ParameterSet
@@ -47,7 +48,7 @@ def attach(
 
 
 def _check_file(client: ClientState, name: str) -> None:
-    if name.lower().startswith(("http://", "https://")) or client.is_redirected(name):
+    if is_url(name) or client.is_redirected(name):
         raise NotSupportedError(
             "only local files can be attached, but this name refers to a cluster: open a separate "
             "connection to it"

@@ -10,9 +10,10 @@ from pyrqlite._options.values import FALSE, TLS_OPTIONS
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import split_nodes
 
-_FRAMEWORK_SCHEMES = ("rqlite:", "rqlite+", "sqlite+")
+_HTTP = ("http://", "https://")
+_FRAMEWORK_SCHEME = r"(?i)(?:rqlite(?:\+\w+)?|(?P<sqlite>sqlite)\+rqlite)://"
 _FRAMEWORK_URL = (
-    r"(?i)(?:rqlite(?:\+\w+)?|(?P<sqlite>sqlite)\+rqlite)://(?P<credentials>[^:/?]*(?::[^@]*)?@)?"
+    rf"{_FRAMEWORK_SCHEME}(?P<credentials>[^:/?]*(?::[^@]*)?@)?"
     r"(?P<hosts>\[[^/?@]*\]|[^/?@]*?)(?P<port>:\d+)?(?:/(?P<name>[^?@]*))?(?:\?(?P<query>[^@]*))?"
 )
 # Options in such a URL that configure the framework, and mean nothing to the driver.
@@ -20,6 +21,18 @@ _FRAMEWORK_OPTIONS = (
     r"AUTOCOMMIT|(?i:check_same_thread|cached_statements|max_redirects|transaction_mode"
     r"|init_command|atomic_requests|conn_max_age|conn_health_checks|disable_server_side_cursors)"
 )
+
+
+def is_url(target: str) -> bool:
+    """Return whether a target has one of the URL schemes that the driver accepts.
+
+    >>> is_url("HTTPS://a"), is_url("sqlite+rqlite:///app.db"), is_url("file:app.db")
+    (True, True, False)
+    """
+    start = target.lstrip().lower()
+    if start.startswith(_HTTP):
+        return True
+    return "://" in start and re.match(_FRAMEWORK_SCHEME, start) is not None
 
 
 def translate(target: str, *, is_secure: bool = False) -> tuple[str, dict[str, str]]:
@@ -36,14 +49,13 @@ def translate(target: str, *, is_secure: bool = False) -> tuple[str, dict[str, s
         return f"file:{_path(target[5:])}", {}
 
     target = target.strip()
-    if target.lower().startswith(_FRAMEWORK_SCHEMES):
+    if target.lower().startswith(_HTTP):
+        scheme, _, rest = target.partition(":")
+        target = f"{scheme.lower()}:{rest}"
+    elif is_url(target):
         url = re.fullmatch(_FRAMEWORK_URL, target)
         if url is not None:
             return _from_framework_url(url, is_secure)
-
-    if target.lower().startswith(("http://", "https://")):
-        scheme, _, rest = target.partition(":")
-        target = f"{scheme.lower()}:{rest}"
     return target, {}
 
 
