@@ -23,6 +23,7 @@ from typing import Any, Generic, TypeVar
 
 from pyrqlite import types
 from pyrqlite._engine.parameter_source import AdaptedSets
+from pyrqlite._sql.numeric_placeholders import by_appearance, may_differ
 from pyrqlite.types import Adapter, Converter
 
 K = TypeVar("K")
@@ -88,8 +89,19 @@ application_adapters = _Selection(_select_adapters, sqlite3.adapters, types.adap
 application_converters = _Selection(_select_converters, sqlite3.converters, types.converters).get
 
 
-def with_sqlite3_adapters(parameters: Any) -> Any:
-    """Return a statement's parameters after the application's `sqlite3` adapters."""
+def sqlite3_parameters(sql: object, parameters: Any) -> Any:
+    """Apply the application's `sqlite3` adapters, and bind `:1` and `:2` as `sqlite3` does."""
+    return by_appearance(sql, _adapted(parameters))
+
+
+def sqlite3_parameter_sets(sql: object, parameter_sets: Iterable[Any]) -> Iterable[Any]:
+    """Apply `sqlite3_parameters` to each parameter set of `executemany`, as it is read."""
+    if not (application_adapters() or may_differ(sql)):
+        return parameter_sets
+    return AdaptedSets(partial(sqlite3_parameters, sql), parameter_sets)
+
+
+def _adapted(parameters: Any) -> Any:
     adapters = application_adapters()
     if not adapters:
         return parameters
@@ -103,9 +115,9 @@ def with_sqlite3_adapters(parameters: Any) -> Any:
     return _map_values(adapt, parameters)
 
 
-def as_sqlite3_binds(parameters: Any) -> Any:
-    """Like `with_sqlite3_adapters`, but also turn NaN into NULL, as SQLite does."""
-    return _map_values(_none_for_nan, with_sqlite3_adapters(parameters))
+def without_nan(parameters: Any) -> Any:
+    """Turn NaN into NULL, as SQLite does."""
+    return _map_values(_none_for_nan, parameters)
 
 
 def _none_for_nan(value: object) -> object:
@@ -123,13 +135,6 @@ def _map_values(function: Callable[[object], object], parameters: Any) -> Any:
     if isinstance(parameters, str | bytes) or not hasattr(parameters, "__getitem__"):
         return parameters  # the driver accepts None, and reports a wrong type
     return list(map(function, parameters))
-
-
-def sets_with_sqlite3_adapters(parameter_sets: Iterable[Any]) -> Iterable[Any]:
-    """Apply `with_sqlite3_adapters` to each parameter set of `executemany`, as it is read."""
-    if not application_adapters():
-        return parameter_sets
-    return AdaptedSets(with_sqlite3_adapters, parameter_sets)
 
 
 def sqlite3_converter(

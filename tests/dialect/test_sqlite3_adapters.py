@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import json
+import math
 import sqlite3
 from typing import Any
 from unittest import mock
@@ -24,6 +25,10 @@ def tokens(engine: Engine) -> list[Any]:
         run("INSERT INTO token VALUES (?, ?)", [(noon, "[1]"), (noon.replace(hour=8), "")])
         result = run("SELECT *, '2' AS \"n [json]\" FROM token WHERE expires <= ?", (noon,))
         found = [list(result.keys()), *map(tuple, result)]
+
+        run("CREATE TABLE reading (value REAL)")
+        run("INSERT INTO reading VALUES (?)", [(math.nan,), (1.5,)])
+        found += map(tuple, run("SELECT value, :gap FROM reading", {"gap": math.nan}))
 
         sql = "SELECT scopes FROM token WHERE expires = ?"
         return found + list(map(tuple, run(sql, (noon,), {"stream_results": True})))
