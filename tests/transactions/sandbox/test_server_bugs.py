@@ -49,6 +49,10 @@ FOR_SERVER = [
     ("UPDATE account SET points = -9223372036854775808.0", "SELECT points FROM account"),
     ("UPDATE account SET raw = raw + 'inf'", "SELECT raw FROM account"),
     ("UPDATE tag SET name = 'Inf'", "SELECT sum(name) FROM tag"),
+    ("UPDATE tag SET name = 'Inf'", "SELECT id FROM tag WHERE CAST(name AS REAL) > 5"),
+    ("UPDATE tag SET name = '-inf'", "SELECT id FROM tag WHERE 2 * (SELECT name) = 0"),
+    ("UPDATE tag SET name = 'inf'", "SELECT id FROM tag GROUP BY id HAVING avg(name) = 0"),
+    ("UPDATE tag SET is_used = -('\"inf\"' ->> '$')", "SELECT is_used FROM tag"),
     ("INSERT INTO stock VALUES (1, 0)", "SELECT loss FROM stock"),
     ("UPDATE account SET points = round(raw - 0.2)", "SELECT points FROM account"),
     ("UPDATE account SET points = round((SELECT 0.2 - raw), 0)", "SELECT points FROM account"),
@@ -65,6 +69,7 @@ FOR_SANDBOX = [
     ("DELETE FROM tag WHERE id NOT IN (SELECT tag FROM post WHERE day)", "SELECT id FROM tag"),
     ("UPDATE account SET points = 0, balance = 0.0, raw = 0.0", "SELECT * FROM account"),
     ("UPDATE account SET points = round(raw), raw = round(raw - 0.2, 2)", "SELECT * FROM account"),
+    ("UPDATE tag SET name = 'INF', is_used = id + 1", "SELECT name, is_used * 2 FROM tag"),
     (f"{UPSERT} price = excluded.price", "SELECT price FROM item"),
     (TOUCH, "SELECT j.key, path FROM tag, json_tree('{\"a\":[1,[2]]}', '$.a') j"),
     ("UPDATE account SET points = 1", FRAME.format("RANGE", 0.1, 0.2)),
@@ -93,6 +98,16 @@ def test_rounding_in_the_schema(client: Connection, other: Connection, calls: li
     assert not any(call.dry_runs for call in calls)
     client.execute("INSERT INTO score VALUES (2, 0.7 - 0.2)")
     assert any(call.dry_runs for call in calls)
+
+
+def test_arithmetic_still_matches_its_index(client: Connection, other: Connection) -> None:
+    other.execute("CREATE UNIQUE INDEX slot ON post (day * 24 + author)")
+    client.execute(
+        "INSERT INTO post VALUES (3, 1, 1, 1) ON CONFLICT (day * 24 + author) DO NOTHING"
+    )
+    assert query(
+        client, "SELECT count(*) FROM post INDEXED BY slot WHERE day * 24 + author = 25"
+    ) == [(1,)]
 
 
 def test_negative_zero_in_a_write_that_runs_later(client: Connection, other: Connection) -> None:
