@@ -1,0 +1,395 @@
+"""Plan consecutive statements of a script, and send them in one atomic request.
+
+| rule                                        | without it                                         |
+|---------------------------------------------|----------------------------------------------------|
+| each statement is planned                   | times and random values would differ between nodes |
+| plans reflect earlier DDL in the script     | they would miss new defaults, keys and triggers    |
+| queries are evaluated in one step           | an error at a later row would not stop the script  |
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Sequence, Set
+from itertools import chain, groupby, repeat
+
+from pyrqlite._database.delivery.exactly_once import (
+    MAX_PREPARATIONS,
+    OldSchemaError,
+    schema_keeps_changing,
+)
+from pyrqlite._database.delivery.write_request import WriteForm, renew_triggers
+from pyrqlite._database.prepare import (
+    check_unplanned,
+    guards_for,
+    prepare,
+    stores_rows,
+)
+from pyrqlite._database.schema_loader import (
+    current_schema,
+    expected_definitions,
+    expire_after_ddl,
+    schema_after,
+)
+from pyrqlite._database.state.session import CallOptions, CursorResult
+from pyrqlite._database.system_tables.tracked_tables import with_tracking
+from pyrqlite._database.writes.autocommit import send_with_versions
+from pyrqlite._database.writes.foreign_key_choice import (
+    check_foreign_key_choice,
+    has_missed_foreign_key,
+    setting_for,
+)
+from pyrqlite._database.writes.key_reservation import with_next_key_in_text
+from pyrqlite._database.writes.node_differences import check_nodes
+from pyrqlite._engine.engine_session import EngineSession
+from pyrqlite._engine.pragma_emulation import (
+    try_optimize,
+)
+from pyrqlite._engine.script_counters import ScriptCounters
+from pyrqlite._engine.script_queries import in_one_step
+from pyrqlite._engine.script_schema import predict_schema
+from pyrqlite._plan.binding.statement_shape import may_insert_into, runs_stored_sql
+from pyrqlite._plan.binding.system_table_names import ROW_KEYS
+from pyrqlite._plan.binding.used_tables import relations_in
+from pyrqlite._plan.conflicts.read_write_sets import DDL, UNKNOWN
+from pyrqlite._plan.conflicts.schema_fingerprint import used_names, with_children
+from pyrqlite._plan.determinism.evaluated_parts import all_changes
+from pyrqlite._plan.determinism.pinning.trigger_inputs import NO_INPUTS, inputs_of
+from pyrqlite._plan.determinism.pinning.write_pins import NO_PINS
+from pyrqlite._plan.determinism.row_order.tied_queries import (
+    may_choose_rows,
+)
+from pyrqlite._plan.determinism.script_definitions import ScriptDefinitions
+from pyrqlite._plan.determinism.unknown_sources import only_sets_up_connection
+from pyrqlite._plan.effects.pragma_effects import (
+    RECURSION,
+    depends_on_settings,
+    may_recurse,
+    mixed_recursion,
+    refuse_other_effect,
+    with_recursion,
+)
+from pyrqlite._plan.plan import Plan, ReadPlan, WritePlan, plan
+from pyrqlite._plan.write_guards import NO_GUARDS
+from pyrqlite._protocol.endpoints import (
+    FOREIGN_KEYS_OFF,
+    LEGACY_ALTER,
+    RECURSIVE_TRIGGERS,
+)
+from pyrqlite._protocol.messages import WireStatement, wire_statement
+from pyrqlite._sql import tree
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.statement import Statement, StatementKind, parse
+from pyrqlite._transaction.statements.pragma_choice import may_change_rows
+from pyrqlite._transport.sans_io import Flow, Sleep
+from pyrqlite.errors import (
+    DatabaseError,
+)
+
+# These statement kinds leave the schema unchanged, so key reservations remain valid.
+_ROW_KINDS = (StatementKind.READ, StatementKind.WRITE)
+# Copying this many tables into a sandbox costs about as much as skipping one dry run saves.
+_TABLES_PER_DRY_RUN = 10
+
+
+def write_script(
+    session: EngineSession,
+    statements: Sequence[Statement],
+    options: CallOptions,
+    settings: Sequence[Set[str]],
+    on_failure: Callable[[int], None],
+) -> Flow[CursorResult]:
+    """Apply `statements` atomically. `settings` lists the PRAGMAs enabled for each statement."""
+    needs_schema = any(map(depends_on_settings, statements, settings))
+    if not needs_schema:
+        needs_schema = any(map(_needs_schema, statements))
+    has_recursion = any(RECURSION in enabled for enabled in settings)
+
+    for attempt in range(MAX_PREPARATIONS):
+        stored = None
+        if needs_schema:
+            stored = yield from current_schema(session)
+
+        planned = with_recursion(stored) if has_recursion else stored
+        check_foreign_key_choice(session, statements, planned)
+        if needs_schema and (setting := setting_for(session, statements, planned)):
+            options = options.with_pragma(setting)
+
+        try:
+            return (yield from _attempt(session, statements, settings, options, stored, on_failure))
+        except OldSchemaError:
+            session.database.expire_schema()
+        except DatabaseError as error:
+            if attempt or not has_missed_foreign_key(session, error):
+                raise
+            session.database.expire_schema()
+
+    raise schema_keeps_changing()
+
+
+def _needs_schema(statement: Statement) -> bool:
+    """Return whether a statement may change rows, or run the SQL of the schema or an extension."""
+    if may_change_rows(statement) or stores_rows(statement) or statement.verb == "DROP":
+        return True
+    if statement.kind is StatementKind.READ:
+        return ReadPlan.of(statement, None).has_unknown_calls
+    return runs_stored_sql(statement, has_foreign_keys=False)
+
+
+def _is_worth_predicting(statements: Sequence[Statement], stored: Schema | None) -> bool:
+    """Return whether a script may need enough dry runs to make up for building sandboxes."""
+    if stored is None:
+        return False
+
+    kinds = [kind for kind, _ in groupby(statement.kind for statement in statements)]
+    return kinds.count(StatementKind.DDL) * _TABLES_PER_DRY_RUN >= len(stored.tables)
+
+
+class _ScriptRequest:
+    """Builds the request for a script, tracking the schema changes made by the script's DDL."""
+
+    def __init__(
+        self,
+        session: EngineSession,
+        statements: Sequence[Statement],
+        options: CallOptions,
+        stored: Schema | None,
+        *,
+        has_recursion: bool,
+    ) -> None:
+        self._session = session
+        self._stored = stored  # the schema before the script
+        self._has_recursion = has_recursion  # recursive_triggers is on for some statement
+
+        self.options = options
+        self.counters = ScriptCounters(session.state, statements)
+        self.wire_statements: list[WireStatement] = list(self.counters.lead)
+
+        self.used = {ROW_KEYS}  # the tables and views whose definitions the plans depend on
+        self.plans: list[Plan] = []
+        self.pins = NO_PINS
+        self.guards = NO_GUARDS
+        self._definitions = ScriptDefinitions(stored or Schema())
+        self._after_ddl: Schema | None = None  # loaded only when a statement needs it
+        self._last_loaded: Schema | None = None  # the latest `_after_ddl` that was not None
+        self._since_load: list[Statement] = []
+        self._predicts_schema = _is_worth_predicting(statements, stored)
+        self._recursions: set[bool] = set()  # the recursive_triggers values that writes require
+
+    def add(self, statement: Statement, settings: Set[str]) -> Flow[None]:
+        """Plan and append a statement. `settings` is the set of PRAGMAs enabled for it."""
+        if only_sets_up_connection(statement.tree, self._session.database.capabilities.extensions):
+            statement = parse("SELECT NULL")
+
+        is_recursive_write = self._has_recursion and statement.kind is StatementKind.WRITE
+        checks_settings = depends_on_settings(statement, settings) or is_recursive_write
+
+        needs_reload = self._needs_schema_after_ddl(statement, checks_settings=checks_settings)
+        if needs_reload and self._stored:
+            self._after_ddl = yield from self._load_after_ddl()
+        self._since_load.append(statement)
+
+        schema = self._after_ddl or self._stored
+        knows_sources = stores_rows(statement) and (
+            self._after_ddl is not None or not self._uses_changed_table(statement)
+        )
+        if checks_settings:
+            refuse_other_effect(statement, schema, settings)
+        schema = self._apply_recursion(statement, settings, schema)
+
+        inputs = NO_INPUTS
+        if statement.is_dml or self._runs_stored_sql(statement):
+            inputs = inputs_of(statement, schema)
+        if self._runs_stored_sql(statement) or statement.kind is StatementKind.READ:
+            check_unplanned(self._session, statement, schema)
+        if statement.kind is not StatementKind.READ:
+            yield from check_nodes(self._session, plan(statement, schema), [()])
+        self.pins = self.pins.next(statement, inputs, schema, self._stored)
+
+        if statement.is_legacy_alter:
+            self.options = self.options.with_pragma(LEGACY_ALTER)
+        if statement.kind is StatementKind.DDL:
+            self._definitions.add(statement.tree)
+            self._after_ddl = None
+
+        if statement.kind is not StatementKind.WRITE and not knows_sources:
+            schema = self._after_ddl
+        self._record_used_names(statement)
+        planned = _plan_with_keys(statement, schema, is_after_ddl=bool(self._definitions.defined))
+        self.plans.append(planned)
+        self._append(planned)
+
+    def _load_after_ddl(self) -> Flow[Schema]:
+        """Return the schema after the statements that have been added so far."""
+        session = self._session
+        schema = None
+        if self._last_loaded is not None and self._predicts_schema:
+            yield Sleep(0)  # without requests, a long script would starve other tasks
+            capabilities = session.database.capabilities
+            schema = predict_schema(self._last_loaded, self._since_load, capabilities)
+        if schema is None:
+            pragmas = self.options.pragmas
+            schema = yield from schema_after(session, self.wire_statements, pragmas=pragmas)
+
+        self._last_loaded = schema
+        self._since_load = []
+        return schema
+
+    def _runs_stored_sql(self, statement: Statement) -> bool:
+        has_foreign_keys = FOREIGN_KEYS_OFF not in self.options.pragmas
+        return runs_stored_sql(statement, has_foreign_keys=has_foreign_keys)
+
+    def _needs_schema_after_ddl(self, statement: Statement, *, checks_settings: bool) -> bool:
+        """Return whether planning `statement` requires reloading the schema after earlier DDL."""
+        if not self._definitions.defined or self._after_ddl is not None:
+            return False
+        if checks_settings or may_insert_into(statement, self._definitions.defined):
+            return True
+        if stores_rows(statement) or self._runs_stored_sql(statement):
+            if self._definitions.affects(statement):
+                return True
+        if not (statement.tree.has(tree.From) and self._uses_changed_table(statement)):
+            return False
+        if may_choose_rows(statement):
+            return True
+
+        # A dry run for each copy would make a script with many staging tables quadratic. Such
+        # tables have no statistics, so only a query of older tables can have several plans.
+        if self._stored is None or not statement.is_dml:
+            return False
+        return bool(WritePlan.of(statement, self._stored).ties)
+
+    def _uses_changed_table(self, statement: Statement) -> bool:
+        """Return whether earlier DDL may have changed one of a statement's tables or their indexes."""
+        return not self._definitions.changed.isdisjoint(relations_in(statement.tree))
+
+    def _apply_recursion(
+        self, statement: Statement, settings: Set[str], schema: Schema | None
+    ) -> Schema | None:
+        """Enable recursive triggers for the request if `statement` needs them.
+
+        Return the schema to plan the statement against, adjusted for recursion if it was enabled.
+        """
+        if not self._has_recursion or not may_recurse(statement, schema):
+            return schema
+        if not _recurses(settings, self._recursions):
+            return schema
+
+        self.options = self.options.with_pragma(RECURSIVE_TRIGGERS)
+        return with_recursion(schema)
+
+    def _record_used_names(self, statement: Statement) -> None:
+        schema = self._stored
+        if schema is None:
+            return
+
+        if RECURSIVE_TRIGGERS in self.options.pragmas:
+            schema = with_recursion(schema) or schema
+        names = used_names(statement, schema, frozenset())
+        self.used |= names
+        if not schema.enforces_foreign_keys:
+            return
+
+        if statement.kind is StatementKind.DDL:  # a new name or trigger may lead to these tables
+            self.used |= with_children(names)
+        if statement.is_dml or self._runs_stored_sql(statement):
+            # A cascade can reach a table to which another client has just added a trigger.
+            changes = all_changes(statement, schema)
+            self.used |= {change.table for change in changes if change.table in schema.user_objects}
+            parents = frozenset(change.table for change in changes if change.event != "INSERT")
+            self.used |= with_children(parents & self.used)
+
+    def _append(self, planned: ReadPlan | WritePlan) -> None:
+        prepared = prepare(self._session, planned, [()], self.options, state=self.counters.values)
+        cached = self._session.database.schema_cache.schema
+        is_current = self._after_ddl is not None or not self._definitions.defined
+        self.counters.add(planned, cached, is_current=is_current)
+
+        tracked = in_one_step(planned.statement, with_tracking(prepared.statement))
+        self.guards = guards_for(self._session, planned, [()], self.guards)
+        pins = self.pins.with_statements(self.guards.statements)
+        self.wire_statements += pins.before([wire_statement(tracked, prepared.values)])
+
+
+def _attempt(
+    session: EngineSession,
+    statements: Sequence[Statement],
+    settings: Sequence[Set[str]],
+    options: CallOptions,
+    known: Schema | None,
+    on_failure: Callable[[int], None],
+) -> Flow[CursorResult]:
+    """Plan and send a script. Raise OldSchemaError if the `known` schema is out of date."""
+    has_recursion = any(RECURSION in enabled for enabled in settings)
+    request = _ScriptRequest(session, statements, options, known, has_recursion=has_recursion)
+    padded_settings = chain(settings, repeat(frozenset[str]()))
+    stops: list[int] = []  # where each statement ends in the request
+    for statement, enabled in zip(statements, padded_settings, strict=False):
+        pragmas = request.options.pragmas
+        unchanged = yield from try_optimize(session, statement, request.wire_statements, pragmas)
+        if not unchanged:
+            yield from request.add(statement, enabled)
+        stops.append(len(request.wire_statements))
+
+    if not request.wire_statements:
+        return CursorResult()
+
+    keeps_schema = all(statement.kind in _ROW_KINDS for statement in statements)
+    writes = any(statement.kind is not StatementKind.READ for statement in statements)
+    try:
+        form = WriteForm(
+            session.database.schema_cache.schema,
+            expected_definitions(known, frozenset(request.used)),
+            plans=request.plans,
+            begins_with_write=False,  # a script always needs the format check
+            rowid=request.pins.inputs.rowid(session.state.last_insert_rowid),
+            guards=request.guards,
+            inputs=request.pins.inputs,
+            renewal=renew_triggers(request.pins.inputs.triggers, known),
+        )
+        batch_result = yield from send_with_versions(
+            session,
+            request.wire_statements,
+            request.options,
+            UNKNOWN if keeps_schema else DDL,
+            schema=None,
+            form=form,
+            waits=writes,
+            statements=statements,
+        )
+        if results := batch_result.results:  # otherwise, the script would have changed nothing
+            if results[-1].error is not None:  # the server stops at the first error
+                on_failure(bisect_left(stops, len(results)))
+            request.counters.record(results)
+    except OldSchemaError:
+        raise  # nothing has run
+    except BaseException:
+        request.counters.forget()
+        raise
+
+    yield from expire_after_ddl(session)
+    return CursorResult()
+
+
+def _recurses(settings: Set[str], earlier: set[bool]) -> bool:
+    """Return whether `settings` enables `recursive_triggers` for a write.
+
+    `earlier` collects the values used by the request's writes, and this write's value is added to
+    it. Raise an error if the values differ, because the setting applies to the whole request.
+    """
+    earlier.add(RECURSION in settings)
+    if len(earlier) > 1:
+        raise mixed_recursion()
+    return RECURSION in settings
+
+
+def _plan_with_keys(
+    statement: Statement, schema: Schema | None, *, is_after_ddl: bool
+) -> ReadPlan | WritePlan:
+    """Plan a statement, making an INSERT choose keys above all reserved ranges.
+
+    This is unnecessary after DDL in the same script, because DDL releases the reservations.
+    """
+    if statement.kind is not StatementKind.WRITE or is_after_ddl:
+        return plan(statement, schema)
+    return with_next_key_in_text(WritePlan.of(statement, schema))
