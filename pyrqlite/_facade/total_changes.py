@@ -9,6 +9,7 @@ from typing import Any, NoReturn
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.implicit_transaction import in_own_transaction
+from pyrqlite._engine.partial_batch import collecting
 from pyrqlite._plan.determinism.freezing.freeze import unknown_state
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.replaced_builtins import operations_in
@@ -67,6 +68,9 @@ class TotalChanges:
     def read(self, session: EngineSession) -> int | PartialCount:
         """Return the total, or a PartialCount if an earlier write's row count is unknown."""
         self._is_read = True
+        if batch := collecting.get():  # a generator must see the rows that it has yielded
+            batch.before_call(session, "SELECT total_changes()")
+
         if session.state.total_changes is None:
             self._gap = object()
             session.state.total_changes = 0
