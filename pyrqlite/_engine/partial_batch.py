@@ -87,24 +87,26 @@ class PartialBatch:
             self._on_run = self._on_run or parameter_sets.on_run
             parameter_sets = parameter_sets.parameter_sets
         if isinstance(parameter_sets, Iterator):
-            self._source = ParameterSource(self._session.unused_sets, parameter_sets)
+            names = self._statement.placeholders.names
+            self._source = ParameterSource(self._session.unused_sets, parameter_sets, names)
             parameter_sets = iter(self._source)
         for adapt in reversed(adapters):
             parameter_sets = map(adapt, parameter_sets)
 
         try:
             size = _FIRST_RETRY_ROWS
-            while len(self._source.waiting) > size:
+            while self._source.backlog > size:
                 yield from self._collect_and_write(islice(parameter_sets, size))
                 size *= 4
             yield from self._collect_and_write(parameter_sets)
         except BaseException as error:
-            if self._source.close() and is_statement_error(error):
+            if self._source.close_after_error() and is_statement_error(error):
                 error.add_note(
                     "executemany() has read ahead in the iterator. To get its remaining rows, pass "
                     "the same iterator to executemany() again."
                 )
             raise
+        self._source.close()
         return CursorResult(rowcount=self._rowcount)
 
     def _collect_and_write(self, parameter_sets: Iterable[Any]) -> Flow[None]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import csv
 import io
 import sqlite3
+import weakref
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from typing import Any
@@ -163,18 +165,43 @@ class TestRetry:
 
         assert compare(program) is ValueError
 
-    def test_sends_a_linear_amount(self, connection: Any) -> None:
+    def test_gets_the_values_of_mappings(self, compare: Compare) -> None:
+        def program(database: Any) -> None:
+            rows = (defaultdict(lambda: "!", name=name, other=1) for name in NAMES[1:4])
+            insert = "INSERT INTO author (name) VALUES (coalesce(@name, :name, :end))"
+            with suppress(sqlite3.IntegrityError):
+                database.executemany(insert, rows)
+            database.executemany("INSERT INTO log VALUES (:end || :name)", rows)
+
+        compare(program)
+
+    def test_keeps_no_unused_value_of_a_mapping(self, connection: Any) -> None:
+        pages: weakref.WeakSet[Any] = weakref.WeakSet()
+
+        def rows() -> Iterator[Any]:
+            for number in range(10):
+                page = io.StringIO()
+                pages.add(page)
+                yield {"count": len(pages), "number": number, "page": page}
+
+        connection.executemany("INSERT INTO log VALUES (:count)", rows())
+        assert connection.execute("SELECT max(what) <= 3 FROM log").fetchall() == [(1,)]
+
+    @pytest.mark.parametrize("iterate", [rows_of, lambda names: iter(list(zip(names)))])
+    def test_sends_a_linear_amount(self, connection: Any, iterate: Any) -> None:
         def cost(count: int) -> int:
             connection.executescript("DELETE FROM author")
             names = [
                 f"{number // 2 if number % 100 < 2 else -number:0200}" for number in range(count)
             ]
-            return measure(lambda: insert_skipping_duplicates(connection, rows_of(names))).bytes
+            return measure(lambda: insert_skipping_duplicates(connection, iterate(names))).bytes
 
         assert cost(1200) < 6 * cost(300)
 
-    def test_is_refused_after_a_rollback(self, connection: Any) -> None:
-        rows = rows_of(NAMES)
+    @pytest.mark.every_case
+    @pytest.mark.parametrize("iterate", [rows_of, lambda names: iter(list(zip(names)))])
+    def test_is_refused_after_a_rollback(self, connection: Any, iterate: Any) -> None:
+        rows = iterate(NAMES)
         connection.execute("BEGIN")
         with pytest.raises(sqlite3.IntegrityError):
             connection.executemany("INSERT OR ROLLBACK INTO author (name) VALUES (?)", rows)
@@ -190,6 +217,13 @@ class TestGenerator:
             database.execute("CREATE TEMP VIEW recent AS SELECT * FROM book")
             rows = (database.execute(f"SELECT count(*) FROM {table}").fetchone() for _ in range(3))
             database.executemany("INSERT INTO book VALUES (1, ?)", rows)
+
+        compare(program)
+
+    def test_sees_its_rows_in_total_changes(self, compare: Compare) -> None:
+        def program(database: Any) -> None:
+            before = database.total_changes
+            database.executemany(INSERT, ([database.total_changes - before] for _ in range(3)))
 
         compare(program)
 
