@@ -19,6 +19,7 @@ Special cases, which an ordinary transaction does not use:
 | script                | `executescript`                                                |
 | script_request        | planning a script's statements for one request                 |
 | script_position       | how much of a script has taken effect                          |
+| script_inserts        | merging a script's INSERTs in an open transaction              |
 | script_queries        | running a script's query to its end                            |
 | script_counters       | `last_insert_rowid()` and `changes()` inside a script          |
 | script_schema         | the schema after a script's DDL, without a dry run             |
@@ -26,6 +27,7 @@ Special cases, which an ordinary transaction does not use:
 | partial_script        | `executescript` that keeps the statements before an error      |
 | partial_batch         | `executemany` that keeps the rows before an error              |
 | parameter_source      | the rows that a failed batch leaves to a retry                 |
+| wrapped_iterators     | refusing a retry that would miss those rows                    |
 | batch_lookups         | whether a batch's generator queries the batch's rows           |
 | stream                | reading large results in batches                               |
 | pragma_emulation      | per-connection PRAGMAs                                         |

@@ -18,12 +18,7 @@ def may_see(session: EngineSession, query: Statement, write: Statement) -> Flow[
     if not query.is_stateless or not isinstance(write.tree, tree.Write):
         return True
 
-    schema: Schema | None
-    transaction = session.transaction
-    if transaction is not None and transaction.takes_statements and transaction.log.changes_schema:
-        schema = yield from transaction.own_schema()
-    else:
-        schema = yield from current_schema(session)
+    schema = yield from visible_schema(session)
     if RECURSION in session.state.settings:
         schema = with_recursion(schema)
     if schema is None:
@@ -48,3 +43,11 @@ def may_see(session: EngineSession, query: Statement, write: Statement) -> Flow[
     virtual = {name for name, table in schema.tables.items() if table.kind == "virtual"}
     prefixes = ("sqlite_", "pragma_", "dbstat", *(f"{name}_" for name in virtual & written))
     return any(name in virtual or name.startswith(prefixes) for name in read)
+
+
+def visible_schema(session: EngineSession) -> Flow[Schema | None]:
+    """Return the schema, with the changes of the open transaction."""
+    transaction = session.transaction
+    if transaction is not None and transaction.takes_statements and transaction.log.changes_schema:
+        return (yield from transaction.own_schema())
+    return (yield from current_schema(session))

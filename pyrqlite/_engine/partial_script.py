@@ -18,9 +18,9 @@ from typing import Any
 
 from pyrqlite._database.state.session import CallOptions
 from pyrqlite._engine.engine_session import EngineSession
-from pyrqlite._engine.execute import execute
 from pyrqlite._engine.failed_calls import is_statement_error, size_of_part
 from pyrqlite._engine.script import fits_transaction, in_autocommit_mode, is_atomic, run_statements
+from pyrqlite._engine.script_inserts import run_next
 from pyrqlite._engine.script_position import ScriptPosition
 from pyrqlite._engine.transaction_control import commit_open
 from pyrqlite._plan.binding.used_tables import relations_in
@@ -59,21 +59,26 @@ def execute_partial_script(
     try:
         with progress.preventing_retry():
             if joins_transaction:
-                for statement in statements:
-                    yield from progress.run_alone(
-                        execute(session, statement.text_with_locking, None, options)
-                    )
+                while progress.done < len(statements):
+                    yield from run_next(session, progress, len(statements), options)
             else:
-                yield from _run_parts(session, progress, options)
+                yield from run_parts(session, progress, len(statements), options)
     finally:
         if on_run is not None:
             on_run(progress.done + 1 if progress.is_alone else progress.done)
 
 
 def run_singly(
-    session: EngineSession, progress: ScriptPosition, run_one: Callable[[int], Flow[Any]]
+    session: EngineSession,
+    progress: ScriptPosition,
+    run_one: Callable[[int], Flow[Any]],
+    run_some: Callable[[int], Flow[None]] | None = None,
 ) -> Flow[None]:
-    """Call `run_one` with each position of a script, but do not stop a rebuild half way."""
+    """Call `run_one` with each position of a script, but do not stop a rebuild half way.
+
+    Outside a rebuild, `run_some` takes its place. It runs one or more of the statements before the
+    position that it is given.
+    """
     for fits, group in groupby(progress.statements, fits_transaction):
         part = list(group)
         stop = progress.done + len(part)
@@ -85,8 +90,8 @@ def run_singly(
                     raise
                 progress.undo_attempt()
 
-        for position in range(progress.done, stop):
-            yield from progress.run_alone(run_one(position))
+        while progress.done < stop:
+            yield from run_some(stop) if run_some else progress.run_alone(run_one(progress.done))
 
 
 def is_in_callers_transaction(session: EngineSession) -> bool:
@@ -100,27 +105,27 @@ def is_in_callers_transaction(session: EngineSession) -> bool:
     return session.mode.is_always_open or (transaction is not None and transaction.is_open)
 
 
-def _run_parts(
-    session: EngineSession, progress: ScriptPosition, options: CallOptions
+def run_parts(
+    session: EngineSession, progress: ScriptPosition, end: int, options: CallOptions
 ) -> Flow[None]:
+    """Run the statements before the position `end` together, or in parts after an error."""
     statements = progress.statements
     failed = None  # the position of the statement that is known to fail
     failed_stop = 0  # the end of the latest attempt that failed at an unknown position
-    while (start := progress.done) < len(statements):
+    while (start := progress.done) < end:
         suspects = max(failed_stop - start, 0)
         if failed is not None and failed >= start:
             stop = failed
         elif suspects == 1:
             stop = start
         else:
-            stop = start + size_of_part(suspects, len(statements) - start)
+            stop = start + size_of_part(suspects, end - start)
 
         if session.transaction is None:
             stop = _end_of_request(statements, start, stop)
         if stop == start or session.transaction is not None:
             with in_autocommit_mode(session):
-                sql = statements[start].text_with_locking
-                yield from progress.run_alone(execute(session, sql, None, options))
+                yield from run_next(session, progress, end, options)
             continue
 
         try:

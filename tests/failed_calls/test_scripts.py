@@ -53,6 +53,51 @@ def test_lowered_limit_keeps_the_earlier_statements(compare: Compare) -> None:
     assert compare(program) is sqlite3.OperationalError
 
 
+def authors(numbers: range, verb: str = "INSERT") -> str:
+    return "".join(f"{verb} INTO author (name) VALUES ('{number}');" for number in numbers)
+
+
+def test_inserts_after_begin_take_few_requests(connection: Any) -> None:
+    def run() -> None:
+        with pytest.raises(sqlite3.IntegrityError):
+            connection.executescript(f"BEGIN; {authors(range(100))} {ANN}; COMMIT")
+
+    # Without the table's rows, the transaction would have to look up each name.
+    connection.executescript(
+        "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 3000) "
+        "INSERT INTO author (name) SELECT -i FROM n"
+    )
+    assert len(measure(run).requests) < 20
+    assert connection.execute("SELECT count(*) FROM author").fetchall() == [(3101,)]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "inserts",
+    [
+        authors(range(5)),
+        authors(range(3)) + authors(range(1, 5)),
+        authors(range(3)) + authors(range(1, 5), "INSERT OR IGNORE"),
+        authors(range(2)) + authors(range(-2, 3), "INSERT OR ROLLBACK"),
+        "INSERT INTO log VALUES (1), (2);" + "INSERT INTO log VALUES (changes());" * 3,
+        "INSERT INTO log VALUES (EXISTS (SELECT 1 FROM log));" * 3,
+        "".join(f"INSERT INTO staff VALUES ({row});" for row in ("1, 2", "2, 2", "3, 2")),
+    ],
+    ids=range(7),
+)
+def test_inserts_in_an_open_transaction(compare: Compare, inserts: str) -> None:
+    def program(database: Any) -> Any:
+        database.executescript(
+            "PRAGMA foreign_keys = ON;"
+            "CREATE TABLE staff (id INTEGER PRIMARY KEY, boss REFERENCES staff)"
+        )
+        with suppress(sqlite3.Error):
+            database.executescript(f"BEGIN; {inserts} INSERT INTO log VALUES (changes() + 100)")
+        return database.execute("SELECT * FROM staff").fetchall()
+
+    compare(program)
+
+
 def test_lock_after_repeatable_statements(connection: Any, server: RunningServer) -> None:
     connection.execute("PRAGMA busy_timeout = 0")
     with closing(pyrqlite.connect(server.url, autocommit=True)) as rival:
