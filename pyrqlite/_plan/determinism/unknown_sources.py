@@ -101,8 +101,9 @@ def suspects_in(parts: Iterable[Part], schema: Schema) -> list[Suspect]:
 def only_sets_up_connection(query: tree.AstNode, extensions: Extensions) -> bool:
     """Return whether a query is just `SELECT vector_init('...', ...)`, which a script must leave out.
 
-    It would set up each node's write connection, which serves no search. It could also fail there on
-    all nodes but one that has restarted since an earlier call.
+    The call is part of sqlite-vector's usual schema script. It would set up each node's write
+    connection, which serves no search. It could also fail there on all nodes but one that has
+    restarted since an earlier call. Nothing is lost silently: a search that lacks the setup raises.
     """
     match query:
         case tree.Query(select=tree.Select(columns=[tree.ResultColumn(call)], from_=None)):
