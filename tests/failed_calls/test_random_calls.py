@@ -26,10 +26,12 @@ MODES: dict[str, dict[str, Any]] = {
     "no_level": {"isolation_level": None},
     "autocommit": {"autocommit": True},
     "always_open": {"autocommit": False},
+    "limits": {},
     "asyncio_dialect": {},
     "django": {"isolation_level": None},
 }
 TABLES = ("item", "line", "ticket", "audit", "note", "extra", "basket")
+LIMITS = (sqlite3.SQLITE_LIMIT_LENGTH, sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER)
 PRAGMAS = ("foreign_keys", "user_version", "recursive_triggers", "busy_timeout")
 
 
@@ -105,6 +107,8 @@ def compare(url: str, mode: str, seed: int) -> None:
             connection.create_function("inverse", 1, lambda number: 100 // number)
             for statement in setup:
                 connection.execute(statement)
+        if mode == "limits":
+            cluster.setlimit(random.choice(LIMITS), 1000)
         if is_always_open:
             file.execute("BEGIN")
             cluster.autocommit = False

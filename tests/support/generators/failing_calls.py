@@ -67,6 +67,8 @@ _SCRIPT_STATEMENTS = [
     "INSERT INTO item (code, stock) SELECT code, amount FROM basket ORDER BY rowid",
 ]
 _CONTROL = ["BEGIN", "COMMIT", "ROLLBACK", "SAVEPOINT a", "ROLLBACK TO a", "RELEASE a", "VACUUM"]
+# The driver may merge consecutive INSERTs.
+_RUNS = [1, 1, 1, 4]
 # For an invalid first value, `sqlite3` would repeat the connection's previous error.
 _BAD_ROWS: list[Any] = [(1,), (1, 2**70), (1, object), (9, None)]
 
@@ -82,8 +84,8 @@ class Batch:
     def run(self, connection: Any) -> None:
         if self.source == "list":
             connection.executemany(self.sql, self.rows)
-        elif self.source == "retry":
-            rows = iter(self.rows)
+        elif self.source.startswith("retry"):
+            rows = iter(self.rows) if self.source == "retry_list" else self._generate(connection)
             with suppress(Exception):
                 connection.executemany(self.sql, rows)
             connection.executemany(self.sql, rows)
@@ -119,7 +121,7 @@ def batch(random: Random) -> Batch:
     sources = ["list", "list", "generator", "raising", "lookup"]
     # After a rollback, the driver refuses a retry.
     if not any(word in sql for word in ("ROLLBACK", "ticket", "line")):
-        sources.append("retry")
+        sources += ["retry_list", "retry_generator"]
     return Batch(sql, [_row(random), *rows], random.choice(sources))
 
 
@@ -129,7 +131,8 @@ def script(random: Random, *, has_control: bool) -> Script:
         if random.random() < 0.35:
             statements.append(random.choice(_SCRIPT_STATEMENTS))
         else:
-            statements.append(_with_values(random.choice(_WRITES), _row(random)))
+            write = random.choice(_WRITES)
+            statements += [_with_values(write, _row(random)) for _ in range(random.choice(_RUNS))]
 
     if has_control and random.random() < 0.4:
         begin = random.randrange(len(statements))
