@@ -17,7 +17,7 @@ Special cases, which an ordinary transaction does not use:
 |-----------------------|----------------------------------------------------------------|
 | implicit_transaction  | transactions that the driver begins for a statement or script  |
 | script                | `executescript`                                                |
-| script_request        | planning a script's statements for one request                 |
+| script_planner        | planning a script's statements for one request                 |
 | script_position       | how much of a script has taken effect                          |
 | script_inserts        | merging a script's INSERTs in an open transaction              |
 | script_queries        | running a script's query to its end                            |

@@ -27,7 +27,7 @@ from pyrqlite.errors import ProgrammingError
 
 # Most iterators other than generators allow no weak reference, so only the latest are kept.
 _MAX_ITERATORS = 8
-_COPYABLE = (type(iter([])), type(iter(())))
+_COPYABLE: tuple[type, ...] = (type(iter([])), type(iter(())))
 
 
 @dataclass(slots=True)
