@@ -27,7 +27,6 @@ Special cases, which an ordinary transaction does not use:
 | partial_script        | `executescript` that keeps the statements before an error      |
 | partial_batch         | `executemany` that keeps the rows before an error              |
 | parameter_source      | the rows that a failed batch leaves to a retry                 |
-| wrapped_iterators     | refusing a retry that would miss those rows                    |
 | batch_lookups         | whether a batch's generator queries the batch's rows           |
 | stream                | reading large results in batches                               |
 | pragma_emulation      | per-connection PRAGMAs                                         |

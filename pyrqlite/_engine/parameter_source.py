@@ -4,9 +4,6 @@
 iterator again. The driver reads ahead, and an iterator cannot be rewound. The connection therefore
 keeps the unused sets, and yields them first if it meets that iterator again, unless the
 iterator has started over, like a cursor with a new query or the reader of a rewound file.
-
-The iterator of a list or tuple needs none of this: the driver reads a copy, and advances the
-original only past the used sets. For a retry with a new iterator, see `wrapped_iterators.py`.
 """
 
 from __future__ import annotations
@@ -15,19 +12,15 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from copy import copy
 from dataclasses import dataclass
 from itertools import islice
-from operator import length_hint
 from types import GeneratorType
 from typing import Any
 
-from pyrqlite._engine.wrapped_iterators import Position, ReadAhead, sources_of
 from pyrqlite.errors import ProgrammingError
 
 # Most iterators other than generators allow no weak reference, so only the latest are kept.
 _MAX_ITERATORS = 8
-_COPYABLE: tuple[type, ...] = (type(iter([])), type(iter(())))
 
 
 @dataclass(slots=True)
@@ -56,6 +49,23 @@ class _NamedValues(tuple[Any, ...]):
     __slots__ = ()
 
 
+@dataclass(slots=True)
+class _End:
+    """Follows the last parameter set of an iterator. If that is a cursor, it identifies the result."""
+
+    description: Any
+    rowcount: int
+
+    @classmethod
+    def of(cls, iterator: Iterator[Any]) -> _End:
+        return cls(getattr(iterator, "description", None), getattr(iterator, "rowcount", -1))
+
+    def is_same(self, other: _End) -> bool:
+        if self.rowcount < 0:  # `sqlite3` counts no rows, but describes each result anew
+            return self.description is other.description
+        return self == other
+
+
 class UnusedSets:
     """The parameter sets that a connection has read ahead, by iterator."""
 
@@ -63,10 +73,6 @@ class UnusedSets:
         self._of_generators = weakref.WeakKeyDictionary[Any, deque[Any]]()
         # The key is the iterator's `id`, which the reference in the value keeps unique.
         self._of_others: dict[int, tuple[Iterator[Any], deque[Any]]] = {}
-        #: What the latest failed call has read ahead.
-        self.read_ahead: ReadAhead | None = None
-        #: The latest list or tuple iterator at which a failed call has stopped early.
-        self.stopped_early: Iterator[Any] | None = None
 
     def take(self, iterator: Iterator[Any]) -> deque[Any]:
         """Remove and return the sets that come before the next item of `iterator`."""
@@ -95,59 +101,30 @@ class ParameterSource:
     """
 
     def __init__(
-        self,
-        unused_sets: UnusedSets,
-        iterator: Iterator[Any],
-        names: Sequence[str | None] | None = None,
+        self, unused_sets: UnusedSets, iterator: Iterator[Any], names: Sequence[str | None] = ()
     ) -> None:
         self._unused_sets = unused_sets
-        self._original = iterator
-        self._iterator = copy(iterator) if type(iterator) in _COPYABLE else iterator
-        self._names = names
-        self._sources: list[Iterator[Any]] = []
+        self._iterator = iterator
+        self._names = [] if None in names else list(dict.fromkeys(names))
         self._taken: list[Any] = []
-        self._has_position = True
-        # The sets that an earlier call has left, and then the position of the iterator's end.
-        self._waiting = unused_sets.take(iterator)
+        #: The sets that an earlier call has left.
+        self.waiting = unused_sets.take(iterator)
 
-        self._end: Position | None = None
-        if self._waiting and isinstance(self._waiting[-1], Position):
-            self._check_end(self._waiting.pop())
-        if unused_sets.read_ahead is not None:
-            self._check_wrapping(unused_sets.read_ahead)
+        self._end: _End | None = None
+        if self.waiting and isinstance(self.waiting[-1], _End):
+            self._check_end(self.waiting.pop())
 
-    def _check_end(self, end: Position) -> None:
+    def _check_end(self, end: _End) -> None:
         """Drop the waiting sets if the iterator has started over since it reached `end`."""
         first = list(islice(self._iterator, 1))
-        if first or not end.is_same(Position.of(self._iterator)):
-            self._waiting = deque(first)
+        if first or not end.is_same(_End.of(self._iterator)):
+            self.waiting = deque(first)
         else:
             self._end = end
 
-    def _check_wrapping(self, read_ahead: ReadAhead) -> None:
-        """Raise ProgrammingError if the iterator lacks sets that went to another iterator."""
-        if read_ahead.iterator() is self._original:
-            self._unused_sets.read_ahead = None
-        elif not self._waiting and read_ahead.is_continued_by(self._original):
-            self._unused_sets.read_ahead = None
-            if not read_ahead.is_partial:
-                self._waiting.extend(islice(self._iterator, 1))
-            if not self._waiting:
-                raise ProgrammingError(
-                    "a failed executemany() has read ahead in the source of this iterator, so rows "
-                    "would be missing: pass the same iterator to both calls, or use lists"
-                )
-
-    @property
-    def backlog(self) -> int:
-        """The number of sets that a failed call has left, and that have not been yielded yet."""
-        if self._unused_sets.stopped_early is self._original:
-            return length_hint(self._iterator)
-        return len(self._waiting)
-
     def __iter__(self) -> Iterator[Any]:
-        while self._waiting:
-            item = self._waiting.popleft()
+        while self.waiting:
+            item = self.waiting.popleft()
             if isinstance(item, _Raised):
                 self._taken.append(item)
                 raise item.error
@@ -157,7 +134,7 @@ class ParameterSource:
             try:
                 item = next(self._iterator)
             except StopIteration:
-                self._end = Position.of(self._iterator)
+                self._end = _End.of(self._iterator)
                 return
             except BaseException as error:
                 self._taken.append(_Raised(error))
@@ -166,14 +143,11 @@ class ParameterSource:
 
     def _remember(self, item: Any) -> Any:
         """Save the values of a set, because a generator may reuse one object. Return the set."""
-        if not self._sources:  # a generator forgets them at its end
-            self._sources = sources_of(self._original)
-
         if type(item) is tuple:
             self._taken.append(item)
             return item
 
-        if self._names is not None and None not in self._names and isinstance(item, Mapping):
+        if self._names and isinstance(item, Mapping):
             with suppress(KeyError):  # binding the set reports the missing name
                 item = {name: item[name] for name in self._names}
                 self._taken.append(_NamedValues(item.values()))
@@ -203,37 +177,17 @@ class ParameterSource:
             "stopped: pass a new iterator"
         )
         self._taken = [_Raised(error)]
-        self._waiting.clear()
-        self._has_position = False
+        self.waiting.clear()
 
     def close(self) -> int:
-        """Leave the unused sets to a retry, and return how many the iterator no longer has."""
-        names = dict.fromkeys(self._names or ())
+        """Leave the unused sets to a retry, and return their number."""
         for item in reversed(self._taken):
             if type(item) is _NamedValues:
-                item = dict(zip(names, item, strict=True))
-            self._waiting.appendleft(item)
-        count = len(self._waiting)
+                item = dict(zip(self._names, item, strict=True))
+            self.waiting.appendleft(item)
 
-        if self._iterator is not self._original:
-            unused = count + length_hint(self._iterator) if self._has_position else 0
-            used = max(length_hint(self._original) - unused, 0) if unused else None
-            deque(islice(self._original, used), maxlen=0)
-            if self._has_position:
-                return 0
-
+        count = len(self.waiting)
         if count and self._end is not None:
-            self._waiting.append(self._end)
-        self._unused_sets.keep(self._original, self._waiting)
+            self.waiting.append(self._end)
+        self._unused_sets.keep(self._iterator, self.waiting)
         return count
-
-    def close_after_error(self) -> bool:
-        """Like `close`, but also prepare for a retry. Return whether sets were read ahead."""
-        if not self.close():
-            if self._iterator is not self._original:
-                self._unused_sets.stopped_early = self._original
-            return False
-
-        sources = self._sources or [self._original]
-        self._unused_sets.read_ahead = ReadAhead(sources, has_ended=self._end is not None)
-        return True

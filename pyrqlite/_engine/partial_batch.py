@@ -95,18 +95,17 @@ class PartialBatch:
 
         try:
             size = _FIRST_RETRY_ROWS
-            while self._source.backlog > size:
+            while len(self._source.waiting) > size:
                 yield from self._collect_and_write(islice(parameter_sets, size))
                 size *= 4
             yield from self._collect_and_write(parameter_sets)
         except BaseException as error:
-            if self._source.close_after_error() and is_statement_error(error):
+            if self._source.close() and is_statement_error(error):
                 error.add_note(
                     "executemany() has read ahead in the iterator. To get its remaining rows, pass "
                     "the same iterator to executemany() again."
                 )
             raise
-        self._source.close()
         return CursorResult(rowcount=self._rowcount)
 
     def _collect_and_write(self, parameter_sets: Iterable[Any]) -> Flow[None]:
