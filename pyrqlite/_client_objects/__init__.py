@@ -10,6 +10,7 @@ This is an optional feature. The core uses it only through the `ClientObjects` p
 |---|---|
 | `routing`, `name_resolution` | decide whether a statement uses client objects |
 | `executor`, `split_executor`, `upsert` | execute statements that use client objects |
+| `client_query`, `private_write` | run their queries, and their writes to private tables |
 | `pushdown`, `projection`, `inlined_tables` | push most of a query down to the server |
 | `prefetch_plan`, `constant_folding` | minimize the rows fetched from the cluster |
 | `server_behavior` | give the rest of a statement the meaning that it has on a node |
