@@ -123,7 +123,7 @@ class ClientQueries:
 
         yield from self.find_rowid(sandbox)
         with self.loaded_tables(sandbox, placement, schema, fetched):
-            self.set_rowid(sandbox, query)
+            self.set_state(sandbox, query)
             columns, rows = sandbox.execute(
                 query, arranged(query, values), self._session.must_stop, client.authorizer
             )
@@ -165,11 +165,9 @@ class ClientQueries:
         client_names = self._client.names
         roots = [statement.tree, *(view.definition for view in placement.views.values())]
 
-        operations = operations_of(roots, schema) - client_names
-        if counters := operations & {"changes", "total_changes"}:
-            raise NeedsServer(f"it calls {min(counters)}()")
         if schema is None or statement.kind in (StatementKind.PRAGMA, StatementKind.EXPLAIN):
             return []
+        operations = operations_of(roots, schema) - client_names
         if replaced := operations & session.database.capabilities.overridden:
             raise NeedsServer(f"a server extension has replaced {min(replaced)}")
         self._check_json(roots, schema)
@@ -241,16 +239,16 @@ class ClientQueries:
         if pending is None or pending.is_known:
             return
 
-        if sandbox.mentions_rowid:
+        if sandbox.mentions("last_insert_rowid"):
             yield from find_rowid(session, session.transaction, pending)
 
-    def set_rowid(self, sandbox: ConnectionSandbox, statement: Statement) -> None:
-        """Set the sandbox's last_insert_rowid() before a statement runs.
+    def set_state(self, sandbox: ConnectionSandbox, statement: Statement) -> None:
+        """Give the sandbox the connection's counters and settings before a statement runs.
 
-        If the statement may read the value, use the connection's value. Otherwise use NO_ROWID, so
-        that any insert can be detected. Triggers and views then read `earlier_rowid`.
+        Unless the statement itself may read the last rowid, the sandbox's own value becomes
+        NO_ROWID, so that any insert can be detected.
         """
-        sandbox.earlier_rowid = self._session.state.last_insert_rowid
+        sandbox.follow(self._session, statement)
         rowid = self._session.state.last_insert_rowid if statement.calls_state else NO_ROWID
         if rowid is None:
             raise unknown_state("last_insert_rowid")

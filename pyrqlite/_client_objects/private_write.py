@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
+from copy import copy
 from typing import TYPE_CHECKING
 
 from pyrqlite._client_objects.client_query import ClientQueries, Fetched, searches_index
@@ -22,6 +23,7 @@ from pyrqlite._engine.implicit_transaction import in_own_transaction
 from pyrqlite._plan.binding.statement_shape import begins_with_cte
 from pyrqlite._plan.effects.change_counters import NO_ROWID
 from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.replaced_builtins import operations_in
 from pyrqlite._plan.stable_column_names import arranged, rewrite
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import ParameterSet, ParameterSets
@@ -139,9 +141,15 @@ class PrivateWrite:
         one needs.
         """
         total = CursorResult(rowcount=0, total_changes=0, is_complete=True)
-        for parameter_set in parameter_sets:
-            cursor_result = yield from self._run_dml(write, [parameter_set], sandbox)
-            add_cursor_result(total, cursor_result)
+        state = self._session.state
+        before = copy(state)
+        try:
+            for parameter_set in parameter_sets:
+                cursor_result = yield from self._run_dml(write, [parameter_set], sandbox)
+                add_cursor_result(total, cursor_result)
+                state.record(cursor_result)  # the next write may read the counters
+        finally:
+            vars(state).update(vars(before))  # the caller records the total
         return total
 
     def _run_dml(
@@ -214,6 +222,9 @@ class PrivateWrite:
             case _:
                 return None
 
+        if isinstance(write.tree, tree.Insert) and "last_insert_rowid" in operations_in(root):
+            return None  # each inserted row changes its value
+
         # The rest of the write must not use any cluster table.
         cluster_tables = set(write.tree.walk(tree.TableRef)) - placement.private.keys()
         if schema is None or not cluster_tables.issubset(root.walk(tree.TableRef)):
@@ -265,7 +276,7 @@ class PrivateWrite:
         """Run a write in the sandbox, and return its rows, row counts and last inserted rowid."""
         sqlite = sandbox.sqlite
         cursor_result = CursorResult(is_complete=True)
-        self._queries.set_rowid(sandbox, write)
+        self._queries.set_state(sandbox, write)
         total_before = sqlite.total_changes()
         rowid_before = sqlite.last_insert_rowid()
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Sequence, Set
 from typing import Any
 
+from pyrqlite._facade.length_guards import with_length_guards
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement
@@ -73,6 +74,15 @@ class Limits:
             self.lowered[category] = limit
         return previous
 
+    def guarded(self, statement: Statement, python_names: Set[str]) -> str | None:
+        """Return SQL that also checks the length of computed values, or None if there are none."""
+        limit = self.lowered.get(sqlite3.SQLITE_LIMIT_LENGTH)
+        if limit is None or (statement.is_dml and statement.locking.text):
+            return None
+
+        guarded = with_length_guards(statement, limit, python_names)
+        return None if guarded is statement else guarded.text + statement.locking.text
+
     def check_sql(self, sql: str) -> None:
         """Raise DataError if the text of a statement or script is too long."""
         if len(sql.encode()) > self.get(sqlite3.SQLITE_LIMIT_SQL_LENGTH):
@@ -87,22 +97,45 @@ class Limits:
         if statement.verb in ("ATTACH", "VACUUM") and attached_files >= limit:
             raise OperationalError(f"too many attached databases - max {limit}")
 
-    def checked(self, parameters: Any) -> Any:
-        """Return a statement's adapted parameters. Raise DataError if one of them is too long."""
-        self.check_values(parameters.values() if isinstance(parameters, Mapping) else parameters)
+    def checked(self, statement: Statement, parameters: Any) -> Any:
+        """Return a statement's adapted parameters. Raise DataError if a value or row is too long."""
+        if sqlite3.SQLITE_LIMIT_LENGTH not in self.lowered:
+            return parameters
+
+        values = statement.placeholders.arrange(parameters)
+        self.check_values(values)
+
+        # SQLite stores a row as one blob, unless a conflict skips it.
+        root = statement.tree
+        if isinstance(root, tree.Insert) and not root.upserts and root.resolution != "IGNORE":
+            for row in root.rows:
+                self._check_length(sum(_length(_constant(item, values)) for item in row.items))
         return parameters
 
     def check_values(self, values: Iterable[Any]) -> None:
         """Raise DataError if a string or blob is too long."""
-        limit = self.lowered.get(sqlite3.SQLITE_LIMIT_LENGTH)
-        if limit is None:
-            return
+        if sqlite3.SQLITE_LIMIT_LENGTH in self.lowered:
+            self._check_length(max(map(_length, values), default=0))
 
-        for value in values:
-            if isinstance(value, str):
-                value = value.encode(errors="surrogateescape")
-            if (
-                isinstance(value, bytes | bytearray | memoryview)
-                and memoryview(value).nbytes > limit
-            ):
-                raise statement_error("string or blob too big", is_of_server=False)
+    def _check_length(self, length: int) -> None:
+        if length > self.lowered[sqlite3.SQLITE_LIMIT_LENGTH]:
+            raise statement_error("string or blob too big", is_of_server=False)
+
+
+def _constant(expression: tree.Expression, values: Sequence[Any]) -> Any:
+    """Return the value of a parameter or literal, and None for other expressions."""
+    match expression:
+        case tree.Parameter(number):
+            return values[number - 1]
+        case tree.Literal(value):
+            return value
+    return None
+
+
+def _length(value: Any) -> int:
+    """Return the bytes of a string or blob, and 0 for other values."""
+    if isinstance(value, str):
+        return len(value.encode(errors="surrogateescape"))
+    if isinstance(value, bytes | bytearray | memoryview):
+        return memoryview(value).nbytes
+    return 0

@@ -26,6 +26,7 @@ Special cases, which an ordinary transaction does not use:
     volatile_columns     the data that a trigger's time or random number can reach
     replaced_builtins    functions and collations overridden by a server extension
     catalog_filter       hides the driver's objects from queries of `sqlite_master`
+    pragma_references    replaces `pragma_*` tables with queries
     migrations/          table changes that copy no rows, and conversions to a new column type
 
 In the doctests, `parse` is `_sql.statement.parse`, and `make_schema` builds a `Schema` from DDL.

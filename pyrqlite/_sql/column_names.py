@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.text_edits import Edit, starting_in
+from pyrqlite._sql.tokenizer import significant
 
 
 def unnamed_results(root: tree.AstNode) -> list[tree.ResultColumn]:
@@ -24,6 +25,37 @@ def unnamed_results(root: tree.AstNode) -> list[tree.ResultColumn]:
 
     columns = root.walk(tree.ResultColumn)
     return [column for column in columns if not column.alias and column not in stored]
+
+
+def alias_for_comment(root: tree.AstNode, tail: str) -> str:
+    """Return the AS clause, if any, that keeps a column's name when a statement loses its `tail`.
+
+    If a statement ends with a result column, the name includes the comments before any semicolon.
+
+    >>> alias_for_comment(parse("SELECT 1 + 1").tree, " -- two\\n; -- done")
+    ' AS "1 + 1 -- two"'
+    """
+    match root:
+        case tree.CreateTableAs() | tree.CreateView():
+            return alias_for_comment(root.query, tail)
+        case tree.Query(cores=[tree.Select(columns=[*_, tree.ResultColumn() as last])]):
+            is_table_column = False  # one would need a FROM clause after it
+        case (
+            tree.Insert(returning=tree.Returning([*_, tree.ResultColumn() as last]))
+            | tree.Update(returning=tree.Returning([*_, tree.ResultColumn() as last]))
+            | tree.Delete(returning=tree.Returning([*_, tree.ResultColumn() as last]))
+        ):
+            is_table_column = isinstance(tree.unwrap(last.value), tree.Reference)
+        case _:
+            return ""
+
+    if is_table_column or last.alias or last.stop != root.stop:
+        return ""
+
+    semicolons = significant(tail)
+    comments = tail[: semicolons[0].start] if semicolons else tail
+    name = (last.label + comments).rstrip(" \t\n\v\f\r")
+    return f" AS {quote_name(name)}"
 
 
 def keep_names(

@@ -198,7 +198,6 @@ def test_queries_without_python_functions_take_one_request(connection: sqlite3.C
         "UPDATE search SET name = shout(name)",
         "CREATE INDEX loud ON log (pure(what))",
         "SELECT name FROM search ORDER BY shout(name)",
-        "SELECT shout(changes())",
     ],
 )
 def test_an_error_names_the_function(connection: sqlite3.Connection, sql: str) -> None:

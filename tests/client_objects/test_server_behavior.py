@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import sqlite3 as standard
+from contextlib import closing
 from typing import Any
 
 import pytest
 
-from pyrqlite import Connection, DatabaseError, NotSupportedError
+from pyrqlite import Connection, DatabaseError, NotSupportedError, sqlite3
 from tests.support.clients import query
+from tests.support.servers import RunningServer
 from tests.support.sqlite3_comparison import Compare
 
 pytestmark = pytest.mark.every_case
@@ -122,6 +125,35 @@ def test_temporary_objects_read_the_connections_rowid(
         return connection.execute("SELECT * FROM saved, newest")
 
     assert len(compare(run)[1]) == 2
+
+
+@pytest.mark.parametrize("database", ["temp", "scratch"])
+def test_private_objects_read_the_connections_counters(
+    server: RunningServer, database: str
+) -> None:
+    counters = "last_insert_rowid(), changes(), total_changes()"
+
+    def run(connection: Any) -> Any:
+        connection.executescript(f"""
+            CREATE TABLE note (id INTEGER PRIMARY KEY);
+            ATTACH ':memory:' AS scratch;
+            CREATE TABLE {database}.draft AS SELECT 'open' AS state;
+            CREATE TABLE {database}.saved (id, changed, total);
+            CREATE VIEW {database}.newest AS SELECT last_insert_rowid(), changes();
+            CREATE TRIGGER {database}.link AFTER UPDATE ON draft BEGIN
+                INSERT INTO saved VALUES ({counters});
+                INSERT INTO saved VALUES ({counters});
+            END
+        """)
+        connection.execute("INSERT INTO note VALUES (7), (8), (9)")
+        connection.execute("UPDATE draft SET state = 'done'")
+        connection.executemany(f"INSERT INTO saved SELECT {counters} FROM note LIMIT ?", [[2], [1]])
+        connection.execute("DELETE FROM note WHERE id > 7")
+        connection.commit()
+        return connection.execute("SELECT * FROM saved, newest").fetchall()
+
+    with closing(sqlite3.connect(server.url)) as ours, closing(standard.connect("")) as oracle:
+        assert run(ours) == run(oracle)
 
 
 def test_modifier_that_is_not_text(python: Connection) -> None:

@@ -22,6 +22,7 @@ LONG = "é" * 600
         ("LENGTH", 1000, "INSERT INTO log VALUES (?)", [LONG]),
         ("LENGTH", 1000, "INSERT INTO log VALUES (:what)", {"what": LONG.encode()}),
         ("LENGTH", 1000, f"INSERT INTO log VALUES ('{LONG}')", []),
+        ("LENGTH", 1000, "INSERT INTO customer (id, name) VALUES (?1, ?1)", [LONG[:300]]),
         ("LENGTH", 1000, "SELECT zeroblob(1001)", []),
         ("SQL_LENGTH", 200, f"SELECT '{LONG}'", []),
         ("VARIABLE_NUMBER", 2, "SELECT ?, ?, ?", [1, 2, 3]),
@@ -50,6 +51,39 @@ def test_a_lowered_limit(
 
     compare(methodcaller("setlimit", category, 2**31 - 1))
     compare(methodcaller("execute", sql, parameters))
+
+
+@pytest.mark.parametrize("size", [100, 600])
+def test_computed_values(compare: Compare, size: int) -> None:
+    compare(methodcaller("create_function", "twice", 1, lambda text: text * 2))
+    compare(methodcaller("execute", "CREATE TEMP TABLE draft (what)"))
+    compare(lambda connection: connection.setlimit(standard.SQLITE_LIMIT_LENGTH, 1000) > 0)
+
+    for sql in (
+        "SELECT length(hex(?)), json_array(json_array(1))",
+        "SELECT length(group_concat(?)) FROM log",
+        "SELECT length(twice(?))",
+        "INSERT INTO log VALUES (?1 || '-' || ?1)",
+        "INSERT INTO draft VALUES (hex(?))",
+        "UPDATE customer SET secret = replace(?, 'x', 'yz') WHERE id = '9d'",
+        "INSERT INTO log SELECT zeroblob(2 * length(?)) FROM sqlite_master LIMIT 1",
+    ):
+        compare(methodcaller("execute", sql, ["x" * size]))
+    compare(methodcaller("executemany", "INSERT INTO log VALUES (hex(?))", [["x" * size]]))
+    compare(methodcaller("executescript", f"INSERT INTO log VALUES (zeroblob({2 * size}))"))
+    compare(methodcaller("execute", "SELECT length(what) FROM log"))
+
+
+def test_a_length_limit_keeps_indexes_usable(compare: Compare) -> None:
+    compare(methodcaller("execute", "CREATE UNIQUE INDEX once ON log (what || '!')"))
+    compare(lambda connection: connection.setlimit(standard.SQLITE_LIMIT_LENGTH, 1000) > 0)
+
+    for sql in (
+        "INSERT INTO log VALUES ('9d') ON CONFLICT (what || '!') DO UPDATE SET what = what || '?'",
+        "SELECT what FROM log INDEXED BY once WHERE what || '!' > '' ORDER BY what || '!'",
+        "SELECT what || '!' FROM log UNION SELECT 'a' ORDER BY what || '!'",
+    ):
+        assert compare(methodcaller("execute", sql))[0] != "OperationalError"
 
 
 def test_executemany_checks_each_value(compare: Compare) -> None:

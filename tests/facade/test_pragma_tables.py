@@ -31,6 +31,32 @@ def test_settings(compare: Compare) -> None:
         compare(methodcaller("execute", f"SELECT ?, p.*, n FROM PRAGMA_{name}() p, mine", [5]))
 
 
+def test_other_ways_to_read_a_table(compare: Compare) -> None:
+    setup = """
+        PRAGMA busy_timeout = 77; PRAGMA synchronous = 1;
+        CREATE VIEW shown AS SELECT * FROM pragma_busy_timeout, pragma_synchronous('main');
+        ATTACH ':memory:' AS scratch; PRAGMA scratch.synchronous = 0;
+        CREATE VIEW scratch.own AS SELECT * FROM pragma_synchronous, pragma_locking_mode
+    """
+    compare(methodcaller("executescript", setup))
+    compare(methodcaller("execute", "SELECT *, ? FROM pragma_synchronous(?)", [5, "scratch"]))
+    for sql in (
+        "SELECT * FROM pragma_synchronous('main')",
+        "SELECT * FROM pragma_busy_timeout('main')",
+        "SELECT 77 IN pragma_busy_timeout, 77 NOT IN main.pragma_busy_timeout()",
+        "WITH pragma_foreign_keys(n) AS (VALUES (5)) SELECT * FROM pragma_foreign_keys",
+        "SELECT * FROM own",
+        "PRAGMA synchronous = 3",
+        "SELECT * FROM own",
+        "SELECT * FROM shown",
+        "INSERT INTO log SELECT * FROM pragma_busy_timeout RETURNING what",
+        "SELECT * FROM shown, log",
+        "CREATE TABLE pragma_query_only AS SELECT * FROM pragma_synchronous",
+        "SELECT * FROM pragma_query_only",
+    ):
+        compare(methodcaller("execute", sql))
+
+
 def test_the_drivers_own_interfaces(server: RunningServer, io_mode: IOMode) -> None:
     connection = io_mode.connect(server.url)
     connection.execute("PRAGMA busy_timeout = 77")

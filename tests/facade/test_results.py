@@ -5,6 +5,7 @@ from __future__ import annotations
 import sqlite3 as standard
 import sys
 from contextlib import closing
+from operator import methodcaller
 from typing import Any
 
 import pytest
@@ -156,3 +157,18 @@ def test_rowcount_after_a_query(server: RunningServer, sql: str) -> None:
         cursor.fetchall()
 
         assert cursor.rowcount == -1
+
+
+def test_a_final_comment_is_part_of_a_columns_name(compare: Compare) -> None:
+    for sql in (
+        'SELECT 1 + 1 -- "two"\n',
+        "SELECT 1, true /* yes */ ; -- done",
+        "SELECT 1; -- done",
+        "SELECT 1 AS one -- named",
+        "SELECT what FROM log -- all",
+        "INSERT INTO log VALUES (1) RETURNING what + 1 /* next */",
+        "DELETE FROM log RETURNING what -- gone",
+        "CREATE TABLE one AS SELECT 1 -- kept",
+        "SELECT * FROM one",
+    ):
+        compare(methodcaller("execute", sql))

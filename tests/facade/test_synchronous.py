@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from contextlib import closing
 from operator import methodcaller
+from pathlib import Path
+
+import pytest
 
 from pyrqlite import sqlite3
 from tests.support.servers import RunningServer
@@ -52,3 +55,17 @@ def test_settings_of_the_file_do_not_read_back(connection: sqlite3.Connection) -
         before = connection.execute(f"PRAGMA {name}").fetchall()
         connection.execute(f"PRAGMA {name} = {value}")
         assert connection.execute(f"PRAGMA {name}").fetchall() == before
+
+
+@pytest.mark.filterwarnings("ignore::pyrqlite.NotReplicatedWarning")
+def test_secure_delete_erases_rows_of_an_attached_file(
+    connection: sqlite3.Connection, tmp_path: Path
+) -> None:
+    file = tmp_path / "mail.db"
+    assert connection.execute("PRAGMA secure_delete = ON").fetchall() == [(0,)]
+    connection.execute("ATTACH ? AS local", [str(file)])
+    connection.executescript("""
+        CREATE TABLE local.mail AS SELECT 'private words' AS body UNION SELECT 'public';
+        DELETE FROM mail WHERE body <> 'public'
+    """)
+    assert b"private words" not in file.read_bytes()

@@ -1,4 +1,4 @@
-"""With `trusted_schema` off, only the application's own SQL may call its Python functions."""
+"""With `trusted_schema` off, only the application's own SQL may use what is not innocuous."""
 
 from __future__ import annotations
 
@@ -104,6 +104,33 @@ def test_other_definitions_call_no_function(
     with pytest.raises(sqlite3.OperationalError):
         connection.execute(sql)
     assert calls == []
+
+
+def test_views_and_triggers_use_only_innocuous_virtual_tables(run: Run, compare: Compare) -> None:
+    setup = f"""
+        CREATE VIRTUAL TABLE term USING fts5vocab(search, row);
+        CREATE VIEW terms AS SELECT term FROM term;
+        CREATE TRIGGER counted AFTER DELETE ON log BEGIN SELECT * FROM term; END;
+        {OFF}
+    """
+    compare(methodcaller("executescript", setup))
+
+    unsafe = ("OperationalError", 'unsafe use of virtual table "term"')
+    assert run("SELECT * FROM terms") == unsafe
+    assert run("DELETE FROM log") == unsafe
+    assert compare(methodcaller("executescript", "DELETE FROM log")) == unsafe
+    assert run("SELECT term FROM term")[0] == ["term"]
+
+
+def test_views_call_only_the_servers_innocuous_functions(connection: sqlite3.Connection) -> None:
+    connection.executescript(f"""
+        CREATE VIEW found AS SELECT name, random() FROM search('ann'), json_each('[1]');
+        CREATE VIEW ranked AS SELECT bm25(search) FROM search('ann');
+        {OFF}
+    """)
+    assert connection.execute("SELECT name FROM found").fetchall() == [("Ann Lee",)]
+    with pytest.raises(sqlite3.OperationalError, match=r"unsafe use of bm25\(\)"):
+        connection.execute("SELECT * FROM ranked")
 
 
 def test_a_table_may_use_a_function_that_only_the_server_has() -> None:

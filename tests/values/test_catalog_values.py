@@ -45,30 +45,39 @@ def test_definition_has_no_marks(other: Connection) -> None:
 
 
 @pytest.mark.parametrize("function", ["last_insert_rowid", "changes", "total_changes"])
-def test_view_with_a_counter_is_refused(
+def test_view_reads_the_connections_counter(
     client: Connection, other: Connection, function: str
 ) -> None:
-    other.execute(f"CREATE VIEW newest AS SELECT body FROM note WHERE id = {function}()")
+    other.execute(f"CREATE VIEW newest AS SELECT {function}() AS counter, date() AS day")
     other.execute("CREATE VIEW shown AS SELECT * FROM newest")
+    other.execute("INSERT INTO note (body) VALUES ('one'), ('two')")
 
-    with pytest.raises(NotSupportedError, match="view newest"):
-        other.execute("SELECT * FROM shown")
-    with pytest.raises(NotSupportedError, match="view newest"):
-        list(other.cursor().stream("SELECT * FROM shown"))
-    with pytest.raises(NotSupportedError, match="view newest"):
-        client.execute("SELECT * FROM shown")
+    assert query(client, "SELECT counter FROM shown") == [(0,)]
     client.execute("INSERT INTO note (body) VALUES ('mine')")
-    with pytest.raises(NotSupportedError, match="view newest"):
-        client.execute("SELECT * FROM shown")
+    for connection in (client, other):
+        expected = query(connection, f"SELECT {function}()")
+        assert query(connection, "SELECT counter FROM shown") == expected
+        assert query(connection, "SELECT max(counter) FROM shown, note") == expected
+        assert list(connection.cursor().stream("SELECT counter FROM shown")) == expected
+    client.commit()
 
 
-def test_view_that_another_process_has_repaired(connect: Connect, other: Connection) -> None:
-    other.execute("CREATE VIEW newest AS SELECT last_insert_rowid()")
-    with pytest.raises(NotSupportedError):
+def test_view_with_an_unknown_counter(other: Connection) -> None:
+    other.execute("CREATE VIEW newest AS SELECT 5 AS five, changes() AS counter FROM note")
+    other.execute("INSERT INTO note (body) VALUES ('one')")
+    other.execute("CREATE VIRTUAL TABLE search USING fts5(body)")
+
+    assert query(other, "SELECT DISTINCT five FROM newest") == [(5,)]
+    with pytest.raises(NotSupportedError, match=r"changes\(\) is not known"):
         other.execute("SELECT * FROM newest")
 
-    repair = "DROP VIEW newest; CREATE VIEW newest AS SELECT max(id) FROM note"
-    connect(autocommit=True, process=1).executescript(repair)
+
+def test_view_that_another_process_has_replaced(connect: Connect, other: Connection) -> None:
+    other.execute("CREATE VIEW newest AS SELECT last_insert_rowid()")
+    assert query(other, "SELECT * FROM newest") == [(0,)]
+
+    replace = "DROP VIEW newest; CREATE VIEW newest AS SELECT max(id) FROM note"
+    connect(autocommit=True, process=1).executescript(replace)
 
     assert query(other, "SELECT * FROM newest") == [(None,)]
 

@@ -1,7 +1,8 @@
 """Run a query on a node.
 
 `query` sends the query and decodes its rows. `snapshot` reads the version clock in the same
-snapshot as the query. `query_time` gives the query the connection's time of day. For streams,
-`paged_read` reads a large result in pages, and `stored_rows` keeps them in a temporary file.
-`search_refresh` prepares full-text indexes for an integrity check.
+snapshot as the query. `query_time` gives the query the connection's time of day, and `view_state`
+gives its views the connection's counters and settings. For streams, `paged_read` reads a large
+result in pages, and `stored_rows` keeps them in a temporary file. `search_refresh` prepares
+full-text indexes for an integrity check.
 """

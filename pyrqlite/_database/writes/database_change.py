@@ -7,9 +7,7 @@ from pyrqlite._database.delivery.exactly_once import (
     OldSchemaError,
     schema_keeps_changing,
 )
-from pyrqlite._database.delivery.send import send_repeatable
 from pyrqlite._database.delivery.write_request import WriteForm, renew_triggers
-from pyrqlite._database.leases import Lock
 from pyrqlite._database.prepare import Prepared, check_unplanned, guards_for
 from pyrqlite._database.schema_loader import (
     current_schema,
@@ -18,13 +16,13 @@ from pyrqlite._database.schema_loader import (
     schema_for_settings,
 )
 from pyrqlite._database.state.session import CallOptions, CursorResult, Session
-from pyrqlite._database.system_tables import version_table
 from pyrqlite._database.system_tables.tracked_tables import with_tracking
 from pyrqlite._database.writes.autocommit import check_all, send_with_versions
 from pyrqlite._database.writes.no_op_ddl import can_skip
 from pyrqlite._database.writes.node_differences import check_nodes
+from pyrqlite._database.writes.vacuum import vacuum
 from pyrqlite._plan.binding.statement_shape import dropped_table, runs_stored_sql
-from pyrqlite._plan.conflicts.read_write_sets import DDL, UNKNOWN
+from pyrqlite._plan.conflicts.read_write_sets import DDL
 from pyrqlite._plan.conflicts.schema_fingerprint import names_reached_by_drop
 from pyrqlite._plan.determinism.pinning.trigger_inputs import NO_INPUTS, inputs_of
 from pyrqlite._plan.determinism.pinning.write_pins import with_prefix
@@ -43,8 +41,7 @@ def change_database(
     """Apply a statement that may change any data."""
     statement = prepared.statement
     if statement.verb == "VACUUM":
-        lock = Lock(session)
-        yield from lock.release_after(_vacuum(session, lock, statement.text))
+        yield from vacuum(session, statement.text)
         return CursorResult()
 
     if (yield from can_skip(session, [statement], options.timeout)):
@@ -114,21 +111,3 @@ def _schema_of_stored_sql(session: Session, statement: Statement) -> Flow[Schema
         cache.mark_possibly_stale()  # the request does not assert the table's CHECKs
         schema = yield from current_schema(session)
     return schema
-
-
-def _vacuum(session: Session, lock: Lock, text: str) -> Flow[None]:
-    """Run VACUUM once the database lock is available, because it may renumber rowids.
-
-    The usual lock check would not stop it, since VACUUM cannot run inside a transaction.
-    """
-    yield from lock.wait_for_grant()
-
-    watermark, version_bump = version_table.watermark_and_record(
-        session.database.clock, UNKNOWN.write_set
-    )
-    batch_result = yield from send_repeatable(
-        session, [text, watermark, version_bump], version_bump=version_bump
-    )
-
-    session.database.record_write(None)
-    check_all(batch_result.results)

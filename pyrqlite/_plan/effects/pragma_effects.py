@@ -28,6 +28,7 @@ from pyrqlite._plan.binding.cascades import (
 )
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.used_tables import relations_in, views_in
+from pyrqlite._plan.effects.untrusted_schema import UNTRUSTED, refuse_unsafe_tables
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.like_to_glob import depends_on_case
@@ -48,7 +49,9 @@ def depends_on_settings(statement: Statement, settings: Set[str]) -> bool:
 
 
 def refuse_other_effect(statement: Statement, schema: Schema | None, settings: Set[str]) -> None:
-    """Raise NotSupportedError if `case_sensitive_like` affects a trigger, view or constraint."""
+    """Raise an error if `case_sensitive_like` or `trusted_schema` affects the schema's SQL."""
+    if schema is not None and UNTRUSTED in settings:
+        refuse_unsafe_tables(statement, schema)
     if schema is None or not depends_on_settings(statement, settings):
         return
     if RECURSION in settings:
