@@ -14,7 +14,7 @@ Throughout this module, `settings` is the set of PRAGMA names that the connectio
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import replace
 
 from pyrqlite._plan.binding.cascades import (
@@ -174,12 +174,12 @@ def _reads_unnamed_columns(node: tree.AstNode) -> bool:
     return any(isinstance(test.among, tree.TableRef) for test in node.walk(tree.In))
 
 
-def may_read_view(node: tree.AstNode, schema: Schema) -> bool:
-    """Return whether a node refers to a view, or to a relation missing from the schema."""
+def may_read_view(node: tree.AstNode, schema: Schema, ignored: Iterable[str] = ()) -> bool:
+    """Return whether a node refers to a view that is not `ignored`, or to an unknown relation."""
     non_views = {cte.name.folded for cte in node.walk(tree.CTE)}
     non_views |= {table.name.name.folded for table in node.walk(tree.TableRef) if table.arguments}
-    others = relations_in(node).difference(non_views, schema.tables)
-    return any(not name.startswith("sqlite_") for name in others)
+    others = relations_in(node).difference(non_views, schema.tables, ignored)
+    return any(not name.startswith(("sqlite_", "pragma_")) for name in others)
 
 
 def ddl_may_run_like(node: tree.AstNode) -> bool:

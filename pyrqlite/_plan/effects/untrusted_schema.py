@@ -31,6 +31,14 @@ class StoredUses(NamedTuple):
     functions: frozenset[str]  # except those that are innocuous on every server
 
 
+def may_run_stored_sql(statement: Statement) -> bool:
+    """Return whether a statement is of a kind that may run a view or trigger."""
+    root = statement.tree
+    if isinstance(root, tree.Query | tree.CreateTableAs):
+        return root.has(tree.TableRef)
+    return statement.is_dml
+
+
 def stored_uses(statement: Statement, schema: Schema) -> StoredUses:
     """Return what the views and triggers that a statement may run use."""
     if not statement.recurs:
@@ -46,9 +54,7 @@ def refuse_unsafe_tables(statement: Statement, schema: Schema) -> None:
 
 
 def _stored_uses(statement: Statement, schema: Schema) -> StoredUses:
-    definitions = []
-    if isinstance(statement.tree, tree.Query | tree.Write | tree.CreateTableAs):
-        definitions = reach(statement, schema).definitions
+    definitions = reach(statement, schema).definitions if may_run_stored_sql(statement) else []
 
     tables = []
     functions: set[str] = set()
