@@ -55,7 +55,7 @@ def alias_for_comment(root: tree.AstNode, tail: str) -> str:
     semicolons = significant(tail)
     comments = tail[: semicolons[0].start] if semicolons else tail
     name = (last.label + comments).rstrip(" \t\n\v\f\r")
-    return f" AS {quote_name(name)}"
+    return "" if name == last.label else f" AS {quote_name(name)}"
 
 
 def keep_names(
