@@ -37,8 +37,5 @@ KNOWN: dict[str, dict[str, list[str]]] = {
             'tests/test_introspect.py::test_detect_fts_quoted_prefix[x%-x%"y-False-FTS4]',
             'tests/test_introspect.py::test_detect_fts_quoted_prefix[x%-x%"y-True-FTS4]',
         ],
-        "function_list shows only the server's functions (docs/sqlite3.md)": [
-            "tests/test_plugins.py::test_prepare_connection"
-        ],
     }
 }
