@@ -69,6 +69,7 @@ class TotalChanges:
         self._is_read = True
         if session.state.total_changes is None:
             self._gap = object()
+            session.state.has_partial_total = True
             session.state.total_changes = 0
 
         count = session.state.total_changes

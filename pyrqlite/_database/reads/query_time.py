@@ -16,6 +16,7 @@ from datetime import datetime
 
 from pyrqlite._database.delivery.exactly_once import MAX_PREPARATIONS, schema_keeps_changing
 from pyrqlite._database.prepare import current_time
+from pyrqlite._database.reads.view_state import with_view_state
 from pyrqlite._database.schema_loader import current_schema, schema_at_node
 from pyrqlite._database.state.session import CallOptions, CursorResult, Session
 from pyrqlite._plan.binding.system_table_names import TRIGGER_TIME
@@ -36,7 +37,7 @@ _Sender = Callable[[Sequence[WireStatement]], Flow[BatchResult]]
 _TRIGGERS = ""
 _VIEWS = "SELECT 1 FROM main.sqlite_schema WHERE type = 'view' AND"
 _CLOCK_WORDS = ("current_", "date(", "time(", "timediff(", "julianday(", "unixepoch(", "now")
-_COUNTER_WORDS = ("changes(", "last_insert_rowid(")  # a query of such a view is refused
+_COUNTER_WORDS = ("changes(", "last_insert_rowid(", "pragma_")  # see `view_state.py`
 _MENTIONS_CLOCK = " OR ".join(
     f"instr(replace(lower(sql), ' ', ''), '{word}')" for word in _CLOCK_WORDS + _COUNTER_WORDS
 )
@@ -71,6 +72,7 @@ def at_time(
     now: datetime | None = None,
 ) -> ParameterizedStatement:
     """Return a query that reads `now` or the connection's time, with copies of `schema`'s views."""
+    query = with_view_state(session, query, schema)
     original = ReadPlan.of(query.original, schema).times.statement_for(query.values)
     if original is None:
         return query

@@ -77,8 +77,8 @@ class QueryTimes:
             return None
         if self.counter_views:
             raise NotSupportedError(
-                f"view {self.counter_views[0]} reads last_insert_rowid(), changes() or "
-                "total_changes(), which all clients share on a node: call the function in the query"
+                f"view {self.counter_views[0]} reads a counter or setting of the connection, and "
+                "an ambiguous name keeps the driver from copying it: omit `main.` from columns"
             )
 
         if any(known_meaning(each, values) in CURRENT_TIME for each in self._parameters):
