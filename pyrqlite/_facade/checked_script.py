@@ -47,6 +47,7 @@ def run_checked(
             if _runs_alone(statement, checks):
                 return position
             try:
+                checks.limits.checked(statement, ())
                 yield from checks.check(session, statement)
             except Error:
                 return position

@@ -73,6 +73,7 @@ class TotalChanges:
 
         if session.state.total_changes is None:
             self._gap = object()
+            session.state.has_partial_total = True
             session.state.total_changes = 0
 
         count = session.state.total_changes

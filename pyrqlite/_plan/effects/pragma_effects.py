@@ -14,7 +14,7 @@ Throughout this module, `settings` is the set of PRAGMA names that the connectio
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import replace
 
 from pyrqlite._plan.binding.cascades import (
@@ -28,6 +28,7 @@ from pyrqlite._plan.binding.cascades import (
 )
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.used_tables import relations_in, views_in
+from pyrqlite._plan.effects.untrusted_schema import UNTRUSTED, refuse_unsafe_tables
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.like_to_glob import depends_on_case
@@ -48,7 +49,9 @@ def depends_on_settings(statement: Statement, settings: Set[str]) -> bool:
 
 
 def refuse_other_effect(statement: Statement, schema: Schema | None, settings: Set[str]) -> None:
-    """Raise NotSupportedError if `case_sensitive_like` affects a trigger, view or constraint."""
+    """Raise an error if `case_sensitive_like` or `trusted_schema` affects the schema's SQL."""
+    if schema is not None and UNTRUSTED in settings:
+        refuse_unsafe_tables(statement, schema)
     if schema is None or not depends_on_settings(statement, settings):
         return
     if RECURSION in settings:
@@ -171,12 +174,12 @@ def _reads_unnamed_columns(node: tree.AstNode) -> bool:
     return any(isinstance(test.among, tree.TableRef) for test in node.walk(tree.In))
 
 
-def may_read_view(node: tree.AstNode, schema: Schema) -> bool:
-    """Return whether a node refers to a view, or to a relation missing from the schema."""
+def may_read_view(node: tree.AstNode, schema: Schema, ignored: Iterable[str] = ()) -> bool:
+    """Return whether a node refers to a view that is not `ignored`, or to an unknown relation."""
     non_views = {cte.name.folded for cte in node.walk(tree.CTE)}
     non_views |= {table.name.name.folded for table in node.walk(tree.TableRef) if table.arguments}
-    others = relations_in(node).difference(non_views, schema.tables)
-    return any(not name.startswith("sqlite_") for name in others)
+    others = relations_in(node).difference(non_views, schema.tables, ignored)
+    return any(not name.startswith(("sqlite_", "pragma_")) for name in others)
 
 
 def ddl_may_run_like(node: tree.AstNode) -> bool:
