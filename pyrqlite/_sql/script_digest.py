@@ -12,17 +12,20 @@ INSERT INTO t VALUES (NULL,1,NULL)
 INSERT INTO t VALUES (NULL,1,NULL)
 DELETE FROM t WHERE a = 5
 DELETE FROM t WHERE a = 5
+
+A run of commands whose statements have all occurred before is *folded*: only its last command has a
+step, and the others are stored in the step before it. So a dump has about two steps for each table.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import cached_property
 from typing import NamedTuple
 
 from pyrqlite._sql.script_reader import Command
+from pyrqlite._sql.script_repeats import Repeats
 from pyrqlite._sql.statement import Statement, parse, parse_once
 from pyrqlite.errors import Error
 
@@ -37,7 +40,7 @@ _LARGE_DIGITS = b"922337203"
 _LITERAL = re.compile(rb"[xX]?(?:'[^']*')++|-?\d[\d.]*+(?:[eE][-+]?\d+)?")
 # Dumps write line breaks with these functions.
 _CALL = re.compile(rb"(?:replace|char|unistr)\([1,]+\)")
-_ROWS = re.compile(rb"(?:\((?:1|null|,)++\),?)++")
+_ROWS = re.compile(rb"(?:\((?:1|null|true|false|,)++\),?)++")
 # Up to 1,000 rows. A substitution in all rows at once would need many times their size in memory.
 _BATCH = re.compile(rb"(?:(?:[^')]++|'[^']*+'|\)(?!\s*+,\s*+\())++(?:\)\s*+,)?){1,1000}+")
 _CHANGE = re.compile(rb"\s*(?:UPDATE|DELETE)\s", re.IGNORECASE)
@@ -56,6 +59,37 @@ class Step(NamedTuple):
     statement: Statement  # empty for a dot command
     rows_at: int = 0  # the offset after VALUES in a *plain INSERT*, which has only literal values
     is_added: bool = False  # the driver has added the step to the file
+    repeats: Repeats | None = None  # the commands that are folded into this step, and follow it
+    numbered: Sequence[Statement] = ()  # the statements that `repeats` refers to
+
+    @property
+    def statements(self) -> list[Statement]:
+        """The step's statement, and those of its folded commands."""
+        numbers = self.repeats.numbers if self.repeats else ()
+        return [self.statement, *(self.numbered[number] for number in numbers)]
+
+
+def unfold(steps: Iterable[Step]) -> Iterator[Step]:
+    """Yield a step for each command, including the folded ones."""
+    for step in steps:
+        if step.repeats is None:
+            yield step
+            continue
+
+        yield Step(step.command, step.statement, step.rows_at)
+        for command, number, rows_at in step.repeats:
+            yield Step(command, step.numbered[number], rows_at)
+
+
+def command_count(steps: Sequence[Step]) -> int:
+    """Return the number of commands, including the folded ones."""
+    return len(steps) + sum(step.repeats.count for step in steps if step.repeats)
+
+
+def byte_size(steps: Sequence[Step]) -> int:
+    """Return the length of the commands' texts, including the folded ones."""
+    folded = sum(step.repeats.size for step in steps if step.repeats)
+    return folded + sum(len(step.command.text) for step in steps)
 
 
 def added_step(sql: str, beside: Step) -> Step:
@@ -68,20 +102,59 @@ def added_step(sql: str, beside: Step) -> Step:
 class _Model:
     """The statement that stands for similar ones. A row has NULL wherever one of theirs has."""
 
+    first: Command
     text: bytes
     row: list[bytes]
 
-    @cached_property
-    def statement(self) -> Statement:
-        if not self.row:
-            return parse_once(self.text.decode())
-        return parse_once((b"%s VALUES (%s)" % (self.text, b",".join(self.row))).decode())
+    def parse(self) -> Statement:
+        text = self.text
+        if self.row:
+            text = b"%s VALUES (%s)" % (text, b",".join(self.row))
+
+        try:
+            return parse("") if self.first.is_dot_command else parse_once(text.decode())
+        except Error as error:
+            error.args = (f"{self.first.place}: {error}",)
+            raise
 
 
-def digest(commands: Sequence[Command]) -> list[Step]:
+def digest(commands: Iterable[Command]) -> list[Step]:
     """Parse commands. Steps share a statement only if no other kind of statement separates them."""
-    found: list[tuple[_Model, int]] = []
-    models: dict[tuple[bytes, int], _Model] = {}
+    models: list[_Model] = []
+    kept: list[tuple[Command, int, int]] = []
+    folded: dict[int, Repeats] = {}  # by the position in `kept`
+
+    known = 0
+    was_repeat = False
+    repeats = None
+    for command, number, rows_at in _find_models(commands, models):
+        is_repeat = number < known
+        known = len(models)
+        if is_repeat and was_repeat:
+            if repeats is None:
+                repeats = folded[len(kept) - 2] = Repeats()
+            repeats.append(*kept.pop())
+        elif repeats is not None:
+            repeats.flush()
+            repeats = None
+        kept.append((command, number, rows_at))
+        was_repeat = is_repeat
+
+    if repeats is not None:
+        repeats.flush()
+
+    statements = [model.parse() for model in models]
+    return [
+        Step(command, statements[number], rows_at, repeats=folded.get(index), numbered=statements)
+        for index, (command, number, rows_at) in enumerate(kept)
+    ]
+
+
+def _find_models(
+    commands: Iterable[Command], models: list[_Model]
+) -> Iterator[tuple[Command, int, int]]:
+    """Yield each command with its model's index in `models`, which grows, and its `rows_at`."""
+    numbers: dict[tuple[bytes, int], int] = {}
     for command in commands:
         sql = command.text
         head = _HEAD.match(sql)
@@ -89,27 +162,22 @@ def digest(commands: Sequence[Command]) -> list[Step]:
         widths = {row.count(b",") + 1 for row in rows}
 
         if head and len(widths) == 1:
-            key = (head[1], widths.pop())
-            if key not in models:
-                models[key] = _Model(head[1].rstrip(), [b"1"] * key[1])
-            _copy_nulls(rows, models[key].row)
-            found.append((models[key], head.end()))
-        elif _CHANGE.match(sql) and _LARGE_DIGITS not in sql:
-            key = (_OPERAND.sub(rb"\1", sql), 0)
-            found.append((models.setdefault(key, _Model(sql, [])), 0))
-        else:
-            found.append((_Model(sql, []), 0))
-            models = {}
+            width = widths.pop()
+            number = numbers.setdefault((head[1], width), len(models))
+            if number == len(models):
+                models.append(_Model(command, head[1].rstrip(), [b"1"] * width))
+            _copy_nulls(rows, models[number].row)
+            yield command, number, head.end()
+            continue
 
-    steps = []
-    for command, (model, rows_at) in zip(commands, found, strict=True):
-        try:
-            statement = parse("") if command.is_dot_command else model.statement
-        except Error as error:
-            error.args = (f"{command.place}: {error}",)
-            raise
-        steps.append(Step(command, statement, rows_at))
-    return steps
+        number = len(models)
+        if _CHANGE.match(sql) and _LARGE_DIGITS not in sql:
+            number = numbers.setdefault((_OPERAND.sub(rb"\1", sql), 0), number)
+        else:
+            numbers = {}
+        if number == len(models):
+            models.append(_Model(command, sql, []))
+        yield command, number, 0
 
 
 def _copy_nulls(rows: set[bytes], model: list[bytes]) -> None:

@@ -6,14 +6,14 @@ open there, and a PRAGMA would stay in effect for all clients.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.schema import INTERNAL_PREFIX
-from pyrqlite._sql.script_digest import Step, digest
+from pyrqlite._sql.script_digest import Step, digest, unfold
 from pyrqlite._sql.script_progress import ScriptProgress, is_write, split_at_transactions
 from pyrqlite._sql.script_reader import Command, is_complete
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -61,7 +61,7 @@ def distinct(steps: Iterable[Step]) -> list[Step]:
     return list(first.values())
 
 
-def parse_script(commands: Sequence[Command]) -> ScriptFile:
+def parse_script(commands: Iterable[Command]) -> ScriptFile:
     """Parse a file's commands."""
     steps = digest(commands)
     statements = [step.statement for step in distinct(steps)]
@@ -78,7 +78,15 @@ def parse_script(commands: Sequence[Command]) -> ScriptFile:
             if node.table.folded in own_tables:
                 own_objects.add(node.name.folded)
 
-    kept = [step for step in steps if subject_of(step.statement) not in own_objects]
+    kept: list[Step] = []
+    for step in steps:
+        subjects = set(map(subject_of, step.statements))
+        if subjects.isdisjoint(own_objects):
+            kept.append(step)
+        elif not subjects <= own_objects:
+            kept += (
+                part for part in unfold([step]) if subject_of(part.statement) not in own_objects
+            )
     return ScriptFile(kept, own_tables)
 
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import codecs
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from pyrqlite._sql.statement import split
@@ -192,12 +192,11 @@ def is_complete(sql: str) -> bool:
     return apsw.complete(sql)
 
 
-def read_commands(lines: Iterable[bytes], source: str) -> list[Command]:
-    """Return the commands of a whole file, up to its `.quit`. `source` is its name in messages."""
+def read_commands(lines: Iterable[bytes], source: str) -> Iterator[Command]:
+    """Yield the commands of a whole file, up to its `.quit`. `source` is its name in messages."""
     reader = ScriptReader(source)
-    commands = []
     for line in lines:
-        commands += reader.feed(line)
+        yield from reader.feed(line)
         if reader.has_quit:
             break
-    return commands + reader.finish()
+    yield from reader.finish()

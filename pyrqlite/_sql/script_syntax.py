@@ -7,7 +7,7 @@ from contextlib import closing
 import apsw
 
 from pyrqlite._sql import tree
-from pyrqlite._sql.script_digest import Step
+from pyrqlite._sql.script_digest import Step, unfold
 from pyrqlite._sql.script_file import ScriptFile
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite.errors import InvalidStatementError
@@ -18,7 +18,7 @@ _SYNTAX_ERRORS = ("near ", "unrecognized token", "incomplete input", "all VALUES
 def check_syntax(script: ScriptFile) -> None:
     """Raise InvalidStatementError for the first statement that is not in SQLite's dialect."""
     with closing(apsw.Connection(":memory:", statementcachesize=0)) as empty:
-        for step in script.steps:
+        for step in unfold(script.steps):
             if problem := _problem(empty, step):
                 raise InvalidStatementError(f"{step.command.place}: {problem}. Nothing was sent.")
 

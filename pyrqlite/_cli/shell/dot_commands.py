@@ -54,7 +54,7 @@ def expand(commands: Iterable[Command], reading: Sequence[str] = ()) -> Iterator
             raise ProgrammingError(f"{command.place}: {argument} reads itself")
         try:
             with open(path, "rb") as file:
-                included = read_commands(file, argument)
+                included = list(read_commands(file, argument))
         except OSError as error:
             raise ProgrammingError(
                 f"{command.place}: cannot read {argument}: {error.strerror}"

@@ -13,11 +13,12 @@ import sys
 import threading
 import time
 from collections.abc import Iterable, Iterator
+from itertools import chain
 
 from pyrqlite._cli.shell.script_runner import has_output
 from pyrqlite._sql.script_digest import digest
 from pyrqlite._sql.script_progress import ScriptProgress
-from pyrqlite._sql.script_reader import Command, ScriptReader
+from pyrqlite._sql.script_reader import Command, ScriptReader, read_commands
 
 _NAME = "<stdin>"
 # The seconds that a part waits for more input in total, and at most after a query.
@@ -25,21 +26,25 @@ _WAIT = 0.5
 _WAIT_AFTER_QUERY = 0.02
 
 
-def file_parts(lines: Iterable[bytes], source: str, max_bytes: float) -> Iterator[list[Command]]:
-    """Yield the commands of a file, up to its `.quit`."""
-    reader = ScriptReader(source)
-    part = _Part()
-    for line in lines:
-        part.add(reader.feed(line))
-        if reader.has_quit:
-            break
-        if part.size > max_bytes:
-            yield part.commands
-            part = _Part()
-    yield part.commands + reader.finish()
+def file_parts(
+    lines: Iterable[bytes], source: str, max_bytes: float
+) -> Iterator[Iterator[Command]]:
+    """Yield the commands of a file, up to its `.quit`. Read each part before the next."""
+    commands = read_commands(lines, source)
+    for first in commands:
+        yield _up_to(max_bytes, chain([first], commands))
 
 
-def input_parts(max_bytes: float) -> Iterator[list[Command]]:
+def _up_to(max_bytes: float, commands: Iterable[Command]) -> Iterator[Command]:
+    size = 0
+    for command in commands:
+        yield command
+        size += len(command.text)
+        if size > max_bytes:
+            return
+
+
+def input_parts(max_bytes: float) -> Iterator[Iterable[Command]]:
     """Yield the commands on standard input, which is read as UTF-8 whatever the locale is."""
     if not isinstance(sys.stdin, io.TextIOWrapper):  # a caller of `dbshell` has replaced it
         yield from file_parts((line.encode() for line in sys.stdin), _NAME, max_bytes)

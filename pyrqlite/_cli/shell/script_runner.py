@@ -22,7 +22,7 @@ from pyrqlite._database.state.session import DEFAULT
 from pyrqlite._plan.effects.script_keys import explain_check, key_choice, with_key_switches
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind
-from pyrqlite._sql.script_digest import Step
+from pyrqlite._sql.script_digest import Step, byte_size, command_count, unfold
 from pyrqlite._sql.script_file import (
     ScriptFile,
     changed_settings,
@@ -62,7 +62,7 @@ class ScriptRunner:
         self._running: Step | None = None
         self._is_loading = False  # the error of a load already says what was applied
 
-    def run_file(self, parts: Iterable[Sequence[Command]], *, is_atomic: bool = False) -> None:
+    def run_file(self, parts: Iterable[Iterable[Command]], *, is_atomic: bool = False) -> None:
         """Run a file whose commands arrive in parts. An error says where it stopped.
 
         A transaction that the file begins does not outlast it. `is_atomic` adds one around the file.
@@ -72,11 +72,11 @@ class ScriptRunner:
         self._is_loading = False
         is_nested = self._connection.in_transaction
         if is_atomic:
-            parts = [list(chain.from_iterable(parts))]
+            parts = [chain.from_iterable(parts)]
 
         try:
             for commands in parts:
-                script = parse_script(list(expand(commands)))
+                script = parse_script(expand(commands))
                 if is_atomic:
                     script = replace(script, steps=as_one_transaction(script.steps))
                 self._run(script)
@@ -131,7 +131,8 @@ class ScriptRunner:
         for step in script.steps:
             if not (self._connection.in_transaction or has_output(step)):
                 break
-            self._execute(step)
+            for single in unfold([step]):
+                self._execute(single)
             start += 1
         queries = list(takewhile(has_output, reversed(script.steps[start:])))
         stop = len(script.steps) - len(queries)
@@ -160,7 +161,7 @@ class ScriptRunner:
         """Send a dump in one request."""
         session = self._connection._session
         name = script.steps[0].command.source
-        size = sum(len(step.command.text) for step in script.steps)
+        size = byte_size(script.steps)
         source = SourceFile(io.BytesIO(), name, size, script)
 
         self._is_loading = True
@@ -200,7 +201,7 @@ class ScriptRunner:
 
         before_switch = None
         try:
-            for step in steps:
+            for step in unfold(steps):
                 choice = key_choice(step) if step.is_added else None
                 if choice and before_switch is not None:
                     session.state.restore_foreign_keys(before_switch)
@@ -283,4 +284,4 @@ def _is_dump(script: ScriptFile) -> bool:
     # The driver does not let a statement write to sqlite_schema or to its own tables.
     if script.own_tables or "writable_schema" in changed_settings(steps):
         return True
-    return bool(created) and len(script.steps) >= _MIN_DUMP_STATEMENTS
+    return bool(created) and command_count(script.steps) >= _MIN_DUMP_STATEMENTS

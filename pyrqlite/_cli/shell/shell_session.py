@@ -66,7 +66,7 @@ def run_shell(options: Options[Any], arguments: argparse.Namespace) -> None:
 
     max_bytes = math.inf if resolve(options).is_embedded else raft_log.MAX_LOAD_BYTES
     with ExitStack() as stack:
-        parts: Iterable[Sequence[Command]] | None = None
+        parts: Iterable[Iterable[Command]] | None = None
         if arguments.sql:
             parts = [_commands_in(arguments.sql)]
         elif arguments.script not in (None, "-"):
@@ -87,7 +87,7 @@ def run_shell(options: Options[Any], arguments: argparse.Namespace) -> None:
 
 
 def _commands_in(texts: Sequence[str]) -> list[Command]:
-    commands = []
+    commands: list[Command] = []
     for number, text in enumerate(texts, 1):
         lines = io.BytesIO(text.encode(errors="surrogateescape"))
         commands += read_commands(lines, f"argument {number}")

@@ -28,7 +28,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_string
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, requested_setting
 from pyrqlite._sql.schema import Schema, reachable
-from pyrqlite._sql.script_digest import Step, added_step
+from pyrqlite._sql.script_digest import Step, added_step, byte_size
 from pyrqlite._sql.script_progress import ScriptProgress, is_write, split_at_transactions
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.errors import DatabaseError, IntegrityError
@@ -191,9 +191,8 @@ def with_key_switches(
             result += body
             continue
 
-        size = sum(len(step.command.text) for step in body)
         may_defer = group.is_transaction and group.created.isdisjoint(group.needed)
-        if may_defer and not must_be_off and size <= _MAX_DEFERRED_BYTES:
+        if may_defer and not must_be_off and byte_size(body) <= _MAX_DEFERRED_BYTES:
             result += [first, added_step("PRAGMA defer_foreign_keys = ON", first), *body[1:]]
             continue
 
@@ -233,17 +232,10 @@ def explain_check(error: DatabaseError, step: Step) -> DatabaseError:
 def _groups(steps: Sequence[Step], tables: _Tables) -> Iterator[_Group]:
     for part, is_transaction in split_at_transactions(steps):
         group = _Group(is_transaction)
-        previous = None
-        stands_alone = False
         for step in part:
-            statement = step.statement
-            is_repeated = statement is previous  # most of a dump's statements
-            previous = statement
-            if not is_repeated:
-                has_action = tables.runs_action(statement)
-                stands_alone = not is_transaction and (has_action or _needs_autocommit(step))
-
-            if stands_alone:
+            statements = step.statements
+            has_action = any(tables.runs_action(statement) for statement in statements)
+            if not is_transaction and (has_action or _needs_autocommit(step)):
                 if group.steps:
                     yield group
                 yield _Group(is_transaction, [step])
@@ -251,8 +243,8 @@ def _groups(steps: Sequence[Step], tables: _Tables) -> Iterator[_Group]:
                 continue
 
             group.steps.append(step)
-            if not is_repeated:
-                group.has_action |= has_action
+            group.has_action |= has_action
+            for statement in statements:
                 tables.record(statement, group)
 
         if group.steps:

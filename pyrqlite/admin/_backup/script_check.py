@@ -49,20 +49,24 @@ def check_statements(
     for step in steps:
         if step.is_added:
             seen.clear()  # the step may switch foreign keys
-        if id(step.statement) in seen or (step.is_added and step.statement.verb != "PRAGMA"):
-            continue
-        seen.add(id(step.statement))
+            if step.statement.verb != "PRAGMA":
+                continue
 
-        try:
-            yield from check.add(step.statement)
-        except NotSupportedError as error:
-            source, line, text = step.command
-            start = text[: step.rows_at or None].decode()[:200]
-            error.args = (
-                f"{source} was not loaded: {error}. The statement begins: {start} (line {line})",
-            )
-            raise
-        yield Sleep(0)  # a long file would starve other tasks
+        for statement in step.statements:
+            if id(statement) in seen:
+                continue
+            seen.add(id(statement))
+
+            try:
+                yield from check.add(statement)
+            except NotSupportedError as error:
+                source, line, text = step.command
+                start = text[: step.rows_at or None].decode()[:200]
+                error.args = (
+                    f"{source} was not loaded: {error}. The statement begins: {start} (line {line})",
+                )
+                raise
+            yield Sleep(0)  # a long file would starve other tasks
     return list(check.guards)
 
 

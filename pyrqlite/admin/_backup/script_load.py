@@ -7,7 +7,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, islice
+from tempfile import SpooledTemporaryFile
 from typing import NamedTuple
 
 from pyrqlite._cluster.failover import send_request
@@ -36,12 +38,15 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.script_digest import Step
 from pyrqlite._sql.script_file import ScriptFile, changed_settings, distinct, steps_for_nodes
-from pyrqlite._sql.script_progress import ScriptProgress, split_at_transactions
+from pyrqlite._sql.script_progress import ScriptProgress
 from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Sleep
 from pyrqlite.admin._backup.backup_files import FileUpload
 from pyrqlite.admin._backup.script_check import check_statements
 from pyrqlite.admin._backup.script_request import Chunk, one_by_one, pack
 from pyrqlite.errors import DatabaseError, InternalError
+
+# A larger request is built in a temporary file.
+_MAX_BYTES_IN_MEMORY = 10_000_000
 
 
 class LoadPlan(NamedTuple):
@@ -50,6 +55,19 @@ class LoadPlan(NamedTuple):
     steps: list[Step]
     guards: list[str]
     merges_rows: bool
+
+    def chunks(self) -> Iterator[Chunk]:
+        """Yield the wire statements for the steps."""
+        return pack(self.steps, merges_rows=self.merges_rows)
+
+
+class _Stop(NamedTuple):
+    """The state of a file before a chunk that has failed."""
+
+    progress: ScriptProgress
+    settings: list[Step]  # the PRAGMAs before the open transaction
+    transaction: range  # the numbers of its chunks so far
+    suspects: list[Step]  # the steps of the failed chunk
 
 
 class Failure(NamedTuple):
@@ -98,35 +116,50 @@ def send_script(
     yield from share_statistics(session, StatisticsUse.CATALOG)
     yield from _create_own_tables(session, sorted(script.own_tables & set(CREATE)), request.timeout)
 
-    chunks = []
-    for chunk in pack(plan.steps, merges_rows=plan.merges_rows):
-        chunks.append(chunk)
-        yield Sleep(0)  # a long file would starve other tasks
-
     request = request._replace(path=EXECUTE.path, parameters=parameters_of(EXECUTE))
-    index, message = yield from _send(session, plan, chunks, request, upload)
+    index, message = yield from _send(session, plan, plan.chunks(), request, upload)
     if not message:
         return None
 
-    done = [step for chunk in chunks[:index] for step in chunk.steps]
-    suspects = chunks[index].steps
+    stop = _stop_at(plan, index)
     count = 0
-    if len(suspects) > 1:
-        count, message = yield from _find_step(session, plan, done, suspects, request, message)
+    if len(stop.suspects) > 1:
+        upload = FileUpload(upload.source, None)
+        count, message = yield from _find_step(session, plan, stop, request, upload, message)
 
-    progress = ScriptProgress([*done, *suspects[:count]])
-    failed = suspects[min(count, len(suspects) - 1)]
+    progress = stop.progress
+    for step in stop.suspects[:count]:
+        progress.add(step)
+    failed = stop.suspects[min(count, len(stop.suspects) - 1)]
     error = explain_check(statement_error(message), failed)
     error.args = (f"{failed.command.place}: {error} ({progress.outcome(failed)})",)
     return Failure(error, progress.has_applied)
 
 
+def _stop_at(plan: LoadPlan, index: int) -> _Stop:
+    """Follow a file up to its failed chunk. The chunks were not kept, to save memory."""
+    progress = ScriptProgress()
+    pragmas: dict[int, Step] = {}
+    start = 0
+    chunks = plan.chunks()
+    for number, chunk in enumerate(islice(chunks, index)):
+        for step in chunk.steps:
+            progress.add(step)
+        if progress.begin is None:
+            start = number + 1
+        if changed_settings(chunk.steps[:1]) - {"defer_foreign_keys"}:
+            pragmas[number] = chunk.steps[0]
+
+    settings = [step for number, step in pragmas.items() if number < start]
+    return _Stop(progress, settings, range(start, index), next(chunks).steps)
+
+
 def _find_step(
     session: Session,
     plan: LoadPlan,
-    done: list[Step],
-    suspects: list[Step],
+    stop: _Stop,
     request: Request,
+    upload: FileUpload,
     message: str,
 ) -> Flow[tuple[int, str]]:
     """Run the INSERTs of a failed chunk singly. Return how many succeed, and the error.
@@ -134,44 +167,39 @@ def _find_step(
     The chunk was undone, together with its transaction. That transaction is repeated up to the
     chunk, and rolled back again.
     """
-    transaction: list[Step] = []
-    if ScriptProgress(done).begin is not None:
-        transaction, _ = split_at_transactions(done)[-1]
-    earlier = done[: len(done) - len(transaction)]
-    settings = [step for step in earlier if changed_settings([step]) - {"defer_foreign_keys"}]
-
-    head = list(pack([*settings, *transaction], merges_rows=plan.merges_rows))
-    chunks = [*head, *one_by_one(suspects)]
+    _, settings, transaction, suspects = stop
+    repeated = islice(plan.chunks(), transaction.start, transaction.stop)
+    chunks = chain(one_by_one(settings), repeated, one_by_one(suspects))
     try:
-        index, own_message = yield from _send(session, plan, chunks, request, None)
+        index, own_message = yield from _send(session, plan, chunks, request, upload)
     except DatabaseError:  # its message is not about the file, and must not cause a retry
         last = suspects[-1].command.line
         doubt = "" if transaction else ", some of which may have been applied"
         return 0, f"{message}, in one of the statements up to line {last}{doubt}"
     if not own_message:  # another client has removed the cause
         return len(suspects), f"{message}, in an earlier attempt at the statements up to this one"
-    return max(index - len(head), 0), own_message
+    return max(index - len(settings) - len(transaction), 0), own_message
 
 
 def _send(
-    session: Session,
-    plan: LoadPlan,
-    chunks: Sequence[Chunk],
-    request: Request,
-    upload: FileUpload | None,
+    session: Session, plan: LoadPlan, chunks: Iterable[Chunk], request: Request, upload: FileUpload
 ) -> Flow[tuple[int, str]]:
     """Send chunks. Return the index and the error of the one that failed, or else (0, "")."""
     before = _before(session, plan)
-    wire_statements = [*before, *(chunk.sql for chunk in chunks), *_after(plan)]
-    body = json.dumps(wire_statements, ensure_ascii=False).encode()
-    if upload is None:
-        request = request._replace(body=body, upload=None)
-    else:
-        upload.use_body(body)
+    count = 0
+    with SpooledTemporaryFile(_MAX_BYTES_IN_MEMORY) as body:
+        body.write(b"[%s," % _json_items(before))
+        for chunk in chunks:
+            body.write(b"%s," % _json_items([chunk.sql]))
+            count += 1
+            yield Sleep(0)  # a long file would starve other tasks
+        body.write(b"%s]" % _json_items(_after(plan)))
 
-    response = yield from send_request(session.cluster, request)
+        upload.use_body(body)
+        response = yield from send_request(session.cluster, request._replace(upload=upload))
+
     for index, result in enumerate(load_results(response), -len(before)):
-        if result.error is not None and 0 <= index < len(chunks):
+        if result.error is not None and 0 <= index < count:
             return index, result.error
         if result.error is None or is_expected(result):
             continue
@@ -183,6 +211,10 @@ def _send(
             error.args = (f"{error} (the statements of the file may have been applied)",)
         raise error
     return 0, ""
+
+
+def _json_items(texts: Sequence[str]) -> bytes:
+    return ",".join(json.dumps(text, ensure_ascii=False) for text in texts).encode()
 
 
 def _before(session: Session, plan: LoadPlan) -> list[str]:

@@ -16,7 +16,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from pyrqlite._protocol.chained_transactions import FLAGGED
-from pyrqlite._sql.script_digest import Step
+from pyrqlite._sql.script_digest import Step, unfold
 from pyrqlite._sql.script_progress import split_at_transactions
 
 _MAX_BYTES = 1 << 15
@@ -33,7 +33,7 @@ class Chunk(NamedTuple):
 def pack(steps: Sequence[Step], *, merges_rows: bool) -> Iterator[Chunk]:
     """Yield the chunks for these steps. The first one must follow `FLAGGED.set_mark`."""
     for part, is_transaction in split_at_transactions(steps):
-        for batch in _batches(part, merges_rows=merges_rows):
+        for batch in _batches(unfold(part), merges_rows=merges_rows):
             if merges_rows:
                 runs = groupby(batch, lambda step: id(step.statement))
                 sql = b";".join(_merged(run) for _, run in runs)
