@@ -48,6 +48,20 @@ class ScriptFile:
         parts = split_at_transactions(self.steps)
         return [is_atomic for steps, is_atomic in parts if is_atomic or _has_write(steps)] == [True]
 
+    @property
+    def tables(self) -> set[str]:
+        """The folded names of the tables that the file defines or writes, among other names."""
+        names = set()
+        for step in self.steps:
+            match step.statement.tree:
+                case tree.CreateIndex(table=table) | tree.CreateTrigger(table=table):
+                    names.add(table.folded)
+                case tree.AlterTable() as node:
+                    names |= {name.folded for name in node.walk(tree.Name)}
+                case _ if subject := subject_of(step.statement):
+                    names.add(subject)
+        return names
+
 
 def _has_write(steps: Iterable[Step]) -> bool:
     return any(is_write(step.statement) for step in steps)

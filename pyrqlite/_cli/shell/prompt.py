@@ -22,8 +22,11 @@ def interact(connection: Connection, printer: Printer) -> None:
     report(
         "End each statement with a semicolon. Type .help for help, and .quit or Ctrl-D to leave."
     )
-    if connection._session.foreign_keys:
-        report("Foreign keys are enforced, and deletes can cascade.")
+    try:
+        if connection.execute("PRAGMA foreign_keys").fetchone() == (1,):
+            report("Foreign keys are enforced, and deletes can cascade.")
+    except Error as error:
+        report(f"Error: {error}")
 
     runner = ScriptRunner(connection, printer)
     with _history():

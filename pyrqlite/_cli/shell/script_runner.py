@@ -16,13 +16,14 @@ from itertools import chain, islice, takewhile
 
 from pyrqlite._cli.shell.dot_commands import expand, run_dot_command
 from pyrqlite._cli.shell.result_formats import Printer
+from pyrqlite._cli.shell.unsupported_steps import refuse_unsupported, with_abort_for_fail
 from pyrqlite._cli.terminal_text import report
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.session import DEFAULT
 from pyrqlite._plan.effects.script_keys import explain_check, key_choice, with_key_switches
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind
-from pyrqlite._sql.script_digest import Step, byte_size, command_count, unfold
+from pyrqlite._sql.script_digest import Step, added_step, byte_size, command_count, unfold
 from pyrqlite._sql.script_file import (
     ScriptFile,
     changed_settings,
@@ -42,6 +43,7 @@ from pyrqlite.errors import (
     AccessDeniedError,
     DatabaseError,
     Error,
+    IntegrityError,
     NotSupportedError,
     OperationalError,
     OutcomeUnknownError,
@@ -61,6 +63,7 @@ class ScriptRunner:
         self._progress = ScriptProgress()
         self._running: Step | None = None
         self._is_loading = False  # the error of a load already says what was applied
+        self._owns_transactions = False  # an error ends the script, and rolls back its transaction
 
     def run_file(self, parts: Iterable[Iterable[Command]], *, is_atomic: bool = False) -> None:
         """Run a file whose commands arrive in parts. An error says where it stopped.
@@ -71,6 +74,7 @@ class ScriptRunner:
         self._running = None
         self._is_loading = False
         is_nested = self._connection.in_transaction
+        self._owns_transactions = not is_nested
         if is_atomic:
             parts = [chain.from_iterable(parts)]
 
@@ -101,6 +105,7 @@ class ScriptRunner:
             self.run_file([commands])
         else:
             self._progress = ScriptProgress()
+            self._owns_transactions = False
             self._run(parse_script(commands))
 
     def _explain(self, error: BaseException, *, is_nested: bool) -> None:
@@ -126,6 +131,10 @@ class ScriptRunner:
         if script.steps:
             refuse_replica(script.steps[0].command.source, script.own_tables)
 
+        # Only a load can apply the settings that are left out here.
+        others = [step for step in script.steps if not changed_settings([step])]
+        refuse_unsupported(self._connection, others)
+
         # Finish an open transaction, and set aside the queries around a dump.
         start = 0
         for step in script.steps:
@@ -140,15 +149,18 @@ class ScriptRunner:
 
         # The writer of a pipe may be waiting for the result of a query before it sends COMMIT.
         may_continue = len(body.steps) < len(script.steps) and ScriptProgress(body.steps).begin
-        if not may_continue and _is_dump(body) and self._may_load(body):
+        # The message of a failed load knows nothing of earlier writes.
+        is_whole = not (may_continue or self._progress.has_applied)
+        if is_whole and _is_dump(body) and self._may_load(body):
             self._load(body)
             self._execute_all(script.steps[stop:])
         else:
+            settings = [step for step in body.steps if changed_settings([step])]
+            refuse_unsupported(self._connection, settings)
             self._execute_all(script.steps[start:])
 
     def _may_load(self, script: ScriptFile) -> bool:
-        # The message of a failed load knows nothing of earlier writes.
-        if self._progress.has_applied or not can_load(self._connection, script):
+        if not can_load(self._connection, script):
             return False
 
         try:
@@ -222,18 +234,50 @@ class ScriptRunner:
         if self._printer.is_closed:
             raise OperationalError("the output was closed")
 
+        if self._owns_transactions and self._progress.begin is not None:
+            sql = with_abort_for_fail(step)
+        else:
+            sql = step.command.text.decode()
+
         try:
             if step.command.is_dot_command:
                 run_dot_command(self._connection, self._printer, step.command)
             elif has_output(step) and not step.is_added:
-                self._print_result(step.command.text.decode())
+                self._print_result(sql)
             else:
-                self._connection.execute(step.command.text.decode())
+                self._connection.execute(sql)
         except DatabaseError as error:
-            raise explain_check(error, step) from None
+            if not self._load_if_partial(step, error):
+                raise explain_check(error, step) from None
 
         self._progress.add(step)
         self._running = None
+
+    def _load_if_partial(self, step: Step, error: DatabaseError) -> bool:
+        """Repeat a statement that FAIL has stopped, and return True if it succeeds this time.
+
+        SQLite keeps the rows before the error. The driver has undone them, but a load keeps them.
+        """
+        session = self._connection._session
+        is_partial = isinstance(error, NotSupportedError) and isinstance(
+            error.__cause__, IntegrityError
+        )
+        is_alone = self._owns_transactions and self._progress.begin is None
+        if not (is_partial and is_alone) or session.client:  # the nodes lack its TEMP objects
+            return False
+
+        settings = [added_step(f"PRAGMA {name} = ON", step) for name in session.state.settings]
+        script = ScriptFile([*settings, step])
+        if not self._may_load(script):
+            return False
+
+        try:
+            self._load(script)
+        except Error as load_error:
+            if self._progress.has_applied and not isinstance(load_error, IntegrityError):
+                load_error.add_note(f"The statements before {step.command.place} were applied.")
+            raise
+        return True
 
     def _print_result(self, sql: str) -> None:
         cursor = self._connection.cursor()

@@ -48,7 +48,8 @@ class _Group:
     written: set[str] = field(default_factory=set)
     may_lack_rows: set[str] = field(default_factory=set)  # that other tables refer to
     needed: set[str] = field(default_factory=set)  # the parents of the rows so far
-    drops_parent: bool = False
+    dropped_parents: set[str] = field(default_factory=set)
+    emptied: set[str] = field(default_factory=set)  # dropped parents that are new and empty
     has_action: bool = False
     has_child_first: bool = False
 
@@ -71,10 +72,13 @@ class _Tables:
         parents = self._parents[child]
         parents[parent] = has_action or parents.get(parent, False)
 
-    def runs_action(self, statement: Statement) -> bool:
+    def runs_action(self, statement: Statement, group: _Group) -> bool:
         """Return whether a statement, or a trigger that it fires, may run a foreign key action."""
         for write in self._writes_of(statement):
             name = write.target.name.folded
+            refills = isinstance(write, tree.Insert) and name in group.dropped_parents
+            if refills or name in group.emptied:  # the children must wait for the new rows
+                continue
             if self._may_remove_rows(write) and not name.startswith("sqlite_"):
                 if self._is_blind or any(keys.get(name) for keys in self._parents.values()):
                     return True
@@ -93,6 +97,7 @@ class _Tables:
             if not isinstance(write, tree.Insert):
                 continue
 
+            group.emptied.discard(name)
             # A row for an existing table that is committed by itself is not part of an export.
             if group.is_transaction or name in group.created:
                 group.needed |= self._parents[name].keys()
@@ -105,7 +110,8 @@ class _Tables:
                 self._parents.pop(name.folded, None)
                 self._new_triggers.pop(name.folded, None)
                 if self._is_blind or any(name.folded in keys for keys in self._parents.values()):
-                    group.drops_parent = True
+                    group.dropped_parents.add(name.folded)
+                group.emptied.discard(name.folded)
                 group.may_lack_rows.discard(name.folded)  # as in SQLite, its children stay
             case tree.AlterTable(action="RENAME TO", name=old, new=tree.Name() as new):
                 self._parents[new.folded] = self._parents.pop(old.folded, {})
@@ -121,6 +127,8 @@ class _Tables:
                 name = node.name
                 group.created.add(name.folded)
                 group.may_lack_rows.add(name.folded)
+                if isinstance(node, tree.CreateTable) and name.folded in group.dropped_parents:
+                    group.emptied.add(name.folded)
                 if name.folded in group.needed:
                     group.has_child_first = True
                 if _has_replace(node):
@@ -185,7 +193,7 @@ def with_key_switches(
         body = group.steps
         if group.is_transaction:
             body = [step for step in body if key_choice(step) is None]
-        must_be_off = group.drops_parent or False in choices
+        must_be_off = bool(group.dropped_parents) or False in choices
         is_out_of_order = group.has_child_first and not group.has_action
         if has_chosen or not (must_be_off or is_out_of_order):
             result += body
@@ -223,8 +231,9 @@ def explain_check(error: DatabaseError, step: Step) -> DatabaseError:
         error = violation
     error.args = (
         f"{error}. The statements up to here drop a parent table or fill a child table first, so "
-        "they ran without foreign key actions, and were checked at the end. Move any DELETE that "
-        f"must cascade into its own transaction, or allow orphans with {KEYS_OFF}",
+        "they ran without foreign key actions, and were checked at the end. The orphan may be "
+        "older than the file: PRAGMA foreign_key_check lists those. Move any DELETE that must "
+        f"cascade into its own transaction, or allow orphans with {KEYS_OFF}",
     )
     return error
 
@@ -234,7 +243,7 @@ def _groups(steps: Sequence[Step], tables: _Tables) -> Iterator[_Group]:
         group = _Group(is_transaction)
         for step in part:
             statements = step.statements
-            has_action = any(tables.runs_action(statement) for statement in statements)
+            has_action = any(tables.runs_action(statement, group) for statement in statements)
             if not is_transaction and (has_action or _needs_autocommit(step)):
                 if group.steps:
                     yield group

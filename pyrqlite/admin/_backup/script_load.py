@@ -22,6 +22,7 @@ from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.session import Session
 from pyrqlite._plan.binding.system_table_names import CREATE, create
 from pyrqlite._plan.determinism.row_order.statistics_use import StatisticsUse
+from pyrqlite._plan.effects.on_conflict import violation_of
 from pyrqlite._plan.effects.script_keys import explain_check, key_choice, with_key_switches
 from pyrqlite._protocol.chained_transactions import CLEAR_FLAG, FLAGGED
 from pyrqlite._protocol.endpoints import (
@@ -39,6 +40,7 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.script_digest import Step
 from pyrqlite._sql.script_file import ScriptFile, changed_settings, distinct, steps_for_nodes
 from pyrqlite._sql.script_progress import ScriptProgress
+from pyrqlite._sql.statement import parse_once
 from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Sleep
 from pyrqlite.admin._backup.backup_files import FileUpload
 from pyrqlite.admin._backup.script_check import check_statements
@@ -132,8 +134,33 @@ def send_script(
         progress.add(step)
     failed = stop.suspects[min(count, len(stop.suspects) - 1)]
     error = explain_check(statement_error(message), failed)
-    error.args = (f"{failed.command.place}: {error} ({progress.outcome(failed)})",)
-    return Failure(error, progress.has_applied)
+    outcome = progress.outcome(failed)
+
+    is_partial = False
+    if progress.begin is None and isinstance(failed.statement.tree, tree.Write):
+        is_partial = yield from _keeps_rows(session, failed, message)
+    if is_partial:
+        outcome = (
+            "the statements before it were applied, and FAIL keeps any rows that it changed before "
+            "the error; later statements were not applied"
+        )
+
+    error.args = (f"{failed.command.place}: {error} ({outcome})",)
+    return Failure(error, progress.has_applied or is_partial)
+
+
+def _keeps_rows(session: Session, failed: Step, message: str) -> Flow[bool]:
+    """Return whether a failed write may have stored rows, because its conflict resolution is FAIL."""
+    session.database.expire_schema()
+    try:
+        schema = yield from current_schema(session)
+    except DatabaseError:  # its message is not about the file, and must not cause a retry
+        schema = None
+
+    statement = parse_once(failed.command.text.decode())
+    if schema is None:
+        return isinstance(statement.tree, tree.Write) and statement.tree.resolution == "FAIL"
+    return "FAIL" in violation_of(message, statement, schema).resolutions
 
 
 def _stop_at(plan: LoadPlan, index: int) -> _Stop:

@@ -1,0 +1,63 @@
+"""Statements of a file that the driver would refuse only after the earlier ones were applied."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.pragma import PragmaKind, own_setting, pragma_kind, pragma_name
+from pyrqlite._sql.script_digest import Step
+from pyrqlite._sql.script_file import changed_settings
+from pyrqlite._sql.statement import Statement, StatementKind, parse_once
+from pyrqlite.connection import Connection
+from pyrqlite.errors import NotSupportedError
+
+
+def refuse_unsupported(connection: Connection, steps: Iterable[Step]) -> None:
+    """Raise NotSupportedError for the first step that the driver would refuse in any state."""
+    for step in steps:
+        if not _is_refused_or_no_op(step.statement):
+            continue
+
+        try:
+            connection.execute(step.command.text.decode())
+        except NotSupportedError as error:
+            problem = str(error)
+            if changed_settings([step]):
+                problem = (
+                    f"PRAGMA {pragma_name(step.statement)} works only in a file that is sent in one "
+                    "request, by `pyrqlite load` or as a dump. That needs the `load` permission, "
+                    "and a file without the clock, random values, TEMP objects or dot commands"
+                )
+            error.args = (f"{step.command.place}: {problem}",)
+            raise
+
+
+def _is_refused_or_no_op(statement: Statement) -> bool:
+    node = statement.tree
+    if isinstance(node, tree.Maintenance):
+        return node.into is not None
+    if isinstance(node, tree.Pragma) and pragma_kind(statement) is PragmaKind.CONNECTION:
+        is_emulated = pragma_name(statement) in ("foreign_keys", "trusted_schema")
+        return not (is_emulated or own_setting(statement))
+    return statement.kind is StatementKind.ATTACHMENT
+
+
+def with_abort_for_fail(step: Step) -> str:
+    """Return a step's SQL with OR ABORT in place of OR FAIL, which a transaction refuses.
+
+    They have the same effect if an error rolls back the transaction, as it does in a file.
+    """
+    sql = step.command.text.decode()
+    node = step.statement.tree
+    if not (isinstance(node, tree.Write) and node.resolution == "FAIL"):
+        return sql
+
+    statement = parse_once(sql)
+    tokens = statement.tokens
+    word = next(
+        tokens[index + 2]
+        for index, token in enumerate(tokens)
+        if token.keyword in ("INSERT", "UPDATE")
+    )
+    return f"{statement.text[: word.start]}ABORT{statement.text[word.end :]}"
