@@ -29,20 +29,26 @@ from pyrqlite._sql.script_repeats import Repeats
 from pyrqlite._sql.statement import Statement, parse, parse_once
 from pyrqlite.errors import Error
 
-_NAME = rb"""(?:(?:"[^"]*")++|(?:'[^']*')++|`[^`]*`|\[[^\]]*\]|\w+)"""
+_NAME = rb"""(?:(?:"[^"]*")++|(?:'[^']*')++|`[^`]*`|\[[^\]]*\]|[\w\x80-\xff]+)"""
 _HEAD = re.compile(
-    rb"\s*((?:INSERT(?:\s+OR\s+\w+)?|REPLACE)\s+INTO\s+%s\s*(?:\((?:%s|[\s,])*+\))?)\s*VALUES"
-    % (_NAME, _NAME),
+    rb"\s*((?:INSERT(?:\s+OR\s+\w+)?|REPLACE)\s+INTO\s+(?:%s\.)?%s\s*(?:\((?:%s|[\s,])*+\))?)"
+    rb"\s*VALUES" % (_NAME, _NAME, _NAME),
     re.IGNORECASE,
 )
 # A number that starts with these digits may be near the largest key, so its value matters.
 _LARGE_DIGITS = b"922337203"
 _LITERAL = re.compile(rb"[xX]?(?:'[^']*')++|-?\d[\d.]*+(?:[eE][-+]?\d+)?")
-# Dumps write line breaks with these functions.
-_CALL = re.compile(rb"(?:replace|char|unistr)\([1,]+\)")
+# Dumps write line breaks and invalid text like this.
+_CALL = re.compile(rb"(?:replace|char|unistr)\([1,]+\)|cast\(1astext\)|1\|\|1")
 _ROWS = re.compile(rb"(?:\((?:1|null|true|false|,)++\),?)++")
 # Up to 1,000 rows. A substitution in all rows at once would need many times their size in memory.
 _BATCH = re.compile(rb"(?:(?:[^')]++|'[^']*+'|\)(?!\s*+,\s*+\())++(?:\)\s*+,)?){1,1000}+")
+# A literal that is a whole item of a list, or else a token in which to look for none.
+_ITEM = re.compile(
+    rb"""(?P<literal>(?<=[(,])\s*+(?:%s)\s*+(?=[,)]))""" % _LITERAL.pattern
+    + rb"""|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|/\*.*?\*/|\w+|[()]""",
+    re.DOTALL,
+)
 _CHANGE = re.compile(rb"\s*(?:UPDATE|DELETE)\s", re.IGNORECASE)
 # An integer or string that is assigned or compared, or else text in which to look for neither.
 _OPERAND = re.compile(
@@ -171,13 +177,38 @@ def _find_models(
             continue
 
         number = len(models)
-        if _CHANGE.match(sql) and _LARGE_DIGITS not in sql:
+        if head and _LARGE_DIGITS not in sql:
+            sql = _without_values(sql, head.end())
+            number = numbers.setdefault((sql, 0), number)
+        elif _CHANGE.match(sql) and _LARGE_DIGITS not in sql:
             number = numbers.setdefault((_OPERAND.sub(rb"\1", sql), 0), number)
         else:
             numbers = {}
         if number == len(models):
             models.append(_Model(command, sql, []))
         yield command, number, 0
+
+
+def _without_values(sql: bytes, start: int) -> bytes:
+    """Put 1 for each literal that is a whole value in the rows after `start`.
+
+    >>> _without_values(b"(7, date('now')), ('a', 2 + 3) RETURNING abs(5)", 0)
+    b"(1, date('now')), (1, 2 + 3) RETURNING abs(5)"
+    """
+    parts = []
+    copied = 0
+    depth = 0
+    for item in _ITEM.finditer(sql, start):
+        if item[0] == b"(":
+            depth += 1
+        elif depth == 0:
+            break
+        elif item[0] == b")":
+            depth -= 1
+        elif depth == 1 and item["literal"]:
+            parts += (sql[copied : item.start()], b"1")
+            copied = item.end()
+    return b"".join([*parts, sql[copied:]])
 
 
 def _copy_nulls(rows: set[bytes], model: list[bytes]) -> None:

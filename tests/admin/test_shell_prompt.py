@@ -41,7 +41,7 @@ class Terminal:
 
 
 @contextmanager
-def shell(url: str, home: Path) -> Iterator[Terminal]:
+def shell(url: str, home: Path, greeting: str = "") -> Iterator[Terminal]:
     ours, theirs = os.openpty()
     process = subprocess.Popen(
         [sys.executable, "-m", "pyrqlite", "shell", url],
@@ -52,7 +52,7 @@ def shell(url: str, home: Path) -> Iterator[Terminal]:
     )
     try:
         terminal = Terminal(ours, process)
-        terminal.type("")
+        assert greeting in terminal.type("")
         yield terminal
     finally:
         process.kill()
@@ -92,6 +92,11 @@ def test_session(server: RunningServer, tmp_path: Path) -> None:
 
         terminal.process.terminate()
         assert terminal.process.wait(120) == -signal.SIGTERM
+
+
+def test_greeting_mentions_the_nodes_foreign_keys(fk_server: str, tmp_path: Path) -> None:
+    with shell(fk_server, tmp_path, greeting="Foreign keys are enforced"):
+        pass
 
 
 def test_ctrl_c_returns_to_the_prompt(server: RunningServer, tmp_path: Path) -> None:

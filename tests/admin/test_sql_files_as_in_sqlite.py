@@ -91,6 +91,11 @@ def in_sqlite(script: str) -> dict[str, list[object]]:
         pytest.param(f"SAVEPOINT a; {REBUILD} RELEASE a;", id="rebuild in a savepoint"),
         pytest.param(f"{REBUILD} VACUUM; {CITY}", id="two rebuilds"),
         pytest.param("ALTER TABLE city RENAME TO old; DROP TABLE old;", id="renamed parent"),
+        pytest.param(
+            CITY.replace("INSERT", "INSERT OR REPLACE").replace("));", ")); DELETE FROM city;"),
+            id="refilled by REPLACE",
+        ),
+        "BEGIN; INSERT OR FAIL INTO city VALUES (3, 'Hof'); UPDATE OR FAIL city SET name = id; END",
         pytest.param(f"BEGIN; {SHOP} COMMIT;", id="child first"),
         pytest.param(f"BEGIN; {SHOP} {STARS} {stars(range(200))} COMMIT;", id="long export"),
         "BEGIN; INSERT INTO address VALUES (3, 'c'); INSERT INTO city VALUES (3, 'Hof'); END",
@@ -180,6 +185,51 @@ def test_error_names_its_line(
     assert contents(db) == in_sqlite(before if begin else good)
 
 
+@pytest.mark.parametrize(
+    ("clause", "insert"), [("", "INSERT OR FAIL"), ("ON CONFLICT FAIL", "INSERT")]
+)
+def test_fail_keeps_the_rows_before_the_error(
+    run: Run, db: Connection, capsys: Output, clause: str, insert: str
+) -> None:
+    db.execute(f"CREATE TABLE tag (name UNIQUE {clause})")
+
+    assert run(f"{insert} INTO tag VALUES ('a'), ('b'), ('a'), ('c');\nDELETE FROM tag;") == 1
+
+    assert "FAIL keeps any rows" in capsys.readouterr().err
+    assert query(db, "SELECT * FROM tag") == [("a",), ("b",)]
+
+
+@pytest.mark.parametrize(
+    "statement", ["ATTACH 'old.db' AS old", "VACUUM INTO 'new.db'", "PRAGMA count_changes = ON"]
+)
+def test_unsupported_statement_runs_nothing(
+    run: Run, db: Connection, capsys: Output, statement: str
+) -> None:
+    assert run(f"DELETE FROM address;\n{statement};") == 1
+
+    assert "file.sql, line 2: " in capsys.readouterr().err
+    assert contents(db) == in_sqlite("")
+
+
+def test_dump_keeps_the_name_and_other_feeds(
+    run: Run, db: Connection, fk_server: str
+) -> None:
+    with closing(pyrqlite.connect(fk_server, name="towns", autocommit=True)) as named:
+        named.execute("UPDATE city SET name = 'Hof'")
+    db.admin.track("city")
+    resets = "SELECT count(*) FROM _pyrqlite_changes WHERE reset = 'city'"
+    before = query(db, resets)
+
+    assert run(f"BEGIN; {STARS}{stars(range(100))} COMMIT;") == 0
+
+    assert query(db, resets) == before
+    with (
+        closing(pyrqlite.connect(fk_server, name="stars")) as other,
+        pytest.raises(pyrqlite.ProgrammingError, match="'towns'"),
+    ):
+        other.execute("SELECT * FROM star")
+
+
 @pytest.mark.parametrize("end", [".quit\nDELETE FROM city;", "\x1a", ".exit\r\n", "GO\n/* the end"])
 def test_end_of_a_file(run: Run, db: Connection, end: str) -> None:
     script = "BEGIN;\nUPDATE city SET name = name || '!';\nCOMMIT;\n"
@@ -247,6 +297,14 @@ def test_comment_in_a_code_page(run: Run, db: Connection) -> None:
     assert run(header + CITY.encode()) == 0
 
     assert contents(db) == in_sqlite(CITY)
+
+
+def test_clock_is_found_among_similar_inserts(db: Connection) -> None:
+    dates = ["'2027-01-05'"] * 4 + ["'now'"] + ["'2027-01-05'"] * 4
+    rows = [f"INSERT INTO city VALUES ({n}, date({date}));" for n, date in enumerate(dates, 3)]
+
+    with pytest.raises(pyrqlite.NotSupportedError, match="line 5"):
+        db.admin.load(io.BytesIO("\n".join(rows).encode()))
 
 
 def test_clock_and_random_values_go_through_the_driver(run: Run, db: Connection) -> None:

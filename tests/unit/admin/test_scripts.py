@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from pyrqlite._sql.script_digest import unfold
 from pyrqlite._sql.script_file import check_ending, parse_script
 from pyrqlite._sql.script_reader import read_commands
 from pyrqlite.errors import ProgrammingError
@@ -125,6 +126,34 @@ def test_memory_is_bounded_for_large_statements(tmp_path: Path) -> None:
     finally:
         tracemalloc.stop()
     assert maximum < 3 * size
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "INSERT INTO main.star VALUES ({0}, 'a' || char(10), TRUE)",
+        "INSERT INTO star VALUES ({0}, date('now')) ON CONFLICT DO NOTHING",
+        "INSERT INTO star VALUES ({0}); INSERT INTO planet VALUES ({0}); DELETE FROM t WHERE a = {0}",
+    ],
+)
+def test_similar_statements_need_few_steps(sql: str) -> None:
+    lines = [f"{sql.format(number)};\n".encode() for number in range(3000)]
+    commands = list(read_commands(lines, "dump.sql"))
+
+    steps = parse_script(commands).steps
+
+    assert len(steps) <= 4
+    assert [step.command for step in unfold(steps)] == commands
+    assert all(step.command.text[:14] == step.statement.text[:14].encode() for step in unfold(steps))
+
+
+def test_own_rows_are_left_out_among_other_rows() -> None:
+    row = b"INSERT INTO _pyrqlite_slots VALUES (1); INSERT INTO star VALUES (1);\n"
+    lines = [b"CREATE TABLE _pyrqlite_slots (slot);\n", *[row] * 5]
+
+    steps = unfold(parse_script(read_commands(lines, "dump.sql")).steps)
+
+    assert [step.command.text for step in steps] == [b"INSERT INTO star VALUES (1)"] * 5
 
 
 def test_unterminated_comments_take_linear_time(tmp_path: Path) -> None:
