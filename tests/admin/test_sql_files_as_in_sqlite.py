@@ -211,9 +211,7 @@ def test_unsupported_statement_runs_nothing(
     assert contents(db) == in_sqlite("")
 
 
-def test_dump_keeps_the_name_and_other_feeds(
-    run: Run, db: Connection, fk_server: str
-) -> None:
+def test_dump_keeps_the_name_and_other_feeds(run: Run, db: Connection, fk_server: str) -> None:
     with closing(pyrqlite.connect(fk_server, name="towns", autocommit=True)) as named:
         named.execute("UPDATE city SET name = 'Hof'")
     db.admin.track("city")

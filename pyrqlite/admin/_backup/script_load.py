@@ -48,7 +48,7 @@ from pyrqlite.admin._backup.script_request import Chunk, one_by_one, pack
 from pyrqlite.errors import DatabaseError, InternalError
 
 # A larger request is built in a temporary file.
-_MAX_BYTES_IN_MEMORY = 10_000_000
+_MAX_BYTES_IN_MEMORY = 4_000_000
 
 
 class LoadPlan(NamedTuple):

@@ -144,7 +144,9 @@ def test_similar_statements_need_few_steps(sql: str) -> None:
 
     assert len(steps) <= 4
     assert [step.command for step in unfold(steps)] == commands
-    assert all(step.command.text[:14] == step.statement.text[:14].encode() for step in unfold(steps))
+    assert all(
+        step.command.text[:14] == step.statement.text[:14].encode() for step in unfold(steps)
+    )
 
 
 def test_own_rows_are_left_out_among_other_rows() -> None:
