@@ -16,7 +16,7 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.script_digest import Step, digest, unfold
 from pyrqlite._sql.script_progress import ScriptProgress, is_write, split_at_transactions
 from pyrqlite._sql.script_reader import Command, is_complete
-from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._sql.tokenizer import TokenKind
 from pyrqlite.errors import Error, NotSupportedError, ProgrammingError
 
@@ -184,6 +184,26 @@ def changed_settings(steps: Iterable[Step]) -> set[str]:
             if pragma_kind(statement) is not PragmaKind.READ:
                 names.add(pragma_name(statement))
     return names & _RESTORABLE
+
+
+def with_abort_for_fail(step: Step) -> str:
+    """Return a step's SQL with OR ABORT in place of OR FAIL, which a transaction refuses.
+
+    They have the same effect if an error rolls back the transaction, as it does in a file.
+    """
+    sql = step.command.text.decode()
+    node = step.statement.tree
+    if not (isinstance(node, tree.Write) and node.resolution == "FAIL"):
+        return sql
+
+    statement = parse_once(sql)
+    tokens = statement.tokens
+    word = next(
+        tokens[index + 2]
+        for index, token in enumerate(tokens)
+        if token.keyword in ("INSERT", "UPDATE")
+    )
+    return f"{statement.text[: word.start]}ABORT{statement.text[word.end :]}"
 
 
 def with_semicolon(sql: str) -> str:

@@ -16,7 +16,7 @@ from itertools import chain, islice, takewhile
 
 from pyrqlite._cli.shell.dot_commands import expand, run_dot_command
 from pyrqlite._cli.shell.result_formats import Printer
-from pyrqlite._cli.shell.unsupported_steps import refuse_unsupported, with_abort_for_fail
+from pyrqlite._cli.shell.unsupported_steps import refuse_unsupported
 from pyrqlite._cli.terminal_text import report
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.session import DEFAULT
@@ -31,6 +31,7 @@ from pyrqlite._sql.script_file import (
     distinct,
     parse_script,
     subject_of,
+    with_abort_for_fail,
 )
 from pyrqlite._sql.script_progress import ScriptProgress, as_one_transaction, is_write
 from pyrqlite._sql.script_reader import Command

@@ -8,7 +8,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import PragmaKind, own_setting, pragma_kind, pragma_name
 from pyrqlite._sql.script_digest import Step
 from pyrqlite._sql.script_file import changed_settings
-from pyrqlite._sql.statement import Statement, StatementKind, parse_once
+from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.connection import Connection
 from pyrqlite.errors import NotSupportedError
 
@@ -41,23 +41,3 @@ def _is_refused_or_no_op(statement: Statement) -> bool:
         is_emulated = pragma_name(statement) in ("foreign_keys", "trusted_schema")
         return not (is_emulated or own_setting(statement))
     return statement.kind is StatementKind.ATTACHMENT
-
-
-def with_abort_for_fail(step: Step) -> str:
-    """Return a step's SQL with OR ABORT in place of OR FAIL, which a transaction refuses.
-
-    They have the same effect if an error rolls back the transaction, as it does in a file.
-    """
-    sql = step.command.text.decode()
-    node = step.statement.tree
-    if not (isinstance(node, tree.Write) and node.resolution == "FAIL"):
-        return sql
-
-    statement = parse_once(sql)
-    tokens = statement.tokens
-    word = next(
-        tokens[index + 2]
-        for index, token in enumerate(tokens)
-        if token.keyword in ("INSERT", "UPDATE")
-    )
-    return f"{statement.text[: word.start]}ABORT{statement.text[word.end :]}"
