@@ -177,10 +177,9 @@ def _find_models(
             continue
 
         number = len(models)
-        if head and _LARGE_DIGITS not in sql:
-            sql = _without_values(sql, head.end())
-            number = numbers.setdefault((sql, 0), number)
-        elif _CHANGE.match(sql) and _LARGE_DIGITS not in sql:
+        if (head or _CHANGE.match(sql)) and _LARGE_DIGITS not in sql:
+            if head:
+                sql = _without_values(sql, head.end())
             number = numbers.setdefault((_OPERAND.sub(rb"\1", sql), 0), number)
         else:
             numbers = {}
@@ -195,7 +194,7 @@ def _without_values(sql: bytes, start: int) -> bytes:
     >>> _without_values(b"(7, date('now')), ('a', 2 + 3) RETURNING abs(5)", 0)
     b"(1, date('now')), (1, 2 + 3) RETURNING abs(5)"
     """
-    parts = []
+    parts: list[bytes] = []
     copied = 0
     depth = 0
     for item in _ITEM.finditer(sql, start):

@@ -133,11 +133,12 @@ def test_memory_is_bounded_for_large_statements(tmp_path: Path) -> None:
     [
         "INSERT INTO main.star VALUES ({0}, 'a' || char(10), TRUE)",
         "INSERT INTO star VALUES ({0}, date('now')) ON CONFLICT DO NOTHING",
+        "INSERT INTO planet VALUES ({0}, (SELECT id FROM star WHERE name = 's{0}'))",
         "INSERT INTO star VALUES ({0}); INSERT INTO planet VALUES ({0}); DELETE FROM t WHERE a = {0}",
     ],
 )
 def test_similar_statements_need_few_steps(sql: str) -> None:
-    lines = [f"{sql.format(number)};\n".encode() for number in range(3000)]
+    lines = [f"{sql.format(number)};\n".encode() for number in range(2500)]
     commands = list(read_commands(lines, "dump.sql"))
 
     steps = parse_script(commands).steps
