@@ -6,17 +6,17 @@ open there, and a PRAGMA would stay in effect for all clients.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, refuse
 from pyrqlite._sql.schema import INTERNAL_PREFIX
-from pyrqlite._sql.script_digest import Step, digest
+from pyrqlite._sql.script_digest import Step, digest, unfold
 from pyrqlite._sql.script_progress import ScriptProgress, is_write, split_at_transactions
 from pyrqlite._sql.script_reader import Command, is_complete
-from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._sql.tokenizer import TokenKind
 from pyrqlite.errors import Error, NotSupportedError, ProgrammingError
 
@@ -48,6 +48,20 @@ class ScriptFile:
         parts = split_at_transactions(self.steps)
         return [is_atomic for steps, is_atomic in parts if is_atomic or _has_write(steps)] == [True]
 
+    @property
+    def tables(self) -> set[str]:
+        """The folded names of the tables that the file defines or writes, among other names."""
+        names = set()
+        for step in self.steps:
+            match step.statement.tree:
+                case tree.CreateIndex(table=table) | tree.CreateTrigger(table=table):
+                    names.add(table.folded)
+                case tree.AlterTable() as node:
+                    names |= {name.folded for name in node.walk(tree.Name)}
+                case _ if subject := subject_of(step.statement):
+                    names.add(subject)
+        return names
+
 
 def _has_write(steps: Iterable[Step]) -> bool:
     return any(is_write(step.statement) for step in steps)
@@ -61,7 +75,7 @@ def distinct(steps: Iterable[Step]) -> list[Step]:
     return list(first.values())
 
 
-def parse_script(commands: Sequence[Command]) -> ScriptFile:
+def parse_script(commands: Iterable[Command]) -> ScriptFile:
     """Parse a file's commands."""
     steps = digest(commands)
     statements = [step.statement for step in distinct(steps)]
@@ -78,7 +92,15 @@ def parse_script(commands: Sequence[Command]) -> ScriptFile:
             if node.table.folded in own_tables:
                 own_objects.add(node.name.folded)
 
-    kept = [step for step in steps if subject_of(step.statement) not in own_objects]
+    kept: list[Step] = []
+    for step in steps:
+        subjects = set(map(subject_of, step.statements))
+        if subjects.isdisjoint(own_objects):
+            kept.append(step)
+        elif not subjects <= own_objects:
+            kept += (
+                part for part in unfold([step]) if subject_of(part.statement) not in own_objects
+            )
     return ScriptFile(kept, own_tables)
 
 
@@ -162,6 +184,26 @@ def changed_settings(steps: Iterable[Step]) -> set[str]:
             if pragma_kind(statement) is not PragmaKind.READ:
                 names.add(pragma_name(statement))
     return names & _RESTORABLE
+
+
+def with_abort_for_fail(step: Step) -> str:
+    """Return a step's SQL with OR ABORT in place of OR FAIL, which a transaction refuses.
+
+    They have the same effect if an error rolls back the transaction, as it does in a file.
+    """
+    sql = step.command.text.decode()
+    node = step.statement.tree
+    if not (isinstance(node, tree.Write) and node.resolution == "FAIL"):
+        return sql
+
+    statement = parse_once(sql)
+    tokens = statement.tokens
+    word = next(
+        tokens[index + 2]
+        for index, token in enumerate(tokens)
+        if token.keyword in ("INSERT", "UPDATE")
+    )
+    return f"{statement.text[: word.start]}ABORT{statement.text[word.end :]}"
 
 
 def with_semicolon(sql: str) -> str:
