@@ -39,14 +39,14 @@ class PinnedValues:
     def follow_write(self, write: Write) -> bool:
         """Record a write before it runs. Return whether it is the first to show a value."""
         plan = write.plan
-        statement = plan.statement
         earlier = self._columns
-        uses_earlier = self._reaches(write.rw_sets)
-        if self.are_shown or write.pins.has_own_inputs:
-            return False
+        uses_earlier = earlier and reaches(earlier, write.rw_sets)
         if not (uses_earlier or plan.trigger_inputs.has_rows):
             return False
+        if self.are_shown or write.pins.has_own_inputs:
+            return False
 
+        statement = plan.statement
         self._columns = volatile_after(statement, plan.schema, earlier)
         if not statement.is_dml or decides_outcome(statement, plan.schema, self._columns):
             self.are_shown = True
