@@ -46,7 +46,7 @@ STATEMENTS = [
     "INSERT INTO item VALUES (1, 2)",
     "INSERT INTO item (name) VALUES ('c') (1)",
     # SQLite's versions write different numbers of digits for a REAL in a TEXT column.
-    "SELECT id, substr(name, 1, 12), price, typeof(price), data, typeof(data) FROM item",
+    "SELECT id, substr(quote(name), 1, 14), price, typeof(price), data, typeof(data) FROM item",
 ]
 
 
