@@ -6,5 +6,4 @@
 - `predicate_queries`: the fetch queries, their size limits, and result decoding.
 - `read_dependencies`: adds fetched rows to the read set once a result depends on them.
 - `statement_watch`: stops a statement at its time limit, and lets other tasks run meanwhile.
-- `shared_schemas`: keeps the schemas after each DDL statement small.
 """

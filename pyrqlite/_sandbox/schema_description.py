@@ -1,0 +1,90 @@
+"""Describe a sandbox's schema after DDL, at a cost that depends on what has changed.
+
+A migration needs the schema after each of its steps. The changes are found by comparing the rows of
+sqlite_schema, not by following the DDL, so a ROLLBACK TO or a new sandbox needs no special care.
+
+Each logged write keeps the schema that it was planned with. The schemas therefore share whatever has
+not changed, or a migration would need memory in proportion to the square of its tables.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Set
+from dataclasses import replace
+from typing import Any, NamedTuple, TypeVar
+
+import apsw
+
+from pyrqlite._plan.binding.lazy_schema_copy import PLACEHOLDER
+from pyrqlite._sandbox.overlay import with_changes
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.planner_statistics import STATISTICS_TABLES
+from pyrqlite._sql.schema import Schema
+from pyrqlite._sql.schema_queries import NAMED_SCHEMA_QUERIES, schema_from_rows
+
+T = TypeVar("T")
+
+_ROWS = "SELECT tbl_name, sql, name, rowid FROM main.sqlite_schema"
+# The schema reports the server's statistics tables, not the sandbox's.
+_IGNORED = frozenset({PLACEHOLDER, *STATISTICS_TABLES})
+
+
+class SchemaDescription(NamedTuple):
+    """A schema with uncommitted DDL, and the state of the sandbox that it describes."""
+
+    schema: Schema
+    base: Schema  # the schema before the DDL
+    rows: Set[tuple[Any, ...]] = frozenset()
+    copied: Set[str] = frozenset()  # the tables and views of `base` that were put in the sandbox
+
+
+def describe(
+    sqlite: apsw.Connection, base: Schema, copied: Set[str], earlier: SchemaDescription | None
+) -> SchemaDescription:
+    """Describe the sandbox's tables and views, and those of `base` that were never `copied` there."""
+    if earlier is None or earlier.base is not base:
+        earlier = SchemaDescription(base, base)
+
+    rows = set(sqlite.execute(_ROWS))
+    changed_rows = rows ^ earlier.rows
+    # A virtual table decides whether other tables are its shadow tables.
+    if any((sql or "").startswith("CREATE VIRTUAL") for _, sql, *_ in changed_rows):
+        changed_rows |= rows
+
+    # A table can have been copied and dropped since the last description.
+    names = {fold(table) for table, *_ in changed_rows} | (copied ^ earlier.copied)
+    names -= _IGNORED
+    part = _describe_part(sqlite, base, copied, names)
+
+    old = earlier.schema
+    is_shared = old is not base  # the first schema may be cached for long, so it gets plain dicts
+    schema = replace(
+        part,
+        objects=with_changes(old.objects, names, part.objects, is_shared=is_shared),
+        tables=with_changes(old.tables, names, part.tables, is_shared=is_shared),
+        views=with_changes(old.views, names, part.views, is_shared=is_shared),
+        triggers=with_changes(old.triggers, names, part.triggers, is_shared=is_shared),
+        tracked=base.tracked,
+    )
+    return SchemaDescription(schema, base, rows, copied)
+
+
+def _describe_part(
+    sqlite: apsw.Connection, base: Schema, copied: Set[str], names: Set[str]
+) -> Schema:
+    """Return a schema with only the named tables and views."""
+    values = {"names": json.dumps(sorted(names))}
+    texts = [sqlite.execute(query, values).get for query in NAMED_SCHEMA_QUERIES]
+
+    known = Schema(
+        tables=_only(base.tables, names),
+        views=_only(base.views, names),
+        triggers=_only(base.triggers, names),
+        objects=_only(base.objects, names),
+    )
+    return schema_from_rows(texts, known, kept=known.objects.keys() - copied)
+
+
+def _only(by_name: Mapping[str, T], names: Set[str]) -> dict[str, T]:
+    return {name: by_name[name] for name in sorted(names) if name in by_name}
