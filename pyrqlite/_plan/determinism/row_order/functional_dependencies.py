@@ -37,6 +37,8 @@ class RelationScope(NamedTuple):
     outer: ResolvedQuery | None = None
     # The CTEs that have been resolved, since many queries may read each of them.
     resolved: dict[tree.CTE, ResolvedQuery] | None = None
+    # The same for views, by name. It is None outside a view.
+    resolved_views: dict[str, ResolvedQuery] | None = None
 
     def with_tables(self, clause: tree.With | None) -> RelationScope:
         """Return the scope after a WITH clause."""
@@ -650,8 +652,11 @@ def _relation(source: tree.Source, scope: RelationScope) -> Relation:
         is_recursive = name in scope.ctes and scope.ctes[name] is None
         if isinstance(view.definition, tree.Unknown) or is_recursive:
             return Relation(alias)
-        scope = scope.inside(name, RelationScope(scope.schema, {}))
-        return _derived(alias, ResolvedQuery(view.definition.query, scope), view.definition.columns)
+        views = {} if scope.resolved_views is None else scope.resolved_views
+        if name not in views:
+            defined = RelationScope(scope.schema, {}, resolved_views=views)
+            views[name] = ResolvedQuery(view.definition.query, scope.inside(name, defined))
+        return _derived(alias, views[name], view.definition.columns)
 
     table = scope.schema.tables.get(name)
     if table is None and name == "json_each":
