@@ -25,7 +25,8 @@ from pyrqlite._sql.schema_queries import NAMED_SCHEMA_QUERIES, schema_from_rows
 
 T = TypeVar("T")
 
-_ROWS = "SELECT tbl_name, sql, name, rowid FROM main.sqlite_schema"
+# Only a virtual table is a table without a page.
+_ROWS = "SELECT tbl_name, type = 'table' AND rootpage = 0, sql, name, rowid FROM main.sqlite_schema"
 # The schema reports the server's statistics tables, not the sandbox's.
 _IGNORED = frozenset({PLACEHOLDER, *STATISTICS_TABLES})
 
@@ -49,7 +50,7 @@ def describe(
     rows = set(sqlite.execute(_ROWS))
     changed_rows = rows ^ earlier.rows
     # A virtual table decides whether other tables are its shadow tables.
-    if any((sql or "").startswith("CREATE VIRTUAL") for _, sql, *_ in changed_rows):
+    if any(is_virtual for _, is_virtual, *_ in changed_rows):
         changed_rows |= rows
 
     # A table can have been copied and dropped since the last description.
