@@ -199,6 +199,19 @@ def test_fail_keeps_the_rows_before_the_error(
     assert query(db, "SELECT * FROM tag") == [("a",), ("b",)]
 
 
+def test_fail_stores_no_counter_of_the_node(db: Connection, fk_server: str, capsys: Output) -> None:
+    db.execute("CREATE TABLE tag (name UNIQUE)")
+    script = """
+        INSERT INTO tag VALUES ('a'), ('b');
+        INSERT OR FAIL INTO tag VALUES (changes()), ('a');
+    """
+
+    assert main(["shell", fk_server, script]) == 1
+
+    assert "rolls back the whole statement" in capsys.readouterr().err
+    assert query(db, "SELECT * FROM tag") == [("a",), ("b",)]
+
+
 @pytest.mark.parametrize(
     "statement", ["ATTACH 'old.db' AS old", "VACUUM INTO 'new.db'", "PRAGMA count_changes = ON"]
 )

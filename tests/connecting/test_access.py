@@ -82,6 +82,14 @@ class TestAuthentication:
     ) -> None:
         use(connect_autocommit(node_with_users.url, user=user, password=PASSWORD, **transport))
 
+    def test_a_reader_may_set_auto_vacuum(
+        self, rqlited_binary: Path, tmp_path: Path, connect_autocommit: ConnectTo
+    ) -> None:
+        with running_node(rqlited_binary, tmp_path, NodeOptions(users=USERS)) as empty:
+            connection = connect_autocommit(empty.url, user="reader", password=PASSWORD)
+            connection.execute("PRAGMA auto_vacuum = FULL")
+            assert connection.execute("PRAGMA auto_vacuum").fetchall() == [(0,)]
+
     def test_by_url(
         self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo, transport: dict[str, Any]
     ) -> None:

@@ -264,7 +264,8 @@ class ScriptRunner:
             error.__cause__, IntegrityError
         )
         is_alone = self._owns_transactions and self._progress.begin is None
-        if not (is_partial and is_alone) or session.client:  # the nodes lack its TEMP objects
+        # The nodes lack the connection's TEMP objects and counters.
+        if not (is_partial and is_alone) or session.client or step.statement.calls_state:
             return False
 
         settings = [added_step(f"PRAGMA {name} = ON", step) for name in session.state.settings]

@@ -12,6 +12,7 @@ As in SQLite, the database's state decides when a new mode takes effect:
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 from pyrqlite._database.delivery.send import send_repeatable
 from pyrqlite._database.leases import Lock
@@ -23,6 +24,7 @@ from pyrqlite._plan.conflicts.read_write_sets import UNKNOWN
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement import parse
 from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import AccessDeniedError
 
 _MODE_AND_USE = f"""
 SELECT auto_vacuum, EXISTS (
@@ -45,10 +47,11 @@ def apply_auto_vacuum(session: Session, options: CallOptions) -> Flow[None]:
 
     cursor_result = yield from read_plain(session, parse(_MODE_AND_USE).bind(()), options)
     [(current, has_tables)] = cursor_result.rows
-    if current == 0 and not has_tables:
-        yield from vacuum(session, "VACUUM")
-    elif current not in (0, mode):
-        yield from _run_alone(session, [f"PRAGMA auto_vacuum = {mode}"])
+    with suppress(AccessDeniedError):  # a program's readers run the same setup as its writers
+        if current == 0 and not has_tables:
+            yield from vacuum(session, "VACUUM")
+        elif current not in (0, mode):
+            yield from _run_alone(session, [f"PRAGMA auto_vacuum = {mode}"])
 
 
 def _run_alone(session: Session, statements: Sequence[str]) -> Flow[None]:
