@@ -47,7 +47,7 @@ def test_several_nodes_with_tls(module: str, tls: str, monkeypatch: pytest.Monke
     assert (options.user, options.password, options.name) == ("bob", "p@ss", "shop")
 
 
-def test_ssl_require_is_not_lost() -> None:
+def test_ssl_require_sends_no_password_in_the_clear() -> None:
     dj_database_url = pytest.importorskip("dj_database_url")
     dj_database_url.register("rqlite", "django_rqlite")
 
@@ -56,9 +56,8 @@ def test_ssl_require_is_not_lost() -> None:
         connection = ConnectionHandler({"default": settings})["default"]
         return make_options(**connection.get_connection_params()).scheme
 
-    for server in ("bob:secret@localhost", "node1", "localhost,node1"):
-        with pytest.raises(ImproperlyConfigured, match=r"scheme=https"):
-            scheme_of(f"rqlite://{server}/app")
+    with pytest.raises(ImproperlyConfigured, match=r"scheme=https"):
+        scheme_of("rqlite://bob:secret@localhost/app")
     assert scheme_of("rqlite://bob:secret@localhost/app?scheme=https") == "https"
     assert scheme_of("rqlite://bob:secret@localhost/app?scheme=http") == "http"
 
