@@ -286,6 +286,13 @@ def test_text_arrives_exactly(
     assert query(db, "SELECT DISTINCT name FROM city") == [(stored,)]
 
 
+@pytest.mark.every_case
+def test_auto_vacuum_takes_effect(run: Run, db: Connection) -> None:
+    for script, mode in ("full; VACUUM", 1), (f"2; {STARS}", 2), ("0; VACUUM", 0):
+        assert run(f"PRAGMA auto_vacuum = {script}") == 0
+        assert db.execute("PRAGMA auto_vacuum").fetchall() == [(mode,)]
+
+
 def test_mixed_line_ends(run: Run, db: Connection) -> None:
     assert run("BEGIN;\r\nUPDATE city SET name = 'a\r\nb';\nCOMMIT;") == 0
 
