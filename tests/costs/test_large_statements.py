@@ -6,11 +6,14 @@ import gc
 import weakref
 from collections.abc import Iterator
 from contextlib import closing
+from unittest import mock
 
 import pytest
 
 import pyrqlite
 from pyrqlite import Connection
+from pyrqlite._plan.binding import used_tables
+from pyrqlite._plan.binding.schema_copy import empty_copy
 from tests.support.meter import calls_of, peak_of
 
 
@@ -103,6 +106,13 @@ def test_memory_of_a_long_migration(connection: Connection) -> None:
 
     peak("warm", 2)
     assert peak("b", 120) < 5 * peak("a", 30)
+
+
+def test_commit_of_a_migration_compiles_no_write_again(connection: Connection) -> None:
+    migrate(connection, "t", 10)
+    with mock.patch.object(used_tables, "empty_copy", wraps=empty_copy) as opened:
+        connection.commit()
+    assert opened.call_count <= 1
 
 
 def test_a_migration_shares_its_tables(connection: Connection) -> None:
