@@ -38,6 +38,9 @@ from pyrqlite.types import Value
 # The query's own columns and the added ones must fit within SQLite's limit of 2,000.
 _MAX_COLUMNS = 500
 _VALUES_PER_STATEMENT = 10_000
+# In a `source_query`, a longer value is compared by its size. Otherwise, `sum(length(body))` would
+# download every body, and copy it to the Raft log.
+_MAX_SOURCE_BYTES = 256
 
 
 class _LockedTable(NamedTuple):
@@ -83,7 +86,7 @@ class LockedValues:
 
             alias = quote_name(entry.alias)
             key = _search_key(table, used)
-            expressions = list(_expressions(table, alias, key, used))
+            expressions = list(_expressions(table, alias, key, used, is_source=bool(original)))
             if not expressions or len(added) + len(expressions) > _MAX_COLUMNS:
                 continue
             self._tables.append(
@@ -142,9 +145,12 @@ def source_query(statement: Statement) -> Statement | None:
         return None
 
     # WHERE may refer to the alias of a result column.
+    names = names_in(select.from_) | (names_in(select.where) if select.where else set())
     results = ["1"]
     for column in select.columns:
-        if isinstance(column, tree.ResultColumn) and column.alias and not has_aggregate(column):
+        if not isinstance(column, tree.ResultColumn) or has_aggregate(column):
+            continue
+        if column.alias and column.alias.folded in names:
             results.append(statement.numbered(column.start, column.stop))
 
     rows = statement.numbered(select.from_.start, (select.where or select.from_).stop)
@@ -165,7 +171,12 @@ def _search_key(table: Table, used: Collection[str] | None) -> Sequence[Column]:
 
 
 def _expressions(
-    table: Table, alias: str, key: Sequence[Column], used: Collection[str] | None
+    table: Table,
+    alias: str,
+    key: Sequence[Column],
+    used: Collection[str] | None,
+    *,
+    is_source: bool,
 ) -> Iterator[str]:
     """Yield the SQL for a row's key and other values. `used` is None if the query uses them all."""
     for column in key:
@@ -181,8 +192,14 @@ def _expressions(
         value = f"{alias}.{quote_name(column.name)}"
         if column.affinity in ("INTEGER", "REAL"):
             yield value
-        else:  # bytes need no collation, and no valid UTF-8
-            yield f"iif(typeof({value}) = 'text', CAST({value} AS BLOB), {value})"
+            continue
+
+        # Bytes need no collation, and no valid UTF-8.
+        compared = f"iif(typeof({value}) = 'text', CAST({value} AS BLOB), {value})"
+        if is_source:
+            size = f"octet_length({value})"
+            compared = f"iif({size} > {_MAX_SOURCE_BYTES}, {size}, {compared})"
+        yield compared
 
 
 def _assertion(table: _LockedTable, rows: Sequence[Sequence[Value]]) -> WireStatement:

@@ -169,6 +169,22 @@ def test_locked_row_without_a_primary_key(
     client.commit()
 
 
+def test_aggregate_sends_no_long_values(client: Connection, server: RunningServer) -> None:
+    sql = "SELECT sum(length(manual)) FROM part FOR UPDATE"
+    post(server.url, "/db/execute", ["UPDATE part SET manual = hex(zeroblob(100000))"])
+    client.execute(sql)
+    client.execute(LOG)
+
+    sent = count_requests(client)
+    assert_conflict(client, server, "UPDATE part SET manual = manual || 'more'")
+    assert sum(len(request.body or b"") for request in sent.requests) < 100_000
+
+
+def test_aggregate_computes_no_results_for_its_source_rows(client: Connection) -> None:
+    sql = "SELECT json(name) AS parsed FROM part GROUP BY name HAVING count(*) > 1 FOR UPDATE"
+    assert query(client, sql) == []
+
+
 @pytest.mark.parametrize("is_changed", [False, True])
 def test_row_that_is_locked_after_own_writes(
     client: Connection, server: RunningServer, is_changed: bool

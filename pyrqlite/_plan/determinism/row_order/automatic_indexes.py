@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from pyrqlite._plan.determinism.row_order.functional_dependencies import ResolvedQuery
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.text_edits import Edit
 
 _SEARCH = re.compile(r"search (?:main\.)?(.+) using automatic (?:partial )?covering index \((.+)\)")
 
@@ -31,6 +32,39 @@ def used_columns(resolved: ResolvedQuery) -> list[str]:
         for column in table.columns
         if column is not table.rowid_column and (query.has(tree.Star) or fold(column.name) in names)
     ]
+
+
+def alias_edits(query: tree.Query, alias: str) -> list[Edit]:
+    """Return the edits that give a query's only table an alias of its own.
+
+    A line of a plan names only the table or alias, which several subqueries often share.
+    """
+    sources = query.select.from_.sources if query.select and query.select.from_ else []
+    if len(sources) != 1 or not isinstance(sources[0].relation, tree.TableRef):
+        return []
+
+    [source] = sources
+    if source.alias:
+        edits = [Edit(source.alias.start, source.alias.stop, alias)]
+    else:
+        edits = [Edit(source.relation.stop, source.relation.stop, f" AS {alias}")]
+
+    name = _name_of(source)
+    columns: set[tree.Reference | tree.Star] = {*query.walk(tree.Reference), *query.walk(tree.Star)}
+    for inner in query.walk(tree.Query):
+        if inner is not query and name in map(_name_of, inner.walk(tree.Source)):
+            columns.difference_update(inner.walk(tree.AstNode))
+
+    for column in columns:
+        if column.table and column.table.folded == name:
+            edits.append(Edit(column.start, column.table.stop, alias))
+    return edits
+
+
+def _name_of(source: tree.Source) -> str:
+    if source.alias:
+        return source.alias.folded
+    return source.relation.name.folded if isinstance(source.relation, tree.TableRef) else ""
 
 
 def sort_columns(steps: Iterable[str], alias: str, used: list[str]) -> list[str] | None:

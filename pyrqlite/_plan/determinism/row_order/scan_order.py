@@ -16,7 +16,11 @@ from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.lazy_schema_copy import LazySchemaCopy
 from pyrqlite._plan.binding.schema_copy import empty_copy
 from pyrqlite._plan.binding.used_tables import relations_in
-from pyrqlite._plan.determinism.row_order.automatic_indexes import sort_columns, used_columns
+from pyrqlite._plan.determinism.row_order.automatic_indexes import (
+    alias_edits,
+    sort_columns,
+    used_columns,
+)
 from pyrqlite._plan.determinism.row_order.functional_dependencies import Relation
 from pyrqlite._plan.determinism.row_order.tied_queries import TiedQuery
 from pyrqlite._sql import tree
@@ -24,7 +28,7 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.planner_statistics import Statistics
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
-from pyrqlite._sql.text_edits import Edit, splice_span
+from pyrqlite._sql.text_edits import Edit, splice, splice_span
 from pyrqlite.types import Value
 
 _LOOP = re.compile(r"(?:scan|search) (?:main\.)?(.+)", re.DOTALL)
@@ -75,6 +79,8 @@ class StandaloneQuery:
         text = write.text
         self.write = write
         self.used_columns = [] if tied.is_copy else used_columns(resolved)
+        self.alias = f"_pyrqlite_tied{query.start}"  # its table's name in the plan of the write
+        self.alias_edits = alias_edits(query, self.alias) if self.used_columns else []
         self.relations = resolved.relations
         self.has_inner_order = resolved.has_inner_order
         self.is_ordered = bool(query.order)
@@ -156,7 +162,8 @@ def scan_orders(
     # Without statistics, SQLite builds no automatic index for a query of one table.
     nested_steps = []
     if server.statistics and any(query.used_columns for query in queries):
-        nested_steps = planner.nested_steps(queries[0].write, values)
+        edits = [edit for query in queries for edit in query.alias_edits]
+        nested_steps = planner.nested_steps(queries[0].write, edits, values)
 
     orders = []
     for query in queries:
@@ -173,7 +180,7 @@ def _automatic_order(query: StandaloneQuery, nested_steps: Sequence[str]) -> Sca
     if not query.used_columns:
         return None
 
-    names = sort_columns(nested_steps, query.relations[0].name, query.used_columns)
+    names = sort_columns(nested_steps, query.alias, query.used_columns)
     if names is None:
         return None
     return (Loop(0, "", tuple(IndexColumn(name, "BINARY", False) for name in names)),)
@@ -207,8 +214,10 @@ class _Planner:
             return None  # the write itself reports invalid SQL or values
         return tuple(loops)
 
-    def nested_steps(self, write: Statement, values: Sequence[Value]) -> list[str]:
-        """Return the folded lines of the subqueries in a write's plan."""
+    def nested_steps(
+        self, write: Statement, edits: list[Edit], values: Sequence[Value]
+    ) -> list[str]:
+        """Return the folded lines of the subqueries in a write's plan, after `edits`."""
         import apsw
 
         root = write.tree
@@ -216,7 +225,7 @@ class _Planner:
         if isinstance(root, tree.Write):
             self._parts.allow_writes([root.target.name.folded])
         try:
-            return self._steps(write.text, values, is_nested=True)
+            return self._steps(splice(write.text, edits), values, is_nested=True)
         except (apsw.Error, OverflowError, UnicodeError):
             return []  # its queries may still compile by themselves
 
