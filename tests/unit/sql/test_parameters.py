@@ -188,9 +188,9 @@ class TestMappings:
 
 class TestTemplates:
     def test_template_applies_to_every_occurrence(self) -> None:
-        statement = parse("SELECT ?1, ?2, '?1', ?1 + 1 -- ?1")
+        statement = parse("SELECT ?1, ?2, '?1', ?1 + 1 AS n -- ?1")
         text = apply_templates(statement.text, statement.placeholders, {1: "f({})"})
-        assert text == "SELECT f(?1), ?2, '?1', f(?1) + 1"
+        assert text == "SELECT f(?1), ?2, '?1', f(?1) + 1 AS n"
 
     def test_no_templates(self) -> None:
         statement = parse("SELECT ?, {}, '{0}'")

@@ -88,6 +88,7 @@ class StandaloneQuery:
         self._marks: list[tree.Parameter] = []  # the write's placeholders that `sql` keeps
 
         unknown: set[tree.AstNode] = {*resolved.outer_references()}
+        self.is_correlated = bool(unknown)
         if unknown and query.limit:  # SQLite ignores the bound LIMIT of a scalar subquery
             unknown.update(query.limit.walk(tree.Parameter))
 
@@ -168,7 +169,9 @@ def scan_orders(
     orders = []
     for query in queries:
         order = _automatic_order(query, nested_steps)
-        orders.append(order or planner.scan_order(query, query.values(values, server)))
+        if order is None:
+            order = planner.scan_order(query, query.values(values, server))
+        orders.append(order)
 
     # An interrupt skips this step, because the copy may then lack an index or its statistics.
     idle.append(planner)
@@ -183,6 +186,8 @@ def _automatic_order(query: StandaloneQuery, nested_steps: Sequence[str]) -> Sca
     names = sort_columns(nested_steps, query.alias, query.used_columns)
     if names is None:
         return None
+    if query.is_correlated and not query.is_ordered:
+        return ()  # a tie-breaker would sort all matches for each outer row
     return (Loop(0, "", tuple(IndexColumn(name, "BINARY", False) for name in names)),)
 
 

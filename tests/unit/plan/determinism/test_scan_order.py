@@ -46,6 +46,18 @@ def planned(where: str, *values: Value) -> WritePlan:
     return WritePlan(parse(DELETE.format(where)), SCHEMA).in_scan_order([values], SERVER)
 
 
+def test_correlated_query_with_an_automatic_index_is_not_sorted() -> None:
+    database = apsw.Connection(":memory:")
+    database.execute("CREATE TABLE team (kind, best); CREATE TABLE player (kind, name, age)")
+    database.execute("CREATE INDEX by_age ON player (age)")
+    server = ServerPlanner(Statistics('[["team", null, "900"], ["player", "by_age", "900 1"]]'))
+    update = parse("UPDATE team SET best = (SELECT name FROM player WHERE kind = team.kind)")
+
+    plan = WritePlan(update, schema_of(database))
+    assert plan.in_scan_order([()], server).has_open_ties
+    assert not plan.in_scan_order([()], ServerPlanner()).has_open_ties
+
+
 def test_new_statistics_change_the_order() -> None:
     expect_index("by_state", ServerPlanner())
     expect_index("by_due", SERVER)
