@@ -76,6 +76,14 @@ def test_cases_option_partitions_the_tests(tmp_path: Path) -> None:
     assert "2 (no rqlited on PATH or in RQLITED_PATH), 1 (no moon)" in printed
 
 
+def test_long_lists_of_cases_are_sampled(tmp_path: Path) -> None:
+    (tmp_path / "test_some.py").write_text(TESTS.replace("(5)", "(100)").replace("(2)", "(50)"))
+    printed = run_pytest(tmp_path, "--co", "--cases=others")
+
+    assert printed.count("test_sampled[") in (20, 21)  # it may add the case of `--cases=one`
+    assert printed.count("test_whole[") == 50
+
+
 @pytest.mark.parametrize(
     ("marks", "server"), [("not slow", "rqlited"), ("not rqlited", "embedded")]
 )
