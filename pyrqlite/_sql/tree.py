@@ -465,7 +465,6 @@ class Upsert(AstNode):
 
     index: list[OrderingTerm]
     index_where: Expression | None
-    action_start: int  # the offset of NOTHING or UPDATE
     assignments: list[Assignment]  # empty for DO NOTHING
     where: Expression | None
 

@@ -94,13 +94,12 @@ class WriteRules(QueryRules):
         index_where = self.clause("WHERE")
 
         self.expect("DO")
-        action_start = self.tokens[self.position].start
         if self.expect("NOTHING", "UPDATE") == "NOTHING":
-            return self.span(first, tree.Upsert(index, index_where, action_start, [], None))
+            return self.span(first, tree.Upsert(index, index_where, [], None))
 
         assignments = self._set_clause()
         where = self.clause("WHERE")
-        return self.span(first, tree.Upsert(index, index_where, action_start, assignments, where))
+        return self.span(first, tree.Upsert(index, index_where, assignments, where))
 
     def _set_clause(self) -> list[tree.Assignment]:
         self.expect("SET")

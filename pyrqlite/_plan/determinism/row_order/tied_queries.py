@@ -55,14 +55,6 @@ def may_choose_rows(statement: Statement) -> bool:
     return any(not tied.is_copy for tied in _order_sensitive_queries(root, Schema()))
 
 
-def copies_rows(statement: Statement) -> bool:
-    """Return whether an INSERT or a CREATE TABLE ... AS reads a table, a view or a subquery."""
-    root = statement.tree
-    return isinstance(root, tree.Insert | tree.CreateTableAs) and (
-        root.has(tree.From) or root.has(tree.TableRef)
-    )
-
-
 # Where the order of rows matters
 
 
