@@ -59,6 +59,8 @@ def _emulated_tables(
     names = EMULATED_TABLES
     if not (session.client and session.client.names):
         names -= {"pragma_function_list"}  # the server's list is complete
+    if not pragma_references(statement.tree, names):
+        return []  # so the schema is not needed
 
     stored = set(session.client.temporary if session.client else ())
     if schema := (yield from schema_for_checks(session, statement, options)):

@@ -82,6 +82,8 @@ def test_replica_keeps_serving_reads(site: Site, tmp_path: Path) -> None:
 
 
 def test_export_and_boot_reset_the_clock(site: Site, tmp_path: Path) -> None:
+    # The command checks foreign keys and functions against the cluster before it sends the file.
+    site.writer.execute("CREATE TABLE note (t REFERENCES t, body CHECK (json_valid(body)))")
     site.warm(process=1)
     add_ten(site)
     site.stop()
