@@ -140,7 +140,7 @@ class _Metrics:
 
 def _observe_ages(_: CallbackOptions) -> list[Observation]:
     # A meter keeps its gauges after `uninstrument`.
-    if not PyrqliteInstrumentor().is_instrumented_by_opentelemetry:  # type: ignore[no-untyped-call]
+    if not PyrqliteInstrumentor().is_instrumented_by_opentelemetry:
         return []
 
     ages = replica_ages()
