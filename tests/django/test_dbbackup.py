@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
@@ -104,4 +105,4 @@ def test_project_can_choose_another_connector() -> None:
     write_settings("site.db", more=f"DBBACKUP_CONNECTOR_MAPPING = {mapping}")
 
     assert manage("dbbackup -O saved").returncode == 0
-    assert Path("saved").read_text() == "[]"
+    assert json.loads(Path("saved").read_text()) == []

@@ -79,6 +79,7 @@ INCOMPLETE_READS: dict[str, Reader] = {
 if sys.platform == "linux":
     INCOMPLETE_READS["readv"] = lambda file: os.readv(file.fileno(), [bytearray(65536)])
     INCOMPLETE_READS["pread"] = lambda file: os.pread(file.fileno(), 65536, 0)
+if hasattr(os, "copy_file_range"):  # not in builds for an old glibc
     INCOMPLETE_READS["copy_file_range"] = lambda file: os.copy_file_range(file.fileno(), -1, 65536)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 import decimal
 import sqlite3
+import sys
 import warnings
 from typing import Any
 
@@ -62,11 +63,13 @@ def texts_as_parameters(module: Any, connection: Any) -> Observed:
 
 @call(
     differs(
-        "`:1` is PEP 249's numeric style; sqlite3 treats it as a name and binds by position",
+        "`:1` is PEP 249's numeric style; sqlite3 treats it as a name",
         _0=[("b", "a")],
     )
 )
 def numeric_style(module: Any, connection: Any) -> Observed:
+    if module is sqlite3 and sys.version_info >= (3, 14):
+        return [error_of(lambda: connection.execute("SELECT :2, :1", ("a", "b")))]
 
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
@@ -78,6 +81,8 @@ def numeric_style(module: Any, connection: Any) -> Observed:
         "named placeholders need a mapping; sqlite3 binds them by position, which is deprecated",
         _0="ProgrammingError",
     )
+    if sys.version_info < (3, 14)
+    else None
 )
 def names_with_a_sequence(module: Any, connection: Any) -> Observed:
 
