@@ -32,6 +32,7 @@ MODES: dict[str, dict[str, Any]] = {
 }
 TABLES = ("item", "line", "ticket", "audit", "note", "extra", "basket")
 LIMITS = (sqlite3.SQLITE_LIMIT_LENGTH, sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER)
+BINDING_ERRORS = (sqlite3.ProgrammingError, OverflowError)
 PRAGMAS = ("foreign_keys", "user_version", "recursive_triggers", "busy_timeout")
 
 
@@ -84,6 +85,10 @@ def outcome_of(call: Batch | Script, connection: Any) -> str:
     except pyrqlite.OutcomeUnknownError:
         raise  # it would pass for a file's OperationalError
     except (sqlite3.Error, ValueError, OverflowError) as error:
+        # With SQLite 3.54, `sqlite3` repeats its previous error if it cannot bind a value, and
+        # chains the actual one.
+        if type(error).__module__ == "sqlite3" and isinstance(error.__context__, BINDING_ERRORS):
+            return type(error.__context__).__name__
         return next(c for c in type(error).__mro__ if "pyrqlite" not in c.__module__).__name__
     return "success"
 
