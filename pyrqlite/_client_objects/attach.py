@@ -16,7 +16,7 @@ from urllib.parse import unquote, urlsplit
 from weakref import WeakSet
 
 from pyrqlite._client_objects.client_state import ClientState
-from pyrqlite._options.spellings import is_url
+from pyrqlite._options.schemes import is_url
 from pyrqlite._plan.stable_column_names import arranged, with_numbers
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import ParameterSet

@@ -6,14 +6,13 @@ import os
 import re
 from urllib.parse import parse_qsl, unquote, urlencode
 
+from pyrqlite._options.schemes import FRAMEWORK_SCHEME, HTTP_SCHEMES, is_url
 from pyrqlite._options.values import FALSE, TLS_OPTIONS
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import split_nodes
 
-_HTTP = ("http://", "https://")
-_FRAMEWORK_SCHEME = r"(?i)(?:rqlite(?:\+\w+)?|(?P<sqlite>sqlite)\+rqlite)://"
 _FRAMEWORK_URL = (
-    rf"{_FRAMEWORK_SCHEME}(?P<credentials>[^:/?]*(?::[^@]*)?@)?"
+    rf"{FRAMEWORK_SCHEME}(?P<credentials>[^:/?]*(?::[^@]*)?@)?"
     r"(?P<hosts>\[[^/?@]*\]|[^/?@]*?)(?P<port>:\d+)?(?:/(?P<name>[^?@]*))?(?:\?(?P<query>[^@]*))?"
 )
 # Options in such a URL that configure the framework, and mean nothing to the driver.
@@ -21,18 +20,6 @@ _FRAMEWORK_OPTIONS = (
     r"AUTOCOMMIT|(?i:check_same_thread|cached_statements|max_redirects|transaction_mode"
     r"|init_command|atomic_requests|conn_max_age|conn_health_checks|disable_server_side_cursors)"
 )
-
-
-def is_url(target: str) -> bool:
-    """Return whether a target has one of the URL schemes that the driver accepts.
-
-    >>> is_url("HTTPS://a"), is_url("sqlite+rqlite:///app.db"), is_url("file:app.db")
-    (True, True, False)
-    """
-    start = target.lstrip().lower()
-    if start.startswith(_HTTP):
-        return True
-    return "://" in start and re.match(_FRAMEWORK_SCHEME, start) is not None
 
 
 def translate(target: str, *, is_secure: bool = False) -> tuple[str, dict[str, str]]:
@@ -49,7 +36,7 @@ def translate(target: str, *, is_secure: bool = False) -> tuple[str, dict[str, s
         return f"file:{_path(target[5:])}", {}
 
     target = target.strip()
-    if target.lower().startswith(_HTTP):
+    if target.lower().startswith(HTTP_SCHEMES):
         scheme, _, rest = target.partition(":")
         target = f"{scheme.lower()}:{rest}"
     elif is_url(target):
