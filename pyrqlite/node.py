@@ -65,7 +65,7 @@ def split_address(address: str) -> tuple[str, int | None]:
         parts = urlsplit(f"//{address}")
         if _ADDRESS.fullmatch(address) and parts.hostname and parts.port != 0:
             if "[" in address:
-                IPv6Address(parts.hostname)  # urlsplit checks it only since Python 3.11.4
+                IPv6Address(parts.hostname)  # urlsplit also accepts future address formats
             return parts.hostname, parts.port
 
     raise ValueError(

@@ -25,9 +25,7 @@ def unpacked_source(project: str, version: str, folder: Path = CACHE) -> Path:
 
         [download] = Path(temporary).iterdir()
         with tarfile.open(download) as archive:
-            # Python has filters since 3.11.4. pip has already run this archive's build code.
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)
-            archive.extractall(temporary)
+            archive.extractall(temporary, filter="data")
 
         # Rename last, so that an interrupted run does not leave half a suite in the cache.
         try:
