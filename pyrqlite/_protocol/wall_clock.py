@@ -21,12 +21,14 @@ _MAX_SKEW = 30_000_000
 # comes from a wrong clock, and waiting for it would make the time stand still.
 MAX_LEAD = 500_000
 _MILLISECOND = 1000
+# Linux's number for this clock. Builds of Python for an old glibc, such as conda's, lack the name.
+CLOCK_BOOTTIME = 7
 
 
 def uptime() -> int:
     """Return the microseconds on a clock that nobody sets, and that runs while the machine sleeps."""
     if sys.platform == "linux":
-        return time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1000
+        return time.clock_gettime_ns(CLOCK_BOOTTIME) // 1000
     return time.monotonic_ns() // 1000
 
 
