@@ -20,7 +20,7 @@ jobs:
         include:
           - {select: -e latest, python: "3.14"}
           - {select: -m programs, python: "3.13"}
-          - {select: -e sqlite3-all, python: "3.14"}
+          - {select: -e sqlite3-all, python: "3.13"}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
