@@ -106,12 +106,7 @@ def _uses_outer_names(query: tree.Query, root: tree.AstNode, schema: Schema) -> 
         return True
 
     tables = [schema.tables.get(reference.name.folded) for reference in references]
-    qualifiers = set()
-    for source in query.walk(tree.Source):
-        if source.alias:
-            qualifiers.add(source.alias.folded)
-        elif isinstance(source.relation, tree.TableRef):
-            qualifiers.add(source.relation.name.folded)
+    qualifiers = {source.qualifier for source in query.walk(tree.Source)}
 
     aliases = {column.alias.folded for column in query.walk(tree.ResultColumn) if column.alias}
     known = {"true", "false", *ROWID_NAMES, *aliases}

@@ -355,6 +355,13 @@ class Source(AstNode):
     on: Expression | None = None
     using: NameList | None = None
 
+    @property
+    def qualifier(self) -> str:
+        """The folded name that qualifies the item's columns, or "" if it has no name."""
+        if self.alias:
+            return self.alias.folded
+        return self.relation.name.folded if isinstance(self.relation, TableRef) else ""
+
 
 @_node
 class From(AstNode):

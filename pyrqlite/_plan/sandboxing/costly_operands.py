@@ -82,11 +82,10 @@ def _stored_tables(root: tree.AstNode, schema: Schema) -> dict[str, Table]:
     for source in root.walk(tree.Source):
         relation = source.relation
         name = relation.name.folded if isinstance(relation, tree.TableRef) else ""
-        alias = source.alias.folded if source.alias else name
         if name in schema.tables and name not in ctes:
-            tables[alias] = schema.tables[name]
+            tables[source.qualifier] = schema.tables[name]
         else:
-            others.add(alias)
+            others.add(source.qualifier)
 
     return {alias: table for alias, table in tables.items() if alias not in others}
 

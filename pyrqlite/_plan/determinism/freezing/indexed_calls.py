@@ -39,7 +39,7 @@ def _relations(scope: tree.Select | tree.Update | tree.Delete) -> Iterator[tuple
     if not isinstance(scope, tree.Delete) and scope.from_:
         for source in scope.from_.sources:
             if isinstance(source.relation, tree.TableRef):
-                yield source.relation.name.folded, (source.alias or source.relation.name).folded
+                yield source.relation.name.folded, source.qualifier
 
 
 def _calls_on(

@@ -49,22 +49,16 @@ def alias_edits(query: tree.Query, alias: str) -> list[Edit]:
     else:
         edits = [Edit(source.relation.stop, source.relation.stop, f" AS {alias}")]
 
-    name = _name_of(source)
+    name = source.qualifier
     columns: set[tree.Reference | tree.Star] = {*query.walk(tree.Reference), *query.walk(tree.Star)}
     for inner in query.walk(tree.Query):
-        if inner is not query and name in map(_name_of, inner.walk(tree.Source)):
+        if inner is not query and any(item.qualifier == name for item in inner.walk(tree.Source)):
             columns.difference_update(inner.walk(tree.AstNode))
 
     for column in columns:
         if column.table and column.table.folded == name:
             edits.append(Edit(column.start, column.table.stop, alias))
     return edits
-
-
-def _name_of(source: tree.Source) -> str:
-    if source.alias:
-        return source.alias.folded
-    return source.relation.name.folded if isinstance(source.relation, tree.TableRef) else ""
 
 
 def sort_columns(steps: Iterable[str], alias: str, used: list[str]) -> list[str] | None:
