@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Iterable, Set
 from typing import Any
 
 from pyrqlite._facade.length_guards import with_length_guards
+from pyrqlite._plan.binding.column_values import value_of
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement
@@ -109,7 +110,7 @@ class Limits:
         root = statement.tree
         if isinstance(root, tree.Insert) and not root.upserts and root.resolution != "IGNORE":
             for row in root.rows:
-                self._check_length(sum(_length(_constant(item, values)) for item in row.items))
+                self._check_length(sum(_length(value_of(item, values)) for item in row.items))
         return parameters
 
     def check_values(self, values: Iterable[Any]) -> None:
@@ -120,16 +121,6 @@ class Limits:
     def _check_length(self, length: int) -> None:
         if length > self.lowered[sqlite3.SQLITE_LIMIT_LENGTH]:
             raise statement_error("string or blob too big", is_of_server=False)
-
-
-def _constant(expression: tree.Expression, values: Sequence[Any]) -> Any:
-    """Return the value of a parameter or literal, and None for other expressions."""
-    match expression:
-        case tree.Parameter(number):
-            return values[number - 1]
-        case tree.Literal(value):
-            return value
-    return None
 
 
 def _length(value: Any) -> int:

@@ -29,7 +29,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from pyrqlite._plan.binding.column_values import operand_of
+from pyrqlite._plan.binding.column_values import value_of
 from pyrqlite._plan.binding.where_terms import ScopeEntry, compare_like_parameter, own_entries
 from pyrqlite._plan.determinism.row_order.functional_dependencies import is_aggregate
 from pyrqlite._protocol.messages import WireResult, WireStatement, first_error, wire_statement
@@ -507,9 +507,5 @@ def _leading_entries(select: tree.Select) -> Iterator[tree.ResultColumn]:
 
 
 def _integer(expression: tree.Expression, values: Sequence[Value]) -> int | None:
-    operand = operand_of(expression)
-    if operand is None:
-        return None
-
-    value = operand.value(values)
+    value = value_of(expression, values)
     return value if isinstance(value, int) else None

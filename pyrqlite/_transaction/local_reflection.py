@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from pyrqlite._database.prepare import Prepared
 from pyrqlite._database.state.cursor_result import CursorResult
-from pyrqlite._plan.binding.column_values import operand_of
+from pyrqlite._plan.binding.column_values import value_of
 from pyrqlite._plan.binding.schema_copy import empty_copy
 from pyrqlite._plan.replaced_builtins import operations_in
 from pyrqlite._protocol.capabilities import Capabilities
@@ -124,8 +124,7 @@ def _selects_whole_rows(core: tree.Select | tree.Values) -> bool:
 
 
 def _name_in(expression: tree.Expression, prepared: Prepared) -> str | None:
-    operand = operand_of(expression)
-    value = None if operand is None else operand.value(prepared.parameter_sets[0])
+    value = value_of(expression, prepared.parameter_sets[0])
     return fold(value) if isinstance(value, str) else None
 
 
