@@ -634,6 +634,15 @@ class ForeignKeyClause(Constraint):
     is_deferred: bool = False
 
 
+def resolutions(definition: AstNode) -> set[str]:
+    """Return the ON CONFLICT algorithms that the constraints in `definition` declare."""
+    return {
+        constraint.resolution
+        for constraint in definition.walk(Constraint)
+        if isinstance(constraint, PrimaryKey | Unique | NotNull) and constraint.resolution
+    }
+
+
 @_node
 class ColumnDefinition(AstNode):
     """A column in CREATE TABLE or ALTER TABLE."""

@@ -34,7 +34,9 @@ def filled_before_parents(statements: Sequence[Statement]) -> list[str]:
     for statement in statements:
         node = statement.tree
         match node:
-            case tree.CreateTable(if_not_exists=False, name=name) if not _replaces(node):
+            case tree.CreateTable(if_not_exists=False, name=name):
+                if "REPLACE" in tree.resolutions(node):
+                    return []
                 keys = node.walk(tree.ForeignKeyClause)
                 parents[name.folded] = {key.parent.folded for key in keys}
                 if name.folded in needed:
@@ -57,7 +59,3 @@ def filled_before_parents(statements: Sequence[Statement]) -> list[str]:
     if not has_child_before_parent:
         return []
     return [name for name, referenced in parents.items() if referenced]
-
-
-def _replaces(table: tree.CreateTable) -> bool:
-    return any(getattr(node, "resolution", "") == "REPLACE" for node in table.walk(tree.Constraint))

@@ -131,7 +131,7 @@ class _Tables:
                     group.emptied.add(name.folded)
                 if name.folded in group.needed:
                     group.has_child_first = True
-                if _has_replace(node):
+                if "REPLACE" in tree.resolutions(node):
                     self._replacing.add(name.folded)
 
         if isinstance(node, tree.CreateTable | tree.AlterTable):
@@ -161,11 +161,7 @@ class _Tables:
 
         name = write.target.name.folded
         stored = self._schema.table(name)
-        return name in self._replacing or (stored is not None and _has_replace(stored.definition))
-
-
-def _has_replace(table: tree.AstNode) -> bool:
-    return any(getattr(node, "resolution", "") == "REPLACE" for node in table.walk(tree.Constraint))
+        return name in self._replacing or (stored is not None and "REPLACE" in stored.resolutions)
 
 
 def with_key_switches(
