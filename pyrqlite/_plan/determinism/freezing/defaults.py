@@ -12,8 +12,9 @@ violation.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
+from pyrqlite._plan.binding.column_values import inserted_columns
 from pyrqlite._plan.determinism.freezing.volatile_calls import refusal
 from pyrqlite._protocol.error_mapping import refuse_with
 from pyrqlite._sql import tree
@@ -173,10 +174,7 @@ def takes_default(table: Table, column: Column, resolution: str) -> bool:
 
 
 def _replace_inserted_nulls(insert: tree.Insert, table: Table) -> Iterator[Edit]:
-    columns: Iterable[Column | None] = table.insertable
-    if insert.columns:
-        columns = map(table.column, insert.columns.folded)
-
+    columns = map(table.column, inserted_columns(insert, table))
     for place, column in enumerate(columns):
         if column is None or not replaces_null(table, column, insert.resolution):
             continue
@@ -187,10 +185,7 @@ def _replace_inserted_nulls(insert: tree.Insert, table: Table) -> Iterator[Edit]
 
 def _replace_selected_nulls(insert: tree.Insert, table: Table) -> Iterator[Edit]:
     """Wrap the query, whose columns may be a `*`, in another one that replaces its NULLs."""
-    columns: list[Column | None] = list(table.insertable)
-    if insert.columns:
-        columns = list(map(table.column, insert.columns.folded))
-
+    columns = [table.column(name) for name in inserted_columns(insert, table)]
     names = [f"c{place}" for place in range(len(columns) + len(omitted_defaults(insert, table)))]
     values = list(names)
     for place, column in enumerate(columns):
