@@ -14,7 +14,8 @@ from pyrqlite._engine.pragma_emulation import schema_for_checks
 from pyrqlite._plan.pragma_references import pragma_references, replace_reference
 from pyrqlite._plan.stable_column_names import rewrite
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import quote_name, quote_string
+from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.literals import literal
 from pyrqlite._sql.parameters import ParameterSets
 from pyrqlite._sql.statement import EMULATED_TABLES, Statement, parse
 from pyrqlite._transport.sans_io import Flow
@@ -94,9 +95,5 @@ def _as_query(cursor_result: CursorResult) -> str:
         f"column{number} AS {quote_name(name)}"
         for number, (name, _) in enumerate(cursor_result.columns or (), 1)
     )
-    rows = [", ".join(map(_literal, row)) for row in cursor_result.rows]
+    rows = [", ".join(map(literal, row)) for row in cursor_result.rows]
     return f"SELECT {columns} FROM (VALUES ({'), ('.join(rows)}))"
-
-
-def _literal(value: str | int) -> str:
-    return quote_string(value) if isinstance(value, str) else str(value)

@@ -14,13 +14,11 @@ from typing import Any
 from pyrqlite._base.connection_base import BaseConnection
 from pyrqlite._database.prepare import adapt_parameters
 from pyrqlite._engine.parameter_source import AdaptedSets
-from pyrqlite._sql.identifiers import quote_string
-from pyrqlite._sql.literals import real_literal
+from pyrqlite._sql.literals import literal
 from pyrqlite._sql.statement import StatementKind, find_placeholders, parse, split
 from pyrqlite._sql.text_edits import Edit, splice
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DataError, Error, IntegrityError, ProgrammingError
-from pyrqlite.types import Value
 
 
 class Trace:
@@ -108,21 +106,9 @@ def _expanded(sql: str, parameters: Any) -> str:
 
     # The placeholders' own offsets refer to the text without leading comments and FOR UPDATE.
     edits = [
-        Edit(start, stop, _literal(values[mark.number - 1]))
+        Edit(start, stop, literal(values[mark.number - 1]))
         for (start, stop), mark in zip(
             find_placeholders(sql), statement.placeholders.all, strict=True
         )
     ]
     return splice(sql, edits)
-
-
-def _literal(value: Value) -> str:
-    if value is None:
-        return "NULL"
-    if isinstance(value, str):
-        return quote_string(value)
-    if isinstance(value, bytes):
-        return f"x'{value.hex()}'"
-    if isinstance(value, float):
-        return real_literal(value)
-    return str(value)

@@ -18,7 +18,7 @@ from pyrqlite._plan.binding.result_columns import EXACT, HEX
 from pyrqlite._plan.packing.packed_query import WrongForm
 from pyrqlite._protocol.messages import Rows
 from pyrqlite._sql.identifiers import quote_name
-from pyrqlite._sql.literals import real_literal, string_literal
+from pyrqlite._sql.literals import literal, string_literal
 from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._transport.sans_io import Flow
@@ -165,14 +165,10 @@ def _collated(table: LoggedTable, values: Sequence[str]) -> str:
 
 
 def _literal(value: Value) -> str:
-    if value is None:
-        return "NULL"
-    if isinstance(value, bytes):
-        return f"x'{value.hex()}'"
-    if isinstance(value, float):
-        return f"({real_literal(value)})"
+    if isinstance(value, int | float):
+        return f"({literal(value)})"
     if not isinstance(value, str):
-        return f"({value})"
+        return literal(value)
 
     data = value.encode(errors="surrogateescape")
     is_valid = data.decode(errors="replace") == value
