@@ -14,7 +14,7 @@ from typing import Any, TypeAlias
 
 import pyrqlite
 from pyrqlite._options.spellings import plain_target
-from pyrqlite.options import Options, resolve
+from pyrqlite.options import make_options
 
 Commands: TypeAlias = "argparse._SubParsersAction[Any]"
 
@@ -104,7 +104,7 @@ def connect(url: str) -> contextlib.closing[pyrqlite.Connection]:
 
 def password_of(url: str) -> str | Callable[[], str] | None:
     """Return the password from the URL, RQLITE_PASSWORD or a prompt, in that order."""
-    options = resolve(Options(url))
+    options = make_options(url)
     if options.user is None or options.password is not None:
         return options.password
     if "RQLITE_PASSWORD" in os.environ:

@@ -1,11 +1,19 @@
-"""Show the options in the docstring and signature of a `connect` function."""
+"""Give a `connect` function the options as its arguments, and list them in its docstring."""
 
 from __future__ import annotations
 
 import dataclasses
+import functools
 import inspect
 from collections.abc import Callable
-from typing import Any
+from typing import Any, ParamSpec, TypeVar
+
+from pyrqlite.errors import hides_locals
+from pyrqlite.options import Options, make_options
+from pyrqlite.row import R
+
+P = ParamSpec("P")
+C = TypeVar("C")
 
 
 def describe(declaration: Any) -> str:
@@ -18,10 +26,26 @@ def describe(declaration: Any) -> str:
     return "\n".join(lines)
 
 
-def document(connect: Callable[..., object], declaration: Any) -> None:
-    """Add the options that a dataclass declares to the docstring and signature of `connect`."""
-    connect.__doc__ = f"{inspect.getdoc(connect)}\n\nOptions:\n\n{describe(declaration)}\n"
+def takes_options(
+    options: Callable[P, Options[R]],
+) -> Callable[[Callable[[Options[R]], C]], Callable[P, C]]:
+    """Return a decorator for a function whose only argument is an `Options` object.
 
-    returned = inspect.signature(connect).return_annotation
-    signature = inspect.signature(declaration).replace(return_annotation=returned)
-    connect.__signature__ = signature  # type: ignore[attr-defined]
+    The decorated function accepts each option as a separate argument, and its docstring lists the
+    options.
+    """
+
+    def decorate(function: Callable[[Options[R]], C]) -> Callable[P, C]:
+        @hides_locals
+        @functools.wraps(function)
+        def connect(*args: P.args, **kwargs: P.kwargs) -> C:
+            return function(make_options(*args, **kwargs))
+
+        connect.__doc__ = f"{inspect.getdoc(connect)}\n\nOptions:\n\n{describe(options)}\n"
+
+        returned = inspect.signature(connect).return_annotation
+        signature = inspect.signature(options).replace(return_annotation=returned)
+        connect.__signature__ = signature  # type: ignore[attr-defined]
+        return connect
+
+    return decorate

@@ -18,11 +18,12 @@ from pyrqlite._cli.shell.prompt import interact
 from pyrqlite._cli.shell.result_formats import Printer
 from pyrqlite._cli.shell.script_runner import ScriptRunner
 from pyrqlite._cli.termination import interrupt_on_termination
+from pyrqlite._options.url_options import resolve
 from pyrqlite._sql.script_reader import Command, read_commands
 from pyrqlite.admin._backup import raft_log
 from pyrqlite.connection import Connection
 from pyrqlite.errors import PerformanceWarning, hides_locals
-from pyrqlite.options import Options, resolve
+from pyrqlite.options import Options
 
 
 @contextmanager
