@@ -68,6 +68,8 @@ def run(options: argparse.Namespace) -> None:
         measure(cluster, "delete a tenth in a transaction", purge)
         measure(cluster, "backup", partial(command, "backup", url, Path(folder, "backup.db")))
         measure(cluster, "verify", partial(command, "verify", url))
+        verify_table = partial(command, "verify", url, "--table", "shop_event")
+        measure(cluster, "verify, reading every row", verify_table)
         # This comes last, because a replica installs triggers that slow down all writes.
         sql = "UPDATE shop_event SET amount = amount + 1 WHERE day BETWEEN 100 AND 299"
         update = partial(write, url, sql, autocommit=True)
