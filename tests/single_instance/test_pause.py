@@ -30,6 +30,19 @@ from pyrqlite._cli import main
 with patch("os.kill", side_effect=PermissionError):
     sys.exit(main(sys.argv[1:]))
 """
+# Supervises a command under a lease that has just expired whenever the given file exists.
+SUPERVISOR = """
+import os, sys
+from pyrqlite._cli.single_instance.instance_lease import now
+from pyrqlite._cli.single_instance.supervisor import Supervisor
+
+outage, *command = sys.argv[1:]
+
+def expiry():
+    return now() - 1 if os.path.exists(outage) else now() + 60
+
+Supervisor(lambda: os.execvp(command[0], command), expiry).wait()
+"""
 
 
 @pytest.fixture
@@ -83,6 +96,24 @@ def test_each_pause_begins_with_a_search(sleeper: Process) -> None:
     find.reset_mock()
     pause.stop()
     assert find.called
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="--single-instance needs Linux")
+def test_application_is_paused_until_its_lease_is_confirmed(tmp_path: Path) -> None:
+    outage = tmp_path / "outage"
+    command = [sys.executable, "-c", SUPERVISOR, str(outage), *SLEEPER]
+
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as supervisor:
+        assert supervisor.stdout is not None
+        application = int(supervisor.stdout.readline().removeprefix(STARTED))
+        try:
+            outage.touch()
+            wait_for_stop(application)
+
+            outage.unlink()
+            wait_until(lambda: state_of(application) == "S", what="the application has continued")
+        finally:
+            os.kill(application, signal.SIGKILL)
 
 
 @pytest.mark.slow
