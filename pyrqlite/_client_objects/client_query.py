@@ -23,6 +23,7 @@ from pyrqlite._client_objects.routing import (
     operations_of_columns,
     place,
     schema_of,
+    with_views,
 )
 from pyrqlite._client_objects.server_behavior import refuse_new_arguments, with_text_patterns
 from pyrqlite._database.state.session import CallOptions, CursorResult
@@ -46,9 +47,7 @@ from pyrqlite._transaction.statements.claim import warn_of_wait
 from pyrqlite._transaction.statements.in_dry_run import find_rowid
 from pyrqlite._transaction.workspace.predicate_queries import fetch_statement, rows_in_value
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite.errors import (
-    DatabaseError,
-)
+from pyrqlite.errors import DatabaseError
 from pyrqlite.types import Value
 
 if TYPE_CHECKING:
@@ -138,8 +137,7 @@ class ClientQueries:
         if (client < QUOTES_SUBQUERIES) == (server < QUOTES_SUBQUERIES):
             return
 
-        views = views_in(roots, schema)
-        for node in (*roots, *(view.definition for view in views)):
+        for node in with_views(roots, schema):
             if nests_subquery(node, schema):
                 raise ClientRunError(
                     "this statement runs in the client's SQLite, which nests the JSON of a subquery "

@@ -13,11 +13,10 @@ from pyrqlite._client_objects.inlined_tables import inline_tables
 from pyrqlite._client_objects.name_resolution import Placement
 from pyrqlite._client_objects.prefetch_plan import is_fetched_by_keys, uses_time_zone
 from pyrqlite._client_objects.projection import CannotPushDown, Projection
-from pyrqlite._client_objects.routing import client_cause, operations_of
+from pyrqlite._client_objects.routing import client_cause, operations_of, with_views
 from pyrqlite._client_objects.server_behavior import with_text_patterns
 from pyrqlite._database.state.session import CallOptions, CursorResult
 from pyrqlite._engine.engine_session import EngineSession
-from pyrqlite._plan.binding.used_tables import views_in
 from pyrqlite._plan.packing.packed_query import check_strings
 from pyrqlite._plan.stable_column_names import arranged
 from pyrqlite._protocol.error_mapping import MATH_FUNCTIONS
@@ -44,7 +43,7 @@ def push_down(
     """
     client = state_of(session)
     values = list(parameters)
-    roots = [query.tree, *(view.definition for view in views_in([query.tree], schema))]
+    roots = with_views([query.tree], schema)
     operations = operations_of(roots, schema)
 
     if not isinstance(query.tree, tree.Query) or query.calls_state:

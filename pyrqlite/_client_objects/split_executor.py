@@ -22,7 +22,7 @@ from pyrqlite._plan.locked_subquery import query_of_tables
 from pyrqlite._plan.write_splitting import SplitWrite
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import ParameterSets
-from pyrqlite._sql.schema import View, written_table
+from pyrqlite._sql.schema import written_table
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.statements.split_write import run_split
 from pyrqlite._transaction.transaction import Transaction
@@ -106,11 +106,7 @@ def _split_of(session: EngineSession, statement: Statement) -> Flow[SplitWrite]:
     if schema is None:
         raise NeedsServer("the user lacks permission to read the schema")
 
-    sandbox = state_of(session).sandbox
-    views: tuple[View, ...] = ()
-    if sandbox is not None:
-        views = tuple(view for view in sandbox.temporary.values() if view is not None)
-
+    views = tuple(view for view in state_of(session).temporary.values() if view is not None)
     if not statement.recurs:
         return SplitWrite(statement, schema, views)
     split: SplitWrite = schema.keep(SplitWrite, statement, schema, views)
