@@ -11,10 +11,7 @@ from pyrqlite._client_objects.client_query import ClientQueries, Fetched, search
 from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._client_objects.name_resolution import TEMP, Placement
 from pyrqlite._client_objects.pushdown import push_down
-from pyrqlite._client_objects.routing import (
-    client_cause,
-    place,
-)
+from pyrqlite._client_objects.routing import client_cause, place
 from pyrqlite._client_objects.server_behavior import with_text_patterns
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.session import CallOptions, CursorResult
@@ -32,12 +29,7 @@ from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._sql.text_edits import Edit
 from pyrqlite._transaction.statements.split_write import add_cursor_result
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite.errors import (
-    Error,
-    InvalidStatementError,
-    NotReplicatedWarning,
-    warn,
-)
+from pyrqlite.errors import Error, InvalidStatementError, NotReplicatedWarning, warn
 
 if TYPE_CHECKING:
     from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
@@ -231,21 +223,17 @@ class PrivateWrite:
             return None
 
         session = self._session
+        values = parameter_sets[0]
         cause = yield from client_cause(session, query, self._options)
         if cause is None:
-            return (yield from self._queries.send(query, parameter_sets[0]))
+            return (yield from self._queries.send(query, values))
 
         query_placement = yield from place(session, self._client, query)
-        cursor_result = yield from push_down(
-            session,
-            query,
-            parameter_sets[0],
-            query_placement,
-            schema,
-            options=self._options,
-            send=self._queries.send,
+        return (
+            yield from push_down(
+                session, query, values, query_placement, schema, self._options, self._queries.send
+            )
         )
-        return cursor_result
 
     def _write_staged(
         self,
