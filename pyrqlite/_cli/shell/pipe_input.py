@@ -63,21 +63,18 @@ def _pipe_parts(descriptor: int, max_bytes: float) -> Iterator[list[Command]]:
     part = _Part()
     while not reader.has_quit:
         try:
-            line = lines.get_nowait()
+            line: bytes | OSError | None = lines.get_nowait()
         except queue.Empty:
-            line_or_none = part.wait_for(lines)
-            if line_or_none is None:
-                yield part.commands
-                part = _Part()
-                continue
-            line = line_or_none
+            line = part.wait_for(lines)
 
         if isinstance(line, OSError):
             raise line
-        if not line:
+        if line == b"":
             break
-        part.add(reader.feed(line))
-        if part.size > max_bytes:
+
+        if line is not None:
+            part.add(reader.feed(line))
+        if line is None or part.size > max_bytes:
             yield part.commands
             part = _Part()
 
