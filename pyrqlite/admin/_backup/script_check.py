@@ -122,16 +122,12 @@ class _ScriptCheck:
                 raise NotSupportedError(f"the driver cannot follow the file's DDL: {_ADVICE}")
 
         schema = self._schema
-        if (schema.enforces_foreign_keys, schema.has_recursion) != self._settings:
-            has_keys, has_recursion = self._settings
+        has_keys = self._has_foreign_keys
+        if schema.enforces_foreign_keys != has_keys or schema.has_recursion != self._has_recursion:
             self._schema = replace(
-                schema, enforces_foreign_keys=has_keys, has_recursion=has_recursion
+                schema, enforces_foreign_keys=has_keys, has_recursion=self._has_recursion
             )
         return self._schema
-
-    @property
-    def _settings(self) -> tuple[bool, bool]:
-        return self._has_foreign_keys, self._has_recursion
 
     def _check_write(self, plan: WritePlan) -> Flow[None]:
         statement = plan.statement
