@@ -186,7 +186,7 @@ class PartialBatch:
             try:
                 yield from self._write_parts(is_in_transaction)
             except Error as error:
-                is_kept = not is_in_transaction or self._has_usable_transaction()
+                is_kept = not is_in_transaction or session.has_usable_transaction
                 if self._written and is_kept and invites_retry(error):
                     raise partly_applied("executemany", self._written, "row") from error
                 raise
@@ -215,7 +215,7 @@ class PartialBatch:
                     raise
                 # An invalid search term discards only a transaction that it has begun.
                 is_discarded = isinstance(error, InvalidStatementError)
-                if is_in_transaction and not (is_discarded or self._has_usable_transaction()):
+                if is_in_transaction and not (is_discarded or session.has_usable_transaction):
                     self._source.lose_position()
                     raise
 
@@ -252,10 +252,6 @@ class PartialBatch:
         if self._options.queue or (mode.is_legacy and begins_with_cte(self._statement)):
             return False
         return not mode.autocommit
-
-    def _has_usable_transaction(self) -> bool:
-        transaction = self._session.transaction
-        return transaction is not None and transaction.takes_statements
 
 
 def _is_compile_error(statement: Statement, error: BaseException) -> bool:

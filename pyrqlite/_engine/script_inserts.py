@@ -40,7 +40,7 @@ def run_next(
     """Run the next statement of a script, and perhaps similar INSERTs that precede `stop`."""
     statements = progress.statements
     start = progress.done
-    last = _last_similar(statements, start, stop) if _is_usable(session) else start
+    last = _last_similar(statements, start, stop) if session.has_usable_transaction else start
 
     if last - start > 1 and (yield from _has_independent_rows(session, statements[start])):
         head, _ = _split(statements[start])
@@ -49,7 +49,7 @@ def run_next(
             yield from execute(session, head + ",".join(rows), None, options)
         except Error as error:
             is_of_rows = is_statement_error(error) or isinstance(error, NotSupportedError)
-            if not (is_of_rows and _is_usable(session)):
+            if not (is_of_rows and session.has_usable_transaction):
                 progress.is_alone = True  # no smaller attempt can follow
                 raise
             progress.undo_attempt()
@@ -60,10 +60,6 @@ def run_next(
         yield from progress.run_alone(execute(session, statement.text_with_locking, None, options))
         if session.transaction is None:
             return
-
-
-def _is_usable(session: EngineSession) -> bool:
-    return session.transaction is not None and session.transaction.takes_statements
 
 
 def _last_similar(statements: Sequence[Statement], start: int, stop: int) -> int:

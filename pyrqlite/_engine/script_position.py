@@ -71,10 +71,7 @@ class ScriptPosition:
         try:
             yield
         except Error as error:
-            transaction = self._session.transaction
-            is_usable = transaction is not None and transaction.takes_statements
-            kept = self.done if is_usable else self._committed
-
+            kept = self.done if self._session.has_usable_transaction else self._committed
             if invites_retry(error) and not all(map(_is_repeatable, self.statements[:kept])):
                 raise partly_applied("executescript", kept, "statement") from error
             raise
