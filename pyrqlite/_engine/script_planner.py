@@ -272,7 +272,12 @@ class _ScriptRequest:
         """
         if not self._has_recursion or not may_recurse(statement, schema):
             return schema
-        if not _recurses(settings, self._recursions):
+
+        # The setting applies to the whole request, so all of its writes must agree.
+        self._recursions.add(RECURSION in settings)
+        if len(self._recursions) > 1:
+            raise mixed_recursion()
+        if RECURSION not in settings:
             return schema
 
         self.options = self.options.with_pragma(RECURSIVE_TRIGGERS)
@@ -369,18 +374,6 @@ def _attempt(
 
     yield from expire_after_ddl(session)
     return CursorResult()
-
-
-def _recurses(settings: Set[str], earlier: set[bool]) -> bool:
-    """Return whether `settings` enables `recursive_triggers` for a write.
-
-    `earlier` collects the values used by the request's writes, and this write's value is added to
-    it. Raise an error if the values differ, because the setting applies to the whole request.
-    """
-    earlier.add(RECURSION in settings)
-    if len(earlier) > 1:
-        raise mixed_recursion()
-    return RECURSION in settings
 
 
 def _plan_with_keys(
