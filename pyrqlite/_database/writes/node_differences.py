@@ -14,6 +14,7 @@ from pyrqlite._cluster.leader_probe import MAX_PROBED_NODES, PROBE_SECONDS
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._cluster.silent_nodes import is_awaited
 from pyrqlite._database.delivery.server_versions import list_versions
+from pyrqlite._database.prepare import stores_rows
 from pyrqlite._database.state.session import Session
 from pyrqlite._plan.determinism.version_dependence import order_dependence
 from pyrqlite._plan.fallback import NeedsServer
@@ -24,7 +25,6 @@ from pyrqlite._protocol.endpoints import QUERY, parameters_of
 from pyrqlite._protocol.messages import dumps, parse_batch_result
 from pyrqlite._protocol.time_zones import HISTORY, OFFSETS, Zone, zone_name
 from pyrqlite._runtime import monotonic
-from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import ParameterSets
 from pyrqlite._sql.schema import Schema
 from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Send, SendAll
@@ -53,8 +53,7 @@ def _check_versions(session: Session, plan: Plan, parameter_sets: ParameterSets)
     schema = plan.schema or Schema()
 
     reason = order_dependence(statement, schema)
-    stores_rows = statement.is_dml or isinstance(statement.tree, tree.CreateTableAs)
-    if capabilities.has_mixed_reals and stores_rows:
+    if capabilities.has_mixed_reals and stores_rows(statement):
         try:
             check_for_old_server(statement, schema, plan.used_names, parameter_sets)
         except NeedsServer:
