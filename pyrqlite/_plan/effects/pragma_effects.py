@@ -57,12 +57,7 @@ def refuse_other_effect(statement: Statement, schema: Schema | None, settings: S
     if RECURSION in settings:
         schema = with_recursion(schema) or schema
 
-    if statement.recurs:
-        name = schema.keep(definition_with_like, statement, schema)
-    else:
-        name = definition_with_like(statement, schema)
-
-    if name:
+    if name := schema.keep_for(definition_with_like, statement):
         raise NotSupportedError(
             f"the server does not support case_sensitive_like, so the LIKE in {name} would "
             "ignore case: use GLOB there, with * for % and ? for _. Set PRAGMA "
@@ -95,11 +90,7 @@ def may_recurse(statement: Statement, schema: Schema | None) -> bool:
         return True
     if not schema.triggers:
         return False
-
-    if not statement.recurs:
-        return _may_recurse(statement, schema)
-    cached: bool = schema.keep(_may_recurse, statement, schema)
-    return cached
+    return schema.keep_for(_may_recurse, statement)
 
 
 def mixed_recursion() -> NotSupportedError:

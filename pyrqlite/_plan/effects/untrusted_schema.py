@@ -41,10 +41,7 @@ def may_run_stored_sql(statement: Statement) -> bool:
 
 def stored_uses(statement: Statement, schema: Schema) -> StoredUses:
     """Return what the views and triggers that a statement may run use."""
-    if not statement.recurs:
-        return _stored_uses(statement, schema)
-    cached: StoredUses = schema.keep(_stored_uses, statement, schema)
-    return cached
+    return schema.keep_for(_stored_uses, statement)
 
 
 def refuse_unsafe_tables(statement: Statement, schema: Schema) -> None:
