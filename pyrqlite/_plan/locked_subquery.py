@@ -28,7 +28,7 @@ from pyrqlite._sql.identifiers import quote_name, words
 from pyrqlite._sql.parameters import numbering
 from pyrqlite._sql.schema import ROWID_NAMES, Schema
 from pyrqlite._sql.statement import Statement
-from pyrqlite._sql.text_edits import Edit, splice_span
+from pyrqlite._sql.text_edits import add_condition, splice_span
 from pyrqlite.types import Value
 
 _JSON_COLUMNS = words("key value type atom id parent fullkey path")
@@ -77,26 +77,17 @@ class LockedSubquery:
         assert select is not None
         assert select.from_ is not None
         has_key = self._plan.has_key(len(keys), statement.placeholders.count + 1)
-        if where := select.where:
-            edits = [
-                Edit(where.start, where.start, "("),
-                Edit(where.stop, where.stop, f") AND {has_key}"),
-            ]
-        else:
-            edits = [Edit(select.from_.stop, select.from_.stop, f" WHERE {has_key}")]
+        edits = add_condition(select.where, select.from_.stop, has_key)
 
         return rewrite(statement, [*edits, *self._numbers]), [*self._values, *key_values]
 
 
 def query_of_tables(write: Statement) -> Statement:
     """Return a query that locks all rows of the tables that a write's subqueries read."""
-    names = sorted({reference.name.folded for reference in _tables_in(write.tree)})
+    tables = stored_references(write.tree)
+    names = sorted({table.name.folded for table in tables if not table.arguments})
     selects = [f"SELECT 1 FROM {quote_name(name)}" for name in names] or ["SELECT 1"]
     return write.variant(f"{' UNION ALL '.join(selects)} LIMIT 0{write.locking.text}")
-
-
-def _tables_in(root: tree.AstNode) -> list[tree.TableRef]:
-    return [reference for reference in stored_references(root) if not reference.arguments]
 
 
 def _uses_outer_names(query: tree.Query, root: tree.AstNode, schema: Schema) -> bool:

@@ -13,6 +13,8 @@ from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import NamedTuple, TypeVar
 
+from pyrqlite._sql import tree
+
 T = TypeVar("T")
 
 _START = attrgetter("start")
@@ -62,6 +64,13 @@ def add_in_order(edits: list[Edit], *added: Edit) -> None:
     """Add edits to a list that is sorted by `start`, after others with the same start."""
     for edit in added:
         insort(edits, edit, key=_START)
+
+
+def add_condition(old: tree.Expression | None, end: int, condition: str) -> list[Edit]:
+    """Return edits that add a condition to `old`, or else insert a WHERE clause at offset `end`."""
+    if old is None:
+        return [Edit(end, end, f" WHERE {condition}")]
+    return [Edit(old.start, old.start, "("), Edit(old.stop, old.stop, f") AND {condition}")]
 
 
 def _can_join(character: str) -> bool:

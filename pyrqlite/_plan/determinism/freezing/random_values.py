@@ -21,7 +21,7 @@ from pyrqlite._plan.determinism.freezing.volatile_calls import calls_in
 from pyrqlite._protocol.error_mapping import MANY_ROWS, RandomRowsError, refuse_with
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
-from pyrqlite._sql.text_edits import Edit, splice
+from pyrqlite._sql.text_edits import Edit, add_condition, splice
 
 Loop = tree.Update | tree.Select  # a construct that evaluates its expressions once per row
 
@@ -162,7 +162,4 @@ def allow_one_row(
     if where:
         count += f" WHERE {statement.numbered(where.start, where.stop)}"
     test = f"CASE WHEN ({count}) > {one} THEN {refuse_with(message)} ELSE 1 END"
-
-    if where:
-        return [Edit(where.start, where.start, "("), Edit(where.stop, where.stop, f") AND {test}")]
-    return [Edit(end, end, f" WHERE {test}")]
+    return add_condition(where, end, test)
