@@ -77,13 +77,12 @@ def _pin(trigger: Trigger, schema: Schema, *, knows_indexes: bool = True) -> Pin
     if isinstance(root, tree.Unknown):
         return PinnedTrigger(unpinned=_possible_sources(trigger, schema))
 
-    sql = trigger.sql
     needs = Volatility.NONE
     subqueries: dict[str, str] = {}
     may_refuse = False
 
     edits, unpinned = _default_edits(root, schema)
-    sql = with_insertions(sql, edits)
+    sql = with_insertions(trigger.sql, edits)
     statement = parse_once(sql)
     if edits:
         root = statement.tree

@@ -26,7 +26,7 @@ from pyrqlite._plan.determinism.row_order.functional_dependencies import Relatio
 from pyrqlite._plan.determinism.row_order.scan_order import Loop, ScanOrder
 from pyrqlite._plan.determinism.row_order.tied_queries import TiedQuery
 from pyrqlite._sql import tree
-from pyrqlite._sql.column_names import keep_names
+from pyrqlite._sql.column_names import keep_names, unnamed_results
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import Table
 from pyrqlite._sql.statement import Statement
@@ -63,8 +63,7 @@ def break_ties(
 
     root = statement.tree
     if isinstance(root, tree.CreateTableAs):
-        unnamed = [column for column in root.query.walk(tree.ResultColumn) if not column.alias]
-        edits += keep_names(unnamed, edits)
+        edits += keep_names(unnamed_results(root), edits)
     return statement.variant(splice(statement.text, edits))
 
 
@@ -140,8 +139,7 @@ def _key_terms(relation: Relation) -> Iterator[_Term]:
         return
 
     # VACUUM may renumber implicit rowids on one node, but it keeps their order.
-    rowid = table.rowid_column.name if table.rowid_column else table.rowid_name
-    if rowid:
+    if rowid := table.rowid_name:
         yield _Term(_qualified(relation, rowid))
         return
 
