@@ -4,29 +4,16 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from pyrqlite._options.spellings import translate
 from pyrqlite._options.targets import split_embedded, split_query, split_url
 from pyrqlite._options.values import normalize_level, parse_option
 from pyrqlite.errors import InterfaceError
 
-if TYPE_CHECKING:
-    from pyrqlite.options import Options
 
-
-def resolve(options: Options, keywords: Collection[str] = ()) -> Options:
-    """Merge the URL's options into `options` and return the result.
-
-    Raise InterfaceError if the URL is invalid or contradicts a keyword argument. `keywords` names
-    the arguments that the caller passed explicitly, so that a contradiction is detected even if the
-    value passed is the default.
-    """
-    if options.target is None and options.scheme is not None:
-        return options
-    if options.target is None:
-        return dataclasses.replace(options, scheme="https" if options.is_secure else "http")
-
+def merge_url(options: Any, keywords: Collection[str]) -> Any:
+    """Return a copy of the dataclass `options` that also has the options in its `target`."""
     from_url = _from_target(options.target, options)
     target = from_url.pop("target", None)
     for option in dataclasses.fields(options):
@@ -47,13 +34,10 @@ def resolve(options: Options, keywords: Collection[str] = ()) -> Options:
         raise InterfaceError(
             "autocommit=False contradicts isolation_level=AUTOCOMMIT: set only one of them"
         )
-
-    if merged.is_embedded and merged.foreign_keys:
-        return dataclasses.replace(merged, embedded={"fk": True, **(merged.embedded or {})})
     return merged
 
 
-def _from_target(target: str, options: Options) -> dict[str, Any]:
+def _from_target(target: str, options: Any) -> dict[str, Any]:
     """Return the options that a target sets. They include `target` for an embedded database."""
     target, texts = translate(target, is_secure=options.is_secure)
 

@@ -44,13 +44,12 @@ def add_commands(commands: Commands) -> None:
 
 def _verify(options: argparse.Namespace) -> int:
     from pyrqlite._cli.progress import step
-    from pyrqlite._options.url_options import resolve
     from pyrqlite.admin._verify.comparison import verify_in_steps
     from pyrqlite.admin._verify.steps import silent_step
     from pyrqlite.options import Options
 
     password = password_of(options.url)
-    connection_options = resolve(Options(options.url, password=password, autocommit=True))
+    connection_options = Options(options.url, password=password, autocommit=True).resolved()
     report = verify_in_steps(
         connection_options,
         tables=options.table,

@@ -18,7 +18,6 @@ from pyrqlite._cli.shell.prompt import interact
 from pyrqlite._cli.shell.result_formats import Printer
 from pyrqlite._cli.shell.script_runner import ScriptRunner
 from pyrqlite._cli.termination import interrupt_on_termination
-from pyrqlite._options.url_options import resolve
 from pyrqlite._sql.script_reader import Command, read_commands
 from pyrqlite.admin._backup import raft_log
 from pyrqlite.connection import Connection
@@ -29,7 +28,7 @@ from pyrqlite.options import Options
 @contextmanager
 def shell_connection(options: Options[Any]) -> Iterator[Connection]:
     """Connect with the behaviour of the `sqlite3` shell, whatever an application's options say."""
-    options = resolve(options)
+    options = options.resolved()
     has_foreign_keys = options.foreign_keys
 
     # Statements commit at once, and DROP TABLE keeps child rows until a PRAGMA says otherwise.
@@ -65,7 +64,7 @@ def run_shell(options: Options[Any], arguments: argparse.Namespace) -> None:
     if arguments.sql and arguments.script:
         arguments.parser.error("give either SQL or a file. To combine them, use .read FILE as SQL")
 
-    max_bytes = math.inf if resolve(options).is_embedded else raft_log.MAX_LOAD_BYTES
+    max_bytes = math.inf if options.resolved().is_embedded else raft_log.MAX_LOAD_BYTES
     with ExitStack() as stack:
         parts: Iterable[Iterable[Command]] | None = None
         if arguments.sql:
