@@ -141,7 +141,7 @@ class PrivateWrite:
                 add_cursor_result(total, cursor_result)
                 state.record(cursor_result)  # the next write may read the counters
         finally:
-            vars(state).update(vars(before))  # the caller records the total
+            state.restore(before)  # the caller records the total
         return total
 
     def _run_dml(

@@ -88,7 +88,7 @@ def run_singly(
             except Error as error:
                 if not _keeps_earlier_statements(session, progress, stop, error):
                     raise
-                progress.undo_attempt()
+                yield from progress.undo_attempt()
 
         while progress.done < stop:
             yield from run_some(stop) if run_some else progress.run_alone(run_one(progress.done))
@@ -135,7 +135,7 @@ def run_parts(
                 raise
             failed = progress.failed
             failed_stop = stop if failed is None else 0
-            progress.undo_attempt()
+            yield from progress.undo_attempt()
 
 
 def _end_of_request(statements: Sequence[Statement], start: int, stop: int) -> int:

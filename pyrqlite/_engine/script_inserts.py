@@ -52,7 +52,7 @@ def run_next(
             if not (is_of_rows and session.has_usable_transaction):
                 progress.is_alone = True  # no smaller attempt can follow
                 raise
-            progress.undo_attempt()
+            yield from progress.undo_attempt()
         else:
             progress.advance(last)
 

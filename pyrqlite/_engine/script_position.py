@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from copy import copy
 from typing import TypeVar
 
+from pyrqlite._database.writes.exclusive_mode import unlock_in_normal_mode
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.failed_calls import invites_retry, partly_applied
 from pyrqlite._engine.implicit_transaction import in_own_transaction
@@ -60,10 +61,11 @@ class ScriptPosition:
         yield from in_own_transaction(self._session, attempt)
         self.advance(stop)
 
-    def undo_attempt(self) -> None:
+    def undo_attempt(self) -> Flow[None]:
         """Restore the settings and counters. An attempt applies its PRAGMAs before it is sent."""
-        vars(self._session.state).update(vars(self._state))
+        self._session.state.restore(self._state)
         self.failed = None
+        yield from unlock_in_normal_mode(self._session)
 
     @contextmanager
     def preventing_retry(self) -> Iterator[None]:

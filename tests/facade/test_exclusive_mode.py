@@ -67,6 +67,52 @@ def test_normal_mode_releases_the_lock(instances: Pair) -> None:
     second.executescript("DELETE FROM log")
 
 
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "script",
+    [
+        "INSERT INTO job VALUES (1); INSERT INTO job VALUES (1)",
+        f"PRAGMA locking_mode = NORMAL; {EXCLUSIVE}; INSERT INTO job VALUES (1), (1); SELECT 1",
+        "BEGIN; INSERT INTO job VALUES (1); INSERT INTO job VALUES (1); COMMIT",
+    ],
+)
+def test_a_failed_script_keeps_the_lock(
+    instances: Pair, connection: sqlite3.Connection, script: str
+) -> None:
+    first, second = instances
+    connection.executescript("CREATE TABLE job (name UNIQUE)")
+    with pytest.raises(sqlite3.IntegrityError):
+        first.executescript(script)
+    first.commit()
+
+    first.executescript("INSERT INTO job VALUES (2)")
+    with pytest.raises(sqlite3.OperationalError, match="database is locked"):
+        second.executescript("INSERT INTO job VALUES (3)")
+
+
+def test_a_script_that_fails_before_the_pragma_takes_no_lock(
+    instances: Pair, connection: sqlite3.Connection
+) -> None:
+    _, second = instances
+    connection.executescript("CREATE TABLE job (name UNIQUE)")
+    with pytest.raises(sqlite3.IntegrityError):
+        connection.executescript(f"INSERT INTO job VALUES (1), (1); {EXCLUSIVE}; DELETE FROM log")
+
+    assert query(connection, "PRAGMA locking_mode") == [("normal",)]
+    assert query(connection, "SELECT * FROM _pyrqlite_tickets") == []
+    second.executescript("INSERT INTO job VALUES (2)")
+
+
+def test_a_table_copied_from_a_temp_table_keeps_the_lock(instances: Pair) -> None:
+    first, second = instances
+    first.execute("CREATE TEMP TABLE mine AS SELECT 1 AS what")
+    first.execute("CREATE TABLE copied AS SELECT * FROM mine")
+
+    first.executescript("INSERT INTO copied VALUES (2)")
+    with pytest.raises(sqlite3.OperationalError, match="database is locked"):
+        second.executescript("INSERT INTO copied VALUES (3)")
+
+
 def test_readers_take_no_lock(instances: Pair) -> None:
     for instance in instances:
         instance.executescript("CREATE TABLE IF NOT EXISTS log (what); SELECT * FROM log")

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from pyrqlite._database.leases import Lock
+from pyrqlite._database.leases import Lock, release_locks
 from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables.lock_tickets import named_lock
 from pyrqlite._database.try_lock import try_name
@@ -63,6 +63,13 @@ def hold_exclusive_lock(session: Session, *, may_wait: bool = True) -> Flow[None
     # A rollback removes the tickets that have the session's own callback.
     ticket.is_alive = partial(session.is_alive)
     session.state.exclusive_ticket = ticket
+
+
+def unlock_in_normal_mode(session: Session) -> Flow[None]:
+    """Release the lock if the connection has left the mode."""
+    if session.state.exclusive_ticket is not None and not session.state.is_exclusive:
+        drop_exclusive_lock(session)
+        yield from release_locks(session)
 
 
 def drop_exclusive_lock(session: Session) -> None:
