@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable, Set
+from collections.abc import Iterable, Sequence, Set
 from typing import Any
 
 from pyrqlite._facade.length_guards import with_length_guards
@@ -103,7 +103,7 @@ class Limits:
         if sqlite3.SQLITE_LIMIT_LENGTH not in self.lowered:
             return parameters
 
-        values = statement.placeholders.arrange(parameters)
+        values: Sequence[Any] = statement.placeholders.arrange(parameters)
         self.check_values(values)
 
         # SQLite stores a row as one blob, unless a conflict skips it.
