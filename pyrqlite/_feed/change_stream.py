@@ -209,7 +209,11 @@ class FeedReader:
             for name in self._names or ():
                 if name not in logged_tables(schema):
                     schema = yield from track(session, name)
-            _check_has_log(schema)
+            if not has_log(schema):
+                raise ProgrammingError(
+                    "no table is tracked: specify the tables to follow, or track all tables with "
+                    "`admin.track()` or `pyrqlite track`"
+                )
 
             end, anchor = yield from read_end(session, schema.version, self._names)
             copy = None if self.begins_now else CopyProgress("", "all")
@@ -380,11 +384,3 @@ def _schema_with_triggers(session: Session) -> Flow[Schema]:
                 raise
         yield Sleep(delay)
     return (yield from renewed_schema(session, "linearizable"))
-
-
-def _check_has_log(schema: Schema) -> None:
-    if not has_log(schema):
-        raise ProgrammingError(
-            "no table is tracked: specify the tables to follow, or track all tables with "
-            "`admin.track()` or `pyrqlite track`"
-        )
