@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, nullcontext
 from operator import methodcaller
 
 import pytest
@@ -58,6 +58,22 @@ def test_the_lock_lasts_until_the_close(instances: Pair, start: methodcaller) ->
     first.close()
     start(second)
     second.commit()
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("start", "is_locked"),
+    [("INSERT INTO log VALUES (1)", True), ("BEGIN EXCLUSIVE", True), ("BEGIN", False)],
+)
+def test_the_mode_begins_in_a_transaction(instances: Pair, start: str, is_locked: bool) -> None:
+    first, second = instances
+    first.execute("PRAGMA locking_mode = NORMAL")
+    first.execute(start)
+    first.execute(EXCLUSIVE)
+    first.commit()
+
+    with pytest.raises(sqlite3.OperationalError, match="locked") if is_locked else nullcontext():
+        second.executescript("DELETE FROM log")
 
 
 def test_normal_mode_releases_the_lock(instances: Pair) -> None:
