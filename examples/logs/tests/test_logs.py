@@ -71,7 +71,8 @@ def get(url: str, **parameters: object) -> Any:
         with urllib.request.urlopen(f"{url}?{urlencode(parameters)}", timeout=20) as response:
             return json.load(response)
     except urllib.error.HTTPError as error:
-        return json.load(error)
+        with error:
+            return json.load(error)
 
 
 def wait_for(url: str, query: str, count: int) -> list[dict[str, Any]]:
