@@ -76,6 +76,25 @@ def test_the_mode_begins_in_a_transaction(instances: Pair, start: str, is_locked
         second.executescript("DELETE FROM log")
 
 
+def test_setting_the_mode_again_keeps_the_lock(instances: Pair) -> None:
+    first, second = instances
+    first.executescript("DELETE FROM log")
+    first.execute(EXCLUSIVE)
+
+    with pytest.raises(sqlite3.OperationalError, match="database is locked"):
+        second.executescript("DELETE FROM log")
+
+
+def test_normal_mode_in_a_transaction_releases_the_lock(instances: Pair) -> None:
+    first, second = instances
+    first.execute("INSERT INTO log VALUES (1)")
+    first.execute("PRAGMA locking_mode = NORMAL")
+    first.commit()
+
+    second.executescript("DELETE FROM log")
+    assert query(first, "SELECT * FROM log") == []
+
+
 def test_normal_mode_releases_the_lock(instances: Pair) -> None:
     first, second = instances
     first.executescript("DELETE FROM log")
