@@ -50,6 +50,7 @@ ALEMBIC = {
     "(BatchRoundTripTest and test_change_type and not boolean)": (
         "it expects the string 'd1' to become the integer 0; here the migration fails, as on PostgreSQL"
     ),
+    **dict.fromkeys(("test_pre_cache_multiple_schemas", "test_compare_include_schemas"), _ATTACH),
     "test_run_compare": "it expects 60 or 95 statements as with SQLite; this dialect sends 2 or 36",
 }
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import warnings
 
 import pytest
 
@@ -41,6 +42,15 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         failing = known.reason(item.nodeid, known.FAILING)
         if failing:
             item.add_marker(pytest.mark.xfail(reason=failing, strict=True))
+
+
+def pytest_collection_finish() -> None:
+    """Ignore the standard library's connections that SQLAlchemy's own tests leave open.
+
+    Collection imports one of its examples, which turns every warning into an error. Since Python
+    3.13, the garbage collector would therefore fail whichever test is running.
+    """
+    warnings.filterwarnings("ignore", "unclosed database in <sqlite3.Connection", ResourceWarning)
 
 
 def uses_second_schema(item: pytest.Item) -> bool:
