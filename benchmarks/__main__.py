@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import sys
 
-from benchmarks import change_log, everyday, imports, peers, scale, sql_dump
+from benchmarks import change_log, everyday, imports, peers, restore, scale, sql_dump
 from benchmarks.cold import compare as cold
 from benchmarks.jobs import compare as jobs
 from benchmarks.latency import compare as latency
@@ -28,6 +28,7 @@ BENCHMARKS = {
     "replica": replica,
     "change_log": change_log,
     "maintenance": maintenance,
+    "restore": restore,
 }
 
 

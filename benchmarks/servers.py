@@ -1,7 +1,8 @@
-"""Start rqlited or the embedded server for a benchmark."""
+"""Start and administer rqlited or the embedded server for a benchmark."""
 
 from __future__ import annotations
 
+import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,7 +11,13 @@ from pathlib import Path
 
 from pyrqlite.local_cluster import find_rqlited, how_to_install
 from tests.support.plain_http import send_once
-from tests.support.rqlited import NodeOptions, running_cluster
+from tests.support.rqlited import (
+    NodeOptions,
+    RqlitedCluster,
+    RqlitedNode,
+    running_cluster,
+    wait_until,
+)
 
 
 @dataclass(frozen=True)
@@ -64,3 +71,26 @@ def require_both_servers() -> tuple[Path, Path]:
     if programs is None:
         sys.exit("This benchmark needs PostgreSQL.")
     return binary, programs
+
+
+def url_of(cluster: RqlitedCluster) -> str:
+    """Return a URL that lists all nodes."""
+    return "http://" + ",".join(node.http_address for node in cluster.nodes)
+
+
+def command(*arguments: str | Path) -> None:
+    """Run the `pyrqlite` command, and exit with its output if it fails."""
+    words = [sys.executable, "-m", "pyrqlite", *arguments]
+    done = subprocess.run(words, capture_output=True, text=True, check=False)
+    if done.returncode:
+        sys.exit(done.stdout + done.stderr)
+
+
+def wait_caught_up(node: RqlitedNode) -> None:
+    """Wait until a node has received the leader's snapshot and log."""
+
+    def has_caught_up() -> bool:
+        return node.send("GET", "/readyz?sync&timeout=1s").status == 200
+
+    node.wait_ready(600)
+    wait_until(has_caught_up, what="a follower's snapshot", seconds=600)

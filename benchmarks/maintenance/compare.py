@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import subprocess
 import sys
 import tempfile
 import time
@@ -17,10 +16,11 @@ import psutil
 import pyrqlite
 from benchmarks.maintenance import site, traffic
 from benchmarks.scale import seconds
+from benchmarks.servers import command, url_of, wait_caught_up
 from pyrqlite import events
 from pyrqlite.admin._backup.raft_log import MAX_LOAD_BYTES
 from pyrqlite.local_cluster import find_rqlited, how_to_install
-from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
+from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode
 
 LINE = "{:32}{:>9}{:>11}{:>15}{:>14}{:>8}{:>10}{:>11}"
 COLUMNS = (
@@ -85,15 +85,9 @@ def import_file(cluster: RqlitedCluster, path: Path) -> None:
     for node in others:
         node.join = (first.raft_address,)
         node.start()
-        node.wait_ready(600)
-        wait_until(partial(has_caught_up, node), what="a follower's snapshot", seconds=600)
+        wait_caught_up(node)
     if not is_large:
         command("load", url_of(cluster), path)
-
-
-def has_caught_up(node: RqlitedNode) -> bool:
-    """Return whether a node has received the leader's log."""
-    return node.send("GET", "/readyz?sync&timeout=1s").status == 200
 
 
 def measure(
@@ -133,19 +127,6 @@ def cpu_seconds(leader: psutil.Process) -> float:
     """Return the CPU time that this process and the leader have used."""
     times = leader.cpu_times()
     return time.process_time() + times.user + times.system
-
-
-def url_of(cluster: RqlitedCluster) -> str:
-    """Return a URL that lists all nodes."""
-    return "http://" + ",".join(node.http_address for node in cluster.nodes)
-
-
-def command(*arguments: str | Path) -> None:
-    """Run the `pyrqlite` command, and exit with its output if it fails."""
-    words = [sys.executable, "-m", "pyrqlite", *arguments]
-    done = subprocess.run(words, capture_output=True, text=True, check=False)
-    if done.returncode:
-        sys.exit(done.stdout + done.stderr)
 
 
 def write(url: str, sql: str, *, autocommit: bool) -> None:
