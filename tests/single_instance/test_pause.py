@@ -14,7 +14,7 @@ from unittest.mock import Mock
 import pytest
 
 import pyrqlite
-from pyrqlite._cli.single_instance.process_tree import Pause, Process, read_process
+from pyrqlite._cli.process_tree import Pause, Process, read_process
 from tests.single_instance.machines import PAUSED, RESUMED, STARTED, Machines, has_ended, state_of
 from tests.support.proxy import Proxy
 from tests.support.rqlited import wait_until
@@ -162,7 +162,7 @@ def test_pause_reaches_new_processes_and_spares_stopped_ones(
 def test_shell_with_job_control_does_not_see_a_pause(machines: Machines) -> None:
     program = """
 import os, subprocess, time
-from pyrqlite._cli.single_instance.process_tree import Pause, descendants
+from pyrqlite._cli.process_tree import Pause, descendants
 
 script = "set -m; sh -c 'echo; exec sleep 600'; echo"
 shell = subprocess.Popen(["bash", "-c", script], stdout=subprocess.PIPE)
