@@ -32,7 +32,9 @@ LINE = "{:24}{:>9}{:>11}{:>11}{:>13}"
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add this benchmark's options."""
-    parser.add_argument("--rows", type=int, default=1_000_000, help="15,000,000 make 3 GB")
+    parser.add_argument(
+        "--rows", type=int, default=1_000_000, help="%(default)s by default; 15,000,000 make 3 GB"
+    )
 
 
 def run(options: argparse.Namespace) -> None:
@@ -49,7 +51,7 @@ def run(options: argparse.Namespace) -> None:
         path = Path(folder, "backup.db")
         with closing(apsw.Connection(str(path))) as backup:
             backup.execute(EVENTS, (options.rows,))
-        print(f"{options.rows:,} rows, {path.stat().st_size / 1e6:,.0f} MB, three nodes\n")
+        print(f"{options.rows:,} rows, {path.stat().st_size / 1e6:,.0f} MB, three nodes")
 
         # The commands keep their temporary files here, apart from the nodes' files.
         client = Path(folder, "client")
@@ -62,6 +64,7 @@ def run(options: argparse.Namespace) -> None:
 
         # The second restore is the usual one, for which the nodes must also hold their old data.
         for title in ("into an empty cluster", "over the same data"):
+            print()
             print(LINE.format(title, "seconds", "client MB", "leader MB", "follower MB"))
             step("check the file", command, "load", leader.url, path, "--dry-run", "--force")
             for node in followers:
@@ -69,7 +72,6 @@ def run(options: argparse.Namespace) -> None:
             step("boot", command, "boot", leader.url, path, "--yes")
             step("both followers copy it", rejoin, followers, leader)
             step("verify", command, "verify", url_of(cluster), "--wait", "3600")
-            print()
         step("replace a node", replace, followers[0])
 
 
