@@ -18,6 +18,7 @@ _READ_BYTES = 1 << 14
 _UDP_BUFFER = 8 << 20  # requested socket buffer size; the kernel may grant less
 _SO_MEMINFO = 55  # Linux only: returns nine integers, ending with the dropped datagram count
 _CLOSE_SECONDS = 3.0
+_ACCEPT_ITERATIONS = 3  # of the event loop, from accepting a connection to the start of its handler
 
 
 class Receiver:
@@ -92,8 +93,7 @@ class Receiver:
             asyncio.get_running_loop().remove_reader(udp)
             self._read_datagrams(udp, 100_000)
             udp.close()
-        for server in self._servers:
-            server.close()
+        await self._close_servers()
         for writer in self._streams.values():
             if writer.can_write_eof():  # the TLS transport does not support half-close
                 with contextlib.suppress(OSError):  # the sender has just disconnected
@@ -104,3 +104,16 @@ class Receiver:
         for writer in self._streams.values():
             writer.transport.abort()
         await asyncio.gather(*self._streams)
+
+    async def _close_servers(self) -> None:
+        """Stop accepting, but first let the accepted connections reach their handlers.
+
+        asyncio drops a connection if its server closes between these two steps.
+        """
+        for server in self._servers:
+            for listener in server.sockets:
+                asyncio.get_running_loop().remove_reader(listener.fileno())
+        for _ in range(_ACCEPT_ITERATIONS):
+            await asyncio.sleep(0)
+        for server in self._servers:
+            server.close()

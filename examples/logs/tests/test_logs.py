@@ -425,6 +425,22 @@ def test_new_senders_wait_for_a_full_spool(tmp_path: Path) -> None:
     run_with_store(main())
 
 
+@pytest.mark.parametrize("iterations", range(2, 6))
+def test_connection_accepted_just_before_the_end_is_read(tmp_path: Path, iterations: int) -> None:
+    async def main() -> None:
+        async with Store(f":memory:{tmp_path}") as store:
+            spool = Spool(tmp_path, store)
+            async with Receiver(spool) as receiver:
+                port = await receiver.listen_tcp("127.0.0.1", 0)
+                with socket.create_connection(("127.0.0.1", port)) as sender:
+                    sender.sendall(b"last\n")
+                for _ in range(iterations):
+                    await asyncio.sleep(0)
+            assert spool.counters["received"] == 1
+
+    run_with_store(main())
+
+
 @pytest.mark.parametrize("text", ["", "line"])
 def test_search_paginates_long_lines(tmp_path: Path, text: str) -> None:
     async def main() -> None:
