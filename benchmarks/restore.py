@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import os
 import shutil
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Sequence
@@ -16,8 +15,7 @@ from pathlib import Path
 
 import apsw
 
-from benchmarks.servers import command, url_of, wait_caught_up
-from pyrqlite.local_cluster import find_rqlited, how_to_install
+from benchmarks.servers import command, require_rqlited, url_of, wait_caught_up
 from tests.support.rqlited import NodeOptions, RqlitedNode, running_cluster
 
 EVENTS = """
@@ -39,9 +37,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> None:
     """Print one line for each step. Fail if a command fails or the nodes end up different."""
-    binary = find_rqlited()
-    if binary is None:
-        sys.exit(how_to_install())
+    binary = require_rqlited()
 
     node_options = NodeOptions(foreign_keys=True, raft_timeout="1s")
     with (

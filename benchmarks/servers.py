@@ -58,14 +58,20 @@ def best_server(directory: Path, want_embedded: bool = False) -> Iterator[Server
         yield server
 
 
+def require_rqlited() -> Path:
+    """Return the path of rqlited. Exit if it is missing."""
+    binary = find_rqlited()
+    if binary is None:
+        sys.exit(how_to_install())
+    return binary
+
+
 def require_both_servers() -> tuple[Path, Path]:
     """Return the path of rqlited and the folder of PostgreSQL's programs. Exit if one is missing."""
     # The other benchmarks run without psycopg.
     from benchmarks.postgres.server import find_programs
 
-    binary = find_rqlited()
-    if binary is None:
-        sys.exit(how_to_install())
+    binary = require_rqlited()
 
     programs = find_programs()
     if programs is None:

@@ -16,9 +16,8 @@ import apsw
 import psutil
 
 import pyrqlite
-from benchmarks.servers import rqlited
+from benchmarks.servers import require_rqlited, rqlited
 from pyrqlite.admin._backup.sql_dump import dump
-from pyrqlite.local_cluster import find_rqlited, how_to_install
 
 READINGS = """
     CREATE TABLE reading (id INTEGER PRIMARY KEY, sensor TEXT NOT NULL, value REAL);
@@ -76,9 +75,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> None:
     """Print one line for each size, with the least time of the rounds."""
-    binary = find_rqlited()
-    if binary is None:
-        sys.exit(how_to_install())
+    binary = require_rqlited()
     if shutil.which("sqlite3") is None:
         sys.exit("This benchmark needs the sqlite3 shell.")
 

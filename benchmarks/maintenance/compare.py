@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import sys
 import tempfile
 import time
 from collections.abc import Callable
@@ -16,10 +15,9 @@ import psutil
 import pyrqlite
 from benchmarks.maintenance import site, traffic
 from benchmarks.scale import seconds
-from benchmarks.servers import command, url_of, wait_caught_up
+from benchmarks.servers import command, require_rqlited, url_of, wait_caught_up
 from pyrqlite import events
 from pyrqlite.admin._backup.raft_log import MAX_LOAD_BYTES
-from pyrqlite.local_cluster import find_rqlited, how_to_install
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode
 
 LINE = "{:32}{:>9}{:>11}{:>15}{:>14}{:>8}{:>10}{:>11}"
@@ -43,9 +41,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> None:
     """Run the benchmark. Fail if an operation fails or the nodes end up different."""
-    binary = find_rqlited()
-    if binary is None:
-        sys.exit(how_to_install())
+    binary = require_rqlited()
     node_options = NodeOptions(foreign_keys=True, raft_timeout="1s")
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         nodes = [RqlitedNode(binary, Path(folder, name), node_options) for name in "abc"]
