@@ -82,3 +82,10 @@ def test_commit_stores_the_date_that_was_read(fk_server: str, argument: str) -> 
         connection.commit()
     with closing(pyrqlite.connect(fk_server, autocommit=True)) as connection:
         assert connection.execute(query).fetchall() == seen
+
+
+def test_floor_is_computed_by_the_server() -> None:
+    """SQLite 3.53 goes back to February, and 3.55 stays in March."""
+    arguments = ["2027-01-31", "+1 month", "weekday 3"]
+    assert is_supported_call("date", arguments, "2027-03-03")
+    assert not is_supported_call("date", [*arguments, "floor"], "2027-03-03")
