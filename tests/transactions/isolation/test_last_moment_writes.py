@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from pyrqlite import Connection, DatabaseError, SerializationError
+from pyrqlite import Connection, IntegrityError, SerializationError
 from pyrqlite._transaction.statements import in_sandbox
 from tests.support.clients import Connect, count_requests, query
 from tests.support.io_modes import sync_only
@@ -32,7 +32,7 @@ SCHEMA = """
         ('a', x'00', 'bolt', 0.1 + 0.2, NULL, hex(zeroblob(2000)), 1),
         ('b', x'01', quote(x'00'), 9e999, CAST(x'ff' AS TEXT), '', NULL);
     CREATE TABLE log (entry);
-    CREATE VIRTUAL TABLE words USING fts5(body, content='');
+    CREATE VIRTUAL TABLE words USING fts5(body);
 """
 CLAIM = "UPDATE job SET owner = 'us' WHERE id = ? AND owner IS NULL"
 BOLT = "SELECT name, price, note FROM part WHERE shop = 'a' AND code = x'00' FOR UPDATE"
@@ -247,9 +247,11 @@ def test_large_unused_value_stays_out_of_the_commit(client: Connection) -> None:
 
 
 def test_error_of_a_full_text_index_is_validated(client: Connection, other: Connection) -> None:
-    with pytest.raises(DatabaseError, match="malformed"):
-        client.execute("INSERT INTO words (words, rowid, body) VALUES ('delete', 1, 'tea')")
-    other.execute("INSERT INTO words (rowid, body) VALUES (1, 'tea')")
+    insert = "INSERT INTO words (rowid, body) VALUES (1, 'tea')"
+    other.execute(insert)
+    with pytest.raises(IntegrityError):
+        client.execute(insert)
+    other.execute("DELETE FROM words")
     client.execute(LOG)
 
     with pytest.raises(SerializationError):
