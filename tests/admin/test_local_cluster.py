@@ -87,6 +87,20 @@ def test_port_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
         pass
 
 
+def test_runs_the_chosen_program(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("RQLITED_PATH", "is not used")
+    with (
+        pytest.raises(pyrqlite.OperationalError, match=r"(?i)node 1 logged: unknown option"),
+        LocalCluster(1, program=sys.executable),
+    ):
+        pass
+
+
+def test_chosen_program_does_not_exist(tmp_path: Path) -> None:
+    with pytest.raises(pyrqlite.InterfaceError, match="rqlited is not an executable file"):
+        LocalCluster(program=tmp_path / "rqlited")
+
+
 def test_no_nodes() -> None:
     with pytest.raises(pyrqlite.InterfaceError, match="at least one node"):
         LocalCluster(0)
