@@ -64,6 +64,12 @@ def test_wait_ends_at_the_timeout(refusal: bytes, at: str | None) -> None:
     assert sum(nodes.slept) == pytest.approx(5)
 
 
+@pytest.mark.parametrize(("status", "refusal"), [(400, CONFLICT), (503, FORWARDED[0])])
+def test_refusals_of_newer_nodes_are_retried(status: int, refusal: bytes) -> None:
+    reply = Reply(status, refusal, {"x-rqlite-version": "v10.11.2"})
+    assert download(Nodes(reply, download_responder(PAGE)), None, 5) == PAGE
+
+
 def test_no_timeout() -> None:
     assert (
         download(Nodes(*[Reply(500, CONFLICT)] * 100, download_responder(PAGE)), None, None) == PAGE
