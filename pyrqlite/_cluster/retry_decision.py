@@ -142,9 +142,18 @@ def classify_response(
             return None
         return FailedAttempt(failure, f"200 {server_message}", response)
 
-    text = without_html(response.body.decode(errors="replace"))
+    text = message_of(response.body)
     failure = _failure_of(response, text, request)
     return FailedAttempt(failure, f"{response.status} {text}".strip(), response)
+
+
+def message_of(body: bytes) -> str:
+    """Return the message in the body of an error response, which may be text, JSON or HTML.
+
+    >>> message_of(b'{"error":"leader not found"}')
+    'leader not found'
+    """
+    return request_error_text(body) or without_html(body.decode(errors="replace"))
 
 
 def _failure_of(response: Response, text: str, request: Request) -> Failure:
@@ -170,7 +179,7 @@ def _failure_of(response: Response, text: str, request: Request) -> Failure:
 
 def is_from_proxy(response: Response) -> bool:
     """Return whether the response may be a proxy's own. Some proxies also remove rqlite's header."""
-    is_of_rqlite = response.body.strip() == _NO_LEADER.encode()
+    is_of_rqlite = message_of(response.body) == _NO_LEADER
     return not (is_of_rqlite or response.headers.get("x-rqlite-version"))
 
 
@@ -199,8 +208,8 @@ def is_blocking_status(status: int) -> bool:
 
 
 def request_error_text(body: bytes) -> str | None:
-    """Return the top-level error message in a 200 response body, or None."""
-    with suppress(ValueError, AttributeError):
+    """Return the top-level error message in a JSON response body, or None."""
+    with suppress(ValueError, AttributeError, RecursionError):
         server_message = json.loads(body).get("error")
         if isinstance(server_message, str) and server_message:
             return server_message

@@ -156,6 +156,40 @@ class AsyncAdmin:
         """
         await self._run(_node_operations.remove_node(self._session, id, wait, timeout))
 
+    async def promote(self, id: str, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> None:
+        """Turn a read-only node into a voter. Do nothing if the node is a voter already.
+
+        Args:
+            id: The node ID, as reported by :meth:`nodes`.
+            wait: Seconds to wait for each member while checking the quorum.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: No node has this ID, or the cluster would lose its quorum
+                because nodes are down.
+            ~pyrqlite.NotSupportedError: The leader is older than rqlite 10.6, or the database is
+                embedded.
+        """
+        await self._run(_node_operations.set_voter(self._session, id, True, wait, timeout))
+
+    async def demote(self, id: str, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> None:
+        """Turn a voter into a read-only node. Do nothing if the node is read-only already.
+
+        If the node is the leader, the other voters then elect a new leader.
+
+        Args:
+            id: The node ID, as reported by :meth:`nodes`.
+            wait: Seconds to wait for each member while checking the quorum.
+            timeout: The request timeout in seconds. Defaults to the connection's timeout.
+
+        Raises:
+            ~pyrqlite.ProgrammingError: No node has this ID, the node is the only voter, or the
+                cluster would lose its quorum because other voters are down.
+            ~pyrqlite.NotSupportedError: The leader is older than rqlite 10.6, or the database is
+                embedded.
+        """
+        await self._run(_node_operations.set_voter(self._session, id, False, wait, timeout))
+
     async def snapshot(
         self, *, trailing_logs: int = 0, node: NodeChoice = None, timeout: float | None = DEFAULT
     ) -> bool:

@@ -87,7 +87,6 @@ def any_transport(
 
 
 class TestNodes:
-    @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_single_node_status(
         self, server: RunningServer, connect_autocommit: ConnectTo, io_mode: IOMode
     ) -> None:
@@ -107,7 +106,6 @@ class TestNodes:
         assert admin.ready()
         assert admin.ready(sync=True, node=server.url).checks[0] == "[+]node ok"
 
-    @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_step_down_without_another_voter(
         self, server: RunningServer, connect_autocommit: ConnectTo
     ) -> None:
@@ -119,7 +117,6 @@ class TestNodes:
         with pytest.raises(ProgrammingError, match="'nobody'"):
             admin.step_down("nobody")
 
-    @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_remove_unknown_node(
         self, server: RunningServer, connect_autocommit: ConnectTo
     ) -> None:
@@ -127,7 +124,6 @@ class TestNodes:
         with pytest.raises(ProgrammingError, match=f"valid ids are {admin.leader().id}"):
             admin.remove_node("nobody")
 
-    @pytest.mark.since(10, reason="older servers do not tell that there was nothing new")
     def test_snapshot(self, server: RunningServer, connect_autocommit: ConnectTo) -> None:
         connection = connect_autocommit(server.url)
         connection.execute("CREATE TABLE t (a)")
@@ -415,7 +411,6 @@ def empty_follower(rqlited_cluster: RqlitedCluster) -> RqlitedNode:
 
 
 class TestClusters:
-    @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_nodes(self, rqlited_cluster: RqlitedCluster, connect_autocommit: ConnectTo) -> None:
         for node in rqlited_cluster.nodes:
             admin = connect_autocommit(node.url).admin

@@ -254,6 +254,23 @@ class TestNodeDiscovery:
         leader.nodes, leader.members = node_list("a", "b"), ("a", "b")
         assert self.look(fake_cluster, known) == ["a", "b"]
 
+    @pytest.mark.parametrize("is_down", [False, True])
+    def test_roles_change_without_an_election(self, is_down: bool) -> None:
+        leader = NodeState(leads=True, nodes=node_list("a", "b", "c"))
+        fake_cluster = FakeCluster({"a": leader, "b": NodeState(), "c": NodeState()})
+        known = make_cluster("a")
+        self.look(fake_cluster, known)
+        if is_down:
+            del fake_cluster.states["c"]
+
+        for is_voter in (False, True):
+            listed = node_list("a", "b")["nodes"] + node_list("c", voter=is_voter)["nodes"]
+            leader.nodes = {"nodes": listed}
+            leader.non_voters = () if is_voter else ("c",)
+            play(fake_cluster, update_nodes(known, RequestKind.WRITE))
+
+            assert dict(known.nodes.members.values()) == {"a": True, "b": True, "c": is_voter}
+
     def test_node_list_is_not_taken_from_a_follower(self) -> None:
         fake_cluster = FakeCluster(
             {"a": NodeState(nodes=node_list("a", "evil")), "evil": NodeState()}
