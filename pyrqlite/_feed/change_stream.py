@@ -378,9 +378,9 @@ def _schema_with_triggers(session: Session) -> Flow[Schema]:
     """
     for delay in _RENEWAL_DELAYS:
         try:
-            return (yield from renewed_schema(session, "linearizable"))
+            return (yield from renewed_schema(session))
         except AccessDeniedError as error:
             if error.permission != "execute":
                 raise
         yield Sleep(delay)
-    return (yield from renewed_schema(session, "linearizable"))
+    return (yield from renewed_schema(session))

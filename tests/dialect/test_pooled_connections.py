@@ -103,9 +103,9 @@ class TestInterruptions:
             assert connection.execute("SELECT n FROM t").fetchall() == [(2,)]
 
 
-@pytest.mark.parametrize(("query", "entries"), [("", 0), ("?level=auto", 1)])
+@pytest.mark.parametrize(("query", "confirmed"), [("", 0), ("?level=auto", 1)])
 def test_reads_after_a_conflict(
-    url: str, other: pyrqlite.Connection, query: str, entries: int
+    url: str, other: pyrqlite.Connection, query: str, confirmed: int
 ) -> None:
     engine: Engine = create_engine(url + query)
 
@@ -126,8 +126,9 @@ def test_reads_after_a_conflict(
         first, second = measure(page), measure(page)
     engine.dispose()
     # The driver cannot distinguish the first page view from a retry of the transaction.
-    assert sum("level=strong" in request.target for request in first.requests) == entries
-    assert second.entries == 0
+    assert sum("level=linearizable" in request.target for request in first.requests) == confirmed
+    assert not any("level=linearizable" in request.target for request in second.requests)
+    assert first.entries == second.entries == 0
     assert all(query[1:] in request.target for request in second.requests)
 
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from pyrqlite._sql.schema import INTERNAL_PREFIX, SQLEAN_TABLE
 from pyrqlite.connection import Connection
+from pyrqlite.errors import AccessDeniedError
 
 _NAMES = (
     "SELECT name FROM sqlite_schema WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*'"
@@ -32,5 +34,8 @@ def application_tables(execute: Callable[[str], Iterable[Any]]) -> list[str]:
 
 def existing_tables(connection: Connection) -> list[str]:
     """Return the `application_tables` of a cluster's leader."""
-    # A strong read waits for any interrupted load that is still being applied.
-    return application_tables(partial(connection.execute, level="strong"))
+    # A strong read waits for any interrupted load, even before the other nodes have received it.
+    # After rqlite 10.11.2 it requires `execute`, but so does a load.
+    with suppress(AccessDeniedError):
+        connection.execute("SELECT 1", level="strong")
+    return application_tables(partial(connection.execute, level="linearizable"))

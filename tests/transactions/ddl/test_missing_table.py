@@ -12,6 +12,8 @@ from tests.support.io_modes import sync_only
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
+CONFIRMATION = b'["SELECT 1"]'
+
 
 @pytest.mark.parametrize(("level", "waits"), [("weak", 1), ("auto", 1), ("none", 0)])
 def test_trivial_read_confirms_missing_table(other: Connection, level: Any, waits: int) -> None:
@@ -19,9 +21,9 @@ def test_trivial_read_confirms_missing_table(other: Connection, level: Any, wait
     with pytest.raises(ProgrammingError, match="no such table"):
         other.execute("SELECT count(*) FROM missing", level=level)
 
-    strong = [request for request in sent.requests if request.parameters.get("level") == "strong"]
-    assert [request.body for request in strong].count(b'["SELECT 1"]') == waits
-    assert not any(b"missing" in (request.body or b"") for request in strong)
+    levels = [r.parameters.get("level") for r in sent.requests if r.body == CONFIRMATION]
+    assert levels == ["linearizable"] * waits
+    assert "strong" not in [request.parameters.get("level") for request in sent.requests]
 
 
 def test_other_errors_need_no_confirmation(other: Connection) -> None:
@@ -29,4 +31,4 @@ def test_other_errors_need_no_confirmation(other: Connection) -> None:
     with pytest.raises(ProgrammingError, match="no such column"):
         other.execute("SELECT missing FROM t")
 
-    assert "strong" not in [request.parameters.get("level") for request in sent.requests]
+    assert CONFIRMATION not in [request.body for request in sent.requests]
