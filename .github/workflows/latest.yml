@@ -19,6 +19,7 @@ jobs:
       matrix:
         include:
           - {select: -e latest, python: "3.14"}
+          - {select: -e test-cluster, python: "3.14"}
           - {select: -m programs, python: "3.13"}
           - {select: -e sqlite3-all, python: "3.13"}
     steps:
@@ -29,6 +30,8 @@ jobs:
       - uses: ./.github/install-rqlited
         with:
           version: latest
+      - run: sudo apt-get update && sudo apt-get install --yes haproxy iptables nftables nginx
+        if: matrix.select == '-e test-cluster'
       - run: python -m pip install tox-uv
       - run: python -m tox run ${{ matrix.select }}
         env:

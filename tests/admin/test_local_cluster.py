@@ -96,6 +96,24 @@ def test_runs_the_chosen_program(monkeypatch: pytest.MonkeyPatch) -> None:
         pass
 
 
+@pytest.mark.every_case
+@pytest.mark.skipif(sys.platform == "win32", reason="needs a POSIX shell")
+@pytest.mark.parametrize(
+    ("usage", "expected"),
+    [("-write-queue-retry int", "-write-queue-retry 3600 -fk"), ("-write-queue-tx", "-fk")],
+)
+def test_queue_retries_if_rqlited_has_the_flag(tmp_path: Path, usage: str, expected: str) -> None:
+    program = tmp_path / "rqlited"
+    program.write_text(f'#!/bin/sh\n[ "$1" = -h ] && echo {usage} >&2 || echo "$@"\n')
+    program.chmod(0o755)
+
+    with (
+        pytest.raises(pyrqlite.OperationalError, match=rf"-raft-addr \S+ {expected} /"),
+        LocalCluster(1, flags=["-fk"], program=program),
+    ):
+        pass
+
+
 def test_chosen_program_does_not_exist(tmp_path: Path) -> None:
     with pytest.raises(pyrqlite.InterfaceError, match="rqlited is not an executable file"):
         LocalCluster(program=tmp_path / "rqlited")

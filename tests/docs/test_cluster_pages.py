@@ -15,7 +15,9 @@ import pytest
 import yaml
 
 import pyrqlite
-from tests.support.guides import GUIDES, encrypted_nodes, files, systemd_nodes
+from pyrqlite.local_cluster import _QUEUE_RETRY
+from tests.support.download_rqlited import TESTED_VERSION
+from tests.support.guides import GUIDES, encrypted_nodes, files, for_this_rqlited, systemd_nodes
 from tests.support.pages import steps
 from tests.support.rqlited import free_port, wait_until
 
@@ -34,7 +36,7 @@ def compose_nodes() -> list[str]:
     # The arguments that the Docker image adds.
     return [
         f"-node-id {name} -http-addr {name}:4001 -raft-addr {name}:4002 "
-        + " ".join([*service["command"], "data"])
+        + for_this_rqlited(" ".join([*service["command"], "data"]))
         for name, service in services.items()
         if name.startswith("rqlite")
     ]
@@ -85,7 +87,32 @@ def test_guides_leave_automatic_vacuum_off() -> None:
         assert "-auto-vacuum-int" not in text, page
 
 
+def test_deployment_files_retry_queued_writes() -> None:
+    for page, language in (
+        ("three-nodes", "ini"),
+        ("docker-compose", "yaml"),
+        ("kubernetes", "yaml"),
+    ):
+        [text] = files(f"{page}.md", language)
+        assert re.findall(r"(-write-queue-retry)[ =](\d+)", text) == [_QUEUE_RETRY], page
+
+
+def test_pages_install_the_release_of_make_rqlited() -> None:
+    root = GUIDES.parents[1]
+    installs = re.compile(r"(?:VERSION=|rqlite/rqlite:|/releases/download/|:4001  )v?(\d[\d.]+)")
+    releases = {
+        page.stem: set(found)
+        for page in [root / "README.md", *root.glob("docs/**/*.md")]
+        if (found := installs.findall(page.read_text(encoding="utf-8")))
+    }
+
+    pages = ("first-steps", "three-nodes", "docker-compose", "kubernetes")
+    assert releases == {page: {TESTED_VERSION.removeprefix("v")} for page in pages}
+
+
 @pytest.mark.slow
+@pytest.mark.rqlited
+@pytest.mark.since(10, 11, 2, reason="the pages name flags that older servers lack")
 def test_mentioned_flags_exist(rqlited_binary: Path) -> None:
     """Pages and messages name only real flags, and never refer to flags without naming them."""
     help_text = subprocess.run([rqlited_binary, "-h"], capture_output=True, text=True).stderr
@@ -112,7 +139,7 @@ def test_kubernetes(rqlited_binary: Path) -> None:
     assert set(kinds) == {"Service", "StatefulSet", "PodDisruptionBudget"}
     [container] = kinds["StatefulSet"]["spec"]["template"]["spec"]["containers"]
     help_text = subprocess.run([rqlited_binary, "-h"], capture_output=True, text=True).stderr
-    for argument in container["args"]:
+    for argument in for_this_rqlited(" ".join(container["args"])).split():
         flag, _, value = argument.partition("=")
         assert re.search(rf"^  {flag}\b", help_text, re.MULTILINE), flag
         if flag == "-disco-config":

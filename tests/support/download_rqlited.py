@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import gzip
 import platform
+import re
 import subprocess
 import sys
 import tarfile
@@ -20,7 +21,9 @@ from urllib.request import urlopen
 
 from tests import DOWNLOADED_RQLITED
 
-TESTED_VERSION = "v10.2.7"
+# The module cannot be imported before its dependencies are installed.
+_SOURCE = Path(__file__).parents[2] / "pyrqlite" / "local_cluster.py"
+TESTED_VERSION = "v" + re.findall(r'(?m)^_RELEASE = "(.*)"', _SOURCE.read_text("utf-8"))[0]
 RELEASES = "https://github.com/rqlite/rqlite/releases"
 # The names that rqlite's release archives use for processor architectures.
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}

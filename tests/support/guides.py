@@ -2,18 +2,29 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import subprocess
 from configparser import RawConfigParser
 from pathlib import Path
 
+from pyrqlite.local_cluster import find_rqlited
 from tests.support.pages import steps
+from tests.support.rqlited import version_of
 
 GUIDES = Path(__file__).parents[2] / "docs" / "guides"
 
 
 def files(page: str, language: str) -> list[str]:
     return [step.text for step in steps(GUIDES / page) if step.language == language]
+
+
+def for_this_rqlited(arguments: str) -> str:
+    """Remove the flag that the guides say to omit before rqlite 10.4."""
+    binary = find_rqlited()
+    if binary is None or version_of(binary) >= (10, 4):
+        return arguments
+    return re.sub(r" -write-queue-retry[ =]\d+", "", arguments)
 
 
 def systemd_nodes() -> list[str]:
@@ -23,7 +34,8 @@ def systemd_nodes() -> list[str]:
     unit.read_string(text.replace("\\\n", ""))
     program, *arguments = shlex.split(unit["Service"]["ExecStart"])
     assert program.endswith("/rqlited")
-    return [" ".join(arguments).replace("${ADDRESS}", f"10.0.0.{n}") for n in (1, 2, 3)]
+    command = for_this_rqlited(" ".join(arguments))
+    return [command.replace("${ADDRESS}", f"10.0.0.{n}") for n in (1, 2, 3)]
 
 
 def encrypted_nodes() -> list[str]:

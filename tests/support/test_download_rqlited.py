@@ -22,7 +22,12 @@ from tests.support.download_rqlited import RELEASES, TESTED_VERSION, archive_url
 from tests.support.rqlited import free_port
 
 ROOT = Path(__file__).parents[2]
-FILES = ["Makefile", "tests/__init__.py", "tests/support/download_rqlited.py"]
+FILES = [
+    "Makefile",
+    "tests/__init__.py",
+    "tests/support/download_rqlited.py",
+    "pyrqlite/local_cluster.py",
+]
 PROGRAM = b"#!/bin/sh\necho rqlited\n"
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the releases are for Linux")
@@ -32,8 +37,8 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the releases ar
 def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The working directory, which has the files that `make rqlited` needs."""
     folder = tmp_path / "a checkout"
-    (folder / "tests" / "support").mkdir(parents=True)
     for name in FILES:
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, folder / name)
 
     monkeypatch.chdir(folder)
