@@ -1,23 +1,29 @@
 """A node waits and applies commits when another process, such as a backup, locks its file.
 
 SQLite waits for a lock only if the transaction begins with a write. After a SELECT, the first write
-would fail immediately and the node would lose the transaction permanently.
+would fail immediately. The node would then lose the transaction or, from rqlite 10.4, exit.
 """
 
 from __future__ import annotations
 
+import json
 import sqlite3
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
 
+import apsw
 import pytest
 
+import pyrqlite
 from pyrqlite import Connection
 from tests.determinism.workload import DONE, connect_to_cluster, stored_transactions
+from tests.support.clients import count_requests
 from tests.support.node_contents import differing_tables, execute, wait_for_replication
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
+from tests.support.servers import RunningServer
 
-pytestmark = pytest.mark.cluster
+SCHEMA = (DONE, "CREATE TABLE t(id INTEGER PRIMARY KEY, n)", "INSERT INTO t VALUES (1, 0)")
 
 
 @contextmanager
@@ -53,15 +59,52 @@ def run_script(connection: Connection, number: int) -> None:
 
 @pytest.mark.parametrize("exactly_once", [False, True])
 @pytest.mark.parametrize("write", [read_and_write, run_script])
+def test_request_waits_on_a_copy(
+    server: RunningServer,
+    tmp_path: Path,
+    write: Callable[[Connection, int], None],
+    exactly_once: bool,
+) -> None:
+    """Replay a commit on a locked copy of the file, whose lock ends when SQLite waits for it."""
+    path = tmp_path / "copy.db"
+    with closing(pyrqlite.connect(server.url, exactly_once=exactly_once)) as connection:
+        connection.executescript(";".join(SCHEMA))
+        write(connection, 0)
+        connection.commit()
+        connection.admin.backup(path)
+
+        sent = count_requests(connection)
+        write(connection, 1)
+        connection.commit()
+    [commit] = [request for request in sent.requests if b"INTO done" in (request.body or b"")]
+
+    with closing(apsw.Connection(str(path))) as other, closing(apsw.Connection(str(path))) as node:
+        other.execute("BEGIN IMMEDIATE")
+
+        def release(_: int) -> bool:
+            other.execute("ROLLBACK")
+            return True
+
+        node.set_busy_handler(release)
+        if "transaction" in commit.parameters:
+            node.execute("BEGIN")
+        for statement in json.loads(commit.body or b""):
+            sql, *values = [statement] if isinstance(statement, str) else statement
+            with suppress(apsw.SQLError):  # a chain has optional statements; BusyError is raised
+                node.execute(sql, values).fetchall()
+
+        assert not other.in_transaction
+        assert node.execute("SELECT n, (SELECT count(*) FROM done) FROM t").get == (2, 2)
+
+
+@pytest.mark.cluster
+@pytest.mark.before(10, 4, reason="a newer node exits if a slow test keeps the lock for too long")
+@pytest.mark.parametrize("exactly_once", [False, True])
+@pytest.mark.parametrize("write", [read_and_write, run_script])
 def test_commits_wait(
     uneven_cluster: RqlitedCluster, write: Callable[[Connection, int], None], exactly_once: bool
 ) -> None:
-    execute(
-        uneven_cluster,
-        DONE,
-        "CREATE TABLE t(id INTEGER PRIMARY KEY, n)",
-        "INSERT INTO t VALUES (1, 0)",
-    )
+    execute(uneven_cluster, *SCHEMA)
     follower = uneven_cluster.followers()[0]
     with connect_to_cluster(uneven_cluster, exactly_once=exactly_once) as connection:
         write(connection, 0)
