@@ -40,9 +40,13 @@ FORMS = {
     "empty body": lambda copy: chunked(200, b"", TRAILER),
     "short body": lambda copy: chunked(200, copy[:5000], TRAILER),
     "whole body": lambda copy: chunked(200, copy, TRAILER),
+    "short without trailer": lambda copy: chunked(200, copy[:-1]),
+    "empty without trailer": lambda copy: chunked(200, b""),
     "success": lambda copy: chunked(200, copy),
 }
-each_failure = pytest.mark.parametrize("form", [form for form in FORMS if form != "success"])
+each_failure = pytest.mark.parametrize(
+    "form", ["status 400", "forwarded", "empty body", "short body", "whole body"]
+)
 
 
 class BackupProxy(Proxy):
@@ -112,6 +116,18 @@ def test_replica_names_the_reason(
 
     wait_until(lambda: REASON in (connection.replica.problem or ""), what="the download fails")
     assert "cannot be downloaded" in (connection.replica.problem or "")
+    assert [path.name for path in tmp_path.iterdir()] == ["replica.db-pyrqlite-lock"]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("form", ["short without trailer", "empty without trailer"])
+def test_replica_notices_a_cut_backup(
+    node: BackupProxy, connect_autocommit: ConnectTo, tmp_path: Path
+) -> None:
+    connection = connect_autocommit(node.url, replica=str(tmp_path / "replica.db"))
+    assert connection.execute("SELECT count(*) FROM note").fetchall() == [(1,)]
+
+    wait_until(lambda: "ended after" in (connection.replica.problem or ""), what="it fails")
     assert [path.name for path in tmp_path.iterdir()] == ["replica.db-pyrqlite-lock"]
 
 
