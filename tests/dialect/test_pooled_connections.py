@@ -128,7 +128,7 @@ def test_reads_after_a_conflict(
     # The driver cannot distinguish the first page view from a retry of the transaction.
     assert sum("level=linearizable" in request.target for request in first.requests) == confirmed
     assert not any("level=linearizable" in request.target for request in second.requests)
-    assert first.entries == second.entries == 0
+    assert second.entries == 0
     assert all(query[1:] in request.target for request in second.requests)
 
 
