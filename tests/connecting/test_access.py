@@ -32,7 +32,7 @@ USERS = (
     User("both", PASSWORD, ("query", "execute")),
     User("reader", PASSWORD, ("query",)),
     User("writer", PASSWORD, ("execute",)),
-    User("nobody", PASSWORD, ()),
+    User("nobody", PASSWORD, ("join",)),  # rqlited requires at least one permission
     *(User(permission, PASSWORD, (permission,)) for permission in PERMISSIONS),
     User("wörld", PASSWORD, ("query", "execute")),
 )
