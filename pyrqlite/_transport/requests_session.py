@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Iterator
-from typing import Any
 
 import requests
 from requests.adapters import HTTPAdapter
@@ -143,29 +142,6 @@ class _Body:
         return iter(self.read, b"")
 
 
-class _TrailerReader:
-    """Wraps the file of a chunked response, and adds its declared trailers to its headers.
-
-    requests, urllib3 and http.client all discard trailers. They read only chunk sizes and trailers
-    by line, so the body cannot be mistaken for a trailer.
-    """
-
-    def __init__(self, file: Any, response: requests.Response) -> None:
-        self._file = file
-        self._headers = response.headers
-        self._declared = {name.strip().lower() for name in response.headers["Trailer"].split(",")}
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._file, name)
-
-    def readline(self, size: int = -1) -> bytes:
-        line: bytes = self._file.readline(size)
-        name, _, value = line.decode(errors="replace").partition(":")
-        if name.lower() in self._declared:
-            self._headers[name] = value.strip()
-        return line
-
-
 def _read(response: requests.Response, request: Request) -> bytes:
     """Return the response body, or b"" if it was streamed to `request.download`."""
     if response.status_code < 200:
@@ -176,10 +152,6 @@ def _read(response: requests.Response, request: Request) -> bytes:
 
     if request.download is None or response.status_code != 200:
         return response.content
-
-    original = getattr(response.raw, "_original_response", None)  # an adapter need not use urllib3
-    if original is not None and original.fp is not None and "Trailer" in response.headers:
-        original.fp = _TrailerReader(original.fp, response)
 
     with response:
         length = response.headers.get("Content-Length", "")

@@ -70,15 +70,9 @@ def node(form: str, connect_autocommit: ConnectTo) -> Iterator[BackupProxy]:
         yield proxy
 
 
-@pytest.fixture(params=["blocking", "requests", "asyncio"])
-def options(request: pytest.FixtureRequest) -> Iterator[dict[str, Any]]:
-    with requests.Session() as session:
-        by_name = {
-            "blocking": {},
-            "requests": {"session": session},
-            "asyncio": {"io_mode": ASYNCIO},
-        }
-        yield by_name[request.param]
+@pytest.fixture(params=[{}, {"io_mode": ASYNCIO}], ids=["blocking", "asyncio"])
+def options(request: pytest.FixtureRequest) -> dict[str, Any]:
+    return request.param
 
 
 @each_failure
@@ -94,6 +88,21 @@ def test_backup_keeps_the_earlier_file(
             admin.backup(file, **arguments)
         assert type(caught.value) is OperationalError
         assert caught.value.node == node.url
+
+    assert list(tmp_path.iterdir()) == [file]
+    assert file.read_bytes() == b"earlier"
+
+
+@pytest.mark.parametrize("form", ["status 400", "forwarded", "empty body", "short body"])
+def test_requests_session_keeps_the_earlier_file(
+    node: BackupProxy, connect_autocommit: ConnectTo, tmp_path: Path
+) -> None:
+    """requests discards trailers, so only the size of the body shows some failures."""
+    file = tmp_path / "copy.db"
+    file.write_bytes(b"earlier")
+
+    with requests.Session() as session, pytest.raises(OperationalError, match="backup"):
+        connect_autocommit(node.url, session=session).admin.backup(file)
 
     assert list(tmp_path.iterdir()) == [file]
     assert file.read_bytes() == b"earlier"
