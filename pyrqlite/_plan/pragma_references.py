@@ -6,7 +6,11 @@ from collections.abc import Container, Set
 
 from pyrqlite._plan.determinism.freezing.views import stored_references
 from pyrqlite._sql import tree
+from pyrqlite._sql.pragma import UNLOGGED_TABLES
+from pyrqlite._sql.schema import Schema, reachable
+from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._sql.text_edits import Edit
+from pyrqlite.errors import NotSupportedError
 
 
 def pragma_references(
@@ -23,6 +27,44 @@ def pragma_references(
         for table in named
         if (table.name.schema or table in unhidden) and table.name.folded not in stored
     ]
+
+
+class LoggedQueries:
+    """Follows a script's DDL, and refuses a query that would take UNLOGGED_TABLES into the log.
+
+    `determinism/unknown_sources.py` refuses a write that reads them.
+    """
+
+    def __init__(self, schema: Schema) -> None:
+        self._schema = schema
+        self._created: dict[str, tree.Create] = {}
+
+    def add(self, statement: Statement) -> None:
+        """Examine the next statement."""
+        if statement.kind is StatementKind.DDL:
+            node = statement.tree
+            if isinstance(node, tree.CreateView | tree.CreateTable | tree.CreateTableAs):
+                self._created[node.name.folded] = node
+        elif statement.kind is StatementKind.READ:
+            names = reachable(_relations(statement.tree), self._read_by)
+            for name in sorted(UNLOGGED_TABLES.intersection(names)):
+                if name not in self._created and name not in self._schema.objects:
+                    raise NotSupportedError(
+                        f"every node would run this query, which reads {name}: run the PRAGMA "
+                        "separately"
+                    )
+
+    def _read_by(self, name: str) -> list[str]:
+        names = []
+        if isinstance(created := self._created.get(name), tree.CreateView):
+            names += _relations(created)
+        if view := self._schema.views.get(name):  # it stays after CREATE VIEW IF NOT EXISTS
+            names += _relations(view.definition)
+        return names
+
+
+def _relations(node: tree.AstNode) -> list[str]:
+    return [table.name.folded for table in stored_references(node)]
 
 
 def replace_reference(root: tree.AstNode, table: tree.TableRef, select: str) -> list[Edit]:

@@ -18,7 +18,7 @@ from pyrqlite._plan.effects.on_conflict import (
     violation_of,
 )
 from pyrqlite._plan.effects.pragma_effects import RECURSION, with_recursion
-from pyrqlite._protocol.error_mapping import is_built_in_message, trigger_error
+from pyrqlite._protocol.error_mapping import is_built_in_message, server_text, trigger_error
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transaction.transaction import Status, Transaction
@@ -39,7 +39,7 @@ def resolve_violation(
     if has_failed or not statement.is_dml or not _is_from_sqlite(error):
         return error
 
-    text = str(error)
+    text = server_text(error)
     try:
         schema = yield from _schema_for(session, transaction, text)
     except BaseException:
@@ -87,7 +87,7 @@ def classify_script_error(
         if not (has_writes and _is_from_sqlite(error)):
             raise
 
-        text = str(error)
+        text = server_text(error)
         schema = yield from _schema_for(session, None, text)
         script_ddl = [
             statement.tree for statement in statements if statement.kind is StatementKind.DDL
