@@ -1,0 +1,240 @@
+"""The dumps of common programs load by every route, although rqlite denies `writable_schema`.
+
+The files in `dumps/` are dumps of `source.sql`, by the program in their name.
+"""
+
+from __future__ import annotations
+
+import io
+import sqlite3
+import sys
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import apsw
+import apsw.shell
+import pytest
+
+import pyrqlite
+import pyrqlite.sqlite3
+from pyrqlite import Connection, dbshell
+from pyrqlite._cli import main
+from pyrqlite._sql.dump_forms import DumpReader, split_dump
+from pyrqlite._sql.script_reader import read_commands
+from pyrqlite._sql.statement import split
+from tests.support.io_modes import ASYNCIO
+from tests.support.meter import measure
+from tests.support.servers import reset_server
+
+DUMPS = Path(__file__).with_name("dumps")
+SOURCE = (DUMPS / "source.sql").read_text(encoding="utf-8")
+PROGRAMS = (
+    "shell-3.53",
+    "shell-3.53-after-vacuum",
+    "shell-3.40",
+    "iterdump",
+    "apsw",
+    "rqlite-10.2.7",
+    "pyrqlite",
+)
+ROUTES = (
+    "executescript",
+    "admin.load",
+    "load",
+    "pipe",
+    ".read",
+    "dbshell",
+    "asyncio",
+    "sqlite3",
+    "sqlite3 with a trace",
+)
+# The writes show a lost counter or trigger, and an index that has kept stale data.
+WRITES = (
+    "INSERT INTO upload (body) VALUES ('tea again')",
+    "UPDATE topic SET extra = '[]'",
+    "INSERT INTO old VALUES ('tea too')",
+    "INSERT INTO box VALUES (2, 1, 2)",
+    """INSERT INTO "it's" VALUES ('tea, and tea')""",
+)
+QUERIES = (
+    "SELECT * FROM upload",
+    "SELECT * FROM topic, boxé",
+    "SELECT * FROM hits",
+    "SELECT rowid, * FROM doc('tea')",
+    """SELECT rowid, *, round(rank * 1e12) FROM "it's"('tea')""",
+    "SELECT docid, * FROM old WHERE old MATCH 'tea'",
+    "SELECT * FROM box WHERE low < 3 ORDER BY id",
+    "SELECT name FROM sqlite_schema WHERE tbl_name NOT GLOB '_pyrqlite*' ORDER BY 1",
+    "PRAGMA integrity_check",
+)
+
+
+@pytest.fixture
+def db(fk_server: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Connection]:
+    monkeypatch.chdir(tmp_path)
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as connection:
+        yield connection
+
+
+def dump_by(program: str, url: str, script: str = SOURCE) -> str:
+    if program == "iterdump":
+        with closing(sqlite3.connect(":memory:")) as plain:
+            plain.executescript(script)
+            return "\n".join(plain.iterdump())
+
+    with closing(apsw.Connection(":memory:")) as source:
+        source.execute(script)
+        if program == "apsw":
+            text = io.StringIO()
+            apsw.shell.Shell(stdout=text, db=source).process_command(".dump")
+            return text.getvalue()
+        if program == "pyrqlite":
+            with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+                connection.admin.load(io.BytesIO(source.serialize("main")))
+                connection.admin.track("topic")  # creates the internal tables and triggers
+                connection.admin.backup(file := io.BytesIO(), fmt="sql")
+            reset_server(url)
+            return file.getvalue().decode()
+    return (DUMPS / f"{program}.sql").read_text(encoding="utf-8")
+
+
+def load_by(route: str, url: str, dump: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("dump.sql").write_text(dump, encoding="utf-8")
+    monkeypatch.setattr(sys, "stdin", io.StringIO(".read dump.sql" if route == ".read" else dump))
+
+    if route == "load":
+        assert main(["load", url, "--yes", "dump.sql"]) == 0
+    elif route in ("pipe", ".read"):
+        assert main(["shell", url]) == 0
+    elif route == "asyncio":
+        with closing(ASYNCIO.connect(url)) as connection:
+            connection.executescript(dump)
+    elif route.startswith("sqlite3"):
+        with closing(pyrqlite.sqlite3.connect(url)) as facade:
+            facade.set_trace_callback(None if route == "sqlite3" else len)
+            facade.executescript(dump)
+    else:
+        with closing(pyrqlite.connect(url)) as connection:
+            if route == "dbshell":
+                dbshell.run(connection.options, [])
+            elif route == "admin.load":
+                connection.admin.load("dump.sql")
+            else:
+                connection.executescript(dump)
+
+
+def assert_has_source(url: str, script: str = SOURCE) -> None:
+    with (
+        closing(apsw.Connection(":memory:")) as oracle,
+        closing(pyrqlite.connect(url, autocommit=True)) as connection,
+    ):
+        oracle.execute(script)
+        for sql in WRITES:
+            oracle.execute(sql)
+            connection.execute(sql)
+        for sql in QUERIES:
+            assert connection.execute(sql).fetchall() == oracle.execute(sql).fetchall(), sql
+
+
+def _cases() -> Iterator[object]:
+    """Pair each program with each route. The quick suite has each of them at least once."""
+    for row, program in enumerate(PROGRAMS):
+        for column, route in enumerate(ROUTES):
+            marks = () if row == column % len(PROGRAMS) else pytest.mark.slow
+            yield pytest.param(program, route, marks=marks)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(("program", "route"), list(_cases()))
+def test_dump_loads(
+    fk_server: str, db: Connection, program: str, route: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    load_by(route, fk_server, dump_by(program, fk_server), monkeypatch)
+    assert_has_source(fk_server)
+
+
+def test_dump_loads_into_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    load_by("pipe", "file:app.db", dump_by("shell-3.53", ""), monkeypatch)
+    assert_has_source("file:app.db")
+
+
+def test_dump_of_apsw_replaces_its_tables(fk_server: str, db: Connection) -> None:
+    for _ in range(2):
+        db.executescript(dump_by("apsw", fk_server))
+    assert_has_source(fk_server)
+
+
+def test_shell_sends_a_long_dump_whole(
+    fk_server: str, db: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    script = SOURCE + "INSERT INTO boxé VALUES (2);" * 100
+    dump = dump_by("iterdump", fk_server, script)
+
+    assert measure(lambda: load_by("pipe", fk_server, dump, monkeypatch)).entries < 15
+    assert_has_source(fk_server, script)
+
+
+@pytest.mark.parametrize("program", ["shell-3.53-after-vacuum", "iterdump", "rqlite-10.2.7"])
+def test_dump_may_arrive_in_parts(program: str) -> None:
+    lines = dump_by(program, "").encode().splitlines(keepends=True)
+    commands = list(read_commands(lines, "dump.sql"))
+
+    reader = DumpReader()
+    singly = [added for command in commands for added in reader.read([command])]
+    assert singly == list(DumpReader().read(commands))
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "script",
+    [
+        "CREATE VIRTUAL TABLE a USING fts5(b); INSERT INTO a VALUES (1); CREATE TABLE 'a_data' (c)",
+        (
+            "PRAGMA foreign_keys=OFF; BEGIN TRANSACTION; CREATE VIRTUAL TABLE a USING fts5(b);"
+            "CREATE TABLE a_data (c); SAVEPOINT reload; ROLLBACK TO reload; COMMIT"
+        ),
+        "DELETE FROM sqlite_sequence; BEGIN; DELETE FROM a; CREATE TABLE no_such_table(x,y,z); ROLLBACK",
+    ],
+)
+def test_other_scripts_stay_as_they_are(script: str) -> None:
+    assert split_dump(script) == split(script)
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [
+        "UPDATE sqlite_master SET sql = 'CREATE TABLE a (b NOT NULL)'",
+        "INSERT INTO sqlite_schema VALUES('table','a','a',0,'CREATE VIRTUAL TABLE a USING fts5(b)');"
+        "INSERT INTO a VALUES('rows without their shadow tables')",
+    ],
+)
+def test_other_edits_are_refused(edit: str) -> None:
+    with pytest.raises(pyrqlite.NotSupportedError, match="lacks PRAGMA writable_schema"):
+        split_dump(f"PRAGMA writable_schema(true); {edit}; PRAGMA writable_schema = OFF")
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "write",
+    [
+        "INSERT INTO player VALUES (2, 9) RETURNING id",
+        "UPDATE player SET team = 9 RETURNING *",
+        "DELETE FROM team returning id -- gone\n",
+    ],
+)
+def test_load_stops_if_a_write_with_returning_fails_at_its_commit(
+    fk_server: str, write: str
+) -> None:
+    with closing(pyrqlite.connect(fk_server, autocommit=True, foreign_keys=True)) as connection:
+        connection.executescript("""
+            CREATE TABLE team (id INTEGER PRIMARY KEY);
+            CREATE TABLE player (id PRIMARY KEY, team REFERENCES team DEFERRABLE INITIALLY DEFERRED);
+            INSERT INTO team VALUES (1);
+        """)
+        script = f"INSERT INTO player VALUES (1, 1) RETURNING id;\n{write};\nDROP TABLE player;"
+        with pytest.raises(pyrqlite.IntegrityError, match="line 2: FOREIGN KEY"):
+            connection.admin.load(io.BytesIO(script.encode()))
+
+        assert connection.execute("SELECT * FROM player, team").fetchall() == [(1, 1, 1)]
