@@ -6,11 +6,13 @@ from collections.abc import Container, Set
 
 from pyrqlite._plan.determinism.freezing.views import stored_references
 from pyrqlite._sql import tree
-from pyrqlite._sql.pragma import UNLOGGED_TABLES
+from pyrqlite._sql.pragma import UNLOGGED_TABLES, checked_index
 from pyrqlite._sql.schema import Schema, reachable
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._sql.text_edits import Edit
 from pyrqlite.errors import NotSupportedError
+
+_RELATIONS = (tree.CreateView, tree.CreateTable, tree.CreateTableAs, tree.CreateVirtualTable)
 
 
 def pragma_references(
@@ -29,10 +31,11 @@ def pragma_references(
     ]
 
 
-class LoggedQueries:
-    """Follows a script's DDL, and refuses a query that would take UNLOGGED_TABLES into the log.
+class LoggedScript:
+    """Follows a script's DDL, and refuses what must stay out of the Raft log.
 
-    `determinism/unknown_sources.py` refuses a write that reads them.
+    That is a query that reads UNLOGGED_TABLES, and the integrity check of a full-text table.
+    `determinism/unknown_sources.py` refuses a write that reads those tables.
     """
 
     def __init__(self, schema: Schema) -> None:
@@ -43,7 +46,7 @@ class LoggedQueries:
         """Examine the next statement."""
         if statement.kind is StatementKind.DDL:
             node = statement.tree
-            if isinstance(node, tree.CreateView | tree.CreateTable | tree.CreateTableAs):
+            if isinstance(node, _RELATIONS):
                 self._created[node.name.folded] = node
         elif statement.kind is StatementKind.READ:
             names = reachable(_relations(statement.tree), self._read_by)
@@ -53,6 +56,13 @@ class LoggedQueries:
                         f"every node would run this query, which reads {name}: run the PRAGMA "
                         "separately"
                     )
+        elif statement.is_dml and (index := checked_index(statement, [])):
+            table = self._schema.tables.get(index)
+            is_stored = table is not None and table.kind == "virtual"
+            if is_stored or isinstance(self._created.get(index), tree.CreateVirtualTable):
+                raise NotSupportedError(
+                    f"every node would run the integrity check of {index}: run it separately"
+                )
 
     def _read_by(self, name: str) -> list[str]:
         names = []
