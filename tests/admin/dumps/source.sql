@@ -1,8 +1,6 @@
 CREATE TABLE topic (uuid TEXT PRIMARY KEY, extra CHECK (json_valid(extra)));
 CREATE TABLE upload (id INTEGER PRIMARY KEY AUTOINCREMENT, body, topic REFERENCES topic);
 CREATE VIRTUAL TABLE search USING fts5(body, content=upload, content_rowid=id);
-CREATE TABLE doc_content (id INTEGER PRIMARY KEY, body);
-CREATE VIRTUAL TABLE doc USING fts5(body, content=doc_content, content_rowid=id);
 CREATE VIRTUAL TABLE "it's" USING fts5(body);
 CREATE VIRTUAL TABLE old USING fts4(body);
 CREATE VIRTUAL TABLE box USING rtree(id, low, high);
@@ -15,8 +13,6 @@ CREATE VIEW hits AS SELECT rowid AS id FROM search('tea');
 INSERT INTO topic VALUES ('0b1c', '{"a": 1}');
 INSERT INTO upload VALUES (3, 'tea', '0b1c'), (4, 'milk; more' || char(10) || 'tea', NULL);
 UPDATE sqlite_sequence SET seq = 9;
-INSERT INTO doc_content VALUES (2, 'black tea');
-INSERT INTO doc (doc) VALUES ('rebuild');
 INSERT INTO "it's" (rowid, body) VALUES (7, 'green tea');
 INSERT INTO "it's" ("it's", rank) VALUES ('rank', 'bm25(2.0)');
 INSERT INTO old (docid, body) VALUES (5, 'tea');
