@@ -6,6 +6,7 @@ The files in `dumps/` are dumps of `source.sql`, by the program in their name.
 from __future__ import annotations
 
 import io
+import re
 import sqlite3
 import sys
 from collections.abc import Iterator
@@ -36,6 +37,7 @@ PROGRAMS = (
     "iterdump",
     "apsw",
     "rqlite-10.2.7",
+    "rqlite-10.11.2",
     "pyrqlite",
 )
 ROUTES = (
@@ -55,17 +57,16 @@ WRITES = (
     "UPDATE topic SET extra = '[]'",
     "INSERT INTO old VALUES ('tea too')",
     "INSERT INTO box VALUES (2, 1, 2)",
-    """INSERT INTO "it's" VALUES ('tea, and tea')""",
+    """INSERT INTO "long note" VALUES ('tea, and tea')""",
 )
 QUERIES = (
     "SELECT * FROM upload",
     "SELECT * FROM topic, boxé",
     "SELECT * FROM hits",
-    "SELECT rowid, * FROM doc('tea')",
-    """SELECT rowid, *, round(rank * 1e12) FROM "it's"('tea')""",
+    """SELECT rowid, *, round(rank * 1e12) FROM "long note"('tea')""",
     "SELECT docid, * FROM old WHERE old MATCH 'tea'",
     "SELECT * FROM box WHERE low < 3 ORDER BY id",
-    "SELECT name FROM sqlite_schema WHERE tbl_name NOT GLOB '_pyrqlite*' ORDER BY 1",
+    "SELECT name FROM sqlite_schema WHERE name NOT GLOB '*pyrqlite_*' ORDER BY 1",
     "PRAGMA integrity_check",
 )
 
@@ -164,6 +165,21 @@ def test_dump_of_apsw_replaces_its_tables(fk_server: str, db: Connection) -> Non
     for _ in range(2):
         db.executescript(dump_by("apsw", fk_server))
     assert_has_source(fk_server)
+
+
+def test_content_table_is_no_shadow_table(db: Connection) -> None:
+    script = """
+        CREATE TABLE "it's_content" (body); INSERT INTO "it's_content" VALUES ('tea');
+        CREATE VIRTUAL TABLE "it's" USING fts5(body, content="it's_content");
+        INSERT INTO "it's" ("it's") VALUES ('rebuild');
+    """
+    begin, *statements = split(dump_by("iterdump", "", script))
+    statements.sort(
+        key=lambda sql: not re.match(".{0,14}it.s_content", sql)
+    )  # as the shell lists it
+
+    db.executescript(";".join([begin, *statements]))
+    assert db.execute("""SELECT * FROM "it's"('tea')""").fetchall() == [("tea",)]
 
 
 def test_shell_sends_a_long_dump_whole(
