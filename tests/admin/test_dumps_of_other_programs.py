@@ -192,6 +192,12 @@ def test_shell_sends_a_long_dump_whole(
     assert_has_source(fk_server, script)
 
 
+def test_reader_forgets_a_finished_dump() -> None:
+    dump = dump_by("shell-3.53-after-vacuum", "")
+    later = dump_by("shell-3.53", "")
+    assert split_dump(dump + later) == split_dump(dump) + split_dump(later)
+
+
 @pytest.mark.parametrize("program", ["shell-3.53-after-vacuum", "iterdump", "rqlite-10.2.7"])
 def test_dump_may_arrive_in_parts(program: str) -> None:
     lines = dump_by(program, "").encode().splitlines(keepends=True)
@@ -211,6 +217,7 @@ def test_dump_may_arrive_in_parts(program: str) -> None:
             "PRAGMA foreign_keys=OFF; BEGIN TRANSACTION; CREATE VIRTUAL TABLE a USING fts5(b);"
             "CREATE TABLE a_data (c); SAVEPOINT reload; ROLLBACK TO reload; COMMIT"
         ),
+        "CREATE VIRTUAL TABLE a USING extension(b); CREATE TABLE 'a_data' (c)",
         "DELETE FROM sqlite_sequence; BEGIN; DELETE FROM a; CREATE TABLE no_such_table(x,y,z); ROLLBACK",
     ],
 )
