@@ -8,7 +8,10 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
+from contextlib import closing
+from functools import cache
 
+import apsw
 import pytest
 
 from pyrqlite._transport.sans_io import Request
@@ -21,7 +24,14 @@ _MAX_BYTES = 1 << 18
 _MAY_FAIL = "PRAGMA cache_spill = 16384"
 _STRING_OR_COMMENT = re.compile(r"'[^']*'|--[^\n]*|/\*.*?\*/", re.DOTALL)
 _PRAGMA = re.compile(r"""\bpragma\s+(?:\w+\s*\.\s*)?["`\[]?(\w+)["`\]]?\s*([=(]?)""")
-_TABLE = re.compile(r"""\b(?:from|join|,)\s*(?:\w+\.)?["`\[]?pragma_(\w+)["`\]]?(\(?)""")
+_TABLE = re.compile(r"""\b(?:from|join|,)\s*(?:\w+\.)?["`\[]?pragma_(\w+)["`\]]?""")
+
+
+@cache
+def _has_table(pragma: str) -> bool:
+    """Return whether SQLite has the table. For any other, each version reports that it is missing."""
+    with closing(apsw.Connection(":memory:")) as plain:
+        return plain.pragma("table_info", f"pragma_{pragma}") is not None
 
 
 def denied_pragmas(body: bytes) -> set[str]:
@@ -33,7 +43,9 @@ def denied_pragmas(body: bytes) -> set[str]:
             continue
 
         sql = _STRING_OR_COMMENT.sub(" ", sql).lower()
-        for name, has_argument in _PRAGMA.findall(sql) + _TABLE.findall(sql):
+        # A table's argument never sets a value.
+        tables = [(name, "") for name in _TABLE.findall(sql) if _has_table(name)]
+        for name, has_argument in _PRAGMA.findall(sql) + tables:
             allowed = WRITER_PRAGMAS.without_argument
             if has_argument:
                 allowed = WRITER_PRAGMAS.with_argument

@@ -9,20 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from pyrqlite._protocol.messages import BatchResult, WireStatement
-from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
-from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.sans_io import Flow
 
-_CHECKS = ("pragma_integrity_check", "pragma_quick_check")
 _FTS5_TABLES = "SELECT name FROM sqlite_schema WHERE sql LIKE 'CREATE VIRTUAL TABLE %fts5%'"
-
-
-def checks_integrity(query: Statement) -> bool:
-    """Return whether a query reads pragma_integrity_check or pragma_quick_check."""
-    if "_check" not in query.text.lower():
-        return False
-    return any(reference.name.folded in _CHECKS for reference in query.tree.walk(tree.TableRef))
 
 
 def send_after_refresh(
