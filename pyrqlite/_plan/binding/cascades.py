@@ -96,11 +96,11 @@ def _caused_by(schema: Schema, change: TableChange) -> Iterator[TableChange]:
         for write in writes_of(trigger):
             yield from changes_of(write, change.resolution)
 
-    if may_replace(schema, change):
-        if schema.has_recursion:
+    if schema.has_recursion:
+        if may_replace_rows(schema, change):
             yield TableChange(change.table, "DELETE", "REPLACE")
-        else:
-            yield TableChange(change.table, "DELETE", fires_triggers=False)
+    elif may_replace(schema, change):
+        yield TableChange(change.table, "DELETE", fires_triggers=False)
 
     for child, key, action in actions_after(schema, change):
         if action == "CASCADE" and change.event == "DELETE":
@@ -161,6 +161,15 @@ def may_replace(schema: Schema, change: TableChange) -> bool:
         isinstance(constraint, tree.PrimaryKey | tree.Unique) and constraint.resolution == "REPLACE"
         for constraint in table.definition.walk(tree.Constraint)
     )
+
+
+def may_replace_rows(schema: Schema, change: TableChange) -> bool:
+    """Like `may_replace`, but rule out other resolutions, and updates that change no key."""
+    if change.resolution not in ("", "REPLACE") or not may_replace(schema, change):
+        return False
+
+    table = schema.tables[change.table]
+    return change.event == "INSERT" or may_remove(table, sorted(table.unique_columns), change)
 
 
 def action_of(schema: Schema, key: ForeignKey, change: TableChange) -> str:

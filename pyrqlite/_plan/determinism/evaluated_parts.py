@@ -119,7 +119,14 @@ def views_read(node: tree.AstNode, schema: Schema) -> list[View]:
     """Return the views that a statement or trigger runs, also as a full-text table's `content`."""
     if not schema.views:
         return []
+    return [schema.views[name] for name in relations_read(node, schema) if name in schema.views]
 
+
+def relations_read(node: tree.AstNode, schema: Schema) -> list[str]:
+    """Return the folded names of the tables and views that a statement or trigger reads.
+
+    This includes the tables behind a view, and the `content` of a full-text table.
+    """
     names = [reference.name.folded for reference in stored_references(node)]
     if isinstance(node, tree.Unknown):
         names = sorted(names_in(node))
@@ -130,8 +137,7 @@ def views_read(node: tree.AstNode, schema: Schema) -> list[View]:
         if insert.target.name.folded in schema.tables and _may_read_content(insert):
             names.append(insert.target.name.folded)
 
-    read = reachable(names, partial(_read_through, schema))
-    return [schema.views[name] for name in read if name in schema.views]
+    return reachable(names, partial(_read_through, schema))
 
 
 def _read_through(schema: Schema, name: str) -> list[str]:
