@@ -28,7 +28,6 @@ from pyrqlite._plan.binding.cascades import (
     changes_of,
     consequences,
     fired_by,
-    may_remove,
     may_replace_rows,
     side_effects,
     writes_of,
@@ -39,7 +38,7 @@ from pyrqlite._plan.determinism.trigger_counters import may_read_earlier_rowid
 from pyrqlite._plan.effects.trigger_recursion import possible_changes
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.schema import Index, Schema, Table, Trigger
+from pyrqlite._sql.schema import ROWID_NAMES, Index, Schema, Table, Trigger
 from pyrqlite._sql.statement import Statement
 
 
@@ -129,13 +128,12 @@ def row_limit(
     actions = [action for update in updates for action in side_effects(schema, update)]
     on_update = _step([], actions, schema)
 
+    # An action could add a conflict, or change or remove the row that is being updated.
+    keys = {*table.unique_columns, *ROWID_NAMES}
     for change in [*on_delete.changes, *on_update.changes]:
-        if change.table == name and change.event != "DELETE":
-            may_add_key = change.event == "INSERT" or may_remove(
-                table, sorted(table.unique_columns), change
-            )
-            if may_add_key or change.event == event:
-                return Limit(0, "a foreign key action also changes that table")
+        may_conflict = change.event == "INSERT" or change.may_set(keys)
+        if change.table == name and (may_conflict or event == "UPDATE"):
+            return Limit(0, "a foreign key action also changes that table")
 
     triggers = delete_triggers(name, schema)
     for trigger in triggers:
