@@ -252,6 +252,20 @@ def test_refusal_names_its_cause(connection: sqlite3.Connection, name: str, begi
     assert contents(connection) == before
 
 
+def test_copies_leave_the_counters_alone(connection: sqlite3.Connection) -> None:
+    write = "REPLACE INTO user (name) VALUES ('Ann'), ('Bob')"
+    script = f"{write}; INSERT INTO log VALUES (changes() || ' ' || last_insert_rowid())"
+
+    def use(database: Any) -> list[Any]:
+        database.executescript(USER + GONE + script)
+        cursor = database.execute(write)
+        return [cursor.rowcount, cursor.lastrowid, contents(database)]
+
+    with closing(standard.connect(":memory:", isolation_level=None)) as oracle:
+        oracle.executescript(SETUP)
+        assert use(connection) == use(oracle)
+
+
 @pytest.mark.parametrize("key", ["id", "code"])
 @pytest.mark.parametrize("version", ["FTS4", "FTS5"])
 def test_sqlite_utils_keeps_its_index_and_counts(

@@ -46,7 +46,8 @@ def watched_outcome(database: apsw.Connection, schema: Schema, sql: str) -> list
     try:
         return outcome(database, sql)
     except apsw.SQLError as error:
-        assert REPLACED_ROW in str(error)
+        if REPLACED_ROW not in str(error):
+            raise
         return None
     finally:
         for watch in watches:
