@@ -69,7 +69,13 @@ EMULATED = {
             "REPLACE INTO user VALUES (-1, 'nobody', 1)",
         ],
     ),
-    "the key -1 and a BEFORE trigger": (USER + GOING, ["REPLACE INTO user (name) VALUES ('Ann')"]),
+    "the key -1 and a BEFORE trigger": (
+        USER + GOING,
+        [
+            "REPLACE INTO user (name) VALUES ('Ann')",
+            "UPDATE OR REPLACE user SET id = -1 WHERE id = 2",
+        ],
+    ),
     "quota": (
         USER
         + GONE
@@ -152,6 +158,19 @@ REFUSED = {
         "INSERT INTO node VALUES (1, NULL), (2, 1);" + logs("AFTER DELETE ON node", "old.id"),
         "UPDATE OR REPLACE node SET id = 1 WHERE id = 2",
         "a foreign key action also changes that table",
+    ),
+    "conflict that an action makes": (
+        "CREATE TABLE node (id INTEGER PRIMARY KEY, up UNIQUE DEFAULT 3"
+        " REFERENCES node ON DELETE SET DEFAULT);"
+        "INSERT INTO node VALUES (1, NULL), (2, 1), (3, NULL);"
+        + logs("AFTER DELETE ON node", "old.id"),
+        "REPLACE INTO node VALUES (1, 3)",
+        "a foreign key action also changes that table",
+    ),
+    "text that may have been invalid UTF-8": (
+        USER + logs("AFTER DELETE ON user", "'\ufffd'"),
+        REPLACE,
+        "trigger gone cannot be parsed",
     ),
     "returning": (
         USER + GONE,
