@@ -17,6 +17,7 @@ from rqlite_embedded._wire.exchange import JSON, TEXT, ServerRequest, ServerResp
 from rqlite_embedded._wire.results import encode_response, finish
 
 _MAX_TEXT = 1 << 28
+_UNKNOWN_NODE = {"error": "node not found in cluster"}
 _encode = partial(json.dumps, ensure_ascii=False, separators=(",", ":"))
 
 
@@ -56,24 +57,22 @@ def leader(service: ServiceState, request: ServerRequest) -> ServerResponse:
     if request.method == "GET":
         return _json(request, _describe(service))
 
-    if request.headers.get("content-type") == "application/json" and request.body:
-        try:
-            node_id = _wanted_leader(request.body)
-        except ValueError as exc:
-            return error(400, f"invalid JSON: {exc}")
-        if node_id == service.node.node_id:
-            return error(500, "stepdown: cannot step down to the current Leader")
-        if node_id:
-            return error(500, "stepdown: node not found in cluster")
+    try:
+        node_id = _wanted_leader(request.body)
+    except ValueError as exc:
+        return error(400, f"invalid JSON: {exc}")
 
+    if node_id == service.node.node_id:
+        return _json(request, {"error": "cannot step down to the current Leader"}, 500)
+    if node_id:
+        return _json(request, _UNKNOWN_NODE, 404)
     if "wait" in request.params:
-        return error(500, "stepdown: cannot find peer")
+        return _json(request, {"error": "cannot find peer"}, 500)
     return ServerResponse(200, JSON, b"", service.node.served_by)
 
 
 def _wanted_leader(body: bytes) -> str:
-    text = body.decode("utf-8", "replace").lstrip()
-    requested, _ = json.JSONDecoder().raw_decode(text)
+    requested = json.loads(body.decode("utf-8", "replace").strip() or "null")
     if requested is None:
         return ""
     if not isinstance(requested, dict):
@@ -88,16 +87,34 @@ def _wanted_leader(body: bytes) -> str:
 
 def remove(service: ServiceState, request: ServerRequest) -> ServerResponse:
     """Handle DELETE /remove. There are no other nodes, so a valid request does nothing."""
-    try:
-        requested = json.loads(request.body)
-    except ValueError:
-        return ServerResponse(400)
+    if _node_id(request.body) is None:
+        return ServerResponse(400, JSON)
+    return ServerResponse(200, JSON, b"", service.node.served_by)
 
-    if not isinstance(requested, dict) or list(requested) != ["id"]:
-        return ServerResponse(400)
-    if not isinstance(requested["id"], str | None):
-        return ServerResponse(400)
-    return ServerResponse(200, "", b"", service.node.served_by)
+
+def change_suffrage(service: ServiceState, request: ServerRequest) -> ServerResponse:
+    """Handle POST /promote and /demote. The only node is a voter, and must remain one."""
+    node_id = _node_id(request.body)
+    if node_id is None:
+        return ServerResponse(400, JSON)
+    if node_id != service.node.node_id:
+        return _json(request, _UNKNOWN_NODE, 404)
+    if request.path.startswith("/demote"):
+        return _json(request, {"error": "need at least one voter in configuration"}, 500)
+    return ServerResponse(200, JSON, b"", service.node.served_by)
+
+
+def _node_id(body: bytes) -> str | None:
+    """Return the ID in a body of the form `{"id": ...}`, or None if the body is invalid."""
+    try:
+        requested = json.loads(body)
+    except ValueError:
+        return None
+
+    match requested:
+        case {"id": str() | None as node_id, **others} if not others:
+            return node_id or ""
+    return None
 
 
 def snapshot(service: ServiceState, request: ServerRequest) -> ServerResponse:
@@ -122,7 +139,7 @@ def backup(service: ServiceState, request: ServerRequest) -> ServerResponse:
     if form not in ("sql", "delete"):
         form = "binary"
     if "vacuum" in params and form != "binary":
-        return error(500, "invalid backup format")
+        return error(400, "invalid backup format")
 
     chunks = backups.make(service.database, form, vacuum="vacuum" in params, tables=params.tables())
     if "compress" in params:
@@ -152,7 +169,6 @@ def load(service: ServiceState, request: ServerRequest) -> ServerResponse:
     batch = StatementBatch(
         [RequestStatement(sql)],
         timed=request.params.timings,
-        returning=False,
         roll_back_on_error=True,
         accepts_newer_sql=True,
         time_limit=service.time_limit,
@@ -192,6 +208,6 @@ def _describe(service: ServiceState) -> dict[str, Any]:
         return service.node.describe(perf_counter() - start)
 
 
-def _json(request: ServerRequest, document: Any) -> ServerResponse:
+def _json(request: ServerRequest, document: Any, code: int = 200) -> ServerResponse:
     body = finish(_encode(document), pretty=request.params.pretty)
-    return ServerResponse(200, JSON, body)
+    return ServerResponse(code, JSON, body)

@@ -7,8 +7,8 @@ from time import perf_counter, time_ns
 
 from rqlite_embedded._api.status import ServiceState
 from rqlite_embedded._store.execution import BatchError, Mode, StatementBatch, run_queries
-from rqlite_embedded._wire.body import BodyError, NoStatements, RequestStatement, parse_body
-from rqlite_embedded._wire.exchange import JSON, TEXT, ServerRequest, ServerResponse, error
+from rqlite_embedded._wire.body import NoStatements, RequestStatement, parse_body
+from rqlite_embedded._wire.exchange import JSON, TEXT, ServerRequest, ServerResponse
 from rqlite_embedded._wire.results import (
     Result,
     ResultFormat,
@@ -18,7 +18,6 @@ from rqlite_embedded._wire.results import (
 )
 from rqlite_embedded._wire.values import replace_invalid_utf8
 
-_NOT_JSON = "json: error calling MarshalJSON for type *http.DBResults"
 NOT_UTF8 = "string field contains invalid UTF-8"
 
 
@@ -35,14 +34,18 @@ def execute(service: ServiceState, request: ServerRequest) -> ServerResponse:
             request.body.decode()
     except UnicodeDecodeError:
         return ResponseBuilder(service, request).failed(NOT_UTF8)
-    return _write(service, request, statements, "execute")
+
+    batch = _build_batch(service, request, statements)
+    return submit(service, ResponseBuilder(service, request), batch, "execute")
 
 
 def query(service: ServiceState, request: ServerRequest) -> ServerResponse:
     """Handle GET and POST /db/query, which run reads."""
     service.counters.add("queries")
     statements = _statements(service, request)
-    return _read(service, request, statements, logged=_is_strong(service, request))
+    batch = _build_batch(service, request, statements)
+    batch.db_timeout = request.params.db_timeout
+    return _read(service, request, batch, logged=_is_strong(service, request))
 
 
 def request(service: ServiceState, request: ServerRequest) -> ServerResponse:
@@ -50,15 +53,15 @@ def request(service: ServiceState, request: ServerRequest) -> ServerResponse:
     service.counters.add("requests")
     statements = parse_body(request.body)
 
-    explains = "noparse" not in request.params
-    reads_only = all(
-        service.database.is_read(statement.sql, explains=explains)
-        for statement in statements
-        if statement.sql
-    )
+    is_read = service.database.is_read
+    reads_only = all(is_read(statement.sql) for statement in statements if statement.sql)
+    batch = _build_batch(service, request, statements)
+    if reads_only:  # rqlited never limits a write, because its nodes could disagree
+        batch.db_timeout = request.params.db_timeout
+
     if reads_only and not _is_strong(service, request):
-        return _read(service, request, statements, logged=False)
-    return _write(service, request, statements, "either")
+        return _read(service, request, batch, logged=False)
+    return submit(service, ResponseBuilder(service, request), batch, "either")
 
 
 def _statements(service: ServiceState, request: ServerRequest) -> list[RequestStatement]:
@@ -87,8 +90,6 @@ def _build_batch(
         transaction=params.transaction,
         timed=params.timings,
         qualify="qualify_columns" in params,
-        returning="noparse" not in params,
-        db_timeout=params.db_timeout,
         time_limit=service.time_limit,
         is_gone=request.is_gone,
         is_direct=request.is_direct,
@@ -96,13 +97,8 @@ def _build_batch(
 
 
 def _read(
-    service: ServiceState,
-    request: ServerRequest,
-    statements: list[RequestStatement],
-    *,
-    logged: bool,
+    service: ServiceState, request: ServerRequest, batch: StatementBatch, *, logged: bool
 ) -> ServerResponse:
-    batch = _build_batch(service, request, statements)
     builder = ResponseBuilder(service, request)
     database = service.database
 
@@ -115,14 +111,6 @@ def _read(
 
     raft_index = database.next_index() if logged else 0
     return builder.succeeded(results, raft_index)
-
-
-def _write(
-    service: ServiceState, request: ServerRequest, statements: list[RequestStatement], mode: Mode
-) -> ServerResponse:
-    batch = _build_batch(service, request, statements)
-    builder = ResponseBuilder(service, request)
-    return submit(service, builder, batch, mode)
 
 
 def submit(
@@ -140,10 +128,10 @@ def _write_queued(service: ServiceState, request: ServerRequest) -> ServerRespon
     """Apply a queued write at once, and respond as rqlited does."""
     try:
         statements = parse_body(request.body)
-    except BodyError as exc:
-        if isinstance(exc, NoStatements) and "wait" not in request.params:
+    except NoStatements:
+        if "wait" not in request.params:
             raise
-        statements = []  # malformed bodies are accepted and discarded
+        statements = []
 
     with suppress(BatchError):  # rqlited reports no errors for queued writes either
         batch = StatementBatch(statements, time_limit=service.time_limit)
@@ -172,13 +160,7 @@ class ResponseBuilder:
 
     def succeeded(self, results: list[Result], raft_index: int) -> ServerResponse:
         """Return a response that contains each statement's result."""
-        try:
-            encoded = encode_results(results, self._shape)
-        except OverflowError as exc:
-            response = error(500, f"{_NOT_JSON}: json: unsupported value: {exc}")
-            response.headers.update(self._served_by)
-            return response
-
+        encoded = encode_results(results, self._shape)
         index = raft_index if self._indexed else 0
         text = encode_response(encoded, time=self._time(), raft_index=index)
         return self._respond(text, self._served_by)

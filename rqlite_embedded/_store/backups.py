@@ -22,6 +22,13 @@ _WAL = b"\x02\x02"
 _DELETE = b"\x01\x01"
 _MODE_OFFSET = 18
 _CHUNK_SIZE = 1 << 16
+_SCHEMA = """
+    SELECT s.name, coalesce(t.type, s.type), s.tbl_name, s.sql
+    FROM sqlite_schema AS s
+    LEFT JOIN pragma_table_list AS t ON s.type = 'table' AND t.schema = 'main' AND t.name = s.name
+    WHERE s.sql NOT NULL ORDER BY s.rowid
+"""
+_NOT_TABLES = ("index", "trigger", "view")
 _HEX_TEXT = "iif({0} GLOB '*[^ -~]*', 'CAST(X''' || hex({0}) || ''' AS TEXT)', quote({0}))"
 
 
@@ -113,35 +120,44 @@ def replace(database: EmbeddedDatabase, data: Iterable[bytes], time_limit: float
 def dump(session: SqliteSession, tables: list[str]) -> Iterator[str]:
     """Yield an SQL dump in fragments.
 
-    If `tables` is not empty, only those tables are dumped. All indexes, views and triggers are
-    dumped regardless.
+    If `tables` is not empty, only those tables are dumped, with their indexes, triggers and shadow
+    tables. All views are dumped regardless.
     """
     connection = session.connection
     yield "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n"
 
     connection.execute("BEGIN")
-    query = "SELECT name, type, sql FROM sqlite_schema WHERE sql NOT NULL"
-    schema: list[Any] = connection.execute(query).fetchall()
+    schema: list[Any] = connection.execute(_SCHEMA).fetchall()
+    if tables:
+        wanted = {name.lower() for name in tables}
+        schema = [row for row in schema if _is_wanted(row[1], row[2].lower(), wanted)]
 
     # Dump SQLite's own tables, such as `sqlite_sequence`, after the user tables that they describe.
-    for name, kind, sql in sorted(schema, key=lambda row: (row[0].startswith("sqlite_"), row)):
-        if kind != "table" or (tables and name not in tables):
+    for name, kind, _, sql in sorted(schema, key=lambda row: (row[0].startswith("sqlite_"), row)):
+        if kind in _NOT_TABLES:
             continue
 
-        if name == "sqlite_sequence":
-            yield 'DELETE FROM "sqlite_sequence";;\n'
+        if kind == "shadow" or name == "sqlite_sequence":  # an earlier statement has created it
+            yield f"DELETE FROM {_quote(name)};\n"
         elif name == "sqlite_stat1":
-            yield 'ANALYZE "sqlite_master";;\n'
+            yield 'ANALYZE "sqlite_master";\n'
         elif name.startswith("sqlite_"):
             continue
         else:
             yield f"{sql};\n"
-        yield from _inserts(connection, name)
+        if kind != "virtual":
+            yield from _inserts(connection, name)
 
-    for _, kind, sql in schema:
-        if kind != "table":
+    for _, kind, _, sql in schema:
+        if kind in _NOT_TABLES:
             yield f"{sql};\n"
     yield "COMMIT;\n"
+
+
+def _is_wanted(kind: str, table: str, wanted: set[str]) -> bool:
+    if kind == "shadow" and table.rpartition("_")[0] in wanted:
+        return True
+    return kind == "view" or table in wanted
 
 
 def _inserts(connection: apsw.Connection, table: str) -> Iterator[str]:

@@ -47,16 +47,15 @@ _DECODER = json.JSONDecoder(parse_constant=_refuse_constant)
 
 
 def parse_body(body: bytes) -> list[RequestStatement]:
-    """Return the statements in `body`, ignoring any data after the JSON list.
-
-    Raises BodyError if the body is invalid.
-    """
-    text = replace_invalid_utf8(body).lstrip(" \t\n\r")
+    """Return the statements in `body`, or raise BodyError."""
+    text = replace_invalid_utf8(body).strip(" \t\n\r")
     has_surrogates = "\\ud" in text or "\\uD" in text
 
     try:
-        items, _ = _DECODER.raw_decode(text)
-        if type(items) is not list:
+        items, end = _DECODER.raw_decode(text)
+        if items is None:
+            items = []
+        if type(items) is not list or end < len(text):
             raise BodyError("invalid request")
         if has_surrogates:
             items = map(_fix_surrogates, items)

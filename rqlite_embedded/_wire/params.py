@@ -31,7 +31,8 @@ class Params:
         self.pretty = "pretty" in values
         self.timings = "timings" in values
         self.transaction = "transaction" in values
-        self.shape = ResultFormat("associative" in values, "blob_array" in values)
+        errors = values.get("errors", "").lower()
+        self.shape = ResultFormat("associative" in values, "blob_array" in values, errors)
         self.raft_index = "raft_index" in values
 
         level = values.get("level", "").lower()

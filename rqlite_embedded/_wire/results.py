@@ -37,6 +37,21 @@ class ResultFormat:
 
     associative: bool = False
     blob_array: bool = False
+    errors: str = ""  # "v1" or "v2" selects only one form of errors
+
+
+@dataclass(frozen=True)
+class Failure:
+    """A statement's error. `extended_code` is 0 if the error did not come from SQLite."""
+
+    message: str
+    extended_code: int = 0
+    v1_message: str = ""  # the text of the `error` field, if it differs from `message`
+
+    @property
+    def code(self) -> int:
+        """SQLite's primary result code."""
+        return self.extended_code & 0xFF
 
 
 @dataclass
@@ -46,7 +61,7 @@ class QueryResult:
     columns: list[str] = field(default_factory=list)
     types: list[str] = field(default_factory=list)
     values: list[Row] = field(default_factory=list)
-    error: str = ""
+    failure: Failure | None = None
     time: float = 0.0
 
 
@@ -56,24 +71,15 @@ class ExecuteResult:
 
     last_insert_id: int = 0
     rows_affected: int = 0
+    failure: Failure | None = None
     time: float = 0.0
 
 
-@dataclass
-class ErrorResult:
-    """The result of a failed statement."""
-
-    error: str
-
-
-Result = QueryResult | ExecuteResult | ErrorResult
+Result = QueryResult | ExecuteResult
 
 
 def encode_results(results: Sequence[Result], shape: ResultFormat) -> str:
-    """Encode `results` as a JSON list.
-
-    Raises OverflowError if a value is infinite.
-    """
+    """Encode `results` as a JSON list."""
     objects = ("{" + ",".join(_members(result, shape)) + "}" for result in results)
     return "[" + ",".join(objects) + "]"
 
@@ -112,10 +118,6 @@ def finish(text: str, *, pretty: bool = False) -> bytes:
 
 
 def _members(result: Result, shape: ResultFormat) -> Iterator[str]:
-    if isinstance(result, ErrorResult):
-        yield '"error":' + encode_string(result.error)
-        return
-
     if isinstance(result, QueryResult):
         yield from _rows_members(result, shape)
     else:
@@ -126,8 +128,21 @@ def _members(result: Result, shape: ResultFormat) -> Iterator[str]:
 
     if result.time:
         yield '"time":' + format_float(result.time)
-    if shape.associative and isinstance(result, ExecuteResult):
+    if result.failure:
+        yield from _error_members(result.failure, shape)
+    elif shape.associative and isinstance(result, ExecuteResult):
         yield '"rows":null'
+
+
+def _error_members(failure: Failure, shape: ResultFormat) -> Iterator[str]:
+    if shape.errors != "v2":
+        yield '"error":' + encode_string(failure.v1_message or failure.message)
+
+    if shape.errors != "v1":
+        details: dict[str, object] = {"message": failure.message}
+        if failure.extended_code:
+            details["sqlite"] = {"code": failure.code, "extended_code": failure.extended_code}
+        yield '"error_v2":' + _encode(details)
 
 
 def _rows_members(result: QueryResult, shape: ResultFormat) -> Iterator[str]:
@@ -143,9 +158,6 @@ def _rows_members(result: QueryResult, shape: ResultFormat) -> Iterator[str]:
         yield f'"rows":[{rows}]'
     elif rows:
         yield f'"values":[{rows}]'
-
-    if result.error:
-        yield '"error":' + encode_string(result.error)
 
 
 def _encode_rows(rows: list[Row], columns: list[str], shape: ResultFormat) -> str:

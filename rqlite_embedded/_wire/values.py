@@ -5,28 +5,25 @@ from __future__ import annotations
 import codecs
 import re
 import time
-from calendar import monthrange
+from calendar import monthrange, timegm
 from collections.abc import Sequence
 
 Value = int | float | str | bytes | None
 Row = Sequence[Value | memoryview]  # a memoryview is undecoded text, possibly invalid UTF-8
 
-_DATES = frozenset(("date", "datetime", "timestamp"))
+_DATES = frozenset(("date", "datetime", "timestamp", "timestamp with time zone"))
 _CONVERTED = _DATES | {"boolean"}
 _TEXTS = frozenset(("text", "json", ""))  # BLOBs in these columns are returned as text
 _TEXT_PREFIXES = ("varchar", "varying character", "nchar", "native character", "nvarchar", "clob")
 _INFERRED = {int: "integer", float: "real", str: "text", bytes: "blob", memoryview: "text"}
 _ZERO_TIME = "0001-01-01T00:00:00Z"
 _MILLISECONDS = 10**12
+_CYCLE = 146_097 * 86_400  # the calendar repeats after 400 years
 _MOMENT = re.compile(
     r"(\d{4})-(\d\d)-(\d\d)"
     r"(?:[ T](\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?([+-]\d\d:\d\d)?)?)?",
     re.ASCII,
 )
-
-
-class ValueConversionError(Exception):
-    """A value cannot be encoded in the response. The message becomes the statement's error."""
 
 
 def _one_mark_per_byte(error: UnicodeError) -> tuple[str, int]:
@@ -48,8 +45,6 @@ def convert_rows(rows: list[Row], types: list[str]) -> list[Row]:
 
     `types` lists the declared column types. Missing types are inferred from the first row and
     stored in `types`.
-
-    Raises ValueConversionError for a date outside the years 0 to 9999.
     """
     if not rows:
         return rows
@@ -97,7 +92,7 @@ def _convert_declared(value: Value | memoryview, declared: str) -> Value | memor
     return value
 
 
-def _unix_time(value: int) -> str:
+def _unix_time(value: int) -> str | int:
     seconds = value
     nanoseconds = 0
     if abs(value) > _MILLISECONDS:
@@ -105,17 +100,17 @@ def _unix_time(value: int) -> str:
         wrapped = (value * 1_000_000 + 2**63) % 2**64 - 2**63
         seconds, nanoseconds = divmod(wrapped, 1_000_000_000)
 
-    cycles, seconds = divmod(seconds, 146_097 * 86_400)  # the calendar repeats after 400 years
+    cycles, seconds = divmod(seconds, _CYCLE)
     moment = time.gmtime(seconds)
     year = moment.tm_year + cycles * 400
     if not 0 <= year <= 9999:
-        raise ValueConversionError("Time.MarshalText: year outside of range [0,9999]")
+        return value
 
     fraction = f".{nanoseconds:09d}".rstrip("0").rstrip(".")
     return f"{year:04d}-{time.strftime('%m-%dT%H:%M:%S', moment)}{fraction}Z"
 
 
-def _text_time(text: str) -> str:
+def _text_time(text: str) -> str | int:
     match = _MOMENT.fullmatch(text.removesuffix("Z"))
     if match is None:
         return _ZERO_TIME
@@ -132,40 +127,37 @@ def _text_time(text: str) -> str:
     if hour > 23 or minute > 59 or second > 59:
         return _ZERO_TIME
 
-    zone = _zone(match[8])
-    if not zone:
+    offset = _offset(match[8] or "+00:00")
+    if offset is None:
         return _ZERO_TIME
+    hours, minutes = divmod(abs(offset), 60)
+    if hours > 23:  # RFC 3339 has no such zone, so rqlited returns Unix time
+        return timegm((year + 400, month, day, hour, minute - offset, second)) - _CYCLE
+    zone = f"{match[8][0]}{hours:02d}:{minutes:02d}" if offset else "Z"
 
     nanosecond_digits = (match[7] or "")[:9]
     fraction = f".{nanosecond_digits}".rstrip("0").rstrip(".")
     return f"{match[1]}-{match[2]}-{match[3]}T{hour:02d}:{minute:02d}:{second:02d}{fraction}{zone}"
 
 
-def _zone(text: str | None) -> str:
-    """Return a UTC offset in RFC 3339 format, or "" if it is invalid."""
-    if text is None:
-        return "Z"
-
-    hours = int(text[1:3])
-    minutes = int(text[4:])
+def _offset(zone: str) -> int | None:
+    """Return a zone such as "-01:30" in minutes, or None if it is invalid."""
+    hours = int(zone[1:3])
+    minutes = int(zone[4:])
     if hours > 24 or minutes > 60:  # Go accepts hour 24 and minute 60
-        return ""
+        return None
 
-    hours, minutes = divmod(hours * 60 + minutes, 60)
-    if hours > 23:
-        raise ValueConversionError("Time.MarshalText: timezone hour outside of range [0,23]")
-    if hours == 0 and minutes == 0:
-        return "Z"
-    return f"{text[0]}{hours:02d}:{minutes:02d}"
+    offset = hours * 60 + minutes
+    return -offset if zone[0] == "-" else offset
 
 
 def format_float(value: float) -> str:
-    """Format a float as Go's JSON encoder does. Raises OverflowError for infinity."""
+    """Format a float as Go's JSON encoder does. Infinity becomes a JSON string."""
     size = abs(value)
     if 1e-4 <= size < 1e16 or size == 0:
         return repr(value).removesuffix(".0")
     if size == float("inf"):
-        raise OverflowError("+Inf" if value > 0 else "-Inf")
+        return '"Infinity"' if value > 0 else '"-Infinity"'
     if 1e-6 <= size < 1e21:
         from decimal import Decimal  # rarely needed, slow to import
 

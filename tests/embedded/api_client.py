@@ -43,7 +43,7 @@ Send = Callable[[str, str, bytes, Mapping[str, str]], Reply]
 
 
 class ApiClient:
-    """A test client with shortcuts for common requests."""
+    """A test client. Its shortcuts ask for errors as plain text, unless `q` sets `errors`."""
 
     def __init__(self, send: Send) -> None:
         self._send = send
@@ -59,13 +59,13 @@ class ApiClient:
         return self._send(method, target, content, headers or {})
 
     def execute(self, *statements: Any, q: str = "") -> Reply:
-        return self("POST", f"/db/execute?{q}", list(statements))
+        return self("POST", f"/db/execute?{q}&errors=v1", list(statements))
 
     def query(self, *statements: Any, q: str = "") -> Reply:
-        return self("POST", f"/db/query?{q}", list(statements))
+        return self("POST", f"/db/query?{q}&errors=v1", list(statements))
 
     def request(self, *statements: Any, q: str = "") -> Reply:
-        return self("POST", f"/db/request?{q}", list(statements))
+        return self("POST", f"/db/request?{q}&errors=v1", list(statements))
 
     def column(self, sql: str) -> list[Any]:
         """Run a query and return the values in its first column."""

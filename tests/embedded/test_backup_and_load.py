@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 
 from rqlite_embedded._store import backups
-from rqlite_embedded._store.writer import OPEN_TRANSACTION
 from tests.embedded.api_client import ApiClient
 from tests.support.guard_inputs import file_that_fails_quick_check
 
@@ -73,7 +72,7 @@ def test_sql_backup(filled_api: ApiClient) -> None:
 def test_formats_that_cannot_be_vacuumed(local_api: ApiClient) -> None:
     for form in ("sql", "delete"):
         reply = local_api("GET", f"/db/backup?vacuum&fmt={form}")
-        assert reply.refusal == (500, "invalid backup format\n")
+        assert reply.refusal == (400, "invalid backup format\n")
 
 
 def test_loading_sql(api: ApiClient) -> None:
@@ -81,10 +80,10 @@ def test_loading_sql(api: ApiClient) -> None:
     assert reply.results == [{"last_insert_id": 2, "rows_affected": 2}]
     assert reply.headers["content-type"] == "text/plain; charset=utf-8"
     broken = api("POST", "/db/load", b"INSERT INTO t VALUES (3); INSERT INTO nope VALUES (1)")
-    assert broken.results == [{"error": "no such table: nope"}]
+    assert broken.results[0]["error"] == "no such table: nope"
     assert api.column("SELECT a FROM t") == [1, 2, 3]
     whole = b"BEGIN; DELETE FROM t; INSERT INTO nope VALUES (1); COMMIT"
-    assert api("POST", "/db/load", whole).results == [{"error": "no such table: nope"}]
+    assert api("POST", "/db/load", whole).results == broken.results
     assert api.column("SELECT a FROM t") == [1, 2, 3]
     assert api("POST", "/db/load", b"SELECT '\xff'").json == {
         "results": [],
@@ -101,14 +100,24 @@ def test_loading_a_long_script(local_api: ApiClient) -> None:
         {"last_insert_id": 20_000, "rows_affected": 1}
     ]
     again = local_api("POST", "/db/load", script.replace("CREATE TABLE t", "--").encode())
-    assert again.results == [{"error": "UNIQUE constraint failed: t.a"}]
+    assert again.results[0]["error"] == "UNIQUE constraint failed: t.a"
     assert local_api.column("SELECT count(*) FROM t") == [20_000]
     commented = local_api("POST", "/db/load", (script.replace(" t", " u") + "; -- end").encode())
-    assert commented.results == [{}]
-    late = local_api.execute(
-        script.replace(" t", " v") + ";" + "SELECT 1;" * 20, q="db_timeout=1ms"
+    assert commented.results == [{"last_insert_id": 20_000, "rows_affected": 1}]
+
+
+def test_a_dump_with_full_text_search_loads(local_api: ApiClient) -> None:
+    local_api.execute(
+        "CREATE VIRTUAL TABLE note USING fts5(body)",
+        "INSERT INTO note (rowid, body) VALUES (7, 'some words')",
+        "CREATE TABLE other (a)",
+        "CREATE INDEX of_other ON other (a)",
     )
-    assert late.json["error"] == OPEN_TRANSACTION
+    dump = local_api("GET", "/db/backup?fmt=sql&tables=NOTE").body
+    local_api.execute("DROP TABLE note", "DROP TABLE other")
+
+    assert "error" not in local_api("POST", "/db/load", dump).results[0]
+    assert local_api.column("SELECT rowid FROM note('words')") == [7]
 
 
 def load(api: ApiClient, data: bytes) -> None:

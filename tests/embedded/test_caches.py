@@ -11,7 +11,7 @@ import pytest
 
 from rqlite_embedded import open_database
 from rqlite_embedded._store.database import EmbeddedDatabase
-from rqlite_embedded._store.session import PrepareError, SqliteSession
+from rqlite_embedded._store.session import SqliteSession, StatementError
 from rqlite_embedded._wire.body import RequestStatement
 from tests.embedded.api_client import ApiClient, in_process
 
@@ -51,7 +51,7 @@ def test_columns_follow_concurrent_ddl(tmp_path: Path, sql: str) -> None:
         other.execute(f"{RENAME}; ALTER TABLE pet ADD born")
         assert session.query(RequestStatement(sql)).columns == ["id", "title", "born"]
         other.execute("DROP TABLE pet")
-        with pytest.raises(PrepareError, match="no such table"):
+        with pytest.raises(StatementError, match="no such table"):
             session.query(RequestStatement(sql))
 
 

@@ -19,6 +19,7 @@ from rqlite_embedded import server as server_module
 from rqlite_embedded._store import extensions
 from rqlite_embedded._store.execution import StatementBatch, run_writes
 from rqlite_embedded._store.session import SqliteSession, TimedOut
+from rqlite_embedded._store.writer import OPEN_TRANSACTION
 from rqlite_embedded._wire.body import RequestStatement
 from tests.embedded.api_client import ApiClient, in_process, over_http
 from tests.embedded.processes import wait_until
@@ -30,7 +31,6 @@ pytestmark = pytest.mark.usefixtures("stopped_queries")
 
 ROWS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT {}) SELECT {} FROM c"
 SOON = "db_timeout=20ms"
-LATER = "db_timeout=600ms"  # long enough for a short statement to run first
 
 
 def test_a_query_that_takes_too_long(api: ApiClient) -> None:
@@ -42,8 +42,8 @@ def test_a_query_that_takes_too_long(api: ApiClient) -> None:
         "results": [],
         "error": "sql: transaction has already been committed or rolled back",
     }
-    for send in (api.query, api.execute, api.request):
-        assert send("SELECT 1", "CREATE TABLE t (a)", q="db_timeout=1ns").json == {
+    for send in (api.query, api.request):
+        assert send("SELECT 1", q="db_timeout=1ns").json == {
             "results": [],
             "error": "context deadline exceeded",
         }
@@ -51,19 +51,34 @@ def test_a_query_that_takes_too_long(api: ApiClient) -> None:
     assert api.query("SELECT 1").values == [[1]]
 
 
-def test_a_write_that_takes_too_long(api: ApiClient) -> None:
+def test_db_timeout_does_not_apply_to_writes(api: ApiClient) -> None:
     api.execute("CREATE TABLE t (a)")
+    for send in (api.execute, api.request):
+        send("SELECT 1", "INSERT INTO t VALUES (1)", q="db_timeout=1ns")
+    assert api.column("SELECT a FROM t") == [1, 1]
+
+
+def test_a_write_that_takes_too_long() -> None:
     late = {"error": "execute timeout"}
     first, slow = "INSERT INTO t VALUES (1)", f"INSERT INTO t {QUERY_TO_STOP}"
-    assert api.execute(first, slow, first, q=LATER).results[1:] == [late, late]
-    assert api.column("SELECT a FROM t") == [1]
-    assert api.execute(first, slow, first, q=LATER + "&transaction").results[1:] == [late]
-    assert api.request(first, slow, first, q=LATER + "&transaction").results[1:] == [late]
-    assert api.request(first, QUERY_TO_STOP, first, q=LATER + "&transaction").results[1:] == [
-        {"error": "query timeout"}
-    ]
-    assert api.column("SELECT a FROM t") == [1]
-    assert api.execute(first).results == [{"last_insert_id": 2, "rows_affected": 1}]
+    options = Options(time_limit=0.5)  # long enough for a short statement to run first
+
+    with EmbeddedServer(None, options) as server, PlainClient(server.url) as client:
+        api = over_http(client)
+        api.execute("CREATE TABLE t (a)")
+        assert api.execute(first, slow, first).results[1:] == [late, late]
+        assert api.column("SELECT a FROM t") == [1]
+
+        assert api.execute(first, slow, first, q="transaction").results[1:] == [late]
+        assert api.request(first, slow, first, q="transaction").results[1:] == [late]
+        assert api.request(first, QUERY_TO_STOP, first, q="transaction").results[1:] == [
+            {"error": "query timeout"}
+        ]
+
+        long_script = f"BEGIN; {first}; {QUERY_TO_STOP};" + "SELECT 1;" * 10_000
+        assert api.execute(long_script).json["error"] == OPEN_TRANSACTION
+        assert api.column("SELECT a FROM t") == [1]
+        assert api.execute(first).results == [{"last_insert_id": 2, "rows_affected": 1}]
 
 
 @pytest.mark.parametrize("endpoint", ["query", "request"])
@@ -96,7 +111,7 @@ def test_client_disconnect_cancels_the_statement(
     sql = QUERY_TO_STOP if endpoint == "query" else f"CREATE TABLE u AS {QUERY_TO_STOP}"
     body = json.dumps([sql]).encode()
     with socket.create_connection(("127.0.0.1", http_server.port), timeout=10) as client:
-        client.sendall(b"POST /db/%b HTTP/1.1\r\nHost: x\r\n" % endpoint.encode())
+        client.sendall(b"POST /db/%b?errors=v1 HTTP/1.1\r\nHost: x\r\n" % endpoint.encode())
         client.sendall(b"Content-Length: %d\r\n\r\n" % len(body) + body)
         client.shutdown(socket.SHUT_WR)
         response = b""

@@ -20,7 +20,7 @@ def test_status(remote_api: ApiClient, http_server: EmbeddedServer) -> None:
     assert store["leader"] == {"addr": store["addr"], "node_id": store["node_id"]}
     assert store["nodes"][0]["suffrage"] == "voter"
     assert store["ready"] is True
-    assert store["open"] == {}
+    assert store["open"] is True
     assert store["db_conf"] == {"fk_constraints": False}
     assert "node" in status
     assert store["sqlite3"]["pragmas"]["rw"]["journal_mode"] == "wal"
@@ -59,7 +59,7 @@ def test_nodes(remote_api: ApiClient, http_server: EmbeddedServer) -> None:
         ("", b"{}", 200),
         ("wait", b"", 500),
         ("", b'{"id": "1"}', 500),
-        ("", b'{"id": "other"}', 500),
+        ("", b'{"id": "other"}', 404),
         ("", b"[", 400),
         ("", b'{"id": 5}', 400),
         ("", b"[]", 400),
@@ -69,6 +69,14 @@ def test_stepping_down(api: ApiClient, query: str, body: bytes, status: int) -> 
     headers = {"Content-Type": "application/json"}
     assert api("POST", f"/leader?{query}", body, headers).status == status
     assert api("GET", "/leader").json["leader"] is True
+
+
+def test_the_only_node_stays_a_voter(local_api: ApiClient) -> None:
+    assert local_api("POST", "/promote", b'{"id": "1"}').status == 200
+
+    refused = local_api("POST", "/demote", b'{"id": "1"}')
+    assert refused.status == 500
+    assert "at least one voter" in refused.json["error"]
 
 
 @pytest.mark.parametrize(

@@ -51,8 +51,9 @@ def test_errors_are_not_returned(api: ApiClient, monkeypatch: pytest.MonkeyPatch
 
 def test_empty_and_invalid_bodies(api: ApiClient) -> None:
     assert api("POST", "/db/execute?queue", b"[]").refusal == (400, "no statements\n")
-    for target, body in (("queue&wait", b"[]"), ("queue", b"{broken"), ("queue&wait", b"")):
-        assert api("POST", f"/db/execute?{target}", body).results == []
+    for target, body in (("queue", b"{broken"), ("queue&wait", b"")):
+        assert api("POST", f"/db/execute?{target}", body).refusal == (400, "invalid JSON body\n")
+    assert api("POST", "/db/execute?queue&wait", b"[]").results == []
 
 
 def test_an_open_transaction_does_not_capture_the_next_write(api: ApiClient) -> None:

@@ -61,7 +61,9 @@ def test_every_level_reads_the_leader(local_api: ApiClient, level: str) -> None:
         (b"[NaN]", "invalid JSON body"),
         (b"[" * 100_000, "invalid JSON body"),
         (b"[]", "no statements"),
+        (b"null", "no statements"),
         (b"{}", "invalid request"),
+        (b'["SELECT 1"] rest', "invalid request"),
         (b"{broken", "invalid JSON body"),
         (b"5", "invalid request"),
         (b"[5]", "invalid request"),
@@ -82,7 +84,7 @@ def test_bodies_that_are_refused(local_api: ApiClient, body: bytes, message: str
 
 
 def test_bodies_that_are_accepted(local_api: ApiClient) -> None:
-    for body in (b' ["SELECT 1"] rest', b'[["SELECT 1"]]', b'["SELECT 1\\u0000 rest"]'):
+    for body in (b' ["SELECT 1"] \n', b'[["SELECT 1"]]', b'["SELECT 1\\u0000 rest"]'):
         assert local_api("POST", "/db/query", body).values == [[1]]
     mixed = local_api("POST", "/db/query", b'["SELECT 1",["SELECT ?",2]]').results
     assert [result["values"] for result in mixed] == [[[1]], [[2]]]
@@ -108,6 +110,7 @@ def test_arguments(local_api: ApiClient, statement: list[Any], row: list[Any]) -
     ("statement", "message"),
     [
         (["SELECT ?, ?", 1], "not enough args to execute query: want 2 got 1"),
+        (["SELECT ?"], "not enough args to execute query: want 1 got 0"),
         (["SELECT ?3", 1], "not enough args to execute query: want 3 got 1"),
         (["SELECT :a", {":a": 1}], 'name ":a" does not begin with a letter'),
         (["SELECT :a", {"_a": 1}], 'name "_a" does not begin with a letter'),
@@ -118,11 +121,6 @@ def test_arguments_that_are_refused(
 ) -> None:
     for api in (local_api.execute, local_api.query, local_api.request):
         assert api(statement).results == [{"error": message}]
-
-
-def test_missing_parameters_are_bound_as_null(local_api: ApiClient) -> None:
-    local_api.execute("CREATE TABLE t (a)", "INSERT INTO t VALUES (?)")
-    assert local_api.column("SELECT a FROM t") == [None]
 
 
 @pytest.mark.parametrize(

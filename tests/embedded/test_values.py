@@ -93,11 +93,9 @@ def test_dates(local_api: ApiClient, stored: Any, shown: Any) -> None:
     assert row == [shown, shown, shown, stored, stored]
 
 
-def test_out_of_range_date_fails_its_statement(local_api: ApiClient) -> None:
+def test_out_of_range_date_stays_an_integer(local_api: ApiClient) -> None:
     local_api.execute("CREATE TABLE t (d DATE)", "INSERT INTO t VALUES (253402300800)")
-    assert local_api.query("SELECT d FROM t", "SELECT 1").results[0] == {
-        "error": "Time.MarshalText: year outside of range [0,9999]"
-    }
+    assert local_api.column("SELECT d FROM t") == [253402300800]
 
 
 def test_booleans(local_api: ApiClient) -> None:
@@ -163,13 +161,10 @@ def test_many_rows(local_api: ApiClient) -> None:
     assert numbers.values == [[0.5, "\0"], [1, "\0"]]
 
 
-def test_an_infinity_breaks_the_response_after_the_write(local_api: ApiClient) -> None:
+def test_infinity_is_a_string(local_api: ApiClient) -> None:
     local_api.execute("CREATE TABLE t (a)")
-    reply = local_api.execute("INSERT INTO t VALUES (9e999) RETURNING a")
-    assert reply.refusal == (
-        500,
-        "json: error calling MarshalJSON for type *http.DBResults: json: unsupported value: +Inf\n",
-    )
+    reply = local_api.execute("INSERT INTO t VALUES (9e999) RETURNING a, -a")
+    assert reply.values == [["Infinity", "-Infinity"]]
     assert local_api.column("SELECT count(*) FROM t") == [1]
 
 

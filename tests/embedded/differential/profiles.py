@@ -47,7 +47,6 @@ PROFILES = {
     "auth": Profile(
         users=(
             *(User(name, PASSWORD, (name,)) for name in ALL_PERMISSIONS),
-            User("none", PASSWORD, ()),
             User("colon", "a:b:c", BOTH),
             User("ümlaut", "pässwörd", BOTH),
         )

@@ -18,6 +18,7 @@ scripts = st.lists(requests, min_size=1, max_size=4).map(script)
 
 
 @pytest.mark.rqlited
+@pytest.mark.since(10, 11, 2, reason="the embedded server follows that version")
 @examples(60)
 @given(steps=scripts)
 def test_scripts(steps: tuple[Step, ...], embedded_targets: Targets, rqlited: Targets) -> None:

@@ -87,6 +87,7 @@ def test_embedded(
 
 
 @pytest.mark.slow
+@pytest.mark.since(10, 11, 2, reason="the responses were recorded from that version")
 @each_subject
 def test_rqlited(subject: str, rqlited: Targets, recording: Recording) -> None:
     wrong = [

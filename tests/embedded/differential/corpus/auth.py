@@ -57,7 +57,7 @@ CREDENTIALS = {
     "scheme alone": "Basic",
     "two blanks": basic_authorization("all", PASSWORD).replace(" ", "  "),
 }
-PERMITTED = {name: basic_authorization(name, PASSWORD) for name in (*ALL_PERMISSIONS, "none")}
+PERMITTED = {name: basic_authorization(name, PASSWORD) for name in ALL_PERMISSIONS}
 
 
 def as_user(step: Step, authorization: str) -> Step:

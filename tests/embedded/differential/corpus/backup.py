@@ -142,6 +142,8 @@ CASES: tuple[Case, ...] = (
         "backup/virtual tables",
         setup("CREATE VIRTUAL TABLE f USING fts5(a)", "INSERT INTO f VALUES ('some words')"),
         get("/db/backup").replace(compare=Compare.DATABASE),
+        get("/db/backup?fmt=sql"),
+        get("/db/backup?fmt=sql&tables=F"),
     ),
     *(load_case(f"sql {name}", body) for name, body in LOADED_SQL.items()),
     load_case("file", database_file()),

@@ -59,13 +59,9 @@ CASES: tuple[Case, ...] = (
         query("SELECT 1", flags="db_timeout=1ns"),
         query("SELECT 1", flags="db_timeout=0s"),
         execute("INSERT INTO t VALUES (1)", flags="db_timeout=0s"),
-        execute(f"INSERT INTO t {SLOW_QUERY}", flags="db_timeout=150ms"),
-        execute(
-            "INSERT INTO t VALUES (7)",
-            f"INSERT INTO t {SLOW_QUERY}",
-            "INSERT INTO t VALUES (8)",
-            flags="db_timeout=150ms&transaction",
-        ),
+        execute("INSERT INTO t VALUES (2)", flags="db_timeout=1ns"),
+        request("INSERT INTO t VALUES (3)", "SELECT 1", flags="db_timeout=1ns&transaction"),
+        request(SLOW_QUERY, flags="db_timeout=150ms"),
         query("SELECT * FROM t"),
     ),
 )

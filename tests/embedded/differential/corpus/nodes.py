@@ -137,6 +137,14 @@ CASES: tuple[Case, ...] = (
         case(f"nodes/remove {name}", Step("DELETE", "/remove", body.encode()))
         for name, body in REMOVALS.items()
     ),
+    *(
+        case(
+            f"nodes/{action}",
+            get(f"/{action}"),
+            *(post(f"/{action}", it) for it in REMOVALS.values()),
+        )
+        for action in ("promote", "demote")
+    ),
     case(
         "nodes/remove with flags",
         Step("DELETE", "/remove?redirect&timeout=1s", b'{"id":"nobody"}'),

@@ -124,11 +124,18 @@ SINGLE: dict[str, Statement] = {
     "disallowed autocheckpoint": "PRAGMA wal_autocheckpoint=5",
     "disallowed synchronous": "PRAGMA synchronous=OFF",
     "disallowed query_only": "PRAGMA query_only=0",
+    "disallowed later": "INSERT INTO t (a) VALUES (7); /* ; */ PRAGMA 'synchronous' (0)",
+    "disallowed explained": "EXPLAIN QUERY PLAN PRAGMA [main] . optimize",
+    "disallowed only in text": "SELECT 5 / 2 - 1, '; PRAGMA optimize' AS a -- ; PRAGMA optimize",
     "two selects": "SELECT 1 AS a; SELECT 2 AS b",
     "two inserts": "INSERT INTO t (a) VALUES (7); INSERT INTO t (a) VALUES (8)",
     "insert and select": "INSERT INTO t (a) VALUES (7); SELECT count(*) FROM t",
     "select and insert": "SELECT count(*) FROM t; INSERT INTO t (a) VALUES (7)",
     "returning and select": "INSERT INTO t (a) VALUES (7) RETURNING id; SELECT count(*) FROM t",
+    "returning later": "DELETE FROM t; INSERT INTO t (a) VALUES (7), (8) RETURNING id",
+    "returning after a semicolon": ";INSERT INTO t (a) VALUES (7) RETURNING(id)",
+    "insert and no change": "INSERT INTO t (a) VALUES (7); DELETE FROM t WHERE 0",
+    "two, first fails": "SELECT json('x'); SELECT 2",
     "three, second fails": "INSERT INTO t (a) VALUES (7); SELEC; INSERT INTO t (a) VALUES (8)",
     "two, second fails": "INSERT INTO t (a) VALUES (7); INSERT INTO t (id) VALUES (10)",
     "two, second for nope": "INSERT INTO t (a) VALUES (7); INSERT INTO nope VALUES (10)",
@@ -225,6 +232,15 @@ CASES = (
         request("CREATE TABLE w (a)", "SELECT 1", "DROP TABLE w"),
         execute("INSERT INTO t (rowid) VALUES (-5)", "INSERT INTO t (rowid) VALUES (0)"),
         execute("CREATE TABLE p (id PRIMARY KEY) WITHOUT ROWID", "INSERT INTO p VALUES (9)"),
+    ),
+    case(
+        "results/forms of errors",
+        setup(*TABLE),
+        *(
+            statements(endpoint, f"errors={form}", ["INSERT INTO t (id) VALUES (10)", ["SELECT ?"]])
+            for endpoint in ("execute", "query", "request")
+            for form in ("v1", "V2", "v2&associative", "v3")
+        ),
     ),
     case(
         "results/triggers and counts",

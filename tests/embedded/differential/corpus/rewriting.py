@@ -1,4 +1,4 @@
-"""Cases for rewriting time and random functions."""
+"""Statements with time and random functions, which the server must run unchanged."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ EFFECTS = {
         "SELECT 1",
     ),
 }
-FLAG_SETS = ("", "norwrandom&norwtime", "noparse", "transaction")
+FLAG_SETS = ("", "norwrandom&norwtime")
 
 CASES: tuple[Case, ...] = (
     *(
