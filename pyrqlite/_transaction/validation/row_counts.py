@@ -26,7 +26,7 @@ _CHECK = f"\n/**/;SELECT {fail_with(OTHER_COUNT)} WHERE changes() != "
 
 def with_count_checks(write: Write) -> Sequence[WireStatement]:
     """Return the wire statements that apply a write at the commit."""
-    statements = write.wire_statements
+    statements = [_without_rows(statement) for statement in write.wire_statements]
     if write.rowcount < 0 or not write.plan.has_uncertain_count:
         return statements
     if write.set_count == 1 or len(statements) == 1:
@@ -39,10 +39,19 @@ def with_count_checks(write: Write) -> Sequence[WireStatement]:
     return [_with_check(*pair) for pair in zip(statements, counts, strict=True)]
 
 
+def _without_rows(statement: WireStatement) -> WireStatement:
+    """Make a write with RETURNING report its row count and rowid. The commit needs no rows.
+
+    After the preamble, a server may return only rows, and run only the last statement.
+    """
+    text = statement if isinstance(statement, str) else statement[0]
+    if not text.startswith(PREAMBLE):
+        return statement
+
+    text = f"{AS_WRITE};{text.removeprefix(PREAMBLE)}"
+    return text if isinstance(statement, str) else [text, *statement[1:]]
+
+
 def _with_check(statement: WireStatement, count: int) -> WireStatement:
     text, *values = [statement] if isinstance(statement, str) else statement
-
-    # After this preamble, a server may run only the last statement. The commit needs no rows.
-    if text.startswith(PREAMBLE):
-        text = f"{AS_WRITE};{text.removeprefix(PREAMBLE)}"
     return [f"{text}{_CHECK}{count}", *values]
