@@ -122,7 +122,7 @@ class Service(ServiceState):
         """Return a response's headers, including those that all responses carry."""
         headers = {
             "X-Rqlite-Version": self.node.version,
-            "Access-Control-Allow-Methods": "OPTIONS, GET, POST",
+            "Access-Control-Allow-Methods": "OPTIONS, GET, POST, DELETE",
             "Access-Control-Allow-Headers": "Content-Type",
         }
 

@@ -22,9 +22,9 @@ _NATIVE = frozenset((int, str, bool, type(None)))
 _HTML = {"<": "\\u003c", ">": "\\u003e", "&": "\\u0026", "\u2028": "\\u2028", "\u2029": "\\u2029"}
 
 
-def _mark_as_invalid(error: UnicodeError) -> tuple[str, int]:
+def _mark_as_invalid(error: UnicodeError) -> tuple[bytes, int]:
     assert isinstance(error, UnicodeEncodeError)
-    return "\\ufffd" * (error.end - error.start), error.end
+    return "\ufffd".encode() * (error.end - error.start), error.end
 
 
 # Lone surrogates stand for bytes that are not UTF-8.

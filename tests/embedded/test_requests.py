@@ -152,6 +152,6 @@ def test_routes_and_methods(api: ApiClient, method: str, path: str, status: int)
     assert reply.status == status
     if status in (404, 405):
         assert reply.body == b""
-    assert reply.headers["access-control-allow-methods"] == "OPTIONS, GET, POST"
+    assert reply.headers["access-control-allow-methods"] == "OPTIONS, GET, POST, DELETE"
     assert reply.headers["access-control-allow-headers"] == "Content-Type"
     assert reply.headers["x-rqlite-version"].startswith("v10.")

@@ -51,7 +51,7 @@ def test_values_that_are_bound(local_api: ApiClient, value: Any, shown: str) -> 
         ("9223372036854775808", "real", "9223372036854776000"),
         ("-0", "integer", "0"),
         ("1e2", "real", "100"),
-        ("\"x'00ff'\"", "blob", '"\\u0000\\ufffd"'),
+        ("\"x'00ff'\"", "blob", '"\\u0000\ufffd"'),
         ("\" X'' \"", "blob", '""'),
         ('" X\' "', "text", '" X\' "'),
         ("\"x'0'\"", "text", "\"x'0'\""),
@@ -140,7 +140,7 @@ def test_text_that_is_not_utf8(local_api: ApiClient) -> None:
     """Each invalid byte becomes U+FFFD in a query. A write with RETURNING fails instead."""
     sql = "SELECT CAST(x'ff41e282' AS TEXT) AS t, 1 -- the end"
     reply = local_api.query(sql, "WITH c(x) AS (VALUES (CAST(x'fe' AS TEXT))) SELECT x FROM c;")
-    assert rb'"values":[["\ufffdA\ufffd\ufffd",1]]' in reply.body
+    assert '"values":[["\ufffdA\ufffd\ufffd",1]]'.encode() in reply.body
     assert reply.results[1]["values"] == [["\ufffd"]]
     local_api.execute("CREATE TABLE t (a TEXT)")
     assert (

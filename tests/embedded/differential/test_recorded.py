@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
-import apsw
 import pytest
 
 from tests.embedded.differential.corpus import CASES
-from tests.embedded.differential.differences import REASONS, is_expected, key, matches, reasons_for
+from tests.embedded.differential.differences import REASONS, key, matches, reasons_for
 from tests.embedded.differential.model import Case, Step
 from tests.embedded.differential.perform import Targets
 from tests.embedded.differential.recording import KNOWN_DIFFERENCES, Recording, load
@@ -74,11 +73,10 @@ def test_embedded(
     recording: Recording,
     known_differences: Mapping[str, Sequence[NormalizedResponse]],
 ) -> None:
-    versions = recording.server["sqlite"], apsw.sqlite_lib_version()
     wrong = []
     for case, number, expected, actual in perform(subject, embedded_targets, recording):
         name = key(case.id, number)
-        differs = name in known_differences and is_expected(name, *versions)
+        differs = name in known_differences
         if differs and actual == expected:
             wrong.append(f"{name} no longer differs: record the differences anew")
         elif actual != (known_differences[name][0] if differs else expected):
