@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
+import apsw
 import pytest
 
 from tests.embedded.differential.corpus import CASES
@@ -27,6 +28,9 @@ for case in CASES:
     SUBJECTS.setdefault(subject_of(case), []).append(case)
 
 each_subject = pytest.mark.parametrize("subject", SUBJECTS)
+
+# Since SQLite 3.55, a numeric column keeps -0.0 as a REAL and stores -(2.0**63) as an INTEGER.
+NEEDS_SQLITE_3_55 = "values/stored anew"
 
 
 @pytest.fixture(scope="module")
@@ -75,6 +79,9 @@ def test_embedded(
 ) -> None:
     wrong = []
     for case, number, expected, actual in perform(subject, embedded_targets, recording):
+        if case.id == NEEDS_SQLITE_3_55 and apsw.SQLITE_VERSION_NUMBER < 3_055_000:
+            continue
+
         name = key(case.id, number)
         differs = name in known_differences
         if differs and actual == expected:
