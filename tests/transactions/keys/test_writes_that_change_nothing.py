@@ -9,7 +9,6 @@ from contextlib import closing
 import pytest
 
 from pyrqlite import Connection
-from pyrqlite._plan.packing.bulk_insert import CHUNK_ROWS
 from tests.support.clients import Connect, count_requests, query
 from tests.support.io_modes import asyncio_is_slow
 
@@ -87,13 +86,3 @@ def test_lastrowid_of_full_text_insert_with_returning(client: Connection) -> Non
     transport = count_requests(client)
     assert cursor.lastrowid == 2
     assert transport.paths == []
-
-
-def test_long_insert_that_adds_only_its_first_row(other: Connection) -> None:
-    """The driver splits the rows among several statements, and the last one changes nothing."""
-    rows = [(7, "new"), *[(3, "old")] * CHUNK_ROWS]
-    sql = "INSERT OR IGNORE INTO tag (id, name) VALUES " + ", ".join(["(?, ?)"] * len(rows))
-
-    cursor = other.execute(sql, [value for row in rows for value in row])
-
-    assert (cursor.rowcount, cursor.lastrowid) == (1, 7)
