@@ -15,7 +15,7 @@ from pyrqlite._protocol.error_mapping import without_html
 from pyrqlite._transport.sans_io import Parameters, Response
 from pyrqlite.errors import InternalError
 
-# Query parameters for /nodes. Before version 10, rqlite reports a peer as down if a pooled
+# Query parameters for /nodes. rqlite may report a peer as down if a pooled
 # connection to it is dead, as happens after the peer restarts or closes idle connections. Each
 # retry discards one dead connection.
 LISTING: Parameters = {"ver": "2", "nonvoters": True, "retries": "8"}

@@ -83,15 +83,12 @@ def read_copy(
     """
     packing = EXACT
     while True:
-        sent = log_reader.packing_for(session, packing)
-        queries = [_query(table, after, sent)]
+        queries = [_query(table, after, packing)]
         if nullable is not None:
             queries.append(_shared_key_query(table, after, nullable))
         head, [result, *shared] = yield from log_reader.read_with_head(
             session, position, position.seq, queries, subset=subset
         )
-        if sent != log_reader.packing_for(session, packing):
-            continue  # the response revealed an older server, which needs a different packing
 
         try:
             rows = sorted(log_reader.rows_in(result), key=lambda row: row[0])

@@ -10,8 +10,7 @@ Source: https://www.sqlite.org/json1.html#path_arguments
 
 import re
 
-# Before version 3.45, SQLite used the second wording.
-_BAD_PATH = re.compile("(?:bad JSON path: |JSON path error near )'(.*)'", re.DOTALL)
+_BAD_PATH = re.compile("bad JSON path: '(.*)'", re.DOTALL)
 
 # The messages of a commit that finds other rows than its transaction has seen.
 OTHER_COUNT = "other row count"

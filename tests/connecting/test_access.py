@@ -174,7 +174,6 @@ class TestAuthentication:
         assert count() == before
 
     @pytest.mark.parametrize("user", [*PERMISSIONS, "nobody"])
-    @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_each_permission(
         self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo, user: str
     ) -> None:

@@ -79,7 +79,6 @@ def tunnelled_cluster(
 
 @pytest.mark.parametrize("client", ["sync", "async", "session"])
 @pytest.mark.parametrize(("discovery", "is_locked"), [(True, False), (True, True), (False, False)])
-@pytest.mark.since(8, 43, reason="a follower of 8.31 does not forward this load")
 def test_foreign_server_gets_no_write_and_no_unrequested_password(
     tunnelled_cluster: RqlitedCluster,
     foreign_server: ForeignServer,

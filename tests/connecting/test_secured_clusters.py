@@ -89,7 +89,6 @@ class TestSecured:
                 rows = connection.execute("SELECT a FROM t ORDER BY id", level=level)
                 assert rows.fetchall() == [(1,), (b"\xff",), (2,)]
 
-    @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_administration(
         self,
         secured_cluster: RqlitedCluster,
@@ -117,7 +116,6 @@ class TestSecured:
         with pytest.raises(InterfaceError, match="no TLS"):
             keeper.status(node=follower.url.replace("https", "http"))
 
-    @pytest.mark.since(8, 43, reason="8.31 lacks /leader")
     def test_step_down(
         self, secured_cluster: RqlitedCluster, files: Files, connect_autocommit: ConnectTo
     ) -> None:

@@ -110,7 +110,6 @@ def test_catalog_with_a_broken_view_and_a_generated_column(server: RunningServer
         assert found == {"t": ["a", "b"], "v": []}
 
 
-@pytest.mark.since(9, 4, reason="older servers do not cancel queries")
 def test_cancel_after_the_catalog_was_read(
     monkeypatch: pytest.MonkeyPatch, server: RunningServer
 ) -> None:

@@ -125,7 +125,7 @@ def test_copies_of_a_schema_that_an_old_sqlite_cannot_read(connection: sqlite3.C
 
 def test_server_sqlite_is_at_least_the_reported_version(connection: sqlite3.Connection) -> None:
     [version] = connection.execute("SELECT sqlite_version()").fetchone()
-    assert (3, 46) <= sqlite3.sqlite_version_info <= tuple(map(int, version.split(".")))
+    assert (3, 53) <= sqlite3.sqlite_version_info <= tuple(map(int, version.split(".")))
 
 
 def test_serialize_iterdump_and_backup(connection: sqlite3.Connection) -> None:

@@ -78,7 +78,6 @@ def test_leader_that_replays_its_log(
 
 
 @pytest.mark.skipif(not CAN_TELL_NODES_APART, reason="there is no /proc")
-@pytest.mark.since(10, reason="the flag for the heartbeat has another name")
 @pytest.mark.parametrize("is_balanced", [False, pytest.param(True, marks=needs_haproxy)])
 def test_deposed_leader_behind_partition(
     rqlited_binary: Path, connect_autocommit: ConnectTo, tmp_path: Path, is_balanced: bool

@@ -94,8 +94,6 @@ def test_page_cost_for_lagging_reader(
 
 def test_a_quiet_feed_writes_no_raft_entry(url: str, consumer: Consumer) -> None:
     begin(url, consumer, TABLES[0])
-    if not consumer.connection._session.database.capabilities.has_linearizable_reads:
-        pytest.skip("this rqlite needs a strong read to open a feed")
     sent = count_requests(consumer.connection)
     assert consumer.read() == []
     assert set(sent.paths) == {"/db/query"}

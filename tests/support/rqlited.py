@@ -131,12 +131,11 @@ class NodeOptions:
     zone: str = "UTC"
     extra: tuple[str, ...] = ()
 
-    def flags(self, binary: Path, directory: Path) -> list[str]:
+    def flags(self, directory: Path) -> list[str]:
         """Return the command-line flags, writing an authentication file if one is needed."""
         flags = []
-        heartbeat = "-raft-heartbeat-timeout" if version_of(binary) >= (10,) else "-raft-timeout"
-        for flag in (heartbeat, "-raft-election-timeout", "-raft-leader-lease-timeout"):
-            flags += [flag, self.raft_timeout]
+        for name in ("heartbeat", "election", "leader-lease"):
+            flags += [f"-raft-{name}-timeout", self.raft_timeout]
         if self.foreign_keys:
             flags.append("-fk")
         if self.users:
@@ -237,7 +236,7 @@ class RqlitedNode:
         arguments = [
             *("-http-addr", self.http_address, "-raft-addr", self._raft_listener),
             *(("-raft-adv-addr", self.advertised) if self.advertised else ()),
-            *self.options.flags(self.binary, self.directory),
+            *self.options.flags(self.directory),
         ]
         if self.join:
             arguments += ["-join", ",".join(self.join), "-join-interval", "200ms"]

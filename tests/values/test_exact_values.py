@@ -14,7 +14,6 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, SerializationError
-from pyrqlite._protocol.capabilities import Capabilities
 from rqlite_embedded import EmbeddedServer
 from tests.support.connections import ConnectTo
 from tests.support.servers import RunningServer
@@ -25,23 +24,9 @@ VALUES = [
 ]  # fmt: skip
 
 
-@pytest.fixture(params=["as it is", "taken for old"])
-def connection(
-    request: pytest.FixtureRequest,
-    server: RunningServer,
-    connect_autocommit: ConnectTo,
-    monkeypatch: pytest.MonkeyPatch,
-) -> Connection:
-    """A connection, optionally using the SQL for old servers, as during a rolling upgrade."""
-    made = connect_autocommit(server.url)
-    if request.param == "taken for old":
-        # The database object is shared with other connections, including those in later tests.
-        monkeypatch.setattr(
-            made._session.database,
-            "capabilities",
-            Capabilities((9, 4, 5), next_listing=float("inf")),
-        )
-    return made
+@pytest.fixture
+def connection(server: RunningServer, connect_autocommit: ConnectTo) -> Connection:
+    return connect_autocommit(server.url)
 
 
 def compare(connection: Connection, *steps: tuple[str, Any]) -> None:

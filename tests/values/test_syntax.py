@@ -82,8 +82,6 @@ NAMES = [
 ]  # fmt: skip
 
 
-# On old servers some of these writes need dry runs. Only the results matter here.
-@pytest.mark.filterwarnings("ignore::pyrqlite.PerformanceWarning")
 @pytest.mark.slow
 def test_keywords_as_names(pair: list[Any]) -> None:
     oracle, driver = pair

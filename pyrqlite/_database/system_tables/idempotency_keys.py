@@ -147,7 +147,7 @@ class IdempotencyKey:
     def store_rows(self) -> list[WireStatement]:
         """Return statements that store the counts and captured RETURNING rows, then return them.
 
-        These are separate statements because older servers continue, and commit, after a failure in
+        These are separate statements because rqlite 10.2.7 continues, and commits, after a failure in
         a statement that returns rows.
         """
         stored = f"json_array(changes(), NULL)||char(10)||{CAPTURED_TEXT}"

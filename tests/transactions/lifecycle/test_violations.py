@@ -132,8 +132,6 @@ class TestTriggers:
 
 def test_computed_message_of_a_new_trigger(connect: Connect) -> None:
     one = connect(autocommit=True)
-    if query(one, "SELECT sqlite_version() < '3.47'") == [(1,)]:
-        pytest.skip("this SQLite has only constant messages")
     one.execute("INSERT INTO t (id) VALUES (1)")
     connect(autocommit=True, process=1).execute(  # uses a separate schema cache
         "CREATE TRIGGER g BEFORE INSERT ON u BEGIN SELECT RAISE(ROLLBACK, new.name || ' is out'); END"

@@ -214,7 +214,6 @@ def test_http_in_place_of_https() -> None:
     "template",
     [
         "bad JSON path: '{}'",
-        "JSON path error near '{}'",
         "not an array element: '{}'",
         'malformed MATCH expression: [] "{}]',
         'fts5: syntax error near ""{}""',
@@ -241,8 +240,7 @@ def test_repeated_input_does_not_choose_the_class(template: str) -> None:
         )
 
 
-@pytest.mark.parametrize("start", ["bad JSON path: ", "JSON path error near "])
-def test_refusal_must_be_the_whole_path(start: str) -> None:
-    refusal = f"{start}'pyrqlite refuses: this'"
+def test_refusal_must_be_the_whole_path() -> None:
+    refusal = "bad JSON path: 'pyrqlite refuses: this'"
     assert type(statement_error(refusal)) is errors.NotSupportedError
     assert type(statement_error(f"no such column: {refusal}")) is errors.InvalidStatementError
