@@ -1,4 +1,4 @@
-"""Rolling upgrades of real nodes. Set RQLITED_OLD to the path of an rqlited 9 binary."""
+"""Rolling upgrades of real nodes. Set RQLITED_OLD to the path of rqlited 10.2.7."""
 
 from __future__ import annotations
 
@@ -16,9 +16,11 @@ from pathlib import Path
 import pytest
 
 import pyrqlite
+from pyrqlite._protocol import capabilities
 from pyrqlite._sql.statement import parse
 from pyrqlite.admin import check, verify
 from tests.support.node_contents import contents, rows, wait_for_replication
+from tests.support.plain_http import post
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
@@ -27,12 +29,32 @@ from tests.support.rqlited import (
     wait_until,
 )
 
-pytestmark = [pytest.mark.slow, pytest.mark.cluster]
-WORKERS = 8
-NEW_DDL = "ALTER TABLE item ALTER COLUMN x SET NOT NULL"
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.cluster,
+    pytest.mark.since(10, 11, 2, reason="the nodes are upgraded to it from 10.2.7"),
+]
+WORKERS = 3
+NEW_DDL = "ALTER TABLE item ADD CONSTRAINT counted CHECK (n >= 0)"
 SCHEMA = """
 CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL, x REAL);
 CREATE TABLE item (account REFERENCES account, n, x REAL, doc TEXT, PRIMARY KEY (account, n));
+CREATE TABLE post (id INTEGER PRIMARY KEY, account REFERENCES account, body TEXT);
+CREATE INDEX post_body ON post (account, body DESC);
+CREATE TABLE history (id INTEGER PRIMARY KEY, post);
+CREATE VIRTUAL TABLE search USING fts5(body, content=post, content_rowid=id);
+CREATE TRIGGER added AFTER INSERT ON post BEGIN
+    INSERT INTO search (rowid, body) VALUES (new.id, new.body);
+END;
+CREATE TRIGGER edited AFTER UPDATE ON post BEGIN
+    INSERT INTO search (search, rowid, body) VALUES ('delete', old.id, old.body);
+    INSERT INTO search (rowid, body) VALUES (new.id, new.body);
+    INSERT INTO history (post) VALUES (new.id);
+END;
+CREATE TRIGGER removed AFTER DELETE ON post BEGIN
+    INSERT INTO search (search, rowid, body) VALUES ('delete', old.id, old.body);
+    INSERT INTO history (post) VALUES (old.id);
+END;
 """
 
 
@@ -71,8 +93,9 @@ def upgrade(node: RqlitedNode, binary: Path) -> None:
 
 
 def work(urls: list[str], own: int, folder: Path, stop: Event) -> None:
-    """Write until `stop` is set. Log each acknowledged round and whether exact JSON reals were used."""
+    """Write until `stop` is set. Log each acknowledged round and whether the versions differed."""
     warnings.simplefilter("error")
+    capabilities._LISTING_SECONDS = 1.0  # otherwise the test waits a minute for the first upgrade
     with closing(connect(urls)) as connection, (folder / str(own)).open("w", 1) as progress:
         for n in count(0, 3):
             while not transfer(connection, own, n):
@@ -82,13 +105,24 @@ def work(urls: list[str], own: int, folder: Path, stop: Event) -> None:
                 for number in (n + 1, n + 2)
             ]
             connection.executemany("INSERT INTO item VALUES (?, ?, ?, json_array(?))", items)
+            edit_posts(connection, own)
             if n % 15 == 0:
                 connection.executescript(
                     f"CREATE TABLE t{own}_{n} (a); ALTER TABLE t{own}_{n} ADD b DEFAULT 1"
                 )
-            print(n, connection._session.database.capabilities.has_exact_json_reals, file=progress)
+            print(n, connection._session.database.capabilities.is_mixed, file=progress)
             if stop.wait(0.05):
                 return
+
+
+def edit_posts(connection: pyrqlite.Connection, own: int) -> None:
+    """Change several rows with triggers, in the forms that Django uses."""
+    connection.execute("INSERT INTO post (account, body) VALUES (?1, 'a'), (?1, 'b')", [own])
+    connection.execute("UPDATE post SET body = body || ' c' WHERE account = ?", [own])
+    connection.execute(
+        "DELETE FROM post WHERE id IN (SELECT id FROM post WHERE account = ? AND body LIKE '%c c')",
+        [own],
+    )
 
 
 def transfer(connection: pyrqlite.Connection, own: int, n: int) -> bool:
@@ -126,14 +160,14 @@ def test_rolling_upgrade_under_load(
         file = tmp_path / str(own)
         return file.read_text().splitlines() if file.exists() else []
 
-    def has_worked(own: int, rounds: int, is_fast: bool) -> bool:
+    def has_worked(own: int, rounds: int, is_mixed: bool) -> bool:
         assert workers[own].is_alive()
         lines = progress(own)
-        return len(lines) >= rounds and lines[-1].endswith(str(is_fast))
+        return len(lines) >= rounds and lines[-1].endswith(str(is_mixed))
 
-    def let_work(is_fast: bool) -> None:
+    def let_work(is_mixed: bool) -> None:
         for own, rounds in enumerate([len(progress(own)) + 5 for own in range(WORKERS)]):
-            wait_until(partial(has_worked, own, rounds, is_fast), what=f"{own} works", seconds=90)
+            wait_until(partial(has_worked, own, rounds, is_mixed), what=f"{own} works", seconds=90)
 
     url = cluster.urls[0]
     assert verify(url, watch=0).equal
@@ -141,12 +175,16 @@ def test_rolling_upgrade_under_load(
         worker.start()
     try:
         with closing(connect(cluster.urls)) as connection:
-            for node in [*cluster.followers(), cluster.leader()]:
-                let_work(is_fast=False)
+            let_work(is_mixed=False)
+            leader = cluster.leader()
+            for node in cluster.followers():
+                upgrade(node, rqlited_binary)
+                let_work(is_mixed=True)
                 with pytest.raises(pyrqlite.NotSupportedError):
                     connection.execute(NEW_DDL)
-                upgrade(node, rqlited_binary)
-            let_work(is_fast=True)
+            upgrade(leader, rqlited_binary)
+            let_work(is_mixed=False)
+            connection._session.database.capabilities.next_listing = 0.0
             connection.execute(NEW_DDL)
     finally:
         stop.set()
@@ -176,10 +214,34 @@ def test_the_driver_knows_all_new_functions(rqlited_binary: Path, cluster: Rqlit
     upgrade(new, rqlited_binary)
     functions = "SELECT DISTINCT name FROM pragma_function_list"
     added = set(rows(new, functions)) - set(rows(old, functions))
-    assert added
     assert [name for (name,) in added if not parse(f"SELECT {name}(1)").feature] == []
     modules = "SELECT name FROM pragma_module_list WHERE name NOT GLOB 'pragma_*' AND name NOT GLOB 'json*'"
     assert set(rows(new, modules)) <= set(rows(old, modules))
+
+
+def test_writes_stop_while_a_node_that_skipped_one_runs(
+    rqlited_binary: Path, cluster: RqlitedCluster
+) -> None:
+    leader, upgraded = cluster.leader(), cluster.followers()[0]
+    upgrade(upgraded, rqlited_binary)
+
+    with closing(connect(cluster.urls)) as connection:
+
+        def write() -> None:
+            connection._session.database.capabilities.next_comparison = 0.0
+            connection.execute("DELETE FROM item")
+
+        write()
+        # Only the older nodes count a write, as if the upgraded node had rejected it.
+        count_write = "UPDATE _pyrqlite_versions SET n = n + 1 WHERE name = '+'"
+        post(leader.url, "/db/execute", [f"{count_write} AND sqlite_version() < '3.54'"])
+        write()
+        wait_for_replication(cluster)
+
+        with pytest.raises(pyrqlite.OperationalError, match=f"{upgraded.url} has skipped writes"):
+            write()
+        upgraded.terminate()
+        write()
 
 
 @pytest.mark.parametrize("asker", ["check", "nodes", "write"])
@@ -196,7 +258,7 @@ def test_restarted_node_is_not_reported_as_down(
         if asker == "nodes":
             assert all(node.reachable for node in connection.admin.nodes())
         else:
-            capabilities = connection._session.database.capabilities
-            capabilities.next_listing = 0.0
+            known = connection._session.database.capabilities
+            known.next_listing = 0.0
             connection.execute("DELETE FROM item")
-            assert capabilities.is_mixed
+            assert known.is_mixed

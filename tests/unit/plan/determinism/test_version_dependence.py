@@ -1,0 +1,100 @@
+"""The statements that are refused while the nodes have different versions of SQLite."""
+
+from __future__ import annotations
+
+import pytest
+
+from pyrqlite._plan.determinism.version_dependence import version_dependence
+from pyrqlite._sql.statement import parse
+from tests.support.schemas import make_schema
+
+pytestmark = pytest.mark.every_case
+SCHEMA = make_schema("""
+    CREATE TABLE author (id INTEGER PRIMARY KEY, name TEXT, posts INT);
+    CREATE TABLE post (id INTEGER PRIMARY KEY, author INT REFERENCES author, body TEXT, day TEXT);
+    CREATE INDEX post_author ON post (author);
+    CREATE VIRTUAL TABLE search USING fts5(body, name);
+    CREATE TRIGGER added AFTER INSERT ON post BEGIN
+        INSERT INTO search (rowid, body, name)
+        VALUES (new.id, new.body, (SELECT name FROM author WHERE id = new.author));
+    END;
+    CREATE TRIGGER edited AFTER UPDATE ON post BEGIN
+        DELETE FROM search WHERE rowid = old.id;
+        INSERT INTO search (rowid, body, name)
+        SELECT new.id, new.body, name FROM author WHERE id = new.author;
+    END;
+    CREATE TRIGGER removed AFTER DELETE ON post BEGIN DELETE FROM search WHERE rowid = old.id; END;
+    CREATE TRIGGER renamed AFTER UPDATE OF name ON author BEGIN
+        DELETE FROM search WHERE rowid IN (SELECT id FROM post WHERE author = new.id);
+        INSERT INTO search (rowid, body, name) SELECT id, body, new.name FROM post WHERE author = new.id;
+    END;
+
+    CREATE TABLE log (n);
+    CREATE VIEW names AS SELECT id, name FROM author;
+    CREATE TRIGGER forget INSTEAD OF DELETE ON names BEGIN INSERT INTO log VALUES (old.id); END;
+    CREATE TABLE bill (day, due AS (date(day, 'end of month')));
+    CREATE TABLE visit (day);
+    CREATE INDEX visit_week ON visit (date(day, 'weekday -1'));
+    CREATE TABLE rent (n, due DEFAULT (date('2027-01-31', '+1 month', 'floor')));
+
+    CREATE TABLE line (price, count, note, total AS (price * count));
+    CREATE TRIGGER early BEFORE UPDATE OF count ON line WHEN new.total BEGIN SELECT 1; END;
+    CREATE TRIGGER late AFTER UPDATE ON line BEGIN INSERT INTO log VALUES (new.total); END;
+    CREATE TRIGGER former BEFORE UPDATE ON line BEGIN INSERT INTO log VALUES (old.total + new.price); END;
+    CREATE TRIGGER made BEFORE INSERT ON line BEGIN INSERT INTO log VALUES (new.total); END;
+""")
+ACCEPTED = [
+    "INSERT INTO post (author, body) VALUES (?, ?), (?, ?) RETURNING id",
+    "UPDATE post SET body = ? WHERE author = ?",
+    "UPDATE post SET body = CASE WHEN id = ? THEN ? END WHERE id IN (?, ?)",
+    "UPDATE author SET name = ? WHERE id = ?",
+    "DELETE FROM post WHERE post.id IN (?, ?)",
+    "DELETE FROM post WHERE id IN (SELECT p.id FROM post p JOIN author a ON a.id = p.author WHERE a.name = ?)",
+    "DELETE FROM post WHERE id IN (SELECT rowid FROM search WHERE search MATCH ?)",
+    "DELETE FROM post WHERE id IN (SELECT id FROM post ORDER BY day, id LIMIT 5)",
+    "DELETE FROM author WHERE NOT EXISTS (SELECT 1 FROM post WHERE author = author.id LIMIT 1)",
+    "DELETE FROM author WHERE id IN (SELECT p.author FROM post p GROUP BY p.author HAVING count(p.id) > 1)",
+    "UPDATE author SET posts = (SELECT count(p.id) FROM post p WHERE p.author = author.id GROUP BY p.author)",
+    "INSERT INTO log SELECT coalesce(max(id), 0) + 1 FROM post",
+    "UPDATE post SET day = date(day, 'start of month', 'weekday 0'), body = format('%%j %d', 1)",
+    "UPDATE line SET note = ?",
+    "INSERT INTO line (price) VALUES (?)",
+    "INSERT INTO rent VALUES (?, ?)",
+    "CREATE VIEW due AS SELECT date('2027-01-08', 'end of month')",
+]
+REFUSED = {
+    "UPDATE post SET day = datetime(day, '+24:00')": "gives datetime()",
+    "UPDATE post SET day = date('2027-02-30', '+1 day')": "gives date()",
+    "UPDATE post SET body = printf('%5j', body)": "gives printf()",
+    "INSERT INTO bill VALUES (?)": "a generated column of bill gives date()",
+    "DELETE FROM visit": "index visit_week gives date()",
+    "INSERT INTO rent (n) VALUES (?)": "the DEFAULT of rent.due gives date()",
+    "ALTER TABLE log ADD due AS (date(n, 'end of year'))": "gives date()",
+    "UPDATE line SET count = ?": "trigger early reads a generated column",
+    "INSERT INTO log VALUES (sqlite_version())": "reads the version",
+    "INSERT INTO log VALUES (json_array((SELECT json_array(1))))": "nest a subquery's JSON",
+    "DELETE FROM post WHERE id IN (SELECT id FROM post ORDER BY day LIMIT 5)": "in an order",
+    "UPDATE author SET name = (SELECT body FROM post WHERE author = author.id)": "in an order",
+    "UPDATE author SET posts = (SELECT sum(day) FROM post)": "in an order",
+    "UPDATE author SET posts = (SELECT count(*) FROM names WHERE name > author.name)": "in an order",
+    "UPDATE author SET posts = post.id FROM post WHERE post.author = author.id": "in an order",
+    "DELETE FROM author WHERE id IN (SELECT id FROM post GROUP BY author)": "in an order",
+    "DELETE FROM author WHERE id IN (SELECT row_number() OVER () FROM post)": "in an order",
+    "INSERT INTO author (id) SELECT id FROM post": "in an order",
+    "INSERT INTO search (body) SELECT body FROM post": "in an order",
+    "DELETE FROM names": "in an order",
+}
+
+
+def reason_for(sql: str) -> str | None:
+    return version_dependence(parse(sql), SCHEMA).reason([])
+
+
+@pytest.mark.parametrize("sql", ACCEPTED)
+def test_accepted(sql: str) -> None:
+    assert reason_for(sql) is None
+
+
+@pytest.mark.parametrize(("sql", "reason"), REFUSED.items())
+def test_refused(sql: str, reason: str) -> None:
+    assert reason in str(reason_for(sql))
