@@ -123,7 +123,9 @@ def test_copy_that_is_applied_twice_causes_no_refusal(
 ) -> None:
     sent = count_requests(cluster.connection)
     cluster.write_later()
-    [copy] = [each.body for each in sent.requests if b"VALUES ('_pyrqlite_count'" in (each.body or b"")]
+    [copy] = [
+        each.body for each in sent.requests if b"VALUES ('_pyrqlite_count'" in (each.body or b"")
+    ]
     first = cluster.stored()
     cluster.follower_has(first)
 

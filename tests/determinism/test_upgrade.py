@@ -19,8 +19,7 @@ import pyrqlite
 from pyrqlite._protocol import capabilities
 from pyrqlite._sql.statement import parse
 from pyrqlite.admin import check, verify
-from tests.support.node_contents import contents, rows, wait_for_replication
-from tests.support.plain_http import post
+from tests.support.node_contents import contents, execute, rows, wait_for_replication
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
@@ -222,7 +221,7 @@ def test_the_driver_knows_all_new_functions(rqlited_binary: Path, cluster: Rqlit
 def test_writes_stop_while_a_node_that_skipped_one_runs(
     rqlited_binary: Path, cluster: RqlitedCluster
 ) -> None:
-    leader, upgraded = cluster.leader(), cluster.followers()[0]
+    upgraded = cluster.followers()[0]
     upgrade(upgraded, rqlited_binary)
 
     with closing(connect(cluster.urls)) as connection:
@@ -234,7 +233,7 @@ def test_writes_stop_while_a_node_that_skipped_one_runs(
         write()
         # Only the older nodes count a write, as if the upgraded node had rejected it.
         count_write = "UPDATE _pyrqlite_versions SET n = n + 1 WHERE name = '+'"
-        post(leader.url, "/db/execute", [f"{count_write} AND sqlite_version() < '3.54'"])
+        execute(cluster, f"{count_write} AND sqlite_version() < '3.54'")
         write()
         wait_for_replication(cluster)
 

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import apsw
 import pytest
 
 from pyrqlite._plan.determinism.version_dependence import version_dependence
+from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse
-from tests.support.schemas import make_schema
+from tests.support.sqlite_oracle import schema_of
 
 pytestmark = pytest.mark.every_case
-SCHEMA = make_schema("""
+DDL = """
     CREATE TABLE author (id INTEGER PRIMARY KEY, name TEXT, posts INT);
     CREATE TABLE post (id INTEGER PRIMARY KEY, author INT REFERENCES author, body TEXT, day TEXT);
     CREATE INDEX post_author ON post (author);
@@ -42,7 +44,7 @@ SCHEMA = make_schema("""
     CREATE TRIGGER late AFTER UPDATE ON line BEGIN INSERT INTO log VALUES (new.total); END;
     CREATE TRIGGER former BEFORE UPDATE ON line BEGIN INSERT INTO log VALUES (old.total + new.price); END;
     CREATE TRIGGER made BEFORE INSERT ON line BEGIN INSERT INTO log VALUES (new.total); END;
-""")
+"""
 ACCEPTED = [
     "INSERT INTO post (author, body) VALUES (?, ?), (?, ?) RETURNING id",
     "UPDATE post SET body = ? WHERE author = ?",
@@ -86,15 +88,18 @@ REFUSED = {
 }
 
 
-def reason_for(sql: str) -> str | None:
-    return version_dependence(parse(sql), SCHEMA).reason([])
+@pytest.fixture(scope="module")
+def schema() -> Schema:
+    database = apsw.Connection(":memory:")
+    database.execute(DDL)
+    return schema_of(database)
 
 
 @pytest.mark.parametrize("sql", ACCEPTED)
-def test_accepted(sql: str) -> None:
-    assert reason_for(sql) is None
+def test_accepted(schema: Schema, sql: str) -> None:
+    assert version_dependence(parse(sql), schema).reason([]) is None
 
 
-@pytest.mark.parametrize(("sql", "reason"), REFUSED.items())
-def test_refused(sql: str, reason: str) -> None:
-    assert reason in str(reason_for(sql))
+@pytest.mark.parametrize(("sql", "reason"), list(REFUSED.items()))
+def test_refused(schema: Schema, sql: str, reason: str) -> None:
+    assert reason in str(version_dependence(parse(sql), schema).reason([]))
