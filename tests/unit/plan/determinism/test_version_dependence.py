@@ -59,6 +59,7 @@ ACCEPTED = [
     "UPDATE author SET posts = (SELECT count(p.id) FROM post p WHERE p.author = author.id GROUP BY p.author)",
     "INSERT INTO log SELECT coalesce(max(id), 0) + 1 FROM post",
     "UPDATE post SET day = date(day, 'start of month', 'weekday 0'), body = format('%%j %d', 1)",
+    "INSERT INTO log SELECT body FROM post ORDER BY day, id",
     "UPDATE line SET note = ?",
     "INSERT INTO line (price) VALUES (?)",
     "INSERT INTO rent VALUES (?, ?)",
