@@ -25,6 +25,7 @@ Special cases, which an ordinary transaction does not use:
     row_locks            lock names, and the queries behind SKIP LOCKED and NOWAIT
     volatile_columns     the data that a trigger's time or random number can reach
     replaced_builtins    functions and collations overridden by a server extension
+    version_dependence   the writes that two versions of SQLite may run differently
     catalog_filter       hides the driver's objects from queries of `sqlite_master`
     pragma_references    replaces `pragma_*` tables with queries
     migrations/          table changes that copy no rows, and conversions to a new column type

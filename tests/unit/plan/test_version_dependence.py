@@ -5,7 +5,7 @@ from __future__ import annotations
 import apsw
 import pytest
 
-from pyrqlite._plan.determinism.version_dependence import version_dependence
+from pyrqlite._plan.version_dependence import version_dependence
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse
 from tests.support.sqlite_oracle import schema_of
