@@ -225,9 +225,11 @@ def test_writes_stop_while_a_node_that_skipped_one_runs(
     upgrade(upgraded, rqlited_binary)
 
     with closing(connect(cluster.urls)) as connection:
+        known = connection._session.database.capabilities
+        known.next_listing = 0.0
 
         def write() -> None:
-            connection._session.database.capabilities.next_comparison = 0.0
+            known.next_comparison = 0.0
             connection.execute("DELETE FROM item")
 
         write()
