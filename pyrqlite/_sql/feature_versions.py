@@ -26,7 +26,7 @@ class Feature(NamedTuple):
 FUNCTIONS: dict[str, tuple[int, ...]] = {}
 
 
-def newest_feature(root: tree.AstNode, text: str) -> Feature | None:
+def newest_feature(root: tree.AstNode) -> Feature | None:
     """Return the newest feature a statement uses, or None if all supported servers accept it."""
     names = {call.function for call in root.walk(tree.FunctionCall)}
     features = [Feature(FUNCTIONS[name], f"{name}()") for name in names & FUNCTIONS.keys()]
