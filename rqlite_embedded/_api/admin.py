@@ -170,7 +170,6 @@ def load(service: ServiceState, request: ServerRequest) -> ServerResponse:
         [RequestStatement(sql)],
         timed=request.params.timings,
         roll_back_on_error=True,
-        accepts_newer_sql=True,
         time_limit=service.time_limit,
         is_gone=request.is_gone,
     )

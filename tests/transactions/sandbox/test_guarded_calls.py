@@ -124,16 +124,15 @@ SUPPORTED_CALLS = [
     "typeof(date(b, 'localtime', '+1 day'))",
     "printf('%.2f', -2e9)",
 ]
-# lower() keeps the embedded server from rejecting a modifier that rqlited lacks.
 UNSUPPORTED_CALLS = [
     "date('2023-02-29')",
     "timediff('2024-01-15', '2024-04-31')",
-    "date('2024-01-15', lower('END OF MONTH'))",
-    "date('2024-01-15', '+1 day', lower('WEEKDAY -1'))",
+    "date('2024-01-15', 'END OF MONTH')",
+    "date('2024-01-15', '+1 day', 'WEEKDAY -1')",
     "datetime('2024-01-15', '+24:00')",
     "strftime('%J', '2024-01-15')",
     "strftime('%Y', '-0001-01-15')",
-    "typeof(date(b, 'localtime', lower('END OF MONTH')))",
+    "typeof(date(b, 'localtime', 'END OF MONTH'))",
     "printf('%.17f', 0.1)",
 ]
 

@@ -121,12 +121,8 @@ def own_file_responder(version: str) -> Nodes:
     return Nodes(respond)
 
 
-def test_old_node_may_ignore_the_format() -> None:
-    assert download(own_file_responder("v8.41.0"), None, 5) == PAGE
-
-
-@pytest.mark.parametrize("version", ["v8.42.0", "v10.2.7", "unknown"])
-def test_newer_node_may_not_ignore_the_format(version: str) -> None:
+@pytest.mark.parametrize("version", ["v10.2.7", "unknown"])
+def test_node_may_not_ignore_the_format(version: str) -> None:
     with pytest.raises(NotSupportedError, match="half a transaction"):
         download(own_file_responder(version), None, 5)
 
