@@ -137,8 +137,9 @@ def test_file_that_is_damaged_while_it_is_open(
         with (tmp_path / name).open("r+b") as file:
             file.write(b"garbage " * 20_000)
     for _ in range(2):
-        with pytest.raises(pyrqlite.OperationalError, match="not a database"):
+        with pytest.raises(pyrqlite.OperationalError, match="not a database") as caught:
             connection.execute("SELECT * FROM t")
+        assert caught.value.sqlite_errorname == "SQLITE_NOTADB"
 
 
 def test_threads(connect_autocommit: ConnectTo, tmp_path: Path) -> None:

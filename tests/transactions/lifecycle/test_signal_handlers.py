@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
@@ -24,8 +23,8 @@ class TimeLimit(Exception):
 
 
 @pytest.fixture
-def connection(tmp_path: Path) -> Iterator[pyrqlite.Connection]:
-    with closing(pyrqlite.connect(f"file:{tmp_path / 'app.db'}", autocommit=True)) as opened:
+def connection() -> Iterator[pyrqlite.Connection]:
+    with closing(pyrqlite.connect(":memory:app", autocommit=True)) as opened:
         opened.execute("CREATE TABLE reading (value)")
         yield opened
 
