@@ -4,10 +4,11 @@ A program must never take a local file for the cluster's database. These modules
 
     placeholder_file.py   creates the file at a redirected path, and detects changes to it
     start_checks.py       refuses to start beside a file that would mislead the application
-    file_hooks.py         wraps standard functions in a redirected process, with the next three
+    file_hooks.py         wraps standard functions in a redirected process, with the next four
     file_copies.py        copying, archiving and moving the placeholder
     file_reads.py         reading it
     file_lookups.py       looking for it, after another machine has filled the cluster
+    django_shell.py       opening it with `manage.py dbshell`
     cluster_names.py      opening a cluster's name as a file, without any redirection
 
 The server shares one SQLite connection among all clients, so these modules emulate a connection's settings:

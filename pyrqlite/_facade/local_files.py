@@ -14,6 +14,8 @@ from contextlib import suppress
 
 from pyrqlite._facade.database_paths import DatabaseName, FileRedirect, real_path, routes
 
+_IN_MEMORY = "memory"  # an empty record for all in-memory databases
+
 
 def records_folder(route: FileRedirect) -> str:
     """Return the records directory, which exists for the lifetime of the redirection."""
@@ -32,6 +34,8 @@ def watch_local_file(database: DatabaseName) -> None:
 
     path = real_path(database)
     if path is None:
+        with suppress(OSError):  # as below
+            open(os.path.join(records_folder(active_routes[0]), _IN_MEMORY), "x").close()
         return
 
     from hashlib import sha256  # lazy, to keep child startup fast
@@ -45,6 +49,12 @@ def watch_local_file(database: DatabaseName) -> None:
     # Another process may create the record first, or this process may have switched users.
     with suppress(OSError), open(record, "x") as file:
         json.dump([path, _state_of(path)], file)
+
+
+def has_used_memory() -> bool:
+    """Return whether a process in this run has opened an in-memory database with `sqlite3`."""
+    folders = map(records_folder, routes.values())
+    return any(os.path.exists(os.path.join(folder, _IN_MEMORY)) for folder in folders)
 
 
 def warn_if_written(record: str) -> None:
