@@ -85,3 +85,36 @@ def test_file_uri_does_not_hide_a_file_with_the_encoded_name(tmp_path: Path) -> 
 
 def test_refused_password_mentions_a_line_end() -> None:
     assert "line end" in str(http_error(401, "", "http://a:4001"))
+
+
+@pytest.mark.parametrize(
+    ("name", "target"),
+    [
+        ("my app.db", "file:my%20app.db"),
+        ("what?.db", "file:what%3F.db?foreign_keys=on"),
+        ("100%.db", "file:{}/100%25.db"),
+        ("app.db", "file:app.db#main"),
+        ("app.db", "file://localhost{}/app.db#main"),
+    ],
+)
+def test_encoded_name_does_not_open_an_empty_database(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, target: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path(name).touch()
+
+    with pytest.raises(pyrqlite.InterfaceError, match="as a URI it names the existing file"):
+        pyrqlite.connect(target.format(tmp_path))
+    assert list(tmp_path.iterdir()) == [tmp_path / name]
+
+
+@pytest.mark.parametrize("name", ["feature%2Flogin.db", "a%20b.db", "issue#7.db"])
+def test_name_in_a_file_target_is_literal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    assert make_options(f"file:{name}").embedded_path == name
+
+    for existing in (name, "a b.db", "issue"):
+        Path(existing).touch()
+    assert make_options(f"file:{name}?foreign_keys=on").embedded_path == name
