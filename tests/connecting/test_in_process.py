@@ -141,6 +141,9 @@ def test_file_that_is_damaged_while_it_is_open(
             connection.execute("SELECT * FROM t")
         assert caught.value.sqlite_errorname == "SQLITE_NOTADB"
 
+    with pytest.raises(pyrqlite.OperationalError, match="not a database"):
+        connection.admin.backup(tmp_path / "backup.db")
+
 
 def test_threads(connect_autocommit: ConnectTo, tmp_path: Path) -> None:
     target = f"file:{tmp_path / 'kept'}"
