@@ -171,6 +171,26 @@ print("open")
     assert python(script) == "open\n"
 
 
+def test_close_stops_the_helper_although_a_child_has_its_socket() -> None:
+    script = f"""{START}
+import ctypes
+reader, writer = os.pipe()
+if not ctypes.PyDLL(None).fork():  # as in a server written in C, no fork handler runs
+    os.close(writer)
+    os._exit(len(os.read(reader, 1)))
+signal.alarm(60)
+connection.close()
+print(os.path.exists("app.db-wal"))
+"""
+    assert python(script) == "False\n"
+
+
+def test_helper_ignores_the_variables_that_its_application_ignores() -> None:
+    environment = {**os.environ, "PYTHONHOME": os.getcwd()}
+    subprocess.run([sys.executable, "-E", "-c", START], env=environment, check=True, timeout=120)
+    assert notes_in_a_copy() == ["kept"]
+
+
 def test_helper_keeps_no_port_of_its_application() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.set_inheritable(True)
