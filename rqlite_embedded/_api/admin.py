@@ -172,6 +172,7 @@ def load(service: ServiceState, request: ServerRequest) -> ServerResponse:
         roll_back_on_error=True,
         time_limit=service.time_limit,
         is_gone=request.is_gone,
+        foreign_keys=request.foreign_keys,
     )
     return submit(service, builder, batch, "execute")
 

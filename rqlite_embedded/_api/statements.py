@@ -93,6 +93,7 @@ def _build_batch(
         time_limit=service.time_limit,
         is_gone=request.is_gone,
         is_direct=request.is_direct,
+        foreign_keys=request.foreign_keys,
     )
 
 
@@ -135,6 +136,7 @@ def _write_queued(service: ServiceState, request: ServerRequest) -> ServerRespon
 
     with suppress(BatchError):  # rqlited reports no errors for queued writes either
         batch = StatementBatch(statements, time_limit=service.time_limit)
+        batch.foreign_keys = request.foreign_keys
         service.database.writer.write(batch, "execute")
     return ResponseBuilder(service, request).queued(time_ns())
 

@@ -53,6 +53,12 @@ class ServerRequest:
         return self.path in ("/db/load", "/boot")
 
     @property
+    def foreign_keys(self) -> bool | None:
+        """The `-fk` flag of the process that sends the request, if it shares a `file:` database."""
+        flag = self.headers.get("embedded-fk")
+        return None if flag is None else flag == "on"
+
+    @property
     def is_text(self) -> bool:
         """Whether the Content-Type is text/plain."""
         return self.headers.get("content-type", "").startswith("text/plain")

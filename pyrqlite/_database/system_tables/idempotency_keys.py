@@ -12,6 +12,9 @@ when a generation ends; at worst, a wrong clock makes an outcome unknown.
 A database copied without the system tables contains the writes but not their keys. To detect this,
 the high bits of the generation hold a random *epoch*, and keys from other epochs are rejected.
 
+A slot's row also stores its write's RETURNING rows, which the application may have deleted. Once
+the outcome is known, the process's next write clears them, even if it uses another slot.
+
 All nodes accept the same keys, even if a trigger has rejected a write on only some nodes: the next
 sequence number is higher everywhere, and generations only change in requests that contain no
 application SQL.
@@ -43,6 +46,9 @@ _DOUBTFUL_RENEWALS = 5
 # measured by the wall clock, because only that clock reveals a suspension.
 IDLE_SLOT_SECONDS = 5
 
+# How many slots one write clears, which keeps the statement within SQLite's expression depth.
+_MAX_CLEARED = 100
+
 # The low bits of a generation are a counter, which lasts for 300 years.
 _COUNT_BITS = 24
 _EPOCH_BITS = 28
@@ -54,10 +60,10 @@ _IS_OF_EPOCH = f"?3 >> {_COUNT_BITS} = {_CURRENT} >> {_COUNT_BITS}"
 _IS_UNUSED = f"?2 > coalesce((SELECT sequence FROM {IDEMPOTENCY_KEYS} WHERE slot = ?1), 0) AND ?3 > {_LAST_EXPIRED}"
 # Unlike an upsert, REPLACE always sets last_insert_rowid(), so the value is the same on all nodes.
 # A value left by an earlier write would be missing on a node that has restarted since.
-_USE = one_line(f"""
-    REPLACE INTO {IDEMPOTENCY_KEYS}
-    VALUES (?1, iif({_IS_OF_EPOCH}, ?3, NULL), iif({_IS_UNUSED}, ?2, NULL), '[-1,null]')
-""")
+_REPLACE = f"REPLACE INTO {IDEMPOTENCY_KEYS}"
+_NO_COUNTS = "'[-1,null]'"
+_ROW = f"VALUES (?1, iif({_IS_OF_EPOCH}, ?3, NULL), iif({_IS_UNUSED}, ?2, NULL), {_NO_COUNTS})"
+_USE = f"{_REPLACE} {_ROW}"
 OTHER_EPOCH = f"NOT NULL constraint failed: {IDEMPOTENCY_KEYS}.generation"
 REFUSED = f"NOT NULL constraint failed: {IDEMPOTENCY_KEYS}.sequence"
 _INVALIDATE = (
@@ -112,13 +118,28 @@ class IdempotencyKey:
     generation: int
     # None until the outcome is known. After that, a later write may reuse the slot's row.
     is_applied: bool | None = None
+    # Whether the write stores RETURNING rows, and the earlier keys whose rows it clears.
+    has_rows: bool = False
+    clears: tuple[IdempotencyKey, ...] = ()
 
     def use(self) -> WireStatement:
         """Return the statement that stores this key.
 
         It fails with OTHER_EPOCH, or with REFUSED if the key is used up or has expired.
         """
-        return [_USE, self.slot, self.sequence, self.generation]
+        sql = f"{self._replace_clause()} {_ROW}" if self.clears else _USE
+        return [sql, self.slot, self.sequence, self.generation]
+
+    def _replace_clause(self) -> str:
+        """Return the SQL before this key's VALUES, which also removes the rows of `clears`."""
+        others = [key for key in self.clears if key.slot != self.slot]
+        if not others:
+            return _REPLACE
+
+        # A slot that has a newer key may belong to a write whose outcome is still unknown.
+        keys = " OR ".join(f"slot = {key.slot} AND sequence = {key.sequence}" for key in others)
+        columns = f"slot, generation, sequence, {_NO_COUNTS}"
+        return f"{_REPLACE} SELECT {columns} FROM {IDEMPOTENCY_KEYS} WHERE {keys} UNION ALL"
 
     def use_in_group(self) -> tuple[WireStatement, str]:
         """Return the equivalent of `use` for a group commit, as two statements.
@@ -129,10 +150,10 @@ class IdempotencyKey:
         slot = self.slot
         sequence = self.sequence
         is_used = f"EXISTS (SELECT 1 FROM {IDEMPOTENCY_KEYS} WHERE slot = {slot} AND sequence >= {sequence})"
-        row = f"{slot}, {self.generation}, iif({is_used}, NULL, {sequence}), '[-1,null]'"
+        row = f"{slot}, {self.generation}, iif({is_used}, NULL, {sequence}), {_NO_COUNTS}"
 
         check: WireStatement = [_ASSERT_GENERATION, 0, 0, self.generation]
-        return check, f"REPLACE INTO {IDEMPOTENCY_KEYS} VALUES ({row})"
+        return check, f"{self._replace_clause()} VALUES ({row})"
 
     def store_counts(self, makes_rowid: bool) -> WireStatement:
         """Return SQL that stores the preceding statement's row count and rowid with this key.
@@ -150,6 +171,7 @@ class IdempotencyKey:
         These are separate statements because rqlite 10.2.7 continues, and commits, after a failure in
         a statement that returns rows.
         """
+        self.has_rows = True
         stored = f"json_array(changes(), NULL)||char(10)||{CAPTURED_TEXT}"
         return [
             f";UPDATE {IDEMPOTENCY_KEYS} SET counts = {stored} WHERE slot = {self.slot}",
@@ -179,6 +201,7 @@ class IdempotencyKeys:
         self.generation = 0
         self._renewed_at: float | None = None
         self._free: list[tuple[IdempotencyKey, float]] = []  # (last key, release time) per slot
+        self._with_rows: set[IdempotencyKey] = set()  # their outcome is known
         with_lock(self, lambda keys: keys._free.clear())
 
     def needs_renewal(self) -> bool:
@@ -219,11 +242,21 @@ class IdempotencyKeys:
 
         # Never lower a slot's generation. Its row would then be deleted while the slot's earlier
         # keys are still accepted, and one of those writes could be applied again.
-        return IdempotencyKey(last.slot, sequence, max(last.generation, generation))
+        key = IdempotencyKey(last.slot, sequence, max(last.generation, generation))
+
+        if self._with_rows:
+            key.clears = tuple(self._with_rows.copy())[:_MAX_CLEARED]
+        return key
 
     def release(self, key: IdempotencyKey, *, is_applied: bool) -> None:
         """Record the outcome of a write, and free its slot."""
         key.is_applied = is_applied
+        if key.clears:
+            if is_applied:
+                self._with_rows.difference_update(key.clears)
+            key.clears = ()  # or each key would keep its predecessors in memory
+        if is_applied and key.has_rows:
+            self._with_rows.add(key)
         self._free.append((key, time.time()))
 
 
