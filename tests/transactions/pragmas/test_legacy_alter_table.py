@@ -254,7 +254,7 @@ def test_object_that_appears_just_before_the_commit_is_left_alone(
 
         assert not pending
         definitions = connection.execute("SELECT sql FROM sqlite_master").fetchall()
-        assert (ddl.split("; ")[-1],) in definitions
+        assert (ddl.removeprefix("DROP VIEW names; "),) in definitions
 
 
 @pytest.mark.parametrize("keys", ["ON", "OFF"])
