@@ -26,6 +26,8 @@ INSERT INTO item VALUES (1, 0, 'a'), (2, 0, 'b');
 START = "CREATE TABLE IF NOT EXISTS step (n); INSERT INTO step VALUES (1);"
 UPDATE = "UPDATE item SET n = n + 1 WHERE id = 1;"
 MIGRATION = [
+    "PRAGMA legacy_alter_table = ON; ALTER TABLE trail RENAME TO old;"
+    "PRAGMA legacy_alter_table = OFF; CREATE TABLE trail (item, at DEFAULT CURRENT_DATE)",
     "ALTER TABLE item ADD COLUMN price",
     "ALTER TABLE trail RENAME at TO day",
     "ALTER TABLE trail RENAME TO history",
@@ -37,8 +39,6 @@ MIGRATION = [
 ]
 ONLY_ON_SERVER = [
     "CREATE TABLE copy AS SELECT * FROM item; INSERT INTO copy (id) VALUES (9)",
-    "PRAGMA legacy_alter_table = ON; ALTER TABLE trail RENAME TO old;"
-    "PRAGMA legacy_alter_table = OFF; CREATE TABLE trail (item, at DEFAULT CURRENT_DATE)",
 ]
 
 

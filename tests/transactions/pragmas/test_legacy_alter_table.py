@@ -257,6 +257,26 @@ def test_object_that_appears_just_before_the_commit_is_left_alone(
         assert (ddl.removeprefix("DROP VIEW names; "),) in definitions
 
 
+def test_requests_do_not_grow_with_the_views_and_triggers(server: RunningServer) -> None:
+    def requests_for(table: str, count: int) -> int:
+        script = f"CREATE TABLE {table} (a); {ON};"
+        for name in (f"{table}{number}" for number in range(count)):
+            script += f"""
+                CREATE TABLE {name} (a);
+                CREATE VIEW v_{name} AS SELECT a FROM {table};
+                CREATE TRIGGER t_{name} AFTER INSERT ON {name} BEGIN DELETE FROM {table}; END;
+            """
+
+        with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+            connection.executescript(script)
+            traffic = count_requests(connection)
+            connection.execute(f"ALTER TABLE {table} RENAME TO former_{table}")
+            connection.executescript(f"CREATE TABLE {table} (a)")
+            return len(traffic.paths)
+
+    assert requests_for("few", 1) >= requests_for("many", 10)
+
+
 @pytest.mark.parametrize("keys", ["ON", "OFF"])
 def test_sqlite_utils_transforms_a_parent(fk_server: str, keys: str) -> None:
     sqlite_utils = pytest.importorskip("sqlite_utils")
