@@ -32,6 +32,6 @@ Special cases, which an ordinary transaction does not use:
 | pragma_emulation      | per-connection PRAGMAs                                         |
 | pragma_tables         | the `pragma_*` tables of those PRAGMAs                         |
 | table_change          | changing a table in place, for the frameworks' migrations      |
-| legacy_rename         | RENAME TO under `PRAGMA legacy_alter_table`                    |
+| legacy_alter          | RENAME TO under `PRAGMA legacy_alter_table`                    |
 | cluster_switch        | aborting open work when the DNS name moves to another cluster  |
 """

@@ -26,8 +26,6 @@ INSERT INTO item VALUES (1, 0, 'a'), (2, 0, 'b');
 START = "CREATE TABLE IF NOT EXISTS step (n); INSERT INTO step VALUES (1);"
 UPDATE = "UPDATE item SET n = n + 1 WHERE id = 1;"
 MIGRATION = [
-    "PRAGMA legacy_alter_table = ON; ALTER TABLE trail RENAME TO old;"
-    "PRAGMA legacy_alter_table = OFF; CREATE TABLE trail (item, at DEFAULT CURRENT_DATE)",
     "ALTER TABLE item ADD COLUMN price",
     "ALTER TABLE trail RENAME at TO day",
     "ALTER TABLE trail RENAME TO history",
@@ -36,6 +34,10 @@ MIGRATION = [
     "CREATE TRIGGER tagged AFTER INSERT ON trail BEGIN INSERT INTO tag (name) VALUES (new.item); END",
     "ALTER TABLE item DROP COLUMN price",
     "DROP TABLE trail; CREATE TABLE trail (item, since DEFAULT CURRENT_DATE)",
+]
+LEGACY_RENAME = [
+    "PRAGMA legacy_alter_table = ON; ALTER TABLE trail RENAME TO old;"
+    "PRAGMA legacy_alter_table = OFF; CREATE TABLE trail (item, at DEFAULT CURRENT_DATE)",
 ]
 ONLY_ON_SERVER = [
     "CREATE TABLE copy AS SELECT * FROM item; INSERT INTO copy (id) VALUES (9)",
@@ -51,17 +53,17 @@ def client(url: str, connect_autocommit: ConnectTo) -> Connection:
 
 @pytest.mark.every_case
 @pytest.mark.parametrize(
-    ("first", "is_tracked"),
-    [([], False), ([], True), (ONLY_ON_SERVER, False)],
-    ids=["plain", "tracked", "server"],
+    ("first", "is_tracked", "expected"),
+    [([], False, 1), ([], True, 1), (LEGACY_RENAME, False, 1), (ONLY_ON_SERVER, False, 2)],
+    ids=["plain", "tracked", "legacy", "server"],
 )
-def test_migration(client: Connection, first: list[str], is_tracked: bool) -> None:
+def test_migration(client: Connection, first: list[str], is_tracked: bool, expected: int) -> None:
     if is_tracked:
         client.admin.track()
     script = START + "".join(f"{ddl}; {UPDATE}" for ddl in [*first, *MIGRATION])
     cost = measure(lambda: client.executescript(script))
     dry_runs = sum(sent.target.startswith("/db/request") for sent in cost.requests)
-    assert dry_runs == 1 + len(first)
+    assert dry_runs == expected
 
     with closing(sqlite3.connect(":memory:")) as oracle:
         oracle.executescript((SCHEMA + script).replace("CURRENT_DATE", repr(DAY)))
