@@ -53,7 +53,6 @@ def rename_in(
     """Add all steps of a rename to the transaction, or none."""
     session = transaction.session
     transaction.check_usable()
-    transaction.begin_write()
 
     schema = yield from schema_to_change(transaction)
     committed = transaction.log.schema.base

@@ -188,6 +188,32 @@ def test_script_cannot_read_the_rowid_of_the_copy(server: RunningServer) -> None
         assert connection.execute("SELECT min(name) FROM pet").fetchall() == [("5",)]
 
 
+def test_script_cannot_read_the_row_count_of_the_copy(server: RunningServer) -> None:
+    script = (
+        "DELETE FROM pet; ALTER TABLE owner RENAME TO former; INSERT INTO pet SELECT changes(), 1"
+    )
+    with closing(pyrqlite.connect(server.url, autocommit=True, foreign_keys=False)) as connection:
+        connection.executescript(SCHEMA + ON)
+        with pytest.raises(pyrqlite.NotSupportedError, match="changes"):
+            connection.executescript(script)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "ddl",
+    [
+        "CREATE TABLE tag (id PRIMARY KEY, up REFERENCES tag DEFAULT '\ufffd')",
+        "CREATE TABLE tag (id); CREATE VIEW tags AS SELECT '\ufffd' FROM tag",
+    ],
+    ids=["table", "view"],
+)
+def test_text_that_may_be_invalid_is_not_recreated(server: RunningServer, ddl: str) -> None:
+    with closing(sqlite3.connect(server.url, isolation_level=None)) as connection:
+        connection.executescript(f"{ddl}; {ON}")
+        with pytest.raises(sqlite3.NotSupportedError, match=r"cannot create tags? again"):
+            connection.execute("ALTER TABLE tag RENAME TO label")
+
+
 def test_script_with_random_values_keeps_the_setting(server: RunningServer) -> None:
     script = "ALTER TABLE owner RENAME TO former; UPDATE pet SET name = hex(randomblob(8))"
     compare(server.url, ["INSERT INTO pet VALUES ('Tom', 1)", ON, script], state=STATE[:1])
