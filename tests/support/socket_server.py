@@ -136,6 +136,10 @@ def send_raw(data: bytes) -> Act:
     return act
 
 
+# Without this header, the driver asks for SQLite's version before its first write.
+VERSION = "X-Rqlite-Version: v10.2.7"
+
+
 def respond(body: bytes = b"{}", status: str = "200 OK", *headers: str) -> Act:
     """Return an action that sends a complete HTTP response."""
     lines = [f"HTTP/1.1 {status}", f"Content-Length: {len(body)}", *headers]

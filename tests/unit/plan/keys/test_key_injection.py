@@ -20,6 +20,8 @@ from pyrqlite._plan.keys.key_injection import (
     reservation,
     unkeyed_insert,
 )
+from pyrqlite._protocol.foreign_keys import AS_WRITE
+from pyrqlite._protocol.messages import parts_of
 from pyrqlite._sql.schema import Table
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
@@ -184,9 +186,10 @@ def table(database: Database) -> Table:
 
 
 def reserve(database: Database, count: int, after: int = 0) -> int:
-    [(following,)] = [
-        database.fetch(statement) for statement in reservation(table(database), count, after)
-    ][-1]
+    for statement in reservation(table(database), count, after):
+        text, values = parts_of(statement)
+        rows = database.fetch([text.removeprefix(f"{AS_WRITE}; "), *values])
+    [(following,)] = rows
     return following - count  # type: ignore[no-any-return]
 
 
