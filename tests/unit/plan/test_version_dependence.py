@@ -104,3 +104,28 @@ def test_accepted(schema: Schema, sql: str) -> None:
 @pytest.mark.parametrize(("sql", "reason"), list(REFUSED.items()))
 def test_refused(schema: Schema, sql: str, reason: str) -> None:
     assert reason in str(version_dependence(parse(sql), schema).reason([]))
+
+
+@pytest.mark.parametrize(
+    ("sql", "is_refused"),
+    [
+        ("REPLACE INTO folder VALUES (4, 'tax', 2)", True),
+        ("UPDATE folder SET id = 5 WHERE id = 4", True),
+        ("UPDATE OR REPLACE owner SET id = 2 WHERE id = 1", True),
+        ("INSERT INTO folder VALUES (4, 'tax', 2)", False),
+        ("UPDATE folder SET name = 'tax', parent = 2 WHERE id = 4", False),
+        ("DELETE FROM folder WHERE id = 2", False),
+        ("UPDATE owner SET id = 2 WHERE id = 1", False),
+        ("REPLACE INTO owner VALUES (1)", False),
+    ],
+)
+def test_changed_parents(sql: str, is_refused: bool) -> None:
+    database = apsw.Connection(":memory:")
+    database.execute("""
+        PRAGMA foreign_keys = ON;
+        CREATE TABLE folder (id INTEGER PRIMARY KEY, name UNIQUE, parent REFERENCES folder ON DELETE SET NULL);
+        CREATE TABLE owner (id INTEGER PRIMARY KEY);
+        CREATE TABLE share (owner REFERENCES owner ON UPDATE CASCADE);
+    """)
+    reason = version_dependence(parse(sql), schema_of(database)).reason([])
+    assert (reason is not None) == is_refused
