@@ -24,15 +24,21 @@ def test_local_cluster_has_no_finding() -> None:
 
 
 def test_nodes_that_differ_and_fail(rqlited_binary: Path, tmp_path: Path) -> None:
-    flags = ("-fk", "-auto-optimize-int=1h", "-auto-vacuum-int=1h")
-    with running_cluster(rqlited_binary, tmp_path, per_node={2: flags}) as cluster:
+    with running_cluster(rqlited_binary, tmp_path, per_node={2: ("-fk",)}) as cluster:
         leader, (first, second) = cluster.leader(), cluster.followers()
-        found = kinds(check(leader.url))
-        assert found == {"foreign-keys": True, "vacuum": False}
+        assert kinds(check(leader.url)) == {"foreign-keys": True}
         first.suspend()
         assert "down" in kinds(check(leader.url, wait=2))
         second.kill()
         wait_until(lambda: "leader" in kinds(check(leader.url, wait=2)), what="no leader")
+
+
+@pytest.mark.before(10, 11, reason="newer servers send their VACUUM through the log")
+def test_automatic_vacuum_is_advice(rqlited_binary: Path, tmp_path: Path) -> None:
+    with running_cluster(
+        rqlited_binary, tmp_path, per_node={2: ("-auto-vacuum-int=1h",)}
+    ) as cluster:
+        assert kinds(check(cluster.leader().url)) == {"vacuum": False}
 
 
 @pytest.mark.parametrize("fk", [True, False])
