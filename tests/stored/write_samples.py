@@ -2,8 +2,10 @@
 
     python tests/stored/write_samples.py FOLDER
 
-`format_1` is this program's output with commit c46f7300. It uses only public interfaces, so that it
-runs with any release. Never write an existing sample again: a new format gets a new folder.
+`format_1` is this program's output with commit c46f7300, before it had `STORED_TIMES`. `format_2` is
+its output with commit e91a5440, and `format_3` with the commit that added that folder. It uses only
+public interfaces, so that it runs with any release. Never write an existing sample again: a new
+format gets a new folder.
 """
 
 import json
@@ -28,6 +30,13 @@ SCHEMA = [
     "CREATE TRIGGER log AFTER INSERT ON item BEGIN "
     "INSERT INTO audit (item, token) SELECT new.id, hex(randomblob(8)) FROM item AS old LIMIT 1; END",
 ]
+# Only format 2 and later can store this trigger.
+STORED_TIMES = [
+    "CREATE TABLE task (due, day)",
+    "CREATE TRIGGER plan AFTER INSERT ON task BEGIN "
+    "UPDATE task SET day = date(new.due) WHERE rowid = new.rowid; END",
+    "INSERT INTO task (due) VALUES ('2020-01-02 03:04')",
+]
 TABLES = ["item", "stock"]
 VALUES = [None, 2**63 - 1, 1.0, float("inf"), "é\0x", b"", b"\0\xff"]
 STOCK = [("é", b"\0", 1), ("é", b"\xff", 2)]
@@ -35,7 +44,7 @@ STOCK = [("é", b"\0", 1), ("é", b"\xff", 2)]
 
 def fill(url, folder):
     with closing(pyrqlite.connect(url, name=NAME, autocommit=True)) as connection:
-        for sql in SCHEMA:
+        for sql in *SCHEMA, *STORED_TIMES:
             connection.execute(sql)
         connection.admin.track()
         with connection.transaction():

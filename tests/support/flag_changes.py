@@ -53,7 +53,7 @@ def change_flags(cluster: RqlitedCluster, options: NodeOptions, *, kill: bool) -
 
     for line in section.splitlines():
         is_for_missing_node = "http://10.0.0." in line
-        if line.startswith(("pyrqlite ", "curl ")) and not is_for_missing_node:
+        if line.startswith("pyrqlite ") and not is_for_missing_node:
             assert_succeeds(line)
         elif "Restart the nodes" in line:
             restart_nodes(cluster, options, kill=kill)

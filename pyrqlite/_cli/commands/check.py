@@ -20,7 +20,8 @@ def add_commands(commands: Commands) -> None:
     parser.add_argument(
         "--no-probes",
         action="store_true",
-        help="skip the compatibility checks, so that at most two Raft entries are written",
+        help="skip the compatibility checks and the check of full-text indexes, so that at most "
+        "two Raft entries are written and no backup is downloaded",
     )
     # The flag's former name, which scripts may still use.
     parser.add_argument(

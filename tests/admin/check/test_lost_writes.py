@@ -9,6 +9,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite._cli import main
+from pyrqlite.admin import check
+from pyrqlite.admin._diagnosis import server_assumptions
 from pyrqlite.admin._diagnosis.lost_writes import find_lost_writes
 from pyrqlite.admin._diagnosis.survey import take_survey
 from tests.support.node_contents import rows, wait_for_replication
@@ -18,7 +20,9 @@ pytestmark = pytest.mark.cluster
 
 
 def test_node_that_has_kept_the_database_lock(
-    cluster_factory: ClusterFactory, capsys: pytest.CaptureFixture[str]
+    cluster_factory: ClusterFactory,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = cluster_factory()
     leader = cluster.leader()
@@ -53,6 +57,17 @@ def test_node_that_has_kept_the_database_lock(
     assert run_check("--read-only") == (0, 0)
     assert run_check("--no-probes") == (1, 2)
     assert f"than others: {damaged.raft_address}." in " ".join(capsys.readouterr().out.split())
+
+    # A server that fails a compatibility check is the most likely one to have skipped writes.
+    failing = server_assumptions.Behaviour("new", "It works.", lambda _: False, is_basic=True)
+    monkeypatch.setattr(server_assumptions, "BEHAVIOURS", (failing,))
+    assert [error.kind for error in check(leader.url).errors] == ["behaviour", "lost"]
+
+    before = damaged.status("store.raft.last_snapshot_index")
+    monkeypatch.undo()
+    assert main(["prepare-upgrade", leader.url, "--yes"]) == 1
+    assert "fewer writes" in capsys.readouterr().out
+    assert damaged.status("store.raft.last_snapshot_index") == before
 
 
 def test_busy_nodes_are_compared_at_one_log_position(cluster_factory: ClusterFactory) -> None:

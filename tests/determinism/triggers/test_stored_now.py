@@ -17,7 +17,8 @@ from tests.support.twin import Twin
 STORE_NOW = "UPDATE item SET due = 'NOW' WHERE id = 1"
 BUMP = "UPDATE item SET n = n + 1 WHERE id = 1"
 DAYS = "CREATE VIEW days AS SELECT id, name, datetime(due) AS day FROM item;"
-FORMATS = "SELECT name FROM sqlite_schema WHERE name GLOB '_pyrqlite_format*'"
+# A new database also has format 3. In an older one, this table alone stops a driver of format 1.
+FORMATS = "SELECT name FROM sqlite_schema WHERE name = '_pyrqlite_format_2'"
 
 
 @pytest.mark.parametrize("mode", MODES)

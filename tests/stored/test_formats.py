@@ -1,4 +1,4 @@
-"""Everything that format 1 stored opens whole, and new data still has that form."""
+"""Everything that each format stored opens whole, and new data still has the newest form."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 import pyrqlite
 from pyrqlite import Connection, ProgrammingError
+from pyrqlite._database.system_tables.stored_format import FORMAT, format_of
 from rqlite_embedded import EmbeddedServer
 from tests.stored.write_samples import (
     NAME,
@@ -26,16 +28,28 @@ from tests.stored.write_samples import (
 from tests.support.clients import query
 from tests.support.plain_http import send_once
 
-SAMPLES = Path(__file__).with_name("format_1")
-TOKENS = json.loads((SAMPLES / "tokens.json").read_text())
 STORED_VALUES = "SELECT value FROM item ORDER BY id"
-# Releases of format 1 ignore these tables.
+# Releases that do not know these tables ignore them.
 ADDED_TABLES = {"_pyrqlite_statistics", "_pyrqlite_term"}
 
 
+def samples(number: int) -> Path:
+    return Path(__file__).with_name(f"format_{number}")
+
+
+@pytest.fixture(params=range(1, FORMAT + 1), ids="format_{}".format)
+def number(request: pytest.FixtureRequest) -> int:
+    return int(request.param)
+
+
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
-    return shutil.copytree(SAMPLES, tmp_path / "samples")
+def folder(number: int, tmp_path: Path) -> Path:
+    return shutil.copytree(samples(number), tmp_path / "samples")
+
+
+@pytest.fixture
+def tokens(folder: Path) -> Any:
+    return json.loads((folder / "tokens.json").read_text())
 
 
 @pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
@@ -66,20 +80,20 @@ def read_file(path: Path, sql: str) -> list[tuple]:
         return file.execute(sql).fetchall()
 
 
-def test_values_and_name(shop: Connection, url: str) -> None:
-    rows = shop.execute(STORED_VALUES, level="none", at_least=TOKENS["last_write"])
+def test_values_and_name(shop: Connection, url: str, tokens: Any) -> None:
+    rows = shop.execute(STORED_VALUES, level="none", at_least=tokens["last_write"])
     assert repr([value for (value,) in rows]) == repr(VALUES)
 
     with closing(pyrqlite.connect(url, name="blog")) as other, pytest.raises(ProgrammingError):
         other.execute(STORED_VALUES)
 
 
-def test_locks_and_reserved_keys(shop: Connection) -> None:
+def test_locks_and_reserved_keys(shop: Connection, tokens: Any) -> None:
     with shop.transaction():
         assert shop.lock("import", wait=False)
         key = shop.execute("INSERT INTO item (code) VALUES ('new')").lastrowid
     assert key == len(VALUES) + 1
-    assert shop.last_write() > TOKENS["last_write"]
+    assert shop.last_write() > tokens["last_write"]
 
 
 def test_pinned_triggers(shop: Connection) -> None:
@@ -93,18 +107,32 @@ def test_pinned_triggers(shop: Connection) -> None:
     assert query(shop, "SELECT count(at) FROM item") == [(count,)]
 
 
-def test_feed_positions_and_tracking(shop: Connection, url: str) -> None:
+def test_writes_keep_the_format(shop: Connection, number: int) -> None:
+    """A higher number would make the release that wrote the sample read-only."""
+    shop.executescript("CREATE TABLE later (a); INSERT INTO item (code) VALUES ('new')")
+    assert format_of([name for (name,) in query(shop, "SELECT name FROM sqlite_schema")]) == number
+
+
+@pytest.mark.parametrize("number", range(2, FORMAT + 1))
+def test_trigger_with_a_stored_time(shop: Connection) -> None:
+    shop.execute("INSERT INTO task (due) VALUES ('now')")
+    [(stored,), (today,)] = query(shop, "SELECT day FROM task ORDER BY rowid")
+    assert stored == "2020-01-02"
+    assert today > stored
+
+
+def test_feed_positions_and_tracking(shop: Connection, url: str, tokens: Any) -> None:
     def changes_after(position: str) -> list[pyrqlite.Change]:
         feed = shop.changes(tables=TABLES, after=position, follow=False)
         with closing(feed):
             return list(feed)
 
     # The first position follows the reset of `item`, so this one follows its third row.
-    rest = changes_after(TOKENS["positions"][3])
+    rest = changes_after(tokens["positions"][3])
     assert [change.key for change in rest if change.table == "item"] == [(4,), (5,), (6,), (7,)]
 
     send_once(url, "POST", "/db/execute", b'["DELETE FROM stock WHERE n = 0"]')
-    later = changes_after(TOKENS["positions"][-1])
+    later = changes_after(tokens["positions"][-1])
     assert [change.row for change in later] == [(*STOCK[1][:2], 3), None]
 
 
@@ -133,7 +161,7 @@ def test_embedded_file(folder: Path) -> None:
     assert int((folder / "db.sqlite-lock").read_text()) > index
 
 
-def test_placeholder_and_lease(shop: Connection, url: str, folder: Path) -> None:
+def test_placeholder_and_lease(shop: Connection, url: str, folder: Path, number: int) -> None:
     placeholder = folder / "placeholder.sqlite"
     program = (
         f"import sqlite3; sqlite3.connect({str(placeholder)!r}).executescript('DELETE FROM stock')"
@@ -141,10 +169,11 @@ def test_placeholder_and_lease(shop: Connection, url: str, folder: Path) -> None
     run_application(url, placeholder, program)
 
     assert query(shop, "SELECT * FROM stock") == []
-    assert placeholder.read_bytes() == (SAMPLES / "placeholder.sqlite").read_bytes()
+    assert placeholder.read_bytes() == (samples(number) / "placeholder.sqlite").read_bytes()
 
 
-def test_new_data_has_the_same_form(folder: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("number", [FORMAT])
+def test_new_data_has_the_same_form(folder: Path, tokens: Any, tmp_path: Path) -> None:
     """If this fails, the change needs a format number or a migration: see docs/protocol.md."""
     write_samples(tmp_path)
 
@@ -164,4 +193,4 @@ def test_new_data_has_the_same_form(folder: Path, tmp_path: Path) -> None:
     placeholder = "placeholder.sqlite"
     assert (tmp_path / placeholder).read_bytes() == (folder / placeholder).read_bytes()
     positions = json.loads((tmp_path / "tokens.json").read_text())["positions"]
-    assert [position[:2] for position in positions] == ["1."] * len(TOKENS["positions"])
+    assert [position[:2] for position in positions] == ["1."] * len(tokens["positions"])
