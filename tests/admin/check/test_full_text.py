@@ -17,7 +17,7 @@ import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._cli import main
 from pyrqlite.admin import Finding, check
-from pyrqlite.admin._backup.full_text import full_text_indexes
+from pyrqlite.admin._backup.full_text import FullTextIndex, _describe, full_text_indexes
 from rqlite_embedded import EmbeddedServer, Options
 from tests.admin.check.staged import kinds
 from tests.support.clients import query
@@ -142,3 +142,9 @@ def test_load_examines_the_result_of_a_script(
     path.write_text(POSTS + EMPTY_INDEX + ending)
     assert main(["load", server.url, str(path)]) == 0
     assert (REBUILD in capsys.readouterr().out) == (not ending)
+
+
+def test_contentless_index_is_not_rebuilt() -> None:
+    repair = _describe(FullTextIndex("bare", is_fts5=True, is_contentless=True)).repair
+    assert "'delete-all'" in repair
+    assert "'rebuild'" not in repair

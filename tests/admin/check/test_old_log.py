@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import shutil
 import sqlite3
 from contextlib import closing
@@ -14,6 +15,7 @@ from pyrqlite._cli import main
 from pyrqlite._database.system_tables.stored_format import format_of
 from pyrqlite._plan.binding.system_table_names import VERSIONS, create
 from pyrqlite.admin import check
+from pyrqlite.admin._backup import loaded_format
 from tests.admin.check.staged import Stage, kinds
 from tests.support.plain_http import post
 from tests.support.servers import RunningServer
@@ -91,3 +93,13 @@ def test_format_after_a_load(
     with closing(write_after):
         write_after.execute("CREATE TABLE later (a)")
     assert stored_format(server.url) == expected
+
+
+def test_load_works_if_the_old_format_cannot_be_read(
+    server: RunningServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A load is the repair for a damaged database."""
+    monkeypatch.setattr(loaded_format, "OWN_TABLES", "SELECT name FROM unreadable")
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+        connection.admin.load(io.BytesIO(OLD_BACKUP.read_bytes()))
+    assert stored_format(server.url) == 2
