@@ -1,0 +1,35 @@
+"""With the default CONN_MAX_AGE, web requests share the helper process of a `file:` database."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from unittest import mock
+
+from django.db.utils import ConnectionHandler
+
+from django_rqlite import file_databases
+from rqlite_embedded import helper
+
+
+def test_requests_share_one_helper_until_a_pause(tmp_path) -> None:
+    target = f"file:{tmp_path / 'app.db'}"
+    handler = ConnectionHandler({"default": {"ENGINE": "django_rqlite", "NAME": target}})
+
+    with (
+        mock.patch.object(helper, "_spawn", wraps=helper._spawn) as spawn,
+        mock.patch.object(file_databases, "IDLE_SECONDS", 3600),
+        closing(handler["default"]) as connection,
+    ):
+        for number in range(3):
+            with connection.cursor() as cursor:
+                cursor.execute(f"CREATE TABLE visit_{number} (day)")
+            connection.close_if_unusable_or_obsolete()
+            assert connection.connection is None
+
+        assert spawn.call_count == 1
+        assert (tmp_path / "app.db-wal").exists()
+
+        _, timer = file_databases._kept.pop(target)
+        timer.cancel()
+        timer.function()
+        assert not (tmp_path / "app.db-wal").exists()
