@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.node_contents import PER_NODE, wait_for_replication
-from tests.support.rqlited import RqlitedCluster, running_cluster
+from tests.support.rqlited import RqlitedCluster, running_cluster, version_of
 from tests.support.servers import reset_server
 
 
@@ -18,7 +18,9 @@ def uneven_nodes(
 ) -> Iterator[RqlitedCluster]:
     """Three nodes. At each snapshot, one node optimizes its database and another vacuums."""
     directory = tmp_path_factory.mktemp("uneven")
-    with running_cluster(rqlited_binary, directory, per_node=PER_NODE) as cluster:
+    # A newer leader would put its maintenance into the log, for all nodes, every millisecond.
+    per_node = PER_NODE if version_of(rqlited_binary) < (10, 10, 2) else {}
+    with running_cluster(rqlited_binary, directory, per_node=per_node) as cluster:
         yield cluster
 
 

@@ -173,7 +173,14 @@ WITHOUT = {
 
 
 @pytest.mark.every_case
-@pytest.mark.parametrize("mechanism", WITHOUT)
+@pytest.mark.parametrize(
+    "mechanism",
+    [
+        "foreign keys",
+        pytest.param("statistics", marks=pytest.mark.before(10, 10, 2, reason="logged ANALYZE")),
+        pytest.param("stored times", marks=pytest.mark.before(10, 9, reason="logged times")),
+    ],
+)
 def test_nodes_differ_without_a_mechanism(
     cluster: RqlitedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mechanism: str
 ) -> None:

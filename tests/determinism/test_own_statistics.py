@@ -18,7 +18,10 @@ from tests.support.servers import NodeFactory
 from tests.support.simulated_processes import as_process
 from tests.support.write_queue import write_by_queue
 
-pytestmark = pytest.mark.rqlited
+pytestmark = [
+    pytest.mark.rqlited,
+    pytest.mark.before(10, 10, 2, reason="newer nodes send their ANALYZE through the log"),
+]
 
 SCHEMA = """
     CREATE TABLE event (id INTEGER PRIMARY KEY, kind INT, day INT);
@@ -127,12 +130,14 @@ def test_analyze_outlasts_a_nodes_own_statistics(node: RqlitedNode, connection: 
     connection.execute(REPORT)
 
     assert rows(node, STATISTICS) == shared
-    assert rows(node, "SELECT 1 FROM sqlite_stat1 WHERE idx = 'by_events'") == []
+    assert rows(node, "SELECT 1 FROM _pyrqlite_statistics WHERE idx = 'by_events'") == [(1,)]
 
 
 @pytest.mark.parametrize("setup", ["SELECT 1", "ANALYZE"])
 def test_write_takes_one_request(node: RqlitedNode, connection: Connection, setup: str) -> None:
     connection.execute(setup)
+    snapshot(node)
+    connection.execute(REPORT)  # it adopts what the node has gathered
     connection.execute(REPORT)
     snapshot(node)
 

@@ -162,6 +162,7 @@ class TestTemporaryTables:
         execute(with_tables, "CREATE TEMP TABLE mine(v)", "DROP TABLE mine")
 
 
+@pytest.mark.before(10, 11, reason="newer nodes send their VACUUM through the log")
 class TestRenumberedRowids:
     """Rowids in a table without an INTEGER PRIMARY KEY, after one node runs VACUUM."""
 
@@ -198,6 +199,7 @@ class TestRenumberedRowids:
         assert differing_tables(renumbered_cluster) == set()
 
 
+@pytest.mark.before(10, 10, 2, reason="newer nodes send their ANALYZE through the log")
 class TestStatistics:
     """`sqlite_stat1` exists on only one node, so `sqlite_schema` differs too."""
 
