@@ -53,6 +53,10 @@ def test_table(db: Connection, capsys: Output, server: RunningServer) -> None:
     ]
 
 
+def test_unknown_pragma_prints_nothing(capsys: Output, server: RunningServer) -> None:
+    assert printed(capsys, server.url, "PRAGMA integrty_check") == ""
+
+
 @pytest.mark.parametrize(
     ("mode", "row"),
     [
