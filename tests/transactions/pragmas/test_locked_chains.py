@@ -58,7 +58,7 @@ def test_cheapest_mark_that_keeps_the_results(connection, writes, uses_savepoint
         connection.commit()
         [commit] = [request for request in counting.requests if b"ROLLBACK" in request.body]
 
-        assert (b"pragma_read_uncommitted" not in commit.body) == uses_savepoints
+        assert (b"pragma_analysis_limit" not in commit.body) == uses_savepoints
         assert contents(connection) == contents(oracle)
 
 
