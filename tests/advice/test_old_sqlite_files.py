@@ -15,6 +15,7 @@ import pytest
 import pyrqlite
 from tests.support.advice import assert_rows, cascading_writer, connect, run_command
 from tests.support.guides import files
+from tests.support.node_contents import integrity_of
 from tests.support.rqlited import RqlitedCluster
 
 SCHEMA = """
@@ -107,7 +108,7 @@ def test_repair_computed_values(cluster: RqlitedCluster, tmp_path: Path) -> None
     assert_rows(cluster, "SELECT * FROM film WHERE stars = 4.3", [(1, "Down", 4.35, 4.3)])
     assert_rows(cluster, "SELECT * FROM review", [(1, 0.1 + 0.2)])
     assert_rows(cluster, "SELECT rowid FROM search('30000000000000004')", [(1,)])
-    assert_rows(cluster, "SELECT * FROM pragma_integrity_check('film')", [("ok",)])
+    assert [integrity_of(node) for node in cluster.nodes] == ["ok"] * len(cluster.nodes)
 
 
 @pytest.mark.slow

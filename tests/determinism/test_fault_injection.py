@@ -13,6 +13,7 @@ from tests.determinism.fault_injection import CLOCKED_TABLES, INVARIANTS, FaultI
 from tests.support.node_contents import (
     contents,
     differing_tables,
+    integrity_of,
     replay,
     rows,
     wait_for_replication,
@@ -57,6 +58,7 @@ def check_nodes(injector: FaultInjector, cluster: RqlitedCluster) -> set[str]:
         assert ids == held[0]
     for node in cluster.nodes:
         assert {query: rows(node, query)[0] for query in INVARIANTS} == INVARIANTS
+        assert integrity_of(node) == "ok"
     return held[0]
 
 

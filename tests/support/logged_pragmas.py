@@ -23,7 +23,9 @@ _MAX_BYTES = 1 << 18
 # A dry run sends this as a wire statement of its own, and nothing depends on its result.
 _MAY_FAIL = "PRAGMA cache_spill = 16384"
 _STRING_OR_COMMENT = re.compile(r"'[^']*'|--[^\n]*|/\*.*?\*/", re.DOTALL)
-_PRAGMA = re.compile(r"""\bpragma\s+(?:["`\[]?\w+["`\]]?\s*\.\s*)?["`\[]?(\w+)["`\]]?\s*([=(]?)""")
+_PRAGMA = re.compile(
+    r"""(?:^|;)\s*pragma\s+(?:["`\[]?\w+["`\]]?\s*\.\s*)?["`\[]?(\w+)["`\]]?\s*([=(]?)"""
+)
 _TABLE = re.compile(r"""\b(?:from|join|,)\s*(?:\w+\.)?["`\[]?pragma_(\w+)["`\]]?""")
 
 

@@ -5,8 +5,11 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from functools import partial
 from typing import Any
+
+import apsw
 
 from tests.support.rqlited import RqlitedCluster, RqlitedError, RqlitedNode, wait_until
 
@@ -69,6 +72,14 @@ def snapshot(node: RqlitedNode) -> None:
     response = node.send("POST", "/snapshot")
     if response.status not in (200, 204) and "nothing new" not in response.text:
         raise RqlitedError(f"{node} made no snapshot: {response}")
+
+
+def integrity_of(node: RqlitedNode) -> str | list[str]:
+    """Check a copy of a node's own database, because newer nodes deny the check to their readers."""
+    image = node.send("GET", "/db/backup?noleader&fmt=delete").body
+    with closing(apsw.Connection(":memory:")) as copy:
+        copy.deserialize("main", image)
+        return copy.pragma("integrity_check")
 
 
 def trigger_maintenance(cluster: RqlitedCluster) -> None:

@@ -130,6 +130,7 @@ def test_a_file_changed_by_hand(
     assert main(["verify", url, "--watch", "0"]) == 0
 
 
+@pytest.mark.before(10, 9, reason="newer nodes replay an entry with its original time")
 def test_timestamp_defaults_diverge_after_a_restart(
     empty_cluster: RqlitedCluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -167,6 +168,7 @@ def test_timestamp_defaults_diverge_after_a_restart(
     assert verify(leader.url).equal
 
 
+@pytest.mark.before(10, 3, reason="newer nodes restore such a file from their snapshot")
 def test_file_changed_while_the_node_is_stopped(empty_cluster: RqlitedCluster) -> None:
     leader, follower = empty_cluster.leader(), empty_cluster.followers()[0]
     execute(
