@@ -1,4 +1,4 @@
-"""A node's own `PRAGMA optimize` changes neither a write's rows nor the application's statistics."""
+"""A node's own `PRAGMA optimize` does not change a write's rows. The leader's statistics are kept."""
 
 from __future__ import annotations
 
@@ -118,19 +118,21 @@ def test_statistics_of_an_earlier_release_are_kept(node: RqlitedNode) -> None:
     assert rows(node, STATISTICS) == [("event", "by_day", "77 7"), ("event", "by_kind", "77 7")]
 
 
-def test_analyze_outlasts_a_nodes_own_statistics(node: RqlitedNode, connection: Connection) -> None:
+def test_leaders_own_statistics_replace_those_of_analyze(
+    node: RqlitedNode, connection: Connection
+) -> None:
     connection.execute("ANALYZE")
     connection.execute("UPDATE sqlite_stat1 SET stat = '1 1' WHERE tbl = 'event'")
-    shared = rows(node, STATISTICS)
     connection.execute("CREATE INDEX by_events ON report (events)")
     connection.execute(REPORT)
 
     snapshot(node)
-    assert rows(node, "SELECT 1 FROM sqlite_stat1 WHERE idx = 'by_events'")
+    gathered = rows(node, STATISTICS)
     connection.execute(REPORT)
 
-    assert rows(node, STATISTICS) == shared
-    assert rows(node, "SELECT 1 FROM _pyrqlite_statistics WHERE idx = 'by_events'") == [(1,)]
+    assert gathered == [("event", "by_day", "200 1"), ("event", "by_kind", "200 67")]
+    assert rows(node, STATISTICS.replace("sqlite_stat1", "_pyrqlite_statistics")) == gathered
+    assert rows(node, STATISTICS) == gathered
 
 
 @pytest.mark.parametrize("setup", ["SELECT 1", "ANALYZE"])
