@@ -30,6 +30,7 @@ def test_requests_share_one_helper_until_a_pause(tmp_path) -> None:
         assert (tmp_path / "app.db-wal").exists()
 
         _, timer = file_databases._kept.pop(target)
+        assert timer.is_alive()
         timer.cancel()
         timer.function()
         assert not (tmp_path / "app.db-wal").exists()
