@@ -138,9 +138,11 @@ def row_limit(
     triggers = delete_triggers(name, schema)
     for trigger in triggers:
         step = _step_of(trigger, schema)
-        if not all(each.is_intact for each in step.triggers):
+        if not all(trigger.is_intact for trigger in step.triggers):
             problem = "cannot be parsed, or fires a trigger that cannot"
-        elif any(may_read_earlier_rowid(each, schema, is_ignoring=False) for each in step.triggers):
+        elif any(
+            may_read_earlier_rowid(trigger, schema, is_ignoring=False) for trigger in step.triggers
+        ):
             problem = "may read the last_insert_rowid() of an earlier statement"
         elif trigger.fires_after:
             problem = _why_not_later(step, statement, name, on_update, schema)
@@ -150,8 +152,8 @@ def row_limit(
             return Limit(0, f"trigger {trigger.name} {problem}")
 
     # With several rows, the driver finishes each step for all of them before it begins the next.
-    before = _step([each for each in triggers if not each.fires_after], [], schema)
-    after = _step([each for each in triggers if each.fires_after], [], schema)
+    before = _step([trigger for trigger in triggers if not trigger.fires_after], [], schema)
+    after = _step([trigger for trigger in triggers if trigger.fires_after], [], schema)
     shared = {name} & (before.named | on_delete.written)
     for first, second in combinations((before, on_delete, after), 2):
         shared |= first.shared_with(second)

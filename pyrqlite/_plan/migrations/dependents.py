@@ -30,7 +30,7 @@ def affected_by_rename(table: str, schema: Schema) -> set[SchemaObject]:
         views = views_in([code.definition], schema)
         if any(fold(view.name) in broken for view in views):
             return True
-        return any(table in relations_in(each.definition) for each in (code, *views))
+        return any(table in relations_in(source.definition) for source in (code, *views))
 
     views = broken | {name for name, view in schema.views.items() if is_affected(view)}
     owners = set(views)
