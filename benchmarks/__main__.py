@@ -1,7 +1,5 @@
 """Compare the driver's performance with other clients and databases. See benchmarks/README.md."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 

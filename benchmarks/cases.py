@@ -1,7 +1,5 @@
 """The workloads timed by the `peers` benchmark."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Measure the change log's write overhead by alternately tracking and untracking a table."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

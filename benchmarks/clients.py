@@ -3,8 +3,6 @@
 Client libraries are imported lazily, because each is installed in a separate virtual environment.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import threading

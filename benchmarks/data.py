@@ -1,7 +1,5 @@
 """Deterministic sample data and SQL statements for the benchmarks."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache
 

@@ -1,7 +1,5 @@
 """Create and cache a virtual environment for each benchmarked client."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

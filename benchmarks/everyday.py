@@ -1,7 +1,5 @@
 """Compare CPU time and memory with sqlite3 on IN lists, batches, Django tests and fetchall."""
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import sys

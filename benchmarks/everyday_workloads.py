@@ -4,8 +4,6 @@ Each workload prepares a database and returns the function to measure. `target` 
 or None for an in-memory sqlite3 database. Imports are local, so that a process's memory includes only what it uses.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 import time

@@ -1,7 +1,5 @@
 """Load rows in chunks in one transaction, on three nodes and on PostgreSQL, beside another writer."""
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import resource

@@ -1,7 +1,5 @@
 """Compare the driver with other rqlite clients on a single node."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

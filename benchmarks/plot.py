@@ -1,7 +1,5 @@
 """Plot the speed ratios, if matplotlib is installed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

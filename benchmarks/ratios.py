@@ -1,7 +1,5 @@
 """Speed ratios from paired timings."""
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections.abc import Iterable, Mapping, Sequence

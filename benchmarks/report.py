@@ -1,7 +1,5 @@
 """Format benchmark results as text tables and JSON."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

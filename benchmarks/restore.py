@@ -1,7 +1,5 @@
 """Restore a large file into three nodes as the guide does, and then replace a node."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Time the clients in interleaved rounds, so that machine and server load affect them equally."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

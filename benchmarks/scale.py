@@ -1,7 +1,5 @@
 """Compare the driver with bare HTTP on large-table aggregates and long transactions."""
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import sys

@@ -1,7 +1,5 @@
 """Start and administer rqlited or the embedded server for a benchmark."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

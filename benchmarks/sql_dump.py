@@ -1,7 +1,5 @@
 """Load the driver's own SQL dump, and compare the node's cost with that of the `sqlite3` shell."""
 
-from __future__ import annotations
-
 import argparse
 import resource
 import shutil

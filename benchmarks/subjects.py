@@ -1,7 +1,5 @@
 """The client libraries ("subjects") compared by the `peers` benchmark."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The worker process for one client. Reads commands from stdin and writes JSON lines to stdout."""
 
-from __future__ import annotations
-
 import gc
 import importlib.metadata
 import json

@@ -3,8 +3,6 @@
 Each backup's metadata file records the path of this class, so the path must not change.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Sequence
 from typing import IO

@@ -4,8 +4,6 @@ For an unknown backend, that package uses `dumpdata` and `loaddata`, which cut m
 the rows that were added after the backup.
 """
 
-from __future__ import annotations
-
 from django.conf import settings
 
 _CONNECTOR = "django_rqlite.backup_connector.RqliteConnector"

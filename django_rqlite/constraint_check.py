@@ -11,8 +11,6 @@ The second check is outside the transaction's read set, so use this module only 
 that will be rolled back.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Convert result values by their column's type, as `sqlite3` does for Django's SQLite backend."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 from operator import itemgetter
@@ -14,7 +12,7 @@ from pyrqlite import PARSE_COLNAMES, PARSE_DECLTYPES, hooks
 from pyrqlite.row import RowFactory
 from pyrqlite.types import column_name, convert, converter_names
 
-Columns = Sequence[tuple[Any, ...]]  # as in `cursor.description`
+type Columns = Sequence[tuple[Any, ...]]  # as in `cursor.description`
 
 _DETECT_TYPES = PARSE_DECLTYPES | PARSE_COLNAMES
 _PARSERS: dict[str, Callable[[str], Any]] = {

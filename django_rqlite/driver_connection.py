@@ -1,7 +1,5 @@
 """The driver connection that Django exposes as `connection.connection`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NoReturn
 

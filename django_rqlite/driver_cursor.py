@@ -1,7 +1,5 @@
 """The cursor of `connection.connection`, and the base class of Django's own cursor."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable
 from functools import partial

@@ -1,7 +1,5 @@
 """Feature flags that differ from Django's SQLite backend."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from django.db.backends.sqlite3.features import DatabaseFeatures as SQLiteFeatures

@@ -5,8 +5,6 @@ takes much longer than most requests. The extra connection ends after a pause, s
 can still delete or replace the file while the site is running.
 """
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 

@@ -11,8 +11,6 @@ hashes, so these require server extensions. On a server that has `tan()`, `COT(a
 '(1.0/tan(angle))'
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Container

@@ -1,7 +1,5 @@
 """Schema introspection for `inspectdb` and migrations."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from typing import Any

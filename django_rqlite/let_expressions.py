@@ -10,8 +10,6 @@ allowed, as in the schema, the compiler inlines it by substituting the value for
 ('(("x"|(%s))-("x"&(%s)))', [5, 5])
 """
 
-from __future__ import annotations
-
 import enum
 import itertools
 import re

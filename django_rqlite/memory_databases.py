@@ -5,8 +5,6 @@ after each request. This module holds an extra connection until the process exit
 database is destroyed.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pyrqlite

@@ -1,7 +1,5 @@
 """Restore an HTTP request to its original state before a view is retried."""
 
-from __future__ import annotations
-
 import copy
 import os
 from collections.abc import Iterable

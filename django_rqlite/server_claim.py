@@ -10,8 +10,6 @@ therefore claims its server by creating a table, and lists the other tables in i
 | is empty          | all, because a run is in progress or has been killed |
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pyrqlite

@@ -6,8 +6,6 @@ duration is a blob, which tells it from the dates that other branches return. It
 which sum it belongs to.
 """
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any
 

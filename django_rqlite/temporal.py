@@ -11,8 +11,6 @@ For example, `django_date_trunc('month', created, ...)` becomes:
 (WITH _bound(a) AS (SELECT created) SELECT strftime('%%Y-%%m-01',substr(a,1,19)) FROM _bound)
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -22,7 +20,7 @@ from django.db.utils import OperationalError
 from django_rqlite.let_expressions import bind
 from django_rqlite.zones import wall_offset_sql, zone
 
-Sql = tuple[str, tuple[object, ...]]
+type Sql = tuple[str, tuple[object, ...]]
 
 _VALUE = "a"  # the operand's name in a let-expression
 _DAY = 86_400_000_000  # microseconds

@@ -4,8 +4,6 @@ The data comes from the TZif files that `zoneinfo` uses (RFC 8536). Each file li
 transitions and their offsets, followed by a rule for all later times.
 """
 
-from __future__ import annotations
-
 import bisect
 import datetime
 import importlib.resources

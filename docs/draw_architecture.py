@@ -3,8 +3,6 @@
 The layers are declared in `tests/support/layers.py`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ One client inserts rows into a three-node cluster, and the leader is killed afte
 Requires rqlited and matplotlib.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Capture harlequin.svg: `python docs/draw_harlequin.py`. Requires rqlited and Harlequin."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import closing

@@ -7,8 +7,6 @@ Requires rqlited, matplotlib, fastapi, httpx, opentelemetry-sdk and
 opentelemetry-instrumentation-fastapi.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from threading import Thread

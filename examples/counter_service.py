@@ -3,8 +3,6 @@
 Usage: python counter_service.py URL PORT
 """
 
-from __future__ import annotations
-
 import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 

@@ -4,8 +4,6 @@ With rqlited on the PATH, the demo starts three nodes and kills the leader. With
 demo kills and restarts the embedded server. With a URL, it uses that server and kills nothing.
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import queue

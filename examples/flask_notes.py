@@ -5,8 +5,6 @@ Usage:
     python examples/flask_notes.py sqlite+rqlite://localhost:4001/app
 """
 
-from __future__ import annotations
-
 import sys
 
 from flask import Flask, request

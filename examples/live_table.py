@@ -6,8 +6,6 @@ Open the page in two browsers and post a message: it appears in both within a se
 browser, the application follows the change feed and resends the latest messages after a change.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import AsyncIterator

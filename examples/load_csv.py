@@ -1,7 +1,5 @@
 """Load a CSV file into a table, and print the first rows: python load_csv.py URL FILE TABLE"""
 
-from __future__ import annotations
-
 import csv
 import sys
 from collections.abc import Iterator

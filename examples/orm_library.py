@@ -3,8 +3,6 @@
 Usage: python examples/orm_library.py rqlite://localhost:4001/app
 """
 
-from __future__ import annotations
-
 import datetime as dt
 import sys
 

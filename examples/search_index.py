@@ -6,8 +6,6 @@ The index is an FTS5 table in a local SQLite file. Each change is committed toge
 position, so the script can be killed at any time and resumes where it left off.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 import time

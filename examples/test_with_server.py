@@ -1,7 +1,5 @@
 """An example test that uses the `rqlite_server` fixture. Requires the `embedded` extra."""
 
-from __future__ import annotations
-
 import pyrqlite
 from rqlite_embedded import EmbeddedServer
 

@@ -5,8 +5,6 @@ Usage: python todo_service.py URL PORT
 GET /todos, POST /todos {"texts": [...]}, POST /todos/1/done, POST /swap {"one": 1, "other": 2}
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -3,8 +3,6 @@
 Usage: python transfer.py URL FROM TO AMOUNT
 """
 
-from __future__ import annotations
-
 import sys
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Starts `pyrqlite shell` for the Django backend. Like `hooks`, it is not meant for applications."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Error messages never quote the input, because a malformed address may contain a password.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from ipaddress import IPv6Address

@@ -4,37 +4,27 @@ Rows are tuples by default. A row factory converts each tuple to another type: a
 `Row`, a dict, a named tuple or an instance of your own class.
 """
 
-from __future__ import annotations
-
 from collections import namedtuple
 from collections.abc import Callable
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, SupportsIndex
+from typing import Any, Protocol, Self, SupportsIndex, TypeVar
 
 from pyrqlite._runtime.cache import sized_cache
 
-if TYPE_CHECKING:
-    from typing import Protocol, Self
-
-    # Type checkers bundle typing_extensions. The TypeVar default is not needed at run time.
-    from typing_extensions import TypeVar
-
-    # The type of a row. Without a row factory it is Any, as in `sqlite3`.
-    R = TypeVar("R", default=Any)
-
-    class HasNames(Protocol):
-        """The part of the cursor interface that row factories use."""
-
-        @property
-        def column_names(self) -> tuple[str, ...]: ...
-else:
-    from typing import TypeVar
-
-    R = TypeVar("R")
-
 __all__ = ["Row", "class_row", "dict_row", "namedtuple_row", "scalar_row"]
 
-T = TypeVar("T")
+# The type of a row. Without a row factory it is Any, as in `sqlite3`. It is not a type parameter,
+# because `get_type_hints` cannot find a class's parameters in a method's string annotations.
+R = TypeVar("R", default=Any)
+
+
+class HasNames(Protocol):
+    """The part of the cursor interface that row factories use."""
+
+    @property
+    def column_names(self) -> tuple[str, ...]: ...
+
+
 # Called with the cursor and the values of a row.
 RowFactory = Callable[[Any, tuple[Any, ...]], R]
 
@@ -153,7 +143,7 @@ def scalar_row(cursor: HasNames, values: tuple[Any, ...], /) -> Any:
     return values[0]
 
 
-def class_row(make: Callable[..., T]) -> RowFactory[T]:
+def class_row[T](make: Callable[..., T]) -> RowFactory[T]:
     """Return a row factory that builds instances of a class.
 
     Args:

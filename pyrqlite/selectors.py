@@ -4,8 +4,6 @@ The `read_from` option accepts any `NodeSelector`. Selectors let reads avoid a d
 leader when the consistency level permits it.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ It provides all of the standard module's names. Operations that a cluster cannot
 error that suggests an alternative.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 from collections.abc import Callable

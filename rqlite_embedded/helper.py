@@ -15,8 +15,6 @@ them all. A server in the application's process could therefore lose commits.
 The application imports this module instead of the server. The helper runs `local.serve`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """Find the SQLite file that a path or a `file:` name stands for."""
 
-from __future__ import annotations
-
 import os
 
 _MEMORY = ":memory:"

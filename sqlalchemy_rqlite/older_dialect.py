@@ -3,8 +3,6 @@
 Both distributions install a `sqlalchemy_rqlite` package, so they overwrite each other's files.
 """
 
-from __future__ import annotations
-
 from importlib.metadata import PackageNotFoundError, version
 
 OLDER = "sqlalchemy-rqlite"

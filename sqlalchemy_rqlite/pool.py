@@ -3,22 +3,18 @@
 SQLAlchemy's default pool becomes bound to the first event loop that waits for a connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from sqlalchemy.pool import AsyncAdaptedQueuePool, ConnectionPoolEntry
 from sqlalchemy.util import await_only
 from sqlalchemy.util.queue import Empty, Queue
 
-T = TypeVar("T")
 
-
-class _AnyLoopQueue(Queue[T]):
+class _AnyLoopQueue[T](Queue[T]):
     """A queue that tasks can wait on from any event loop or thread."""
 
     def __init__(self, maxsize: int = 0, use_lifo: bool = False) -> None:

@@ -1,7 +1,5 @@
 """Provisioning hooks, imported only by SQLAlchemy's test plugin."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from sqlalchemy import URL, Engine

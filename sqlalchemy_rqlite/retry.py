@@ -1,11 +1,9 @@
 """Retry SQLAlchemy transactions after conflicts."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from typing import Any, TypeVar, overload
+from typing import Any, overload
 
 import tenacity
 from sqlalchemy import Connection, Engine, event
@@ -16,24 +14,22 @@ from pyrqlite import SerializationError, UniqueConflictError, conflict_retry
 from pyrqlite.hooks import Attempts
 from sqlalchemy_rqlite.base import RqliteDialect
 
-S = TypeVar("S", bound=Session)
-T = TypeVar("T")
 _ATTEMPTS = "rqlite attempts"
 
 
 @overload
-def run_transaction(
+def run_transaction[T](
     bind: Engine | Connection,
     function: Callable[[Connection], T],
     retry: tenacity.Retrying | None = None,
 ) -> T: ...
 @overload
-def run_transaction(
+def run_transaction[S: Session, T](
     bind: sessionmaker[S] | scoped_session[S] | S,
     function: Callable[[S], T],
     retry: tenacity.Retrying | None = None,
 ) -> T: ...
-def run_transaction(
+def run_transaction[T](
     bind: Any, function: Callable[[Any], T], retry: tenacity.Retrying | None = None
 ) -> T:
     """Run `function` in a transaction, retrying after conflicts.

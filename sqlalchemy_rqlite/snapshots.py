@@ -4,8 +4,6 @@ SQLAlchemy sends no BEGIN, so the driver cannot distinguish `engine.begin()` and
 from autobegin. An autobegin transaction may stay open indefinitely and must keep seeing new rows.
 """
 
-from __future__ import annotations
-
 import functools
 from typing import Any
 from weakref import WeakSet

@@ -1,7 +1,5 @@
 """Start the servers with TLS and users, and create the tables."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The job for `pyrqlite.connect` and psycopg."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

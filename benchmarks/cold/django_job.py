@@ -1,7 +1,5 @@
 """The job for Django's ORM."""
 
-from __future__ import annotations
-
 import django
 from django.apps import apps
 from django.conf import settings

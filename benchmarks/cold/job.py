@@ -4,8 +4,6 @@ Run as a program, this module is the new interpreter. Its imports count toward t
 imports only the interface and the driver that it is asked for.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -1,7 +1,5 @@
 """The Django models of the two tables that a job uses."""
 
-from __future__ import annotations
-
 from django.db import models
 
 

@@ -1,7 +1,5 @@
 """The job for SQLAlchemy's ORM."""
 
-from __future__ import annotations
-
 import sqlalchemy as sa
 from sqlalchemy import orm
 

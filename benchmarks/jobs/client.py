@@ -1,7 +1,5 @@
 """The functions that run in a client process. Models can be imported only after `set_up`."""
 
-from __future__ import annotations
-
 import time
 from threading import Event
 from urllib.parse import urlsplit

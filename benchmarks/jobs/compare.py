@@ -1,7 +1,5 @@
 """Run Django's nightly jobs on three nodes and on PostgreSQL, beside another writer."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

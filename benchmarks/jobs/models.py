@@ -1,7 +1,5 @@
 """The tables of a Django shop, and their rows."""
 
-from __future__ import annotations
-
 import hashlib
 from datetime import UTC, datetime, timedelta
 from typing import Any

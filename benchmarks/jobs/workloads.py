@@ -4,8 +4,6 @@ Each job takes the initial number of orders, and returns a description of its wo
 order on one database. None overwrites another's changes, so one final comparison checks them all.
 """
 
-from __future__ import annotations
-
 from decimal import Decimal
 from uuid import NAMESPACE_OID, uuid5
 

@@ -1,7 +1,5 @@
 """The measured requests, and the shop's URLs. Import this module after `django.setup()`."""
 
-from __future__ import annotations
-
 from random import sample
 from time import perf_counter
 from typing import Any

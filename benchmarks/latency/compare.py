@@ -1,7 +1,5 @@
 """Compare the latency of write requests with PostgreSQL's, at several network delays."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

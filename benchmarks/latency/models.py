@@ -1,7 +1,5 @@
 """The Django models of a small shop."""
 
-from __future__ import annotations
-
 from django.db import models
 
 

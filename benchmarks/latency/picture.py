@@ -1,7 +1,5 @@
 """Draw the bar chart of request times in docs/latency.svg."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 

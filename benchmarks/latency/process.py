@@ -1,7 +1,5 @@
 """Run an application in a worker process, which has its own Django settings."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Migrate, purge, back up and verify a large database on three nodes, beside live traffic."""
 
-from __future__ import annotations
-
 import argparse
 import tempfile
 import time

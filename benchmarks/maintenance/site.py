@@ -1,7 +1,5 @@
 """A Django application with one large table, and the migrations that the benchmark applies."""
 
-from __future__ import annotations
-
 import sys
 from importlib import import_module
 from pathlib import Path

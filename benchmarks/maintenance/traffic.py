@@ -1,7 +1,5 @@
 """Visitors who read and write in processes of their own while an operation runs."""
 
-from __future__ import annotations
-
 import multiprocessing
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Choose the checkout from which a child process imports the driver."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

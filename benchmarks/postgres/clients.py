@@ -1,7 +1,5 @@
 """Blocking and asyncio clients for rqlite and PostgreSQL."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache
 from random import Random, random, uniform

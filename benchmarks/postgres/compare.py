@@ -1,7 +1,5 @@
 """Compare a three-node rqlite cluster with replicated PostgreSQL, or with an older driver."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

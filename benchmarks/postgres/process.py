@@ -4,8 +4,6 @@ The child imports this module before it knows which checkout to use, so module-l
 not load pyrqlite.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from multiprocessing import get_context

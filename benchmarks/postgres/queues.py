@@ -3,8 +3,6 @@
 Workers are processes, because the driver would merge requests from threads in the same process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
 from functools import cache

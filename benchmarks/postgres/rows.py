@@ -1,7 +1,5 @@
 """The workload and client count for each row in the PostgreSQL comparison table."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Run a local PostgreSQL primary with two standbys, one of which must acknowledge each commit."""
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

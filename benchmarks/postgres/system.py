@@ -1,7 +1,5 @@
 """One side of the comparison: a database with all tables, and its clients."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial

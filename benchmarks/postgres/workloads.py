@@ -1,7 +1,5 @@
 """Two transaction workloads and two single statements, in SQL that both systems accept."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

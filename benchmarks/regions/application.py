@@ -1,7 +1,5 @@
 """A page and a write request in both frameworks. Import this module after `django.setup()`."""
 
-from __future__ import annotations
-
 from time import perf_counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Compare a site that has servers and workers in three regions with the same site on PostgreSQL."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

@@ -4,8 +4,6 @@ The leader or primary is in region A. All replication runs between it and the ot
 each of those needs only one delayed link.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Compare Django requests, transactions and reads with and without a local replica."""
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import sys

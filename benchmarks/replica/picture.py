@@ -1,7 +1,5 @@
 """Draw the bar chart of Django page times in docs/replica.svg."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A TCP proxy that simulates network latency."""
 
-from __future__ import annotations
-
 import queue
 import socket
 import threading

@@ -3,8 +3,6 @@
 Import this module after `django.setup()`. Each function takes a database alias.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from django.db import connections, models, transaction

@@ -1,7 +1,5 @@
 """A Sphinx extension that links the types in the API reference and keeps the build working offline."""
 
-from __future__ import annotations
-
 import logging
 import re
 from pkgutil import resolve_name

@@ -1,7 +1,5 @@
 """Collect syslog messages in rqlite, and search them from a browser or a terminal."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

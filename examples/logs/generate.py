@@ -1,7 +1,5 @@
 """Generate sample log lines for the demo."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

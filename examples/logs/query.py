@@ -1,7 +1,5 @@
 """The query language: `login -GET host:fisher severity<=warning since:1h "exact phrase"`."""
 
-from __future__ import annotations
-
 import re
 from datetime import datetime
 from typing import NamedTuple
@@ -121,7 +119,7 @@ def _parse_time(value: str, now: float) -> int:
         return round((now - int(ago[1]) * _SECONDS[ago[2]]) * 1_000_000)
     try:
         return round(datetime.fromisoformat(value).timestamp() * 1_000_000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ValueError(
             "write a time as 90s, 15m, 1h, 7d, 2026-12-18 or 2026-12-18T10:30"
         ) from None

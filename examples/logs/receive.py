@@ -1,7 +1,5 @@
 """Syslog over UDP, TCP and TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Log storage in rqlite: one table and full-text index per day, plus per-minute line counts."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Sequence

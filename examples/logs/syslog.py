@@ -1,7 +1,5 @@
 """Syslog framing (RFC 6587) and message parsing (RFC 5424 and RFC 3164)."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
@@ -75,7 +73,7 @@ def parse(octets: bytes, sender: str, arrival: float) -> Message:
 def _rfc3339(text: str) -> int | None:
     try:
         return (datetime.fromisoformat(text).astimezone(UTC) - _EPOCH) // _MICROSECOND
-    except (ValueError, OverflowError):  # overflow: the UTC year would be 0 or 10000
+    except ValueError, OverflowError:  # overflow: the UTC year would be 0 or 10000
         return None
 
 

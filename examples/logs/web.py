@@ -1,7 +1,5 @@
 """The web interface and its JSON API."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import ipaddress

@@ -5,8 +5,6 @@ values, or from its declared type if they are all NULL. DataError is raised if n
 can represent the values exactly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

@@ -1,19 +1,13 @@
 """Give a `connect` function the options as its arguments, and list them in its docstring."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import inspect
 from collections.abc import Callable
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from pyrqlite.errors import hides_locals
 from pyrqlite.options import Options, make_options
-from pyrqlite.row import R
-
-P = ParamSpec("P")
-C = TypeVar("C")
 
 
 def describe(declaration: Any) -> str:
@@ -26,7 +20,7 @@ def describe(declaration: Any) -> str:
     return "\n".join(lines)
 
 
-def takes_options(
+def takes_options[C, **P, R = Any](
     options: Callable[P, Options[R]],
 ) -> Callable[[Callable[[Options[R]], C]], Callable[P, C]]:
     """Return a decorator for a function whose only argument is an `Options` object.

@@ -5,11 +5,9 @@ in both the synchronous and asyncio drivers, without hooks in the transports. Fl
 if there are listeners.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._protocol.spool import Spool
@@ -19,10 +17,8 @@ from pyrqlite._transport.sans_io import Flow, Response, Send, SendAll, SendResul
 from pyrqlite.errors import Error, SerializationError
 from pyrqlite.events import Call, SentRequest, listeners, running_call
 
-T = TypeVar("T")
 
-
-def observed(flow: Flow[T], nodes: NodePool) -> Flow[T]:
+def observed[T](flow: Flow[T], nodes: NodePool) -> Flow[T]:
     """Run `flow`, record its activity in a `Call`, and notify the listeners when it ends."""
     call = Call(time.time())
     began = time.monotonic()
@@ -106,7 +102,7 @@ def _operation(call: Call) -> str:
 
     try:
         return parse_padded(call.statement).verb
-    except (Error, UnicodeError):  # a script, or not a statement
+    except Error, UnicodeError:  # a script, or not a statement
         return ""
 
 

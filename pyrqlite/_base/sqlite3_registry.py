@@ -10,8 +10,6 @@ Python and a few libraries register entries with `sqlite3` too. These do not cou
 would otherwise change the format in which an application has been storing its values.
 """
 
-from __future__ import annotations
-
 import datetime
 import decimal
 import math
@@ -19,21 +17,19 @@ import sqlite3
 from collections import ChainMap
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from pyrqlite import types
 from pyrqlite._engine.parameter_source import AdaptedSets
 from pyrqlite._sql.numeric_placeholders import by_appearance, may_differ
 from pyrqlite.types import Adapter, Converter
 
-K = TypeVar("K")
-
 _LIBRARIES = ("sqlite3.dbapi2", "django.db.backends.sqlite3.base", "pandas.io.sql", "peewee")
 _LIBRARY_TYPES = (datetime.date, datetime.datetime, datetime.time, decimal.Decimal)
 _LIBRARY_NAMES = ("DATE", "DATETIME", "TIME", "TIMESTAMP")
 
 
-class _Selection(Generic[K]):
+class _Selection[K]:
     """The result of `select`, which is computed again only after one of the `registries` changes."""
 
     def __init__(self, select: Callable[[], dict[K, Any]], *registries: dict[Any, Any]) -> None:

@@ -1,7 +1,5 @@
 """Argument handling shared by the subcommands: URLs, passwords and confirmation prompts."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import getpass
@@ -10,13 +8,13 @@ import re
 import sys
 import warnings
 from collections.abc import Callable, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 import pyrqlite
 from pyrqlite._options.spellings import plain_target
 from pyrqlite.options import make_options
 
-Commands: TypeAlias = "argparse._SubParsersAction[Any]"
+type Commands = "argparse._SubParsersAction[Any]"
 
 # A bare address cannot include credentials: guessing the scheme could send them unencrypted.
 _HOST_AND_PORT = r"(?:[\w.-]+|\[[\da-fA-F:.]+\]):\d+"

@@ -1,7 +1,5 @@
 """Turn a command's outcome into a message and an exit code."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pyrqlite

@@ -5,8 +5,6 @@ another way would not do, because `multiprocessing` passes it on to child proces
 therefore drops the flag, and hides the variables that the flag would have made Python ignore.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Find, pause and kill a process's descendants, including those in other sessions."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """Progress display on standard error for long-running commands."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ the compatibility checks and one request of each form must succeed here. Add a s
 gain a new form.
 """
 
-from __future__ import annotations
-
 import io
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Refuse a `load` or `boot` that cannot work, and list the commands that restore the cluster."""
 
-from __future__ import annotations
-
 import argparse
 import os
 from collections.abc import Sequence

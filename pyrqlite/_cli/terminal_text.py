@@ -4,8 +4,6 @@ r"""Keep the text of a database from controlling the terminal.
 \x1b[2Jgone a\nb
 """
 
-from __future__ import annotations
-
 import re
 import sys
 

@@ -1,7 +1,5 @@
 """Let a command remove its temporary copies of the database when it is told to stop."""
 
-from __future__ import annotations
-
 import signal
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The stages of `pyrqlite prepare-upgrade`: rehearse, check, set the format and shorten the logs."""
 
-from __future__ import annotations
-
 import argparse
 from contextlib import closing
 

@@ -19,8 +19,6 @@ This is an optional feature. The core uses it only through the `ClientObjects` p
 | `python_functions`, `attach` | register functions and attach files |
 """
 
-from __future__ import annotations
-
 from pyrqlite._client_objects.client_state import ClientState
 from pyrqlite._client_objects.executor import execute_anywhere
 from pyrqlite._client_objects.routing import may_need_client

@@ -9,8 +9,6 @@ an index. Otherwise, the client would have to fetch the whole table.
 ['f(?)']
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pyrqlite._sql import tree

@@ -5,8 +5,6 @@ up in TEMP, then in the cluster, then in the attached files. With a different or
 TEMP table could go to a cluster table with the same name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 

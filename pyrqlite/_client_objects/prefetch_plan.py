@@ -8,8 +8,6 @@ All rows are fetched in one query, so they come from a consistent snapshot. Like
 fetch sees the transaction's own writes and is validated at commit.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from contextlib import suppress

@@ -12,10 +12,7 @@ The subexpressions that the server computes are called *inputs*. They lose their
 and JSON subtype in transit, so a query is not split if that could change its result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
-from typing import TypeVar
 
 from pyrqlite._client_objects.python_functions import Functions
 from pyrqlite._plan.determinism.row_order.functional_dependencies import is_aggregate
@@ -27,7 +24,6 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.text_edits import Edit, splice, splice_span
 
-T = TypeVar("T")
 _INPUT = f"{INTERNAL_PREFIX}input"
 # An expression that contains none of these nodes is a constant.
 _VARIABLE_NODES = (tree.Reference, tree.FunctionCall, tree.Query, tree.TableRef)
@@ -86,7 +82,7 @@ class Projection:
         # The client-side expressions, which refer to the inputs as c0, c1, ...
         self.select_list = ", ".join(results)
 
-    def merge(self, row: Sequence[T], places: Sequence[int], results: Sequence[T]) -> list[T]:
+    def merge[T](self, row: Sequence[T], places: Sequence[int], results: Sequence[T]) -> list[T]:
         """Return a server row with its input columns replaced by the values computed from them.
 
         `places` holds the index of each input in `row`, and `results` holds the computed values.

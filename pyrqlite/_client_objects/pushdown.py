@@ -4,8 +4,6 @@ Small TEMP tables are inlined into the query, and client functions in the select
 the server's result. Queries that cannot be handled this way run in the sandbox on fetched rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from pyrqlite._client_objects.client_state import state_of
@@ -77,7 +75,7 @@ def push_down(
         with sandbox.with_tables(schema, placement.shared):
             columns = sandbox.compile(query)
         cursor_result = yield from send(sent, values)
-    except (CannotPushDown, NotSupportedError):
+    except CannotPushDown, NotSupportedError:
         return None
     except DatabaseError as error:
         if error.sqlite_errorname != "SQLITE_ERROR":

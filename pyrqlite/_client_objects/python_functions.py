@@ -19,7 +19,7 @@ from pyrqlite.types import Value
 if TYPE_CHECKING:
     import apsw
 
-Authorizer = Callable[[int, str | None, str | None, str | None, str | None], int]
+type Authorizer = Callable[[int, str | None, str | None, str | None, str | None], int]
 
 _METHOD_FAILED = "user-defined aggregate's '{}' method raised error"
 _MAX_ARGUMENTS = 127

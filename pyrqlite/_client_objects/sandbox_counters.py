@@ -3,8 +3,6 @@
 The sandbox's own counters miss the writes to the cluster, and include the rows that it has loaded.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable
 from functools import partial

@@ -3,8 +3,6 @@
 Such a statement runs in the client's SQLite, which has another version and build than a node's.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence, Set
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Replace the sandbox's `pragma_*` tables, for the views and triggers of attached files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -6,8 +6,6 @@ transaction, which the driver begins if necessary. A plain INSERT ... VALUES rea
 needs no transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pyrqlite._client_objects.client_state import state_of

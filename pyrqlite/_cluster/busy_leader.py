@@ -4,8 +4,6 @@ A dry run that is sent to a busy leader again makes all writes wait for it twice
 applies a slow Raft entry, it reports no status, but still serves reads.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

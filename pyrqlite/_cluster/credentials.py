@@ -5,8 +5,6 @@ rotation without restarting the application. `version` lets threads that were re
 time share one new password.
 """
 
-from __future__ import annotations
-
 import base64
 import inspect
 from collections.abc import Callable

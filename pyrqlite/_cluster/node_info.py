@@ -4,8 +4,6 @@ Used by discovery and by `pyrqlite.admin`. A response that did not come from rql
 descriptive InternalError instead of KeyError or ValueError.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -98,7 +96,7 @@ def listed_nodes(response: Response) -> list[NodeInfo]:
     """Parse a /nodes?ver=2 response. Raises InternalError if it is malformed."""
     try:
         return [node_info(listed) for listed in document(response)["nodes"]]
-    except (KeyError, TypeError, AttributeError):
+    except KeyError, TypeError, AttributeError:
         raise InternalError(
             "the server did not return a valid rqlite node list: check the address"
         ) from None

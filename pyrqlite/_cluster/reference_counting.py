@@ -5,19 +5,16 @@ connection per web request would reconnect and reload the schema every time. A f
 all objects without closing them, because they belong to the parent.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Hashable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from pyrqlite._runtime.fork_safety import notice_fork, with_lock
 
-T = TypeVar("T")
 MAX_IDLE = 16
 
 
-class RefCountedRegistry(Generic[T]):
+class RefCountedRegistry[T]:
     """A thread-safe registry of reference-counted objects. A key of None disables sharing.
 
     An object with no references is *idle*. `close` is called on each object that is discarded.

@@ -18,8 +18,6 @@ to wait for a leader. After `RetryAction.UNKNOWN`, `_database/delivery/exactly_o
 write if it has an idempotency key.
 """
 
-from __future__ import annotations
-
 import enum
 import json
 import re

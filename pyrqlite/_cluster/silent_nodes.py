@@ -17,8 +17,6 @@ Some waits remain, because each prevents a wrong result:
     a process's first redirect to a silent address     a write is forwarded to a leader that has died
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from pyrqlite._cluster.cluster import Cluster

@@ -4,21 +4,18 @@ When a leader fails, all threads notice at about the same time. Without deduplic
 would send its own leader probes and heartbeats to a cluster that is already in trouble.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from pyrqlite._runtime.fork_safety import with_lock
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import OperationalError
 
-T = TypeVar("T")
 _POLL_SECONDS = 0.01
 
 
-class SingleFlight(Generic[T]):
+class SingleFlight[T]:
     """Runs one flow at a time. Concurrent callers wait for it and share its result."""
 
     _lock: Any

@@ -1,7 +1,5 @@
 """Decide whether a query could see the rows of a batch that the driver has not written yet."""
 
-from __future__ import annotations
-
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._plan.binding.used_tables import relations_in, views_in

@@ -5,10 +5,6 @@ first call after a move aborts any transaction that has run statements or holds 
 commit could validate reads from the old cluster against the new cluster.
 """
 
-from __future__ import annotations
-
-from typing import TypeVar
-
 from pyrqlite._cluster.dns_pinning import ClusterMovedError
 from pyrqlite._database.leases import release_locks
 from pyrqlite._database.state.session import PendingWrite, Session
@@ -16,10 +12,8 @@ from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._transaction.transaction import Status
 from pyrqlite._transport.sans_io import Flow
 
-T = TypeVar("T")
 
-
-def on_one_cluster(session: EngineSession, flow: Flow[T]) -> Flow[T]:
+def on_one_cluster[T](session: EngineSession, flow: Flow[T]) -> Flow[T]:
     """Pin `flow` to the cluster that the DNS name resolves to when the flow starts."""
     if session.cluster.names is None:
         return flow
@@ -35,7 +29,7 @@ def release_own_locks(session: Session) -> Flow[None]:
     return names.pinned(flow)
 
 
-def _resolve_and_run(session: EngineSession, flow: Flow[T]) -> Flow[T]:
+def _resolve_and_run[T](session: EngineSession, flow: Flow[T]) -> Flow[T]:
     """Resolve the DNS name if a check is due, then run `flow` pinned to the current cluster."""
     cluster = session.cluster
     names = cluster.names

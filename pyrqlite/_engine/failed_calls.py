@@ -8,8 +8,6 @@ Every part continues where the last successful part ended. So the result is also
 client has moved or removed the cause of the error in the meantime.
 """
 
-from __future__ import annotations
-
 from pyrqlite.errors import (
     DatabaseError,
     InvalidStatementError,

@@ -4,8 +4,6 @@
 them to the script's request instead.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from pyrqlite._database.state.session import CallOptions, CursorResult

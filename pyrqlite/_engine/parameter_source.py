@@ -6,8 +6,6 @@ keeps the unused sets, and yields them first if it meets that iterator again, un
 iterator has started over, like a cursor with a new query or the reader of a rewound file.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

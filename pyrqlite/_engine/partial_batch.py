@@ -11,8 +11,6 @@ row that fails.
 | a retry starts with a few rows                    | skipping duplicates would be quadratic      |
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import nullcontext
@@ -48,7 +46,7 @@ from pyrqlite.errors import Error, InvalidStatementError, OutcomeUnknownError
 # A retry writes this many of the waiting rows at first, and then ever larger multiples.
 _FIRST_RETRY_ROWS = 16
 
-Runner = Callable[[Flow[Any]], Any]
+type Runner = Callable[[Flow[Any]], Any]
 
 # The batch whose iterator is running.
 collecting: ContextVar[PartialBatch | None] = ContextVar("collecting", default=None)

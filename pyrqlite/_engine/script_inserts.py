@@ -12,8 +12,6 @@ has to run them if the script fails after its BEGIN, because a file would keep t
 | after an error, the INSERTs run singly            | the rows before the error would be missing   |
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pyrqlite._database.state.session import CallOptions

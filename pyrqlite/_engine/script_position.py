@@ -1,11 +1,8 @@
 """Track how much of a script has taken effect, for the error that may follow."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from copy import copy
-from typing import TypeVar
 
 from pyrqlite._database.writes.exclusive_mode import unlock_in_normal_mode
 from pyrqlite._engine.engine_session import EngineSession
@@ -16,8 +13,6 @@ from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import Error
-
-T = TypeVar("T")
 
 
 class ScriptPosition:
@@ -42,14 +37,14 @@ class ScriptPosition:
         if self._session.transaction is None:
             self._committed = position
 
-    def run_alone(self, flow: Flow[T]) -> Flow[None]:
+    def run_alone[T](self, flow: Flow[T]) -> Flow[None]:
         """Run a flow that executes only the next statement."""
         self.is_alone = True
         yield from flow
         self.is_alone = False
         self.advance(self.done + 1)
 
-    def run_together(self, stop: int, run_one: Callable[[int], Flow[T]]) -> Flow[None]:
+    def run_together[T](self, stop: int, run_one: Callable[[int], Flow[T]]) -> Flow[None]:
         """Call `run_one` with each position before `stop`, all in one transaction."""
 
         def attempt(_: Transaction) -> Flow[None]:

@@ -4,8 +4,6 @@ rqlite takes one step of a query that is sent as a write. It would miss an error
 and continue the script.
 """
 
-from __future__ import annotations
-
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, StatementKind
 

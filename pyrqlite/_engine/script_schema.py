@@ -5,8 +5,6 @@ first dry run is still needed, because the cached schema may lack another client
 then continues from its result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence, Set
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """A wrapper that can take the place of a built-in function."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial, update_wrapper
 from typing import Any

@@ -5,8 +5,6 @@ base must be initialized, but it must never execute an application's statement, 
 statement would not reach the cluster.
 """
 
-from __future__ import annotations
-
 import sqlite3
 
 # Keep the originals, because redirection patches these names in `sqlite3`.

@@ -10,8 +10,6 @@ The driver checks consecutive statements ahead, and sends those that pass togeth
 | it is DDL or a PRAGMA, and checks compile  | later statements would see an old schema    |
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from typing import Any

@@ -7,8 +7,6 @@ An application that was written for SQLite backs up `engine.url.database` or Dja
 it would slow down unrelated code, such as `deepcopy`.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Run `manage.py dbshell` on the cluster. Django's `sqlite3` program would open the placeholder."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Sequence

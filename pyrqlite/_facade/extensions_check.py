@@ -4,8 +4,6 @@ rqlited loads extensions only when it starts. If it lacks a new function, a stat
 function fails. But if it lacks a replacement for a built-in function, results would differ silently.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from pyrqlite._database.delivery.send import send_query

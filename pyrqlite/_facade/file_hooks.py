@@ -4,8 +4,6 @@ Each module is wrapped when the program imports it, because importing them would
 every child process.
 """
 
-from __future__ import annotations
-
 import builtins
 import sys
 from collections.abc import Callable
@@ -17,7 +15,7 @@ from pyrqlite._facade import django_shell, file_copies, file_lookups, file_reads
 from pyrqlite._facade.builtin_wrapper import BuiltinWrapper
 from pyrqlite._facade.database_paths import routes
 
-_Function = Callable[..., Any]
+type _Function = Callable[..., Any]
 # A replacement gets the standard function as its first argument. Not every platform or version of
 # Python has all of these functions.
 _REPLACEMENTS: dict[str, dict[str, _Function]] = {

@@ -8,8 +8,6 @@ A lookup of the file's folder never asks, because the program may want it for so
 `Redirection.watch` serves those, and also directory listings and shell scripts.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from typing import Any

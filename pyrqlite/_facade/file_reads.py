@@ -10,8 +10,6 @@
 A server announces the placeholder's size before it reads, so it would cut the cluster's data short.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import sys
@@ -24,7 +22,7 @@ from pyrqlite._facade.database_paths import PLACEHOLDER_SIZE, placeholder_path
 from pyrqlite._facade.file_copies import current_file, incomplete_read
 from pyrqlite._facade.file_lookups import create_if_due
 
-_Function = Callable[..., Any]
+type _Function = Callable[..., Any]
 _SERVER_CHUNK = 64 * 1024  # the most that common web servers read at once
 # A large buffer would make a header check look like a large read.
 _BUFFER_SIZE = 512

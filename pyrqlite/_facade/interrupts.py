@@ -3,20 +3,16 @@
 A write cannot be recalled once it is sent, so it runs to completion and reports its outcome.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from time import monotonic
-from typing import Any, TypeVar
+from typing import Any
 
 from pyrqlite._database.state.session import pending_writes
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._transport.sans_io import Flow, Send, Sleep, TransportError, interrupt
 from pyrqlite._transport.wakeup import Wakeup
 from pyrqlite.errors import DatabaseError
-
-T = TypeVar("T")
 
 # The server does not report progress, so we estimate SQLite VM instructions from elapsed time.
 _SECONDS_PER_INSTRUCTION = 2e-8
@@ -69,7 +65,7 @@ class ProgressMonitor:
             self.is_stopped = True
         self._called_at = monotonic()
 
-    def watch(self, flow: Flow[T]) -> Flow[T]:
+    def watch[T](self, flow: Flow[T]) -> Flow[T]:
         """Run `flow`, raising OperationalError("interrupted") if the statement is cancelled."""
         handler = self._interrupts.handler
         try:

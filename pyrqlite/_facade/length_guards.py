@@ -6,8 +6,6 @@ No value may be as long as the blob in the guard, so SQLite raises its own error
 UPDATE t SET a = CASE WHEN octet_length(a || ?1) > 1000 THEN zeroblob(4294967296) ELSE a || ?1 END
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Set
 
 from pyrqlite._plan.replaced_builtins import operations_in

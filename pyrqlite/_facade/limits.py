@@ -1,7 +1,5 @@
 """The limits that a connection has lowered with `setlimit`."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Sequence, Set
 from typing import Any

@@ -5,8 +5,6 @@ when first opened. The file is compared with its record on each later open and w
 ends.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

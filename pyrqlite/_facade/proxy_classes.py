@@ -7,8 +7,6 @@ wrapped driver object. Wrapping prevents subclass attributes from colliding with
 The proxies are defined in `proxy_connection.py` and `proxy_cursor.py`.
 """
 
-from __future__ import annotations
-
 from abc import ABCMeta
 from collections.abc import Callable
 from functools import cache

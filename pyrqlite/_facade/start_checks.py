@@ -10,8 +10,6 @@
 It is also an error if a missing placeholder could not be created, now or later.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Callable

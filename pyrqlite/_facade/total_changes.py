@@ -1,7 +1,5 @@
 """Emulate `Connection.total_changes`, including before-and-after comparisons of its value."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable
 from typing import Any, NoReturn

@@ -8,8 +8,6 @@ write in place, in one SQLite transaction       a program that has the empty fil
                                                   read nothing, or part of the database
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import tempfile

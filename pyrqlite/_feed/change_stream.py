@@ -5,8 +5,6 @@ changes to that table are skipped. Each change carries the position from which a
 the next change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby

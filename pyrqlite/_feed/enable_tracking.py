@@ -3,8 +3,6 @@
 Feeds and replicas only see changes to tracked tables.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Sequence
 

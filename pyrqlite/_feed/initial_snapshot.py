@@ -5,8 +5,6 @@ safe because concurrent changes also appear in the change log, and the feed read
 afterwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A position includes the progress of the initial snapshot, so a restarted feed ne
 tables.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import zlib
@@ -85,7 +83,7 @@ class FeedPosition(NamedTuple):
 
             log_position = LogPosition(*map(int, log))
             position = cls(log_position, tables, copy, may_be_renumbered, int(handled), anchor)
-        except (AttributeError, LookupError, TypeError, ValueError):
+        except AttributeError, LookupError, TypeError, ValueError:
             position = None
 
         # Re-encoding verifies the checksum. A corrupted token could otherwise skip changes.

@@ -1,7 +1,5 @@
 """Check the options' values against their type annotations."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import os

@@ -3,8 +3,6 @@
 Every child process of `pyrqlite run` imports this module, so it must not import the driver.
 """
 
-from __future__ import annotations
-
 import re
 
 HTTP_SCHEMES = ("http://", "https://")

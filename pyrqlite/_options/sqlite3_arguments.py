@@ -1,7 +1,5 @@
 """Translate the arguments of the interfaces that replace `sqlite3` into driver options."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

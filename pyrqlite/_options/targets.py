@@ -1,7 +1,5 @@
 """Split the target of a connection: a cluster's URL, or the name of an embedded database."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import parse_qsl, unquote
 

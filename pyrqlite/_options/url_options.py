@@ -1,7 +1,5 @@
 """Merge the options in a connection's URL with its keyword arguments."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Collection
 from typing import Any

@@ -1,7 +1,5 @@
 """Parse and check the values of connection and statement options."""
 
-from __future__ import annotations
-
 import math
 import re
 import threading
@@ -14,7 +12,7 @@ from pyrqlite._runtime.fork_safety import fork_barrier
 from pyrqlite.errors import InterfaceError
 
 # The options by name, as in a dataclass.
-Fields = Mapping[str, Field[Any]]
+type Fields = Mapping[str, Field[Any]]
 
 DEFAULT_TIMEOUT = 60.0
 TLS_OPTIONS = ("ca_cert", "client_cert", "client_key", "insecure", "ssl_context")

@@ -22,8 +22,6 @@ A query can be paginated only if it satisfies these rules:
 planner: send `PaginationPlan.checks` and pass the results to `PaginationPlan.is_confirmed`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -14,8 +14,6 @@ DELETE FROM job WHERE id IN (SELECT id FROM job WHERE "job"."id" = ?1 LIMIT 1) [
 If that is impossible, the statement locks all of its tables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import chain
 

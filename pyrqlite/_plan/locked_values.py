@@ -16,8 +16,6 @@ SELECT sold + 1 , "stock"."id" AS _pyrqlite_value0, "stock"."sold" AS _pyrqlite_
 [1, 5]
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Find the references to `pragma_*` tables in a statement, and replace them with queries."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Set
 
 from pyrqlite._plan.determinism.freezing.views import stored_references

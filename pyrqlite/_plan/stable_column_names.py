@@ -8,8 +8,6 @@ naive edit could therefore change `cursor.description` or bind values to the wro
 'SELECT price * ?1 AS "price * ?" FROM items WHERE id = ?2'
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pyrqlite._sql import tree

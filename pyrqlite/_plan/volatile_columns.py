@@ -16,8 +16,6 @@ Values are followed by column, so that an `updated_at` column does not affect ev
 computed from its neighbours. Conditions are not evaluated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from pyrqlite._plan.binding.cascades import (
@@ -48,7 +46,7 @@ from pyrqlite._sql.statement import Statement, parse
 from pyrqlite._sql.volatile_functions import source_of_call, stored_times
 
 # Folded (table, column) pairs. The column is None if even the table's set of rows is volatile.
-VolatileColumns = frozenset[tuple[str, str | None]]
+type VolatileColumns = frozenset[tuple[str, str | None]]
 
 
 def volatile_after(

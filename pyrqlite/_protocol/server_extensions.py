@@ -1,7 +1,5 @@
 """List the functions and virtual table modules of a node whose results may vary."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple

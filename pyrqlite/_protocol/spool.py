@@ -6,8 +6,6 @@ JSON parser would not help, because it holds each string in memory, and a packed
 *outline*: the same JSON, with each long string replaced by its file position.
 """
 
-from __future__ import annotations
-
 import os
 import weakref
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Identify a time zone by its offsets from UTC, because SQL cannot return its name."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from functools import cache

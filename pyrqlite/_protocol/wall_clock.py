@@ -11,8 +11,6 @@ larger difference is deliberate, as in a test, or means that the leader's own cl
 All times are microseconds since the Unix epoch.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -5,8 +5,6 @@ has no virtual or internal tables. A query that could expose a difference raises
 sent to a node.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Notice that the leader holds up linearizable reads, and end that if no write is the cause."""
 
-from __future__ import annotations
-
 from time import perf_counter
 
 from pyrqlite._cluster.leader_probe import LEADER_READ, PROBE_SECONDS

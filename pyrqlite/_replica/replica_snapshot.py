@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from math import inf
 from time import monotonic
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from pyrqlite._replica.replica_reader import (
     ReplicaQuery,
@@ -33,7 +33,6 @@ from pyrqlite._transport.sans_io import Flow
 if TYPE_CHECKING:
     import apsw
 
-T = TypeVar("T")
 
 MAX_WAL_BYTES = 64 << 20
 # Each connection takes two file descriptors, and up to 2 MB for its cache.
@@ -148,7 +147,7 @@ class ReplicaSnapshot(ReplicaReader):
             return None
         return ReplicaResult(result.state, result.results, _STEPS_IN_THREAD)
 
-    def _run(
+    def _run[T](
         self, work: Callable[..., T | None], *arguments: object, opens: bool = False
     ) -> T | None:
         """Return `work(connection, *arguments)`, or None on failure.

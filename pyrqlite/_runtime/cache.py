@@ -12,16 +12,12 @@ There is no lock, so the caches are safe across forks and in signal handlers. At
 computes a value twice or delays a sweep.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import count
-from typing import Any, TypeVar, cast
-
-F = TypeVar("F", bound=Callable[..., Any])
+from typing import Any, cast
 
 MAX_BYTES = 18_000_000  # after a sweep
 _SWEEP_BYTES = 2_000_000
@@ -56,14 +52,14 @@ class _CacheEntry:
     last_use: int
 
 
-_Entries = dict[tuple[Any, ...], _CacheEntry]
+type _Entries = dict[tuple[Any, ...], _CacheEntry]
 # Weak references let a per-schema cache and its entries be freed together with the schema.
 _fronts: set[weakref.ref[Any]] = set()
 _clock = count()
 _new_bytes = 0
 
 
-def sized_cache(function: F) -> F:
+def sized_cache[F: Callable[..., Any]](function: F) -> F:
     """Cache a pure function of hashable, positional arguments within the shared budget."""
     entries: _Entries = {}
 

@@ -10,12 +10,12 @@ import sys
 import threading
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeGuard
+from typing import TYPE_CHECKING, Any, TypeGuard
 
 if TYPE_CHECKING:
     from asyncio import Task
 
-Caller: TypeAlias = "Task[Any] | threading.Thread"
+type Caller = "Task[Any] | threading.Thread"
 
 
 def current_caller() -> Caller:

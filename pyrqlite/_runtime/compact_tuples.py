@@ -1,7 +1,5 @@
 """Store parameter sets or keys that are rarely needed again, in about a tenth of the memory."""
 
-from __future__ import annotations
-
 import marshal
 import zlib
 from collections.abc import Iterator, Sequence

@@ -20,7 +20,7 @@ import weakref
 from _thread import RLock as NativeRLock
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING or sys.version_info >= (3, 12):
     from functools import cached_property as cached_property
@@ -43,13 +43,12 @@ class HasLock(Protocol):
     _lock: Any
 
 
-T = TypeVar("T", bound=HasLock)
 _owners: weakref.WeakKeyDictionary[HasLock, Callable[[Any], object] | None] = (
     weakref.WeakKeyDictionary()
 )
 
 
-def with_lock(owner: T, in_child: Callable[[T], object] | None = None) -> None:
+def with_lock[T: HasLock](owner: T, in_child: Callable[[T], object] | None = None) -> None:
     """Set `owner._lock` to a fork-safe reentrant lock.
 
     After a fork, the child replaces the lock, which a parent thread may have held, and then calls

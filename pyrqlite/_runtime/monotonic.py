@@ -5,8 +5,6 @@ replace both functions so that request counts do not depend on machine load. Dea
 clock.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 

@@ -1,7 +1,5 @@
 """Format the shell commands that messages suggest."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 

@@ -1,7 +1,5 @@
 """Start the driver's background threads, which are greenlets under gevent."""
 
-from __future__ import annotations
-
 import sys
 import threading
 import weakref

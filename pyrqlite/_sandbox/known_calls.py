@@ -1,7 +1,5 @@
 """Remember the results of guarded functions, because joins and replays repeat their calls."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from marshal import dumps
 from operator import length_hint

@@ -1,15 +1,10 @@
 """Store a mapping as a few changes on top of a dict that other mappings use too."""
 
-from __future__ import annotations
-
 from collections.abc import ItemsView, Iterator, Mapping, Set, ValuesView
 from math import isqrt
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-class _Overlay(Mapping[str, T]):
+class _Overlay[T](Mapping[str, T]):
     """Like a read-only `ChainMap` of two dicts, but about ten times as fast to iterate over."""
 
     def __init__(self, base: dict[str, T], changes: dict[str, T]) -> None:
@@ -36,7 +31,7 @@ class _Overlay(Mapping[str, T]):
         return (self.base | self.changes).values()
 
 
-def with_changes(
+def with_changes[T](
     old: Mapping[str, T], names: Set[str], new: Mapping[str, T], *, is_shared: bool
 ) -> Mapping[str, T]:
     """Return `old`, with the entries for `names` replaced by the entries of `new`.

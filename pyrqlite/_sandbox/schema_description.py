@@ -7,12 +7,10 @@ Each logged write keeps the schema that it was planned with. The schemas therefo
 not changed, or a migration would need memory in proportion to the square of its tables.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Set
 from dataclasses import replace
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import apsw
 
@@ -22,8 +20,6 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.planner_statistics import STATISTICS_TABLES
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import NAMED_SCHEMA_QUERIES, schema_from_rows
-
-T = TypeVar("T")
 
 # Only a virtual table is a table without a page.
 _ROWS = "SELECT tbl_name, type = 'table' AND rootpage = 0, sql, name, rowid FROM main.sqlite_schema"
@@ -87,5 +83,5 @@ def _describe_part(
     return schema_from_rows(texts, known, kept=known.objects.keys() - copied)
 
 
-def _only(by_name: Mapping[str, T], names: Set[str]) -> dict[str, T]:
+def _only[T](by_name: Mapping[str, T], names: Set[str]) -> dict[str, T]:
     return {name: by_name[name] for name in sorted(names) if name in by_name}

@@ -3,8 +3,6 @@
 SQLite names an unaliased result column after its SQL text, so an edit would change its name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from pyrqlite._sql import tree

@@ -8,8 +8,6 @@ Unlike a probe, a static list works when the oldest node is down or behind a loa
 catches functions in triggers and views, which SQLite does not check until they are used.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pyrqlite._sql import tree

@@ -4,8 +4,6 @@ SQLite ignores case only for ASCII letters, so `str.lower` would confuse the dis
 "ä". The driver therefore applies `fold` before comparing names or using them as dictionary keys.
 """
 
-from __future__ import annotations
-
 import re
 
 _UPPER = re.compile("[A-Z]+")

@@ -12,8 +12,6 @@ Parsing and planning a text takes about eight times as long as running it.
     keep the values of a REPLACE of several rows    a DEFAULT for a possible NULL could be refused
 """
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -10,8 +10,6 @@ the end of a query or before LIMIT.
 ('SELECT id FROM jobs LIMIT 1', 'SKIP LOCKED')
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Minify the driver's own SQL so that indentation and comments do not enlarge requests."""
 
-from __future__ import annotations
-
 from pyrqlite._sql.tokenizer import significant
 
 

@@ -4,8 +4,6 @@ Before Python 3.14, `sqlite3` takes them for names, and fills them in their orde
 Later versions reject a sequence.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ SQLite parses `a AND b AND c` into a tree with one level for each term, and limi
 (https://sqlite.org/limits.html#max_expr_depth). A table may have 2,000 columns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 # Far below the limit, because SQLite adds up the depths of nested subqueries.

@@ -8,8 +8,6 @@ In apsw's build, no pattern matches a blob. A node reads the blob as text.
 "SELECT id FROM file WHERE CAST(path AS TEXT) LIKE 'a%'"
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Set
 
 from pyrqlite._sql import tree

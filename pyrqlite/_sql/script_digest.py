@@ -17,8 +17,6 @@ A run of commands whose statements have all occurred before is *folded*: only it
 step, and the others are stored in the step before it. So a dump has about two steps for each table.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Follow the transactions of an SQL file, to say what it has applied when it stops."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import takewhile
 

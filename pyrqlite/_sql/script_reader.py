@@ -8,8 +8,6 @@ A CR LF inside a string is ambiguous: a browser may have sent it, or Windows may
 when it saved the file. It counts as a line end if this statement or an earlier one ends with CR LF.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from collections.abc import Iterable, Iterator

@@ -3,8 +3,6 @@
 As objects, short INSERTs need several times their size. Compressed, they need a fraction of it.
 """
 
-from __future__ import annotations
-
 import pickle
 import zlib
 from collections.abc import Iterator

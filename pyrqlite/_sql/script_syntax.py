@@ -1,7 +1,5 @@
 """Check the syntax of an SQL file without running it."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import apsw

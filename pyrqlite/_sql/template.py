@@ -4,8 +4,6 @@ The format specifiers follow psycopg. To prevent SQL injection, values are never
 the SQL text, and a name is inserted only as a complete quoted identifier.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Protocol
 

@@ -6,16 +6,12 @@
 'SELECT a FROM t LIMIT 5'
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Sequence
 from operator import attrgetter
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from pyrqlite._sql import tree
-
-T = TypeVar("T")
 
 _START = attrgetter("start")
 
@@ -55,7 +51,7 @@ def splice_span(text: str, start: int, stop: int, edits: Iterable[Edit]) -> str:
     return splice(text[start:stop], moved)
 
 
-def starting_in(spans: Sequence[T], start: int, stop: int) -> Sequence[T]:
+def starting_in[T](spans: Sequence[T], start: int, stop: int) -> Sequence[T]:
     """Return the edits or placeholders that start in a span. They must be sorted by `start`."""
     return spans[bisect_left(spans, start, key=_START) : bisect_left(spans, stop, key=_START)]
 

@@ -5,8 +5,6 @@ but these silently return 0, -1 or NULL. SQLite does not report which functions 
 recognizes them by name.
 """
 
-from __future__ import annotations
-
 import re
 
 _WRITES = re.compile(

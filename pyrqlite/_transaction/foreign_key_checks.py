@@ -18,8 +18,6 @@ produced the result.
 A single check scans only its own table.            It could be much slower than in SQLite.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

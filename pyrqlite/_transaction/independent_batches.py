@@ -14,8 +14,6 @@ in an empty copy of the table, which has the same collations and affinities. If 
 dry run includes every batch, so that the server computes the result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

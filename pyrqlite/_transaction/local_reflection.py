@@ -198,7 +198,7 @@ def run_on_copy(sandbox: Sandbox, prepared: Prepared) -> CursorResult | None:
         if _needs_server(sandbox, prepared):
             return None
         columns, rows = sandbox.run(prepared.frozen.text, prepared.parameter_sets[0])
-    except (apsw.Error, UnicodeDecodeError):
+    except apsw.Error, UnicodeDecodeError:
         return None  # let the server produce the error message
 
     return CursorResult(columns or None, rows, len(rows))

@@ -31,8 +31,6 @@ FOR UPDATE waits for a row (see `lock_rows`). A read-only connection takes only 
 only at the first query of a transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -51,7 +49,7 @@ from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import AccessDeniedError
 
 # `Transaction.lock_database`, which also validates the rows that predate the lock.
-Take = Callable[[], Flow[None]]
+type Take = Callable[[], Flow[None]]
 
 # Without these limits, a transaction that reads a whole table could starve.
 _RERUNS_WITHOUT_LOCK = 2

@@ -5,8 +5,6 @@ table rebuild alone needs no lock (see `log/deferred_copies.py`). A migration th
 writes that table would conflict with every concurrent insert, so it takes the database lock.
 """
 
-from __future__ import annotations
-
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.where_terms import own_entries
 from pyrqlite._plan.plan import Plan

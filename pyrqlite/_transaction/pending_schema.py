@@ -5,8 +5,6 @@ would be slow. So if the DDL has only added objects, a write that does not use t
 planned with the schema from before the DDL.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import names_in

@@ -3,22 +3,17 @@
 The event loop keeps running, and a cancellation, a deadline or `interrupt()` ends the wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TypeVar
 
 from pyrqlite._runtime.threads import start_thread
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite._transport.wakeup import Wakeup
 
-T = TypeVar("T")
-
 _WAIT_SECONDS = 0.02
 
 
-def call_in_thread(
+def call_in_thread[T](
     name: str,
     function: Callable[[], T],
     stop: Callable[[], object],

@@ -4,8 +4,6 @@
 event loop. Callers instead wait on `DnsLookup.done` with their own timeout.
 """
 
-from __future__ import annotations
-
 import encodings.idna  # noqa: F401  (avoids a lazy import by the resolver during a fork)
 import ipaddress
 import socket

@@ -6,8 +6,6 @@ write twice, an exception becomes NotSent only if it proves that the node did no
 request. A session that retries by itself reports only its last attempt, which proves nothing.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ Version 2 converters received times and booleans that rqlited had already reform
 now reads values as stored, so this module reproduces rqlited's formatting before converting.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, MutableMapping
 from datetime import UTC, date, datetime, timedelta
@@ -15,7 +13,7 @@ from typing import Any
 from pyrqlite import types
 from pyrqlite.types import register_adapter
 
-Converter = Callable[[Any], Any]
+type Converter = Callable[[Any], Any]
 
 _TIMES = {"DATE", "DATETIME", "TIMESTAMP"}
 # These converters apply without `detect_types` and receive Python values. Others receive bytes.
@@ -106,7 +104,7 @@ def _convert_time(value: Any, converter: Converter) -> Any:
             nanoseconds = match[1] or ""
         else:
             return value
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return value
 
     text = time.isoformat(timespec="microseconds")

@@ -1,7 +1,5 @@
 """List the functions, collations and modules that a schema needs on the server."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 

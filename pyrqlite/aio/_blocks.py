@@ -5,8 +5,6 @@ by the block's rollback. Membership is stored in a context variable, so tasks cr
 inherit it, as `asyncio.wait_for` requires.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextvars import ContextVar
 

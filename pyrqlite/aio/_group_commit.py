@@ -4,8 +4,6 @@ The merging rules live in `_database/group_commit.py`; this module implements th
 dedicated task sends each merged request, so cancelling one caller does not affect the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextvars import Context

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack, asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
 from pyrqlite._database.state.session import DEFAULT
@@ -30,8 +30,6 @@ if TYPE_CHECKING:
     from pyrqlite.aio.connection import AsyncConnection
 
 __all__ = ["AsyncAdmin"]
-
-T = TypeVar("T")
 
 
 class AsyncAdmin:
@@ -403,7 +401,7 @@ async def _write_in_thread(write: Callable[[Progress], int], progress: Progress 
 
 
 @asynccontextmanager
-async def _in_thread(context: AbstractContextManager[T]) -> AsyncIterator[T]:
+async def _in_thread[T](context: AbstractContextManager[T]) -> AsyncIterator[T]:
     """Enter and exit a context manager in a thread, to avoid blocking the event loop."""
     stack = ExitStack()
     try:
@@ -414,7 +412,7 @@ async def _in_thread(context: AbstractContextManager[T]) -> AsyncIterator[T]:
     await _finish_in_thread(stack.close)
 
 
-async def _finish_in_thread(function: Callable[[], T]) -> T:
+async def _finish_in_thread[T](function: Callable[[], T]) -> T:
     """Call `function` in a thread, and delay any cancellation until it has finished.
 
     Cancelling `asyncio.to_thread` would drop a call that is still waiting for a free thread.

@@ -5,8 +5,6 @@ Each connection call becomes a span, with an event for each HTTP request. Spans 
 metric follow OpenTelemetry's database conventions. Other metrics use the `rqlite.client` prefix.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 from urllib.parse import urlsplit

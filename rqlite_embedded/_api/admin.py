@@ -1,7 +1,5 @@
 """Administrative endpoints: status, backup, restore and cluster membership."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from time import perf_counter

@@ -1,7 +1,5 @@
 """HTTP Basic authentication and permissions, using rqlited's credentials file format."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import json

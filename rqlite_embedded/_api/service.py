@@ -3,8 +3,6 @@
 This layer is transport-independent. Both the HTTP server and `open_database` use it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import BinaryIO

@@ -1,7 +1,5 @@
 """The endpoints that run statements: /db/execute, /db/query, /db/request."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from time import perf_counter, time_ns
 

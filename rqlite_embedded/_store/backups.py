@@ -1,7 +1,5 @@
 """Back up and restore the whole database."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import zlib

@@ -4,8 +4,6 @@ A full cache is simply cleared. This avoids locking and bookkeeping on hits, and
 statements are soon cached again.
 """
 
-from __future__ import annotations
-
 import sys
 import weakref
 from collections.abc import Hashable, Sequence

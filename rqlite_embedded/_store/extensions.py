@@ -3,8 +3,6 @@
 They emulate an rqlited that has loaded those extensions with `-extensions-path`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable

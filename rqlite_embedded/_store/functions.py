@@ -3,8 +3,6 @@
 Otherwise SQL could pass tests on the embedded server and then fail on a real cluster.
 """
 
-from __future__ import annotations
-
 import re
 
 import apsw

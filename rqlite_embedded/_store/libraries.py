@@ -1,7 +1,5 @@
 """Load SQLite extensions from the shared libraries given by `-extensions-path`."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -12,8 +12,6 @@ take turns.
 | close the descriptors after the last connection   | that would release SQLite's POSIX locks    |
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import sys

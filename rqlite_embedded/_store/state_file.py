@@ -1,7 +1,5 @@
 """The lock file, which gives one server a database and tells other processes where to find it."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import threading

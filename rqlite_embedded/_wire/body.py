@@ -1,7 +1,5 @@
 """Parse JSON request bodies, matching rqlited's type conversions and error messages."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress
@@ -60,7 +58,7 @@ def parse_body(body: bytes) -> list[RequestStatement]:
         if has_surrogates:
             items = map(_fix_surrogates, items)
         statements = [_statement(item) for item in items]
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise BodyError("invalid JSON body") from None
 
     if not statements:

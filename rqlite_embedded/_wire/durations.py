@@ -1,7 +1,5 @@
 """Parse and format the Go-style durations that rqlite uses: `300ms`, `1.5s`, `1h2m`."""
 
-from __future__ import annotations
-
 import re
 
 _UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}

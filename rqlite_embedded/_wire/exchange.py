@@ -1,7 +1,5 @@
 """Transport-independent request and response types."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import BinaryIO

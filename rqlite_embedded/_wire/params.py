@@ -1,7 +1,5 @@
 """Parse and validate query strings."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from urllib.parse import parse_qsl
 

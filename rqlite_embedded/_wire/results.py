@@ -1,7 +1,5 @@
 """Statement results, and JSON encoding that matches rqlited's output."""
 
-from __future__ import annotations
-
 import codecs
 import json
 from base64 import b64encode
@@ -11,7 +9,7 @@ from typing import Any
 
 from rqlite_embedded._wire.values import Row, format_float
 
-Chunks = Generator[bytes, None, None]  # a streamed body; either exhaust it or close it
+type Chunks = Generator[bytes]  # a streamed body; either exhaust it or close it
 
 encode_string: Callable[[str], str] = json.encoder.encode_basestring
 _encode: Callable[[Any], str] = json.JSONEncoder(
@@ -75,7 +73,7 @@ class ExecuteResult:
     time: float = 0.0
 
 
-Result = QueryResult | ExecuteResult
+type Result = QueryResult | ExecuteResult
 
 
 def encode_results(results: Sequence[Result], shape: ResultFormat) -> str:

@@ -1,15 +1,13 @@
 """Convert SQLite values according to their declared column types, as rqlited does."""
 
-from __future__ import annotations
-
 import codecs
 import re
 import time
 from calendar import monthrange, timegm
 from collections.abc import Sequence
 
-Value = int | float | str | bytes | None
-Row = Sequence[Value | memoryview]  # a memoryview is undecoded text, possibly invalid UTF-8
+type Value = int | float | str | bytes | None
+type Row = Sequence[Value | memoryview]  # a memoryview is undecoded text, possibly invalid UTF-8
 
 _DATES = frozenset(("date", "datetime", "timestamp", "timestamp with time zone"))
 _CONVERTED = _DATES | {"boolean"}

@@ -1,7 +1,5 @@
 """The administration API on the embedded server, a single rqlited node and real clusters."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import http.client

@@ -1,7 +1,5 @@
 """The commands accept the URL that an application gives to SQLAlchemy or Django."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A backup replaces an existing file and its journals, unless the file is in use."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """Backups hold one committed state beside a writer, a slow reader and other backups."""
 
-from __future__ import annotations
-
 import io
 import random
 import threading

@@ -3,8 +3,6 @@
 The files in `dumps/` are dumps of `source.sql`, by the program in their name.
 """
 
-from __future__ import annotations
-
 import io
 import re
 import sqlite3

@@ -1,7 +1,5 @@
 """Every download reports why a node could not make its backup, and keeps no partial file."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

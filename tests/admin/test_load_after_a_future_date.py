@@ -1,7 +1,5 @@
 """A load is noticed even if a client with a wrong date has moved the version clock ahead."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`load` and `boot` refuse every kind of copy of a local replica, and accept real backups."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import io

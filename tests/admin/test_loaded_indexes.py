@@ -1,7 +1,5 @@
 """After a load, queries find every row through indexes that another SQLite has built."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Starting a local development cluster, from Python and from the command line."""
 
-from __future__ import annotations
-
 import os
 import platform
 import re

@@ -1,7 +1,5 @@
 """`export`, `serialize()` and `VACUUM INTO` keep everything except deleted data."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from contextlib import closing

@@ -1,7 +1,5 @@
 """`pyrqlite prepare-upgrade` changes nothing unless every step before has passed."""
 
-from __future__ import annotations
-
 import io
 import subprocess
 import sys

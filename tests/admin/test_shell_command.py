@@ -1,7 +1,5 @@
 """`pyrqlite shell` with arguments, files and pipes."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

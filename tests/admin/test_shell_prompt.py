@@ -1,7 +1,5 @@
 """The prompt of `pyrqlite shell`, through a pseudo-terminal."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -1,7 +1,5 @@
 """A command that is told to stop leaves no copy of the database behind."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sqlite3

@@ -1,7 +1,5 @@
 """Promoting and demoting nodes, from Python and from the command line."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, NotSupportedError, ProgrammingError, events

@@ -1,7 +1,5 @@
 """A cluster with foreign keys, shared by the tests that do not change its nodes."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Follow the advice to load, repair or rename a database, and compare the rows on every node."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 import subprocess

@@ -1,7 +1,5 @@
 """Follow the advice for Django, Tortoise and sqlite-vec, and compare the rows on every node."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

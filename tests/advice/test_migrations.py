@@ -1,7 +1,5 @@
 """Follow the advice about Django's and Alembic's migrations, and compare the rows on every node."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 import subprocess

@@ -1,7 +1,5 @@
 """Follow the advice for values that an older SQLite has computed differently."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import sqlite3

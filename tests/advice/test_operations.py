@@ -1,7 +1,5 @@
 """Follow the advice to stop, restart or replace processes, and compare the rows on every node."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from contextlib import closing

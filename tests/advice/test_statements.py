@@ -1,7 +1,5 @@
 """Follow the advice to rewrite a statement, and compare the rows on every node."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Cancel a task at a chosen I/O operation, and inspect what it left behind."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

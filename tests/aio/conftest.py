@@ -1,7 +1,5 @@
 """Fixtures for the asyncio tests, which run their coroutines with `asyncio.run`."""
 
-from __future__ import annotations
-
 import pytest
 
 import pyrqlite

@@ -1,7 +1,5 @@
 """The rollback of a transaction block never undoes the successful write of an unrelated task."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

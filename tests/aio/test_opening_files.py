@@ -1,7 +1,5 @@
 """Opening a `file:` database waits for a process, and must not stop the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

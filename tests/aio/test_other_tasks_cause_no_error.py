@@ -1,7 +1,5 @@
 """Cancelling a task or blocking the event loop does not cause errors in other tasks."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

@@ -1,7 +1,5 @@
 """Stress tests with many tasks, random cancellations and blocking clients on the same cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

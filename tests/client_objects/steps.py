@@ -1,7 +1,5 @@
 """Steps that tests run on both `pyrqlite.sqlite3` and SQLite."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from typing import Any

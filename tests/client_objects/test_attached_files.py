@@ -1,7 +1,5 @@
 """ATTACH opens a local file, which takes part in transactions but is not replicated."""
 
-from __future__ import annotations
-
 import sqlite3 as standard
 import warnings
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Statements that use application-defined functions, aggregates and collations."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """Python functions and collations work outside the `sqlite3` interface too."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Callable

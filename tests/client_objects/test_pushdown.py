@@ -3,8 +3,6 @@
 It applies to queries that call a Python function in the select list or use a small TEMP table.
 """
 
-from __future__ import annotations
-
 import itertools
 from contextlib import closing
 from typing import Any

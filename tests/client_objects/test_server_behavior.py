@@ -1,7 +1,5 @@
 """A Python function or a TEMP object does not change what the rest of a statement means."""
 
-from __future__ import annotations
-
 import sqlite3 as standard
 from contextlib import closing
 from typing import Any

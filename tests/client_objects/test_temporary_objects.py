@@ -1,7 +1,5 @@
 """TEMP tables, views, indexes and triggers behave as they do in SQLite."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import sqlite3

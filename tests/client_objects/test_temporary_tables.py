@@ -1,7 +1,5 @@
 """A TEMP table is private to its connection and takes part in that connection's transactions."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A trigger that calls a Python function blocks only the writes that can fire it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

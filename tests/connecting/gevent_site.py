@@ -1,7 +1,5 @@
 """A WSGI application that sells one item per request. The path selects the interface."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Authentication and TLS, against real servers."""
 
-from __future__ import annotations
-
 import io
 import ssl
 from collections.abc import Callable, Iterator

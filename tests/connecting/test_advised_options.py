@@ -1,7 +1,5 @@
 """The options that error messages advise work in every interface."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Connections and pools recover after a password change."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A forked process does not hang, and the driver never touches descriptors that a daemon reuses."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

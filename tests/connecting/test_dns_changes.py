@@ -1,7 +1,5 @@
 """When a DNS name moves to another cluster, the driver follows it without mixing the clusters."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """A helper process serves a `file:` database, so the application can open the file too."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Connections to the in-process embedded server."""
 
-from __future__ import annotations
-
 import errno
 import os
 import sqlite3

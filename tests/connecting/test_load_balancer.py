@@ -1,7 +1,5 @@
 """The setup from the load balancer guide, tested with a real HAProxy."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Misbehaving nodes, host names with several addresses, IPv6 and concurrent leader discovery."""
 
-from __future__ import annotations
-
 import json
 import socket
 import threading

@@ -1,7 +1,5 @@
 """A new or quiet process pays only for what it uses, and not while others wait for its lock."""
 
-from __future__ import annotations
-
 import socket
 import sqlite3 as standard
 import subprocess

@@ -1,7 +1,5 @@
 """Slow, dead and restarted nodes, read levels, queued writes and foreign keys."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

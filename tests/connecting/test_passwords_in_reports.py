@@ -3,8 +3,6 @@
 A password may appear only in variables whose names identify it as a password.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import io

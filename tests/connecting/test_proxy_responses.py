@@ -1,7 +1,5 @@
 """A proxy, a firewall or a session changes what the driver learns about its request."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """A user without the `execute` permission can read, although rqlite may deny it level `strong`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

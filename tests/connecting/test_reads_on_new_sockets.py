@@ -1,7 +1,5 @@
 """A default read on a new socket waits for a restarted node to replay its log."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from urllib.parse import parse_qs

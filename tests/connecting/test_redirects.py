@@ -1,7 +1,5 @@
 """Redirects when the leader's advertised address takes the client to a different database."""
 
-from __future__ import annotations
-
 import threading
 from base64 import b64encode
 from collections.abc import Iterator

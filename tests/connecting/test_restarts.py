@@ -1,7 +1,5 @@
 """Calls wait while the only known node restarts; health checks and cleanup do not wait."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

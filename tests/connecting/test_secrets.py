@@ -1,7 +1,5 @@
 """Passwords are never printed, and never sent in clear text when TLS is requested."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socketserver

@@ -1,7 +1,5 @@
 """A production-style cluster: three nodes with TLS, client certificates and authentication."""
 
-from __future__ import annotations
-
 import base64
 import logging
 import sqlite3

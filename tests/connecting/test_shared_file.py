@@ -1,7 +1,5 @@
 """Several processes share a database file: one process opens it and serves the others."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sqlite3
@@ -129,7 +127,7 @@ def test_the_workers_of_a_web_server_share_a_file(tmp_path: Path) -> None:
         """Return whether the write was acknowledged. A killed worker sends no response."""
         try:
             return bool(call_api("POST", "/todos", b'{"texts": ["%d"]}' % number)["added"])
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return False
 
     try:

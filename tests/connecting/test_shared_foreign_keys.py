@@ -1,7 +1,5 @@
 """On a shared file, each process has its own foreign key flag, whichever process serves the file."""
 
-from __future__ import annotations
-
 import io
 import json
 import sqlite3

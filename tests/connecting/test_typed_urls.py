@@ -1,7 +1,5 @@
 """URLs as people type them, read them from files and fill them in from templates."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Windows compatibility. Each test simulates one Windows behaviour and runs on any platform."""
 
-from __future__ import annotations
-
 import mmap
 import ntpath
 import os

@@ -1,7 +1,5 @@
 """A node that leads an empty cluster gets no writes, and a new database's first write succeeds."""
 
-from __future__ import annotations
-
 import json
 import socket
 import sqlite3

@@ -1,7 +1,5 @@
 """An `atexit` handler can write, even though Python 3.12 cannot start threads at shutdown."""
 
-from __future__ import annotations
-
 import threading
 
 import pytest

@@ -1,7 +1,5 @@
 """The Harlequin adapter, tested without the user interface."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing

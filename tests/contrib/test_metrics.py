@@ -1,7 +1,5 @@
 """The Prometheus recipe reports calls, conflicts, lock waits, retries and leader changes."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Iterator

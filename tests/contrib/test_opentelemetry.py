@@ -1,7 +1,5 @@
 """Spans created by the OpenTelemetry instrumentor."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Realistic tables (constraints, defaults, triggers, FTS5) and their Django models."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

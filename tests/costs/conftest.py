@@ -1,7 +1,5 @@
 """Servers with and without foreign keys, and a fake clock that makes counts reproducible."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Compare the cost of statements through the driver and in plain SQLite, on identical data."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, nullcontext

@@ -1,7 +1,5 @@
 """Everyday Django and SQLAlchemy operations on the multi-tenant schema."""
 
-from __future__ import annotations
-
 import operator
 from functools import reduce
 from uuid import UUID

@@ -4,8 +4,6 @@ The driver may add a constant overhead per query and per result row. The overhea
 the table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from itertools import count, groupby
@@ -111,7 +109,7 @@ def _run_plain(
     plain.set_progress_handler(lambda: next(steps) > _MAX_STEPS, 1000)
     try:
         plain.execute(query.sql, query.values).fetchall()
-    except (apsw.InterruptError, apsw.SQLError):
+    except apsw.InterruptError, apsw.SQLError:
         return None
     finally:
         plain.set_progress_handler(None)

@@ -5,8 +5,6 @@ In a statement, `<key>` expands to the primary key columns, `<7>` to their value
 foreign key.
 """
 
-from __future__ import annotations
-
 import re
 
 KEYS = {

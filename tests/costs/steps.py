@@ -4,8 +4,6 @@ A step is not always cheap: `count(*)` over a whole table is a single step. Comp
 and loading the schema also take steps, so warm up before measuring.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A multi-tenant schema for Django and SQLAlchemy, and a recorder of the SQL that they emit."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from typing import Any

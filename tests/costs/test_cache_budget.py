@@ -1,7 +1,5 @@
 """All caches together stay under the documented 30 MB, and keep the statements that recur."""
 
-from __future__ import annotations
-
 import gc
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What the driver adds to `INSERT ... SELECT` and to lists of pairs stays cheap."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -3,8 +3,6 @@
 Generating a key for a table that the DDL did not touch needs no dry run either.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import closing

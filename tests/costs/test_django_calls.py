@@ -1,7 +1,5 @@
 """Outside `atomic()`, common Django ORM calls need few requests, regardless of the row count."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The cost of a Django loop in one transaction is linear in the number of rows."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

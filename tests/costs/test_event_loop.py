@@ -1,7 +1,5 @@
 """A transaction that fetches a large table lets other tasks run."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections import Counter

@@ -1,7 +1,5 @@
 """Transactions from a client that is close to a follower and far from the leader."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """The driver assumes that a generated key is unused only while it validates that assumption."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

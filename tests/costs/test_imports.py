@@ -1,7 +1,5 @@
 """An import in chunks sends a linear number of bytes through Raft, and has SQLite's results."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing

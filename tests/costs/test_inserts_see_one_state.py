@@ -1,7 +1,5 @@
 """An explicit transaction never sees concurrent changes that contradict its earlier INSERTs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Lists and joins in a transaction cost about what they touch, with the default fetch limits."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

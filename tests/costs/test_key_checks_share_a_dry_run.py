@@ -1,7 +1,5 @@
 """A series of `PRAGMA foreign_key_check(table)` takes two dry runs, and each result is SQLite's."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Planning visits each view, and each table of a cascade, only a few times."""
 
-from __future__ import annotations
-
 import apsw
 
 from pyrqlite._plan.binding.used_tables import used_tables

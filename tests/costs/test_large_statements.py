@@ -1,7 +1,5 @@
 """Generated statements and long migrations cost in proportion to their size."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Patterns that see SQL, values or the server's messages take linear time."""
 
-from __future__ import annotations
-
 import time
 import timeit
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A loop of writes by key fetches its table once. That changes no result, and does not widen the read set."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A loop after a migration's DDL gives SQLite's results, and repeats the DDL only a few times."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Many keys share one fetch, and each of them still compares as it does in SQLite."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A migration's DDL runs only in its commit, which checks only the related foreign keys."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import closing

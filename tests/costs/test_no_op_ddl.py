@@ -1,7 +1,5 @@
 """DDL that changes nothing costs one read, and real changes stay cheap."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 import subprocess

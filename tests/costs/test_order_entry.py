@@ -1,7 +1,5 @@
 """TPC-C-style transactions take one Raft entry each and return the same results as SQLite."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from contextlib import closing

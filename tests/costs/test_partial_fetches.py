@@ -1,7 +1,5 @@
 """Results match SQLite when the sandbox fetches only the first rows, or a subquery's rows."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from random import Random

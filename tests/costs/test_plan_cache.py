@@ -1,7 +1,5 @@
 """A statement is planned once per schema, even if it reads the clock."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from itertools import count

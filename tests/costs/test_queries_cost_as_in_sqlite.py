@@ -1,7 +1,5 @@
 """The driver adds only a constant number of VM steps per query and per result row."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence

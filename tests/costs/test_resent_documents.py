@@ -1,7 +1,5 @@
 """A loop that keeps resending documents gets an early warning, whose remedies work."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

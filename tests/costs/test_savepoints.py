@@ -1,7 +1,5 @@
 """The cost of ROLLBACK TO depends on the work undone, not on the transaction's length."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """A loop of saves needs a dry run for each row only beside the features that transaction-costs.md lists."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import closing

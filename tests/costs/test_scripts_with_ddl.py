@@ -1,7 +1,5 @@
 """A script that alternates DDL and writes needs one dry run, and still pins its triggers."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """A write that depends on the order of rows is split in a transaction, and so needs no dry run."""
 
-from __future__ import annotations
-
 import sqlite3
 import subprocess
 import sys

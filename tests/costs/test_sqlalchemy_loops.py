@@ -1,7 +1,5 @@
 """The cost of a SQLAlchemy loop in one transaction is linear in the number of rows."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Callable
 from typing import Any

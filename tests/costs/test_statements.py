@@ -1,7 +1,5 @@
 """Small transactions, and loops without an ORM."""
 
-from __future__ import annotations
-
 import random
 import uuid
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """All streaming methods keep few rows in memory. Keyset pagination also keeps responses small."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

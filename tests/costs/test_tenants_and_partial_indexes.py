@@ -1,7 +1,5 @@
 """Searches within a tenant and through partial indexes stay cheap, and miss no conflict."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Tasks that start together share one schema load and its plan cache."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from unittest.mock import patch

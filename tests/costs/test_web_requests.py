@@ -1,7 +1,5 @@
 """With a replica and a second worker, a write request sends a lock, a reservation and a commit."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from subprocess import PIPE, Popen

@@ -9,8 +9,6 @@ on plain SQLite and through the driver, at two table sizes:
 The known exceptions are in `cliffs.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 It reads function names from stdin, calls each, and prints the requests that it sent, except polls.
 """
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """A small application that checks its results and verifies that each option takes effect."""
 
-from __future__ import annotations
-
 import multiprocessing
 import signal
 from collections.abc import Iterator

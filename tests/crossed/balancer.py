@@ -1,7 +1,5 @@
 """A TCP load balancer in front of one server."""
 
-from __future__ import annotations
-
 import select
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Driver options, and a set of configurations that covers every pair of values."""
 
-from __future__ import annotations
-
 from itertools import combinations
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Every pair of driver features either works or is rejected. No option is silently ignored."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 from concurrent.futures import ProcessPoolExecutor

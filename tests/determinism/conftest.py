@@ -1,7 +1,5 @@
 """Clusters configured to provoke differences between nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """RETURNING capture triggers leave all nodes identical, even after a log replay."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS

@@ -1,7 +1,5 @@
 """Nodes with mixed `-fk` flags, which optimize all the time, store the same rows through faults."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Fault injection on a cluster and a single node. Set PYRQLITE_FAULT_KILLS=30 for a longer run."""
 
-from __future__ import annotations
-
 import os
 import random
 from pathlib import Path

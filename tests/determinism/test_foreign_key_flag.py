@@ -1,7 +1,5 @@
 """A connection's foreign key setting holds on nodes with any `-fk` flag, also in a replay."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace

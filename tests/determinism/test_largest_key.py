@@ -1,7 +1,5 @@
 """After the largest key, SQLite would choose random keys, which differ between nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any

@@ -4,8 +4,6 @@ SQLite waits for a lock only if the transaction begins with a write. After a SEL
 would fail immediately. The node would then lose the transaction or, from rqlite 10.4, exit.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A node's own `PRAGMA optimize` does not change a write's rows. The leader's statistics are kept."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Iterator
 from contextlib import closing

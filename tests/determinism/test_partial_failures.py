@@ -4,8 +4,6 @@ The trigger reads `total_changes()`, which a restart resets. The write therefore
 on a restarted node, as it would on a node whose rows another program has made different.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

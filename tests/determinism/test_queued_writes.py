@@ -1,7 +1,5 @@
 """DDL that runs while a write waits in a node's queue cannot make the nodes differ."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

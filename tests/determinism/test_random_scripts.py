@@ -1,7 +1,5 @@
 """A script that gives existing rows random IDs has SQLite's result, or stores nothing."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Rows never share a random value."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

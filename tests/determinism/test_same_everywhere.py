@@ -1,7 +1,5 @@
 """Time and random defaults match on all nodes with this driver, but diverge with plain HTTP."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """INSERT defaults must not come from the stale schema of a node that is replaying its log."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pyrqlite

@@ -3,8 +3,6 @@
 The embedded server is the leader. A proxy stands for a follower with another version.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import closing

@@ -3,8 +3,6 @@
 This state is lost or different after a node restarts from a snapshot.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 

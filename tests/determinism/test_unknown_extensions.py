@@ -1,7 +1,5 @@
 """A write may use only the functions and virtual tables that give every node the same values."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Rolling upgrades of real nodes. Set RQLITED_OLD to the path of rqlited 10.2.7."""
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """A user who cannot read the schema may write only where the driver would have nothing to rewrite."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing

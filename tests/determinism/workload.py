@@ -1,7 +1,5 @@
 """Transactions that record their number in a table, to show which nodes applied them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field

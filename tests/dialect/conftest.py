@@ -1,7 +1,5 @@
 """SQLAlchemy engine fixtures for the embedded server and rqlited."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Any

@@ -1,7 +1,5 @@
 """Helpers for counting the HTTP requests that an engine sends."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

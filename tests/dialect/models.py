@@ -1,7 +1,5 @@
 """ORM models shared by the dialect tests."""
 
-from __future__ import annotations
-
 from sqlalchemy import ForeignKey
 from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship
 

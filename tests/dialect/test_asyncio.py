@@ -3,8 +3,6 @@
 Code shared with the synchronous dialect is tested in the other modules.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

@@ -1,7 +1,5 @@
 """Alembic's batch mode preserves referencing rows and concurrently inserted rows."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Alembic's batch mode preserves values and clauses, or else warns or fails without changes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

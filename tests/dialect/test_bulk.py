@@ -1,7 +1,5 @@
 """Bulk operations need only a few requests."""
 
-from __future__ import annotations
-
 import pandas
 import pytest
 from sqlalchemy import Engine, bindparam, delete, func, insert, select, update

@@ -1,7 +1,5 @@
 """`run_transaction` retries a conflict that the function has wrapped or swallowed."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -1,7 +1,5 @@
 """How conflicts reach a SQLAlchemy application, and how its retries finish."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing

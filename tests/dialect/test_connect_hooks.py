@@ -1,7 +1,5 @@
 """A `connect` hook that recognizes SQLite by the connection's class runs under `sqlite+rqlite://`."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Callable

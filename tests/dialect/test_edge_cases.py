@@ -1,7 +1,5 @@
 """Edge cases in keys, sessions, pools and statements."""
 
-from __future__ import annotations
-
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor

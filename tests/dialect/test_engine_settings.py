@@ -1,7 +1,5 @@
 """An engine's transaction settings and connect hooks mean the same as on SQLite."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import sys
@@ -87,7 +85,7 @@ pytestmark = pytest.mark.parametrize("is_async", [False, True], ids=["sync", "as
 def is_refused(write: Callable[[], object]) -> bool:
     try:
         write()
-    except (exc.OperationalError, sqlite3.OperationalError):
+    except exc.OperationalError, sqlite3.OperationalError:
         return True
     return False
 

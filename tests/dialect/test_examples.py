@@ -1,7 +1,5 @@
 """The SQLAlchemy applications in examples/ work as documented."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path

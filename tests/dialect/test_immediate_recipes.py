@@ -1,7 +1,5 @@
 """The usual SQLAlchemy recipes keep working with `sqlite+rqlite://` and IMMEDIATE transactions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial

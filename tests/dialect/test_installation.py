@@ -1,7 +1,5 @@
 """Conflicts with an installed older dialect, and which modules the dialect imports."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

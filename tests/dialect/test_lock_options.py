@@ -1,7 +1,5 @@
 """Both dialects pass the `with_for_update()` options to the driver."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """`run_transaction` does not retry once any engine has committed a write."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`sqlite+rqlite://` binds a sequence to `:2, :1` as `sqlite3` does."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

@@ -1,7 +1,5 @@
 """Execution options (read level, freshness, timeout), and connection pools during node failures."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """A pooled connection works on any event loop and keeps no state from its previous checkout."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

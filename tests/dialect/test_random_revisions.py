@@ -1,7 +1,5 @@
 """Random Alembic revisions give the same result whether they change tables in place or copy them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import suppress

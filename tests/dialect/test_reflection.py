@@ -1,7 +1,5 @@
 """Schema reflection through SQLAlchemy's inspector."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """After a migration's DDL, the inspector reads each table with one query on a copy."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import nullcontext, suppress
 from typing import Any

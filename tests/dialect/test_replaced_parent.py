@@ -1,7 +1,5 @@
 """pandas can replace a parent table, although the new table has no key to refer to."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

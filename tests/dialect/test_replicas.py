@@ -1,7 +1,5 @@
 """Time-based and random column defaults have the same value on every node."""
 
-from __future__ import annotations
-
 import datetime as dt
 from contextlib import closing
 

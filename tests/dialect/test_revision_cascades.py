@@ -1,7 +1,5 @@
 """An Alembic revision keeps the child rows that it would keep on a SQLite file."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Alembic blocks concurrent writers only during revisions that read or write rows."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The `sqlite3` interfaces either honour `isolation_level=SERIALIZABLE` or refuse it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any

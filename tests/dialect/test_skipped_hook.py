@@ -1,7 +1,5 @@
 """Until a connection chooses a foreign key setting, a skipped ON DELETE action leaves no orphan."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """`sqlite+rqlite://` uses the adapters and converters of `sqlite3`, also with asyncio."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import math

@@ -1,7 +1,5 @@
 """SQLAlchemy transactions: isolation levels, savepoints, external transactions and conflicts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """Round trips for SQLAlchemy's column types, plus upserts, generated keys and SQL functions."""
 
-from __future__ import annotations
-
 import datetime as dt
 import enum
 import math

@@ -1,7 +1,5 @@
 """Translation of SQLAlchemy URLs into connection arguments."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

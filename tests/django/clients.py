@@ -1,7 +1,5 @@
 """Act as another client of the `shop` database, and read what was stored."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Fixtures for servers that enforce foreign keys, and for the `shop` app's tables."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Models and tables that exist for only one test."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from django.apps.registry import Apps

@@ -1,7 +1,5 @@
 """Adding a field without copying the table, compared with Django's SQLite backend."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """An atomic block locks the database, unless it can be retried or only displays a page."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

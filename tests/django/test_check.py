@@ -1,7 +1,5 @@
 """`check --database` shows the findings of `pyrqlite check` as warnings, and writes nothing."""
 
-from __future__ import annotations
-
 from io import StringIO
 from typing import Any
 

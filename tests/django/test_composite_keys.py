@@ -1,7 +1,5 @@
 """A lookup by a composite primary key locks only its own row."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

@@ -1,7 +1,5 @@
 """How conflicts reach a Django application, and how its retries finish."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """TestCase's foreign key check gives SQLite's result, without replaying the fixture."""
 
-from __future__ import annotations
-
 import sqlite3
 import unittest
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """When HOST is set, NAME identifies the database, and Django's test runner must not modify it."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The documented ways to configure the backend from DATABASE_URL."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from pprint import pformat

@@ -1,7 +1,5 @@
 """django-dbbackup restores exactly what it has saved, or refuses."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Calls by packages, such as django-dbbackup, that expect a `sqlite3` connection."""
 
-from __future__ import annotations
-
 import inspect
 import sqlite3
 from contextlib import closing

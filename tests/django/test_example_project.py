@@ -1,7 +1,5 @@
 """End-to-end HTTP tests for the Django project in examples/."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The backend detects and uses the functions of an extension loaded into a real rqlited."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

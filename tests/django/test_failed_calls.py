@@ -1,7 +1,5 @@
 """Raw batches and scripts keep what came before an error, as with Django's SQLite backend."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import nullcontext, suppress

@@ -1,7 +1,5 @@
 """With the default CONN_MAX_AGE, web requests share the helper process of a `file:` database."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """Check the assumptions about Django's `migrate` command that docs/internals.md lists."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """The backend uses a server function only after a probe confirms that its results are correct."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """SQL replacements for the functions that Django's SQLite backend implements in Python."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 import json

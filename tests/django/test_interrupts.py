@@ -1,7 +1,5 @@
 """An exception from a signal handler leaves no transaction or callback after `atomic()`."""
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import count
 

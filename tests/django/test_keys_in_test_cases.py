@@ -1,7 +1,5 @@
 """In Django's TestCase, new rows get SQLite's primary keys."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import unittest

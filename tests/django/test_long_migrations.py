@@ -1,7 +1,5 @@
 """A migration may take longer than `timeout`, and says what to do if its outcome is unknown."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

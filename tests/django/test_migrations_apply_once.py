@@ -1,7 +1,5 @@
 """Concurrent runs apply each migration only once, with Django and with the Alembic recipe."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """New connections and test databases behave as they do with Django's built-in backends."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """With CONN_MAX_AGE, an interruption in one request does not affect the next request."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from typing import Any
 

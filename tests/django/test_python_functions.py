@@ -1,7 +1,5 @@
 """A `connection_created` receiver can define functions, as with SQLite."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The query log shows parameters as they are sent."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Random migrations give the same result whether they change tables in place or rebuild them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import date
 from decimal import Decimal

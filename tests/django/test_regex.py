@@ -1,7 +1,5 @@
 """On a server without `regexp()`, regex lookups run on the client."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import nullcontext
 from typing import Any

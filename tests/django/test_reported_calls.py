@@ -1,7 +1,5 @@
 """An atomic block reports its lock wait, and no built-in field needs a dry run."""
 
-from __future__ import annotations
-
 import datetime as dt
 import uuid
 from decimal import Decimal

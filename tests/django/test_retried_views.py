@@ -1,7 +1,5 @@
 """A retried view receives a fresh request, and a view is never retried after a commit."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path

@@ -3,8 +3,6 @@
 Results are compared with Django's SQLite backend.
 """
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Iterator
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Django's tests never delete a table that no test run has created, and ask about the others."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import subprocess

@@ -1,7 +1,5 @@
 """A single ORM call raises no conflict, even when Django wraps it in an `atomic` block."""
 
-from __future__ import annotations
-
 import multiprocessing
 import threading
 from collections import Counter

@@ -4,8 +4,6 @@ Such transitions occur in slim TZif files, which the `tzdata` package uses. Most
 fat files.
 """
 
-from __future__ import annotations
-
 import datetime
 import struct
 import zoneinfo

@@ -1,7 +1,5 @@
 """Raw SQL uses the adapters and converters that the application has registered with `sqlite3`."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import sqlite3

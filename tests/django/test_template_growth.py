@@ -1,7 +1,5 @@
 """The SQL for Django's functions ends for every value, and grows linearly."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from contextlib import closing

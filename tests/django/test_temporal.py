@@ -1,7 +1,5 @@
 """The SQL for dates, times and durations matches Django's Python functions to the microsecond."""
 
-from __future__ import annotations
-
 import datetime
 import zoneinfo
 from collections.abc import Iterator

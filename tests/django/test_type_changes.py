@@ -1,7 +1,5 @@
 """A migration to another field type keeps the values readable, or fails with nothing changed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import date, datetime, timedelta
 from decimal import ROUND_HALF_UP, Decimal

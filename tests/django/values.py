@@ -1,7 +1,5 @@
 """Evaluate SQL expressions on the embedded server."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

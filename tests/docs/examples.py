@@ -3,8 +3,6 @@
 This script needs only the driver, so it can also test an installed wheel.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

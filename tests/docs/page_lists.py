@@ -1,7 +1,5 @@
 """The documentation's pages, grouped by what their examples need."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]

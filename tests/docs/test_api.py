@@ -1,7 +1,5 @@
 """The API reference lists exactly the public names."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import re

@@ -1,7 +1,5 @@
 """The diagram and the file names in the architecture and internals pages match the code."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

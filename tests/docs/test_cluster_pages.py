@@ -1,7 +1,5 @@
 """The guides' configuration files parse, use valid rqlited flags, and form a cluster."""
 
-from __future__ import annotations
-
 import ast
 import json
 import re

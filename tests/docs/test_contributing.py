@@ -1,7 +1,5 @@
 """The contributor documentation lists every test folder and framework patch."""
 
-from __future__ import annotations
-
 import re
 from configparser import ConfigParser
 from fnmatch import fnmatch

@@ -1,7 +1,5 @@
 """The demo survives a killed server, detects wrong totals, and leaves nothing behind."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Run the examples in the docstrings of all four packages. Select a module with `-k MODULE`."""
 
-from __future__ import annotations
-
 import doctest
 from importlib import import_module
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The example in "What a transaction costs" finds the dry runs of an application."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """The error reference lists every exception class with its base classes."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

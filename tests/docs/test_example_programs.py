@@ -1,7 +1,5 @@
 """Run the programs in examples/ and check their results."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

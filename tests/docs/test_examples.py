@@ -1,7 +1,5 @@
 """Run the documentation's examples, and check its options table against the driver."""
 
-from __future__ import annotations
-
 import dataclasses
 import subprocess
 import sys

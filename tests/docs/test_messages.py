@@ -1,7 +1,5 @@
 """Messages cite the manual's sections, because a wheel does not contain its files."""
 
-from __future__ import annotations
-
 import ast
 import re
 

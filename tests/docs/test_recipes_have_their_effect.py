@@ -1,7 +1,5 @@
 """Check that selected documentation examples have the effect they describe."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Run the SQLAlchemy page's recipes with concurrent clients, and check the documented URLs."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

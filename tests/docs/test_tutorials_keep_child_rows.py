@@ -1,7 +1,5 @@
 """A program that follows a migration tutorial keeps its own foreign key setting."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import closing
 from dataclasses import replace

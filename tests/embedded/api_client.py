@@ -1,7 +1,5 @@
 """Send test requests to the embedded server, in-process or over HTTP."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

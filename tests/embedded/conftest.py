@@ -1,7 +1,5 @@
 """Fixtures for in-process and HTTP access to the embedded server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """`python -m tests.embedded.kills`: repeatedly kill a busy server and count lost writes."""
 
-from __future__ import annotations
-
 import argparse
 import signal
 import tempfile
@@ -39,7 +37,7 @@ class Writer(threading.Thread):
                     self.acknowledged.append(reply.json["results"][0]["last_insert_id"])
                     if len(self.acknowledged) == self._wanted:
                         self.has_enough.set()
-            except (OSError, HTTPException):
+            except OSError, HTTPException:
                 pass
         self.has_enough.set()
 

@@ -1,7 +1,5 @@
 """Run the embedded server in a subprocess."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

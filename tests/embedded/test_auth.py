@@ -1,7 +1,5 @@
 """Authentication and permissions in the embedded server."""
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Iterator

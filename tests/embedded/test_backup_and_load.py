@@ -1,7 +1,5 @@
 """The embedded server's backup, load and boot endpoints."""
 
-from __future__ import annotations
-
 import gzip
 import sqlite3
 import threading

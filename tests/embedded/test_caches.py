@@ -1,7 +1,5 @@
 """Cached statements are compiled once, stay within their budget, and never change a response."""
 
-from __future__ import annotations
-
 import tracemalloc
 from contextlib import ExitStack, closing
 from pathlib import Path

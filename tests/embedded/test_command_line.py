@@ -1,7 +1,5 @@
 """The embedded server's command-line flags."""
 
-from __future__ import annotations
-
 import pytest
 
 from rqlite_embedded import cli

@@ -1,7 +1,5 @@
 """Loading SQLite extensions with -extensions-path."""
 
-from __future__ import annotations
-
 import shutil
 import tarfile
 import zipfile

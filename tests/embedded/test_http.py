@@ -1,7 +1,5 @@
 """The embedded server's handling of valid, malformed and slow HTTP requests."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

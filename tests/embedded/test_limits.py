@@ -1,7 +1,5 @@
 """Time and size limits that keep one client from blocking or exhausting the server."""
 
-from __future__ import annotations
-
 import json
 import select
 import socket

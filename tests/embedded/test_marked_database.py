@@ -1,7 +1,5 @@
 """On Linux, `sqlite3` can take turns with a server that runs in the same process."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sqlite3

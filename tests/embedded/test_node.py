@@ -1,7 +1,5 @@
 """The embedded server's status, readiness and cluster membership endpoints."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The embedded server package's imports and pytest fixtures."""
 
-from __future__ import annotations
-
 import ast
 import graphlib
 import os

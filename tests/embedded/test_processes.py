@@ -1,7 +1,5 @@
 """The embedded server as a process: durability, exclusive file access and shutdown."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Queued writes."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

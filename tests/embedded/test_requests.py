@@ -1,7 +1,5 @@
 """Validation of query strings, request bodies and statement parameters."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

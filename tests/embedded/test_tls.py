@@ -1,7 +1,5 @@
 """TLS in the embedded server, with and without client certificates."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Parameter binding and result encoding in the embedded server."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

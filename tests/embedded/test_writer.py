@@ -1,7 +1,5 @@
 """Clients share one write connection without affecting each other's results."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

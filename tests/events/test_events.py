@@ -1,7 +1,5 @@
 """The events that listeners receive for calls, requests, commits and conflicts."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """A transaction that holds the database lock for long is logged at once, and again at its end."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import closing
 from logging.handlers import QueueHandler

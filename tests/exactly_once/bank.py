@@ -1,7 +1,5 @@
 """A database behind a proxy, and connections through it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from typing import Any

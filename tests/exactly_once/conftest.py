@@ -1,7 +1,5 @@
 """A `Bank` on each kind of server, in each I/O mode."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """A write with `queue=True, wait=True` follows the queued writes, and is stored or raises."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from typing import Any

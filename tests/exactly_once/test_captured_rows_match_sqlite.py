@@ -1,7 +1,5 @@
 """RETURNING rows captured by triggers match SQLite, even if the response is lost."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import apsw

@@ -1,7 +1,5 @@
 """Three nodes, and a leader that is killed while several clients write."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 

@@ -3,8 +3,6 @@
 Libraries such as persist-queue read it after every commit.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

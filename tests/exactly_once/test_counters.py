@@ -1,7 +1,5 @@
 """Counters match the acknowledged writes when many clients use a randomly failing proxy."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 It gives up after about 10 seconds.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import closing

@@ -3,8 +3,6 @@
 The write is either applied exactly once, or reported as unknown and never repeated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

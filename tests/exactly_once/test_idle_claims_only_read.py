@@ -3,8 +3,6 @@
 This optimization does not change the result.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.exactly_once.bank import Bank

@@ -1,7 +1,5 @@
 """After Ctrl-C at any point, the outcome reported by the next statement matches the data."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import os

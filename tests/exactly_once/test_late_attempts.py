@@ -1,7 +1,5 @@
 """A first attempt that arrives after its retry does not change the reported outcome."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """The idempotency key table is unchanged after a node replays its log."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

@@ -1,7 +1,5 @@
 """RETURNING with plain columns takes one request, and its rows survive a lost response."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import apsw

@@ -1,7 +1,5 @@
 """In autocommit mode, other writers cannot make a write with RETURNING fail."""
 
-from __future__ import annotations
-
 from pyrqlite._plan.binding.system_table_names import QUEUE, create
 from tests.exactly_once.bank import Bank
 from tests.support.proxy import (

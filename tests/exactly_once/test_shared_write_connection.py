@@ -1,7 +1,5 @@
 """Requests have the same effect on every server, and store no part of another program's work."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing, suppress
 

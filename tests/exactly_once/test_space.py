@@ -1,7 +1,5 @@
 """Idempotency keys take little space, and a request is not reapplied after its key expires."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

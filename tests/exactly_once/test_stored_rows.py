@@ -1,7 +1,5 @@
 """The RETURNING rows that an idempotency key stores are cleared by the process's next write."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """Run programs with `pyrqlite run`, and inspect their databases."""
 
-from __future__ import annotations
-
 import sqlite3
 import subprocess
 import sys

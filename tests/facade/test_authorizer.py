@@ -1,9 +1,6 @@
 """The authorizer is called as in SQLite, and denied statements never reach the server."""
 
-from __future__ import annotations
-
 import sqlite3 as standard
-import sys
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -220,15 +217,14 @@ def test_a_read_only_connection_cannot_be_made_writable(
 
 def test_setconfig(connection: Any) -> None:
     assert hasattr(connection, "setconfig") == hasattr(standard.Connection, "setconfig")
-    if sys.version_info >= (3, 12):
-        connection.setconfig(standard.SQLITE_DBCONFIG_DEFENSIVE)
-        assert connection.getconfig(standard.SQLITE_DBCONFIG_DEFENSIVE)
-        assert connection.execute('SELECT "no column"').fetchall() == [("no column",)]
-        connection.setconfig(standard.SQLITE_DBCONFIG_DQS_DML, False)
-        assert len(connection.execute('SELECT "what" FROM log').fetchall()) == 3
-        with pytest.raises(sqlite3.OperationalError, match="no such column"):
-            connection.execute('SELECT "no column" FROM log')
-        with pytest.raises(sqlite3.NotSupportedError):
-            connection.setconfig(standard.SQLITE_DBCONFIG_ENABLE_TRIGGER, False)
-        connection.setconfig(standard.SQLITE_DBCONFIG_ENABLE_FKEY, False)
-        assert not connection.getconfig(standard.SQLITE_DBCONFIG_ENABLE_FKEY)
+    connection.setconfig(standard.SQLITE_DBCONFIG_DEFENSIVE)
+    assert connection.getconfig(standard.SQLITE_DBCONFIG_DEFENSIVE)
+    assert connection.execute('SELECT "no column"').fetchall() == [("no column",)]
+    connection.setconfig(standard.SQLITE_DBCONFIG_DQS_DML, False)
+    assert len(connection.execute('SELECT "what" FROM log').fetchall()) == 3
+    with pytest.raises(sqlite3.OperationalError, match="no such column"):
+        connection.execute('SELECT "no column" FROM log')
+    with pytest.raises(sqlite3.NotSupportedError):
+        connection.setconfig(standard.SQLITE_DBCONFIG_ENABLE_TRIGGER, False)
+    connection.setconfig(standard.SQLITE_DBCONFIG_ENABLE_FKEY, False)
+    assert not connection.getconfig(standard.SQLITE_DBCONFIG_ENABLE_FKEY)

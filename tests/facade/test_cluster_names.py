@@ -1,7 +1,5 @@
 """Opening a cluster's name with `sqlite3` is an error, instead of an empty backup."""
 
-from __future__ import annotations
-
 import gc
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """`PRAGMA locking_mode = EXCLUSIVE` keeps a program's second instance out."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Reading a redirected file gives the cluster's data or raises OSError, but its header is readable."""
 
-from __future__ import annotations
-
 import inspect
 import io
 import mmap

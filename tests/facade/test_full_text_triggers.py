@@ -1,7 +1,5 @@
 """The sandbox skips a trigger's writes to full-text indexes, so the commit finds their errors."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import SerializationError, sqlite3

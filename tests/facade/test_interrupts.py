@@ -1,7 +1,5 @@
 """Interrupting a statement with a progress handler or `interrupt()`."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait

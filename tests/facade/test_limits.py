@@ -1,7 +1,5 @@
 """`setlimit` and defensive mode restrict a connection as they do on a file."""
 
-from __future__ import annotations
-
 import sqlite3 as standard
 import sys
 from operator import methodcaller

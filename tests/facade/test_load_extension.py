@@ -1,7 +1,5 @@
 """`load_extension` raises if the nodes would compute other results than the extension."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`PRAGMA max_page_count` keeps a connection from growing the database."""
 
-from __future__ import annotations
-
 from operator import methodcaller
 
 import pytest

@@ -1,7 +1,5 @@
 """For parenthesized tables and joins, the client fetches all required rows and few others."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

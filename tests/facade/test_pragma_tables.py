@@ -1,7 +1,5 @@
 """A `pragma_*` table has the same rows as its PRAGMA."""
 
-from __future__ import annotations
-
 from operator import methodcaller
 
 from pyrqlite import sqlite3

@@ -1,7 +1,5 @@
 """A `mode=ro` connection reads as in SQLite, and locks only briefly, after a conflict."""
 
-from __future__ import annotations
-
 import sqlite3 as standard
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Cursor features that libraries rely on: type codes, `lastrowid` and `text_factory`."""
 
-from __future__ import annotations
-
 import sqlite3 as standard
 import sys
 from contextlib import closing

@@ -1,7 +1,5 @@
 """`pyrqlite run` redirects isolated Pythons and Django's commands, or stops the application."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import signal

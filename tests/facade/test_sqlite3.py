@@ -1,7 +1,5 @@
 """Compatibility of `pyrqlite.sqlite3` with the standard `sqlite3` module."""
 
-from __future__ import annotations
-
 import sqlite3 as standard
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Applications verify their durability at startup by reading `PRAGMA synchronous` back."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from operator import methodcaller
 from pathlib import Path

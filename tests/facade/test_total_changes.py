@@ -1,7 +1,5 @@
 """Applications can derive a statement's row count from `total_changes`, as Tortoise ORM does."""
 
-from __future__ import annotations
-
 import operator
 import sqlite3 as standard
 from contextlib import closing

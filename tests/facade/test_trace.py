@@ -1,7 +1,5 @@
 """A trace has the statements that `sqlite3` reports, with their values and transactions."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import suppress
 from typing import Any

@@ -1,9 +1,6 @@
 """With `trusted_schema` off, only the application's own SQL may use what is not innocuous."""
 
-from __future__ import annotations
-
 import sqlite3 as standard
-import sys
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
@@ -46,15 +43,12 @@ def test_the_pragma_turns_trust_off_and_on(run: Run) -> None:
 
 
 def test_setconfig_turns_trust_off_and_on(run: Run, compare: Compare) -> None:
-    if sys.version_info >= (3, 12):
-        option = standard.SQLITE_DBCONFIG_TRUSTED_SCHEMA
-        run("DELETE FROM log")
-        for is_on in (True, False, True):
-            compare(partial(set_option, option, is_on))
-            run("PRAGMA trusted_schema")
-            assert (run(READ_VIEW) != UNSAFE) == is_on
-    else:
-        pytest.skip("setconfig needs Python 3.12")
+    option = standard.SQLITE_DBCONFIG_TRUSTED_SCHEMA
+    run("DELETE FROM log")
+    for is_on in (True, False, True):
+        compare(partial(set_option, option, is_on))
+        run("PRAGMA trusted_schema")
+        assert (run(READ_VIEW) != UNSAFE) == is_on
 
 
 def test_no_statement_calls_a_function_through_a_view(run: Run, compare: Compare) -> None:

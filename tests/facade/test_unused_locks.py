@@ -1,7 +1,5 @@
 """A statement that changes and claims nothing leaves neither a lock nor a snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """`VACUUM INTO` writes a local file, with the results and errors of the standard module."""
 
-from __future__ import annotations
-
 import sqlite3 as standard
 from collections.abc import Callable, Iterator
 from contextlib import closing

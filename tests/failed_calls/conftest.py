@@ -1,7 +1,5 @@
 """A `pyrqlite.sqlite3` connection, and its comparison with a file, in and outside transactions."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import closing

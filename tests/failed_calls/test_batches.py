@@ -1,7 +1,5 @@
 """`executemany` uses its iterator, and keeps the rows before an error, as `sqlite3` does."""
 
-from __future__ import annotations
-
 import csv
 import io
 import sqlite3

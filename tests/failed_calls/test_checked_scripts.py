@@ -1,7 +1,5 @@
 """A script under a lowered limit takes few requests, and stops where it does on a file."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A failing call applies each of its earlier rows once, whichever of its requests meets a fault."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from contextlib import closing

@@ -1,7 +1,5 @@
 """`sqlite+rqlite://` keeps the rows before a batch's error, and `rqlite://` keeps none."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

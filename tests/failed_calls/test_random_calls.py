@@ -1,7 +1,5 @@
 """Random batches and scripts leave the same rows, settings and transaction as on a file."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from random import Random

@@ -1,7 +1,5 @@
 """`executescript` keeps the statements before an error, unless that would lose a table."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing, suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """Clients that run during cluster faults, and a check of their outcomes against the data."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

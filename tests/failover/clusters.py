@@ -1,7 +1,5 @@
 """Helpers to reach a cluster, break it and restore it to health."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A shared cluster that is restored to health before each test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Each node advertises a relay in front of its Raft port. The relay identifies the
 looking up the owner of the peer socket in Linux's /proc.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

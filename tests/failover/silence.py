@@ -1,7 +1,5 @@
 """Silent faults (no TCP reset or error) on real nodes, for clients with default options."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path

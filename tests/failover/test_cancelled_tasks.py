@@ -1,7 +1,5 @@
 """Tasks are cancelled mid-operation while the leader is killed or suspended."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

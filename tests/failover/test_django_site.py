@@ -1,7 +1,5 @@
 """The Django tutorial's site, with its documented settings, keeps serving as leaders are killed."""
 
-from __future__ import annotations
-
 import re
 import sys
 import threading

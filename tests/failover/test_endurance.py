@@ -1,7 +1,5 @@
 """A Django banking application under gunicorn stays consistent through a series of faults."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Random, overlapping faults of all kinds."""
 
-from __future__ import annotations
-
 import os
 import random
 from contextlib import closing

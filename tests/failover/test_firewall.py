@@ -1,7 +1,5 @@
 """Group commits are serializable and applied exactly once during firewall partitions."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The leader is killed or stopped under writes, transactions and reads."""
 
-from __future__ import annotations
-
 import itertools
 from contextlib import closing
 

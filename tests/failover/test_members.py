@@ -1,7 +1,5 @@
 """Membership changes and node discovery."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

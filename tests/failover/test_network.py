@@ -1,7 +1,5 @@
 """The client loses its route to the leader, or never had a route."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import closing

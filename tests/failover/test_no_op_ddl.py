@@ -1,7 +1,5 @@
 """A deposed leader never confirms that DDL with IF NOT EXISTS would change nothing."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.clients import query

@@ -1,7 +1,5 @@
 """At the default level, a process reads its own writes, whichever node claims to be leader."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any

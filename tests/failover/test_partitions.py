@@ -1,7 +1,5 @@
 """Partitions between nodes, with clients that reach either all nodes or only one side."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """Consistency and availability of each read level when the leader dies, hangs or steps down."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Clients without a `timeout` recover from faults that produce no TCP reset or error."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

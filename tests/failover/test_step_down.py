@@ -1,7 +1,5 @@
 """The leader steps down unnoticed by the driver, and its successor then dies or hangs."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """Clients find healthy nodes behind a TCP load balancer that pins each socket to one node."""
 
-from __future__ import annotations
-
 import itertools
 import ssl
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """TEMP tables live on the client, so they survive node failures."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

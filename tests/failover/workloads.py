@@ -1,7 +1,5 @@
 """The writes and reads that clients perform during a fault."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A database, a connection to it, and a consumer of its feed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

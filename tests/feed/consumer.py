@@ -1,7 +1,5 @@
 """A feed consumer, and helpers that read and write the database without the driver."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from contextlib import closing

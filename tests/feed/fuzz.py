@@ -3,8 +3,6 @@
 python -m tests.feed.fuzz --seed 1 --statements 200000 --server rqlited --fk
 """
 
-from __future__ import annotations
-
 import argparse
 import io
 import logging

@@ -1,7 +1,5 @@
 """Compare a replica with the server's database file."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from typing import Any

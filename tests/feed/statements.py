@@ -1,7 +1,5 @@
 """Random tables, writes and DDL. There are few values, so that rows collide often."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import count
 from random import Random

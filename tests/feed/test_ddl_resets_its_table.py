@@ -1,7 +1,5 @@
 """DDL sent by the driver logs a table reset, even if the definition ends up unchanged."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, NotSupportedError

@@ -1,7 +1,5 @@
 """A feed resumes from any position without gaps, or raises an error."""
 
-from __future__ import annotations
-
 import io
 import json
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The change feed's iterators, command-line interface and example application."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sqlite3

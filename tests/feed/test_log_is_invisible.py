@@ -1,7 +1,5 @@
 """Tracking a table changes neither the application's results nor the requests sent."""
 
-from __future__ import annotations
-
 import io
 import sqlite3
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The triggers log each changed row, whoever writes it and however SQLite resolves a conflict."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from itertools import count
 

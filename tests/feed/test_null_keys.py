@@ -1,7 +1,5 @@
 """SQLite allows NULL in most primary keys. The feed never delivers two rows under one key."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import NotSupportedError

@@ -1,7 +1,5 @@
 """The leader's work for a poll depends neither on earlier writes nor on the length of the log."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The initial snapshot follows the order of `tables`. By default, parent tables come first."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.feed.consumer import Consumer, catch_up, execute_over_http, resets_in

@@ -1,7 +1,5 @@
 """Two driver releases that share a database do not keep replacing each other's triggers."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, NotSupportedError

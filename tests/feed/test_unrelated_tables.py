@@ -1,7 +1,5 @@
 """A feed that is up to date survives any number of changes in other tables, and still has no gaps."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, PositionLostError

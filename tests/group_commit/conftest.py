@@ -1,7 +1,5 @@
 """Sites on each kind of server, with and without foreign keys."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

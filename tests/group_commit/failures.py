@@ -1,7 +1,5 @@
 """Writes that succeed or fail in various ways, with plain SQLite as the oracle."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A database behind a proxy, for tests of grouped writes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from typing import Any

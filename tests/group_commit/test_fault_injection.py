@@ -1,7 +1,5 @@
 """Concurrent writers with failing statements, lost responses and a killed leader."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Iterator

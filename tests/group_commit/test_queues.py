@@ -1,7 +1,5 @@
 """Queued requests are merged, but each keeps its own outcome, deadline and cancellation."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import queue

@@ -1,7 +1,5 @@
 """Run third-party applications under load, with leader kills and a hang. See tests/README.md."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Simulated users, who fill in each application's forms and record the accepted writes."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from typing import ClassVar

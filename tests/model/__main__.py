@@ -1,7 +1,5 @@
 """Compare the driver with SQLite, and print a small program for each difference."""
 
-from __future__ import annotations
-
 import gc
 import logging
 import random

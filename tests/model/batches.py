@@ -1,7 +1,5 @@
 """Programs that import rows in chunks, with limits so low that three rows are a large batch."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 from random import Random

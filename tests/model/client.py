@@ -1,7 +1,5 @@
 """Run program steps on a driver connection and record their outcomes."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, suppress
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Inject a step's faults between the requests of one driver call."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Program generators: long random programs, and an exhaustive set of small programs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import product
 from random import Random

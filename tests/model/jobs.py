@@ -4,8 +4,6 @@ Each transaction has one theme, because a statement that needs a dry run or fetc
 would keep later statements from fetching only a part of it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 from random import Random

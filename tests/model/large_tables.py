@@ -4,8 +4,6 @@ Small tables are fetched whole, and have the same query plan everywhere. These p
 the table cache, and page through rows that tie.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from random import Random
 from typing import NamedTuple

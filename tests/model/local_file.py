@@ -1,7 +1,5 @@
 """A real replica whose lag is controlled by the generated program."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import ExitStack, closing
 from pathlib import Path

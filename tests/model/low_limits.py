@@ -1,7 +1,5 @@
 """Lower the driver's limits, so that a dozen rows take the paths of a large job."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager

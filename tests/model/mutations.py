@@ -1,7 +1,5 @@
 """Deliberate bugs in the driver, and the programs that expose them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from contextlib import nullcontext
 from typing import Any, NamedTuple, cast

@@ -4,8 +4,6 @@ Independent clients rarely change just what a transaction has read, and most con
 causes, which hide a missing check. Here, each short transaction meets a single write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 

@@ -1,14 +1,11 @@
 """Start servers for the model checker, and shrink failing programs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from textwrap import indent
-from typing import TypeVar
 from unittest import mock
 
 import apsw
@@ -20,8 +17,6 @@ from tests.model.program import Difference, Program
 from tests.model.run import check
 from tests.support.rqlited import NodeOptions, running_cluster
 from tests.support.sqlite_versions import load_apsw
-
-T = TypeVar("T")
 
 SERVERS = ("embedded", "rqlited", "cluster")
 
@@ -94,7 +89,7 @@ class Checker(ExitStack):
         ).urls
 
 
-def _shrink(items: tuple[T, ...], keep: Callable[[tuple[T, ...]], bool]) -> None:
+def _shrink[T](items: tuple[T, ...], keep: Callable[[tuple[T, ...]], bool]) -> None:
     """Try removing ever smaller slices, back to front. `keep` accepts or rejects each result."""
     size = len(items)
     while size > 1:

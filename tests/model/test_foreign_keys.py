@@ -1,7 +1,5 @@
 """Each kind of write on tables with several foreign keys: trees, cycles and diamonds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice, product
 

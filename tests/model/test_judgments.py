@@ -1,7 +1,5 @@
 """The model accepts what the driver documents, and rejects the faults that resemble it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """Generated transactions give the same rows on a node that applies the log late."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

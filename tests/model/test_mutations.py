@@ -1,7 +1,5 @@
 """If one rule of the driver is switched off, the checker finds a difference."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Model checks with a lagging replica, showing that each replica rule is necessary."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """The model checker runs the driver with production settings."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -3,8 +3,6 @@
 A missing file could break the tests of a packager. An extra file could be a cache or private data.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tarfile

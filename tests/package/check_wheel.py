@@ -5,8 +5,6 @@ script runs where the wheel has no extras, or only the `django` extra. SERVER_PY
 interpreter of another environment, which has the `embedded` extra.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import subprocess

@@ -5,8 +5,6 @@ of that page named by the module's `PROGRAM` constant. The `compare` fixture run
 program twice: on a SQLite file, and on a cluster through `pyrqlite run`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The driver's warnings that each program is known to cause. Any other warning fails its test."""
 
-from __future__ import annotations
-
 import re
 
 from pyrqlite import errors

@@ -1,7 +1,5 @@
 """Fault injection for job queues: kill or suspend workers and leaders while jobs are pending."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Run aiosqlite's bundled test suite, with each test's first database on a cluster."""
 
-from __future__ import annotations
-
 import unittest
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Airflow runs two DAGs, then downgrades its database to version 2.7 and upgrades it again."""
 
-from __future__ import annotations
-
 import shutil
 from importlib.util import find_spec
 

@@ -1,7 +1,5 @@
 """The buku bookmark manager, whose searches call a Python function from SQL."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.programs.running import ScenarioComparison, ScenarioSite

@@ -1,7 +1,5 @@
 """Two Celery workers share a queue."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.programs.running import Program

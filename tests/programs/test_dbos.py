@@ -1,7 +1,5 @@
 """A DBOS process is killed during a workflow, and a new process finishes the workflow."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.programs.running import Program

@@ -1,7 +1,5 @@
 """dbt builds views, tables and an incremental model. One table reads a view with a clock."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

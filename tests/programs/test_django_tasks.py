@@ -1,7 +1,5 @@
 """Several workers share a Django project's task queue."""
 
-from __future__ import annotations
-
 import re
 import sys
 from contextlib import closing

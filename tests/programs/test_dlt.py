@@ -1,7 +1,5 @@
 """dlt loads and merges nested records. Every dataset except `main` is an attached file."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

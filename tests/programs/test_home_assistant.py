@@ -3,8 +3,6 @@
 After a restart, it records more data and purges old data.
 """
 
-from __future__ import annotations
-
 import time
 
 import pytest

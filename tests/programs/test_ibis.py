@@ -1,7 +1,5 @@
 """Ibis runs queries with Python functions and stores data frames in temporary tables."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

@@ -1,7 +1,5 @@
 """IPython keeps its input history across sessions."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.programs.running import ScenarioComparison, ScenarioSite

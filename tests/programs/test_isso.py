@@ -1,7 +1,5 @@
 """Users post, edit and delete comments on an Isso server."""
 
-from __future__ import annotations
-
 import json
 import socket
 import urllib.request

@@ -1,7 +1,5 @@
 """The khal calendar, which indexes its events in SQLite."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.programs.running import ScenarioComparison, ScenarioSite

@@ -1,7 +1,5 @@
 """A LangGraph agent is killed during a run, and a new process resumes the run."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

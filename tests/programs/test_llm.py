@@ -1,7 +1,5 @@
 """The `llm` command stores and searches embeddings and prompt logs."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

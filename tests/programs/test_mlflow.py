@@ -1,7 +1,5 @@
 """Two processes log training runs to MLflow."""
 
-from __future__ import annotations
-
 import json
 import urllib.request
 

@@ -1,7 +1,5 @@
 """Two OpenAI Agents SDK sessions run concurrently, and a new process reads their history."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.programs.running import SCENARIOS, ScenarioComparison, ScenarioSite

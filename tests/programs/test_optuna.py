@@ -1,7 +1,5 @@
 """Four Optuna workers share a study."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.programs.running import Program

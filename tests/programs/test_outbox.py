@@ -1,7 +1,5 @@
 """Eight processes relay outbox messages with SKIP LOCKED on a three-node cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path

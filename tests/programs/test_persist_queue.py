@@ -1,7 +1,5 @@
 """Four threads process jobs with persist-queue."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.programs.running import SCENARIOS, ScenarioComparison, ScenarioSite

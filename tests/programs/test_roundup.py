@@ -1,7 +1,5 @@
 """Set up the Roundup issue tracker and create issues."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.programs.running import ScenarioComparison, ScenarioSite

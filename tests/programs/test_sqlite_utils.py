@@ -1,7 +1,5 @@
 """The sqlite-utils CLI creates a table, and two processes fill it through the Python API."""
 
-from __future__ import annotations
-
 import pytest
 
 import pyrqlite

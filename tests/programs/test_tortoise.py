@@ -1,7 +1,5 @@
 """A Tortoise ORM banking application, with schema upgrades and downgrades by aerich."""
 
-from __future__ import annotations
-
 import re
 import shutil
 

@@ -1,7 +1,5 @@
 """Set up and upgrade the Trac issue tracker. Its upgrades copy data through temporary tables."""
 
-from __future__ import annotations
-
 import shlex
 import sqlite3
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Install the Tryton ERP, which checks the schema before each of its 800 columns, and serve users."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

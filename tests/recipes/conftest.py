@@ -1,7 +1,5 @@
 """Servers for the recipes that do not stop or replace nodes."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """Take a recipe's commands from its page, and run them as if they were pasted into a shell."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

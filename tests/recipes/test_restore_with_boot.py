@@ -1,7 +1,5 @@
 """Restore three nodes that run with the systemd unit's flags, as `load` and the guide advise."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Move a SQLAlchemy application from a real PostgreSQL server, as the tutorial describes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from datetime import datetime

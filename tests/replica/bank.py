@@ -4,8 +4,6 @@ Invariants: the accounts sum to 0, each ward has a doctor on duty, and `total.n`
 increments, including increments made without the driver.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import select

@@ -4,8 +4,6 @@ Each line on stdin is a JSON request: [path, cookie]. Each output line is [statu
 replica hits so far].
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

@@ -1,7 +1,5 @@
 """Replicas that poll only when a read needs it, so that tests can count requests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reads from a replica in an event loop."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A consistency scope sees all earlier commits from any machine, at the cost of one poll."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The cost of a page view, a checkout, an order and a point read with a replica."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 With REPLICA_FAULT_ROUNDS=50 in the environment, each worker does 50 rounds before the kill and 50 after it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Django and SQLAlchemy read from a replica, even if the cluster is down at startup."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reads fall back to the cluster while the replica's disk is full."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

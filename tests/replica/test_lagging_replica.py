@@ -1,7 +1,5 @@
 """Read routing, tested with a row that differs between the replica and the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from math import inf

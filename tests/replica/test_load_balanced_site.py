@@ -1,7 +1,5 @@
 """A Django site load-balanced over two machines loses no session data when the leader is killed."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Replica queries never fall back for being slow in a snapshot or at level `none`."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An application may look into its replica's file with `sqlite3`."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

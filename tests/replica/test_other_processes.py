@@ -1,7 +1,5 @@
 """Consistency when a user's successive requests reach different processes."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The requests that a replica needs to fetch another client's changes."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """A replica returns the same rows, order, types, column names and errors as the server."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

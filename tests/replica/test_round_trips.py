@@ -1,7 +1,5 @@
 """With a replica, a transaction costs a poll and a commit, plus one request for each lock."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, SerializationError

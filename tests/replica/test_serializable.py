@@ -3,8 +3,6 @@
 Set REPLICA_WRITES=1000 for a longer stress test.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

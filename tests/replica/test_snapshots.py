@@ -1,7 +1,5 @@
 """An explicit transaction reads from one replica snapshot until it needs the cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

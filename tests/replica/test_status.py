@@ -1,7 +1,5 @@
 """`connection.replica` reports the replica's readiness, its age, and why it is not ready."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The rules that keep a replica in sync with its cluster."""
 
-from __future__ import annotations
-
 import sqlite3
 import threading
 from contextlib import closing

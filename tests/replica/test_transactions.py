@@ -1,7 +1,5 @@
 """Serializable transactions whose reads and fetches come from a replica."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, SerializationError

@@ -4,8 +4,6 @@ Only worker k writes row k of `counter`; all workers increment row 0 in transact
 `account` always sum to 0.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """A private secured cluster for each test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -5,8 +5,6 @@ connection, and prints a `Report` as JSON. The clocks are replaced before the dr
 which keeps references to them.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

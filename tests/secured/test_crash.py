@@ -1,7 +1,5 @@
 """After all nodes crash, no process reads old data from a leader that is replaying its log."""
 
-from __future__ import annotations
-
 import multiprocessing
 from contextlib import ExitStack, closing, suppress
 from functools import cache

@@ -4,8 +4,6 @@ A sync and an asyncio writer for each route meet the same fault together. The "l
 follower that comes first in the URL and in DNS.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial

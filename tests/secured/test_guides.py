@@ -1,7 +1,5 @@
 """The guides' maintenance procedures and permissions work on the secured cluster."""
 
-from __future__ import annotations
-
 import shutil
 import ssl
 import subprocess

@@ -1,7 +1,5 @@
 """The lookups in a lock's Raft entry leave all nodes equal, whatever happens to the request."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 A sync and an asyncio client meet each fault together.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """The recovery guide keeps every acknowledged row on the secured cluster."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import sqlite3

@@ -1,7 +1,5 @@
 """Writes that depend on a trigger's time or random value survive on all nodes, also after a crash."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

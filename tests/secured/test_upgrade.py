@@ -1,7 +1,5 @@
 """Follow the upgrade guide on three secured nodes under load, from RQLITED_OLD to the usual rqlited."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

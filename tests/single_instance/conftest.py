@@ -1,7 +1,5 @@
 """Simulated machines. The option needs Linux."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack

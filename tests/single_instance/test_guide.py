@@ -1,7 +1,5 @@
 """Run gunicorn with the guide's command, through the loss of a machine and of the leader."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The application does not run while its lease is not confirmed. Other processes do."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

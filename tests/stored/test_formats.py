@@ -1,7 +1,5 @@
 """Everything that each format stored opens whole, and new data still has the newest form."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """Related tables, a cascading writer and an operator's actions, for tests that follow advice."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Lower the driver's limits, so that a batch of a few rows takes the paths of a large import."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """A fixture for tests whose canned responses cover only a write and its version bump."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite._database import schema_loader

@@ -1,7 +1,5 @@
 """Writes whose returned rows the driver captures on the server."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import apsw
@@ -61,5 +59,5 @@ CAPTURED = [
 def result_of(connection: Any, text: str) -> str:
     try:
         return repr(connection.execute(text).fetchall())
-    except (apsw.ConstraintError, pyrqlite.IntegrityError):
+    except apsw.ConstraintError, pyrqlite.IntegrityError:
         return "a violation"

@@ -1,7 +1,5 @@
 """Connections to each kind of server, with a few tables."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Helpers to open connections, record their requests and disable commit validation."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

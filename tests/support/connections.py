@@ -1,7 +1,5 @@
 """Fixtures for connections, HTTP transports and TLS certificates."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 `make rqlited` runs this module before anything is installed, so it uses only the standard library.
 """
 
-from __future__ import annotations
-
 import gzip
 import platform
 import re

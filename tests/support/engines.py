@@ -1,7 +1,5 @@
 """Helpers to create synchronous and asyncio engines."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any, Protocol

@@ -1,7 +1,5 @@
 """Import the programs in examples/."""
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 from pathlib import Path

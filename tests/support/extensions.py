@@ -1,7 +1,5 @@
 """Compile SQLite extensions for a test server."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

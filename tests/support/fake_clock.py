@@ -1,7 +1,5 @@
 """A manually advanced driver clock that makes tests independent of machine load."""
 
-from __future__ import annotations
-
 import math
 import threading
 import time

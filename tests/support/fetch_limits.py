@@ -1,7 +1,5 @@
 """Lower the limits on the rows that a transaction fetches, so that small tables count as large."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest import mock

@@ -1,7 +1,5 @@
 """Follow the upgrade guide's procedure for changing the nodes' flags."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

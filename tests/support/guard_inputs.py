@@ -1,7 +1,5 @@
 """Harmless inputs for testing time limits and file validation."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import apsw

@@ -1,7 +1,5 @@
 """Read configuration files and rqlited command lines from the guides."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Run HAProxy with the configuration from the load balancer guide."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

@@ -5,8 +5,6 @@ the version of the list that it saw. This determines the dependency graph betwee
 which any cycle is an anomaly.
 """
 
-from __future__ import annotations
-
 import graphlib
 import itertools
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Blocking wrappers for the asyncio API, so that the same tests can run in both I/O modes."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import functools
@@ -11,7 +9,7 @@ import weakref
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import pytest
 
@@ -24,7 +22,6 @@ from pyrqlite.aio.admin import AsyncAdmin
 from pyrqlite.aio.replica import AsyncReplicaStatus
 from pyrqlite.node import Node
 
-T = TypeVar("T")
 SECONDS = 120.0
 Sending = Callable[[Node, Request], Coroutine[Any, Any, Response]]
 
@@ -53,7 +50,7 @@ def _start_loop() -> asyncio.AbstractEventLoop:
     return made
 
 
-def wait_for(awaited: Coroutine[Any, Any, T]) -> T:
+def wait_for[T](awaited: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on the shared event loop and return its result."""
     assert threading.current_thread().name != "asyncio test loop", "the loop would wait for itself"
     return asyncio.run_coroutine_threadsafe(awaited, loop()).result(SECONDS)
@@ -152,7 +149,7 @@ async def _connect(*args: Any, **options: Any) -> aio.AsyncConnection:
     return await aio.connect(*args, **options)
 
 
-def run_transaction(
+def run_transaction[T](
     connection: Connection, function: Callable[[Connection], T], **options: Any
 ) -> T:
     """Call `aio.run_transaction`, running the blocking `function` in a worker thread."""

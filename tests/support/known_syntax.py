@@ -4,8 +4,6 @@ The driver also executes statements it cannot parse, so the suites alone would n
 gaps.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 from unittest import mock

@@ -3,8 +3,6 @@
 `tests/unit/test_layers.py` enforces the layers, and `docs/draw_architecture.py` draws them.
 """
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from functools import cache

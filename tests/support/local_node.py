@@ -3,8 +3,6 @@
 It reproduces rqlite's lossy JSON encoding, so tests fail unless the driver preserves values itself.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable, Sequence

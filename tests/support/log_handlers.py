@@ -1,7 +1,5 @@
 """A log handler that uses the database."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 A newer node would skip that entry when it replays the log, even if the test's server accepts it.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Run each statement through the driver and in plain SQLite, and count what the driver fetches."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """Run nginx as a TLS reverse proxy in front of each node."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Helpers to restart, snapshot and inspect individual nodes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -4,8 +4,6 @@ A trace function can raise where a signal handler cannot, which can leave locks 
 variables set. A measurement of the whole heap includes whatever other tests have left behind.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

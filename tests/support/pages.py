@@ -14,8 +14,6 @@ A code block's language and the preceding paragraph determine how it is handled:
 Port numbers in the page are replaced with free ports.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

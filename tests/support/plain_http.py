@@ -1,7 +1,5 @@
 """A minimal standard-library HTTP client that sends requests exactly as a test specifies them."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import select

@@ -3,8 +3,6 @@
 This does not ask git, because a downloaded archive has no repository.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -4,8 +4,6 @@ By default, tests run a small, deterministic set. `PYRQLITE_EXAMPLES=10` runs te
 examples, with a new random seed each time.
 """
 
-from __future__ import annotations
-
 import os
 
 from hypothesis import settings

@@ -1,7 +1,5 @@
 """Record the queries that third-party test suites run, along with the DDL for their tables."""
 
-from __future__ import annotations
-
 import marshal
 import os
 from pathlib import Path

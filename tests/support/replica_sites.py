@@ -1,7 +1,5 @@
 """Helpers to set up and inspect a server and its replica."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

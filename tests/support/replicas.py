@@ -1,7 +1,5 @@
 """Make replicas independent of machine load."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from unittest import mock

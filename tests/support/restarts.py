@@ -1,7 +1,5 @@
 """A server whose restart is driven by the client's retries instead of a timer."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import tenacity

@@ -1,7 +1,5 @@
 """Real rqlited processes for tests: single nodes and clusters on free loopback ports."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json
@@ -18,11 +16,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.support.plain_http import PlainResponse, basic_authorization, send_once
-
-T = TypeVar("T")
 
 READY_SECONDS = 30.0
 START_ATTEMPTS = 5
@@ -38,7 +34,7 @@ class PortTaken(RqlitedError):
     """Another process took the chosen port before rqlited could bind it."""
 
 
-def wait_until(
+def wait_until[T](
     condition: Callable[[], T | None], *, what: str, seconds: float = READY_SECONDS
 ) -> T:
     """Poll `condition` until it returns a truthy value, and return that value.

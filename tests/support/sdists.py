@@ -1,7 +1,5 @@
 """Download source distributions, which contain the test suites that wheels omit."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tarfile

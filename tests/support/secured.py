@@ -15,8 +15,6 @@ A route is the way in which an application's URL names the cluster:
 | `nginx`        | an nginx server in front of each node                                     |
 """
 
-from __future__ import annotations
-
 import json
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Types for the server fixtures, and a helper that resets a shared server."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 import tempfile

@@ -1,7 +1,5 @@
 """Connections that behave as if other processes had opened them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -1,7 +1,5 @@
 """Leave most of a large parameter table to the slow tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

@@ -1,7 +1,5 @@
 """A scriptable socket server that injects faults and records the requests it receives."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

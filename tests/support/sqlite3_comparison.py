@@ -1,7 +1,5 @@
 """Fixtures that compare `pyrqlite.sqlite3` with the standard `sqlite3` module on the same data."""
 
-from __future__ import annotations
-
 import sqlite3 as standard
 from collections.abc import Callable, Iterator
 from contextlib import closing

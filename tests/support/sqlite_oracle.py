@@ -1,7 +1,5 @@
 """Use a local SQLite database as the oracle for parsing and evaluating SQL."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any

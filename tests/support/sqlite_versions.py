@@ -1,7 +1,5 @@
 """Helpers for comparing results across SQLite versions."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

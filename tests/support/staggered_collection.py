@@ -5,8 +5,6 @@ assertions. Workers that go in the same order each rewrite every module, whereas
 find most modules in the bytecode cache.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 
 import pytest
@@ -29,7 +27,7 @@ def pytest_collection(session: pytest.Session) -> None:
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_collection_modifyitems(
     config: pytest.Config, items: list[pytest.Item]
-) -> Generator[None, None, None]:
+) -> Generator[None]:
     """Restore the order of the paths, because all workers must report the same list."""
     if paths := config.stash.get(_ORIGINAL_PATHS, None):
         items.sort(key=lambda item: _position(item, paths))

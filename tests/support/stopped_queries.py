@@ -1,7 +1,5 @@
 """A slow query for the embedded server that fails its test unless something stops it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import apsw

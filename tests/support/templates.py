@@ -1,7 +1,5 @@
 """Stand-ins for template strings, which need Python 3.14."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Run `make rqlited` in a partial copy of the repository, against a local HTTP server."""
 
-from __future__ import annotations
-
 import os
 import platform
 import shutil

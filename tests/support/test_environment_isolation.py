@@ -1,7 +1,5 @@
 """A test run does not depend on the user's own files or environment variables."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 The source is searched as text, so that programs and module names in strings count too.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The check that runs after every test recognizes each form of a denied PRAGMA."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

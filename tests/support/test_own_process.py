@@ -1,7 +1,5 @@
 """A test in its own process fails if it exceeds a limit."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

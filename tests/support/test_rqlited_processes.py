@@ -1,7 +1,5 @@
 """Tests for the helpers that start, stop and suspend rqlited processes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

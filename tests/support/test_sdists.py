@@ -1,7 +1,5 @@
 """Parallel test workers share the cache of source distributions."""
 
-from __future__ import annotations
-
 import tarfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Test selection: `--cases` partitions the suite, and rqlited replaces the embedded server."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The expected outcome of changing a column's type, for Alembic and Django."""
 
-from __future__ import annotations
-
 from datetime import date, datetime, time
 from decimal import Decimal
 from typing import Any

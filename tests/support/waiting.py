@@ -3,8 +3,6 @@
 Tests send heartbeats explicitly, and the clock advances only when a waiter sleeps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

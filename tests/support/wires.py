@@ -1,7 +1,5 @@
 """A TCP relay between clients and nodes that holds all data while it is cut."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import select

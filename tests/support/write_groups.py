@@ -1,7 +1,5 @@
 """Helpers that force writes into a single group, in a known order."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor

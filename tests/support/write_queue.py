@@ -1,7 +1,5 @@
 """Write through rqlite's write queue, which bypasses the driver's locks and assertions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pyrqlite._database.writes.autocommit import wait_for_queue

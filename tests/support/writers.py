@@ -4,8 +4,6 @@ Each writer has its own process, because the connections of one process share wh
 the cluster.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import select

@@ -1,7 +1,5 @@
 """Machines whose clock is wrong, and what they leave in a database."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager

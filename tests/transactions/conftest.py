@@ -1,7 +1,5 @@
 """Connections, and the clocks for lock waits and transaction ages."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.client_fixtures import client as client

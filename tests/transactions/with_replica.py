@@ -1,7 +1,5 @@
 """A `connect` fixture that runs each test both without and with a replica."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path

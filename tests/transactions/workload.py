@@ -1,7 +1,5 @@
 """Random transactions over a few lists, for any number of connections."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Callable, Iterator, Sequence

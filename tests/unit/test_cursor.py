@@ -1,7 +1,5 @@
 """Cursor and connection state, fetching and closing, tested with a fake node."""
 
-from __future__ import annotations
-
 import pickle
 from collections.abc import Iterator
 from typing import Any

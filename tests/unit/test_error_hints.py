@@ -1,7 +1,5 @@
 """Errors suggest the correct usage, and warnings point to the caller's line."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 from typing import Any

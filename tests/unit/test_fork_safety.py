@@ -1,7 +1,5 @@
 """Planning a statement holds no lock that could deadlock a forked child process."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from threading import Barrier
 from unittest import mock

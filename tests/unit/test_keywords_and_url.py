@@ -1,7 +1,5 @@
 """A keyword that contradicts the URL raises, even if it has its default value."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

@@ -5,8 +5,6 @@ jumps outside the enclosing `with` block's exception handler. On 3.13.16 and 3.1
 there skips `__exit__`.
 """
 
-from __future__ import annotations
-
 import ast
 import dis
 import sys

@@ -1,7 +1,5 @@
 """An option with the wrong type immediately raises an error that names the option."""
 
-from __future__ import annotations
-
 import dataclasses
 import ssl
 from typing import Any

@@ -1,7 +1,5 @@
 """The pytest plugins must be cheap to import, because pytest loads them in every project."""
 
-from __future__ import annotations
-
 import ast
 import configparser
 import subprocess

@@ -1,7 +1,5 @@
 """The `Row` class: access by index and by column name."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 import sqlite3

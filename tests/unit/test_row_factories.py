@@ -1,7 +1,5 @@
 """Row factories and their static row types. mypy checks the `assert_type` calls."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import Any, NamedTuple, assert_type, get_type_hints

@@ -1,13 +1,9 @@
 """Random choices that hypothesis can shrink."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from hypothesis import strategies as st
-
-T = TypeVar("T")
 
 
 class Choices(Protocol):
@@ -23,7 +19,7 @@ class Chooser:
     def __init__(self, below: Callable[[int], int]) -> None:
         self.below = below
 
-    def one(self, things: Sequence[T]) -> T:
+    def one[T](self, things: Sequence[T]) -> T:
         return things[self.below(len(things))]
 
     def chance(self, percent: int) -> bool:
@@ -32,7 +28,7 @@ class Chooser:
     def between(self, least: int, maximum: int) -> int:
         return least + self.below(maximum - least + 1)
 
-    def some(self, things: Sequence[T], least: int, maximum: int) -> list[T]:
+    def some[T](self, things: Sequence[T], least: int, maximum: int) -> list[T]:
         """Pick between `least` and `maximum` items, with replacement."""
         return [self.one(things) for _ in range(self.between(least, maximum))]
 

@@ -1,7 +1,5 @@
 """Fixtures that connect to shared servers. Each test creates its own tables."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

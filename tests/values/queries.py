@@ -5,8 +5,6 @@ without ORDER BY, ties under LIMIT, REAL sums over a join) are therefore avoided
 multisets.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from tests.values.choices import Chooser

@@ -1,7 +1,5 @@
 """A local SQLite database (apsw) that provides the expected results."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -52,7 +50,7 @@ class Reference:
         try:
             info = apsw.ext.query_info(self.connection, query.sql)
             rows = [sortable_row(row) for row in self.run(query.sql, query.values)]
-        except (apsw.Error, UnicodeDecodeError):
+        except apsw.Error, UnicodeDecodeError:
             return FAILED
         columns: Columns = [
             (name, declared.lower() if declared else None) for name, declared in info.description

@@ -1,7 +1,5 @@
 """A SQL dump has the values that the node shows in rows that are older than their column."""
 
-from __future__ import annotations
-
 import sqlite3 as standard
 from contextlib import closing
 

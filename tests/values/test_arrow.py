@@ -1,7 +1,5 @@
 """Exporting results as Arrow tables with pyarrow and nanoarrow."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A stream's Arrow batches add up to the same table as an ordinary read."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`executemany` stores exact values, in the order of its rows, however wide they are."""
 
-from __future__ import annotations
-
 import itertools
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Make the same API calls on `sqlite3` and on the driver, and compare the results."""
 
-from __future__ import annotations
-
 import sqlite3
 from decimal import Decimal
 from unittest import mock

@@ -1,7 +1,5 @@
 """Queries whose result must not depend on the driver's marks, or on a node's own connection."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, NotSupportedError

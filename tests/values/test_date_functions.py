@@ -1,7 +1,5 @@
 """The client evaluates a date function only if rqlited would return the same result."""
 
-from __future__ import annotations
-
 import calendar
 from contextlib import closing
 from random import Random

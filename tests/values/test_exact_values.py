@@ -1,7 +1,5 @@
 """Values are exact on every version of rqlite, and in every encoding of the database."""
 
-from __future__ import annotations
-
 import io
 import math
 import random

@@ -1,7 +1,5 @@
 """Input that SQLite repeats in an error message does not affect how the driver handles the error."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """Generated SQL stays within SQLite's limits for schemas with many tables, columns or foreign keys."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Size limits, threads and concurrent schema changes, on both servers."""
 
-from __future__ import annotations
-
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor

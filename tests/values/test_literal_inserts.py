@@ -1,7 +1,5 @@
 """INSERTs that differ only in literal values share a plan, and still give SQLite's results."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """An INSERT of many rows runs on the plan of its first row, and has the same result as in SQLite."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Query results match SQLite in values, types, column names and declared types."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import apsw

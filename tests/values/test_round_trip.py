@@ -1,7 +1,5 @@
 """Round-trip edge-case values through every declared type and every read and write path."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Statements share a plan across IN list lengths and comments, and still give SQLite's results."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from contextlib import closing

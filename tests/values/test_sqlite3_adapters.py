@@ -1,7 +1,5 @@
 """A parameter of a type that the driver does not know uses its `sqlite3` adapter."""
 
-from __future__ import annotations
-
 import array
 import sqlite3
 from contextlib import closing, nullcontext

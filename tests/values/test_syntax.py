@@ -1,7 +1,5 @@
 """Unusual syntax produces SQLite's result, regardless of how rqlite's own parser treats it."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Identifier quoting in template strings, tested against a server."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

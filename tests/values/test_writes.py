@@ -1,7 +1,5 @@
 """Bulk writes store the same data as writing the rows one at a time."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass, field

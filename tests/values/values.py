@@ -1,7 +1,5 @@
 """Edge-case values and declared types that are prone to conversion errors."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

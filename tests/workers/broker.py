@@ -1,7 +1,5 @@
 """A Celery broker that needs no server, because it keeps each message in a file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

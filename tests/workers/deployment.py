@@ -1,7 +1,5 @@
 """Start the shop under real workers, give them jobs, and compare their reports with the rows."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """The files through which a test and the application's processes communicate."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from pathlib import Path

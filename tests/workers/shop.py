@@ -9,8 +9,6 @@ hits the intended step. It reaches the job as it would in production. `TIME_LIMI
 - deadline: nothing can interrupt a thread, so the job uses the driver's `deadline` option.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@
 still work, and that their log has no traceback.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Raft entries and memory used to store log lines."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

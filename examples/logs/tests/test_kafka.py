@@ -1,7 +1,5 @@
 """Kafka forwarding, tested against the client library's mock brokers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """End-to-end tests from sender to web interface, including component failures."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """The web interface in a real browser, operated with the keyboard."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

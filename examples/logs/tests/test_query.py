@@ -1,7 +1,5 @@
 """The query language."""
 
-from __future__ import annotations
-
 import sqlite3
 from datetime import datetime
 

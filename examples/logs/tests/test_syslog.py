@@ -1,7 +1,5 @@
 """Syslog parsing, tested with the RFC examples and messages from common senders."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """The `pyrqlite changes` command."""
 
-from __future__ import annotations
-
 import argparse
 import base64
 import json

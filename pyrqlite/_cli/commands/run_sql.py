@@ -1,7 +1,5 @@
 """The `pyrqlite shell` command."""
 
-from __future__ import annotations
-
 import argparse
 
 from pyrqlite._cli.arguments import Commands, add_url_command, password_of

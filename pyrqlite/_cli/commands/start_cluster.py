@@ -1,7 +1,5 @@
 """The `pyrqlite cluster` command."""
 
-from __future__ import annotations
-
 import argparse
 import atexit
 import contextlib

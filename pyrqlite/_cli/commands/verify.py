@@ -1,7 +1,5 @@
 """The `pyrqlite verify` command."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 

@@ -1,7 +1,5 @@
 """The shell's commands that are not SQL. The script reader handles `.quit`."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Iterable, Iterator, Sequence

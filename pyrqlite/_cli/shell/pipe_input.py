@@ -5,8 +5,6 @@ or may send statements for hours, so the commands that have arrived must run. A 
 has more than `max_bytes`, so that a dump which is too large is refused before it fills the memory.
 """
 
-from __future__ import annotations
-
 import io
 import queue
 import sys

@@ -9,8 +9,6 @@ r"""Print query results.
 A table and CSV quote any text that looks like one of those. `list` is the `sqlite3` shell's format.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys
@@ -23,7 +21,7 @@ from pyrqlite._cli.commands.changes import json_object, json_value
 from pyrqlite._cli.terminal_text import one_line, printable
 from pyrqlite._sql.identifiers import quote_string
 
-Row = Sequence[object]
+type Row = Sequence[object]
 
 # The first rows determine the widths of a table's columns, so that the rest can stream.
 _MEASURED_ROWS = 1000

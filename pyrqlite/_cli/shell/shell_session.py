@@ -1,7 +1,5 @@
 """Open the shell's connection, and run its arguments, a file, a pipe or the prompt."""
 
-from __future__ import annotations
-
 import argparse
 import io
 import math

@@ -4,8 +4,6 @@ The term has its own table, so commands of a version without terms can share the
 Every write may be delayed or applied twice.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import fields, replace
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@ named connection stores the name, or fails if a different name is already stored
 the write's own Raft entry, so only one of two competing names can win.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

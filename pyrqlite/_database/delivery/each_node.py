@@ -1,7 +1,5 @@
 """Run one query on every node's own copy of the database."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

@@ -6,8 +6,6 @@ The driver therefore confirms it with `/status`. A user who may not read the sta
 of the leader's write connection instead, which other programs' writes use too.
 """
 
-from __future__ import annotations
-
 from pyrqlite._cluster.failover import send_request
 from pyrqlite._database.delivery.send import send_repeatable
 from pyrqlite._database.state.database import FkFlag
@@ -62,7 +60,7 @@ def _configured_flag(session: Session) -> Flow[bool | None]:
     try:
         response = yield from send_request(session.cluster, request, options.deadline)
         return bool(loads(response.body)["fk_constraints"])
-    except (ValueError, TypeError, LookupError):
+    except ValueError, TypeError, LookupError:
         return None  # a proxy has answered with its own page
     except Error as error:
         if error.http_status is None:

@@ -3,8 +3,6 @@
 Many statements are optional, which makes hard-coded indexes error-prone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pyrqlite._protocol.messages import WireStatement

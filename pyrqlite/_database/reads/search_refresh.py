@@ -4,8 +4,6 @@ FTS5 checks the index that the server's connection last read, and takes later wr
 query of the table refreshes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from pyrqlite._protocol.messages import BatchResult, WireStatement

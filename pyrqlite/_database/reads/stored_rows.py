@@ -1,7 +1,5 @@
 """Split rows into batches of limited size, and keep the batches out of memory."""
 
-from __future__ import annotations
-
 import marshal
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice, zip_longest

@@ -9,8 +9,6 @@ already known. A BEFORE trigger may log a row that ends up unchanged, which is h
 AFTER trigger does not fire if a cascade has deleted the row.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
@@ -40,7 +38,7 @@ STAMP = f"(SELECT n FROM {VERSIONS} WHERE name = 'watermark')"
 BEGIN = f"REPLACE INTO {VERSIONS} VALUES ('driver', 1)"
 END = f"DELETE FROM {VERSIONS} WHERE name = 'driver'"
 
-Triggers = Mapping[str, str]  # name -> SQL after `CREATE TRIGGER name`, in creation order
+type Triggers = Mapping[str, str]  # name -> SQL after `CREATE TRIGGER name`, in creation order
 
 
 class LoggedTable(NamedTuple):

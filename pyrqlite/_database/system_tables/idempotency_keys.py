@@ -20,8 +20,6 @@ sequence number is higher everywhere, and generations only change in requests th
 application SQL.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from dataclasses import dataclass

@@ -10,8 +10,6 @@ thousands, so deleting them would stop every writer for seconds. The other rows 
 deleted. `NextKeys` relies on that: a `sequence` row tells it that a client has reserved keys.
 """
 
-from __future__ import annotations
-
 from pyrqlite._database.system_tables.tracked_tables import TRACKED_NAMES
 from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._plan.conflicts.conflict_ranges import (

@@ -15,8 +15,6 @@ that blocks it is itself waiting, directly or indirectly, for the ticket's trans
   holder with only soft edges, which then moves to the front.
 """
 
-from __future__ import annotations
-
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._protocol.messages import WireStatement
 from pyrqlite._sql.minify import one_line

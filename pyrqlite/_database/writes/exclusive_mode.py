@@ -9,8 +9,6 @@ A connection in this mode holds a named lock from its first write until it close
 | the holder of another lock does not wait      | it would stop the first instance while it waits  |
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

@@ -11,8 +11,6 @@ As a write, such DDL would make every client reload the schema and revalidate it
 | unconfirmed statements are sent as a write | users without `query` could not run them          |
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pyrqlite._database.delivery import database_name

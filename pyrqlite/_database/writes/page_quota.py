@@ -4,8 +4,6 @@ The write itself must not check the quota, because the nodes' files differ in si
 on only some of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pyrqlite._database.delivery.dry_run import dry_run

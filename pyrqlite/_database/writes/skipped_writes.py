@@ -10,8 +10,6 @@ regularly copies the write count to another row, next to a token, and compares t
 | The row is negative | it would be mistaken for the version of a changed range |
 """
 
-from __future__ import annotations
-
 import secrets
 from collections import defaultdict
 

@@ -1,7 +1,5 @@
 """Run VACUUM."""
 
-from __future__ import annotations
-
 from pyrqlite._database.delivery.send import send_repeatable
 from pyrqlite._database.leases import Lock
 from pyrqlite._database.state.session import Session

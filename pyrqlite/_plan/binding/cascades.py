@@ -7,8 +7,6 @@ compile the statement, and it tracks each change's conflict resolution. It does 
 conditions, so it may report changes that never happen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple

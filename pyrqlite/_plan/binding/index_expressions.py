@@ -1,7 +1,5 @@
 """Rewrite an index's expressions for use in a query on its table."""
 
-from __future__ import annotations
-
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Index, Table

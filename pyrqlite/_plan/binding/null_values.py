@@ -6,8 +6,6 @@
 [False, False, True, True]
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pyrqlite._plan.binding.column_values import inserted_columns

@@ -4,8 +4,6 @@ These checks need no schema, so callers can use them to decide whether to load i
 the driver cannot parse is a `tree.Unknown`, which exposes little more than the names it contains.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Find the tables that a write to sqlite-vec's `vec0` changes. The client cannot compile it."""
 
-from __future__ import annotations
-
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table

@@ -16,8 +16,6 @@ Row existence has separate ranges, so that concurrent increments of a row do not
   row's bucket or `vacated_keys`.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Iterable, Iterator, Sequence

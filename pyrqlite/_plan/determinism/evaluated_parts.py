@@ -9,8 +9,6 @@
 Generated columns and indexes are left out, because SQLite accepts only pure functions there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import NamedTuple

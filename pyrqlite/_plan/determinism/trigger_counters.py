@@ -5,8 +5,6 @@ therefore read only the values that its own write has set. If its INSERT adds no
 last rowid of the application's connection, which the request sends.
 """
 
-from __future__ import annotations
-
 import enum
 
 from pyrqlite._sql import tree

@@ -8,8 +8,6 @@ The driver cannot know every extension, so it accepts only what gives a sign of 
 | virtual table | it keeps its data in tables of its own, or its module is in `_PURE_MODULES` |
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

@@ -5,8 +5,6 @@ load such a dump because foreign keys are off by default. On a server that enfor
 the caller must turn them off for the script.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pyrqlite._sql import tree

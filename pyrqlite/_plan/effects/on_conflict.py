@@ -13,8 +13,6 @@ commit.
 See https://www.sqlite.org/lang_conflict.html.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

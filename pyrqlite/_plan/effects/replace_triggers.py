@@ -16,8 +16,6 @@ Two steps may change places if neither writes a table that the other uses. Other
 refused, but only if it really replaces rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import combinations
 from typing import NamedTuple

@@ -17,8 +17,6 @@ A checked group runs as one transaction, which fails if the tables that it has c
 Deferring the keys of a long group would make SQLite scan the child table for each parent row.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 SQLite then lets them use only the virtual tables and functions that are flagged as innocuous.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ Other new SQL was not there when the driver froze the write. The queue cannot re
 nodes skip such a write, as they skip one that violates a new constraint.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from pyrqlite._plan.guards.volatile_text import HAS_VOLATILE_CHECK, IS_COMPUTED, calls_volatile

@@ -4,8 +4,6 @@ Without AUTOINCREMENT, SQLite does so once a table holds the largest possible ke
 would then store another one.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Most values that may be NULL are refused in advance. A value that is computed fr
 a row's age, rarely is NULL, so a TEMP trigger checks it while the request runs.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2s
 
 from pyrqlite._plan.binding.cascades import fired_by

@@ -5,8 +5,6 @@ run a trigger, a view, a computed DEFAULT, a volatile CHECK, or an extension tha
 pure. The tests search the stored text, so they err on the side of a refusal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from pyrqlite._plan.binding.cascades import TableChange, changes_of

@@ -1,7 +1,5 @@
 """Build conditions that search the text in sqlite_schema for volatile SQL, on the server."""
 
-from __future__ import annotations
-
 from pyrqlite._protocol.server_extensions import UNFLAGGED
 from pyrqlite._sql.minify import one_line
 

@@ -3,8 +3,6 @@
 SQLite checks every view and trigger, including those that have nothing to do with the table.
 """
 
-from __future__ import annotations
-
 from pyrqlite._plan.binding.used_tables import relations_in, used_tables, views_in
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name

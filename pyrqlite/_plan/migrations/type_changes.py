@@ -18,8 +18,6 @@ END FROM person
 The `json_extract` call has an invalid path, so it raises an error that includes the value.
 """
 
-from __future__ import annotations
-
 from pyrqlite._protocol.sql_errors import fail_with_value
 from pyrqlite._sql.identifiers import quote_string
 

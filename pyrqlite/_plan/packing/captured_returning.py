@@ -28,8 +28,6 @@ Captured rows are staged in the idempotency key table, in otherwise unused negat
 slots, `counts` holds a packed row and `sequence` holds the cumulative size.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import NamedTuple
 

@@ -14,8 +14,6 @@ first statement in a string and returns the last statement's rows. The DELETE th
 from misreading or rewriting the application's statement.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Indexed access to a large, lazily decoded result, optimized for sequential reads."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any

@@ -21,8 +21,6 @@ because its operand is a stored column:
 ['a', 'b', 'c', 'd']
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The sandbox skips a trigger's writes to a full-text index, so it would miss that
 goes to the server if such a trigger fires.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pyrqlite._plan.binding.cascades import writes_of

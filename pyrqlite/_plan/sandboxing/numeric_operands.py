@@ -8,8 +8,6 @@ The string 'inf' becomes infinity in SQLite 3.55, and zero in 3.53.
 ['a', '?']
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from pyrqlite._plan.binding.column_values import names_in

@@ -12,8 +12,6 @@ The commit stores the server's result, so a transaction must read that result to
 | `excluded.x` after a virtual column | may take the value for a REAL |
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ These rules also parse trigger bodies. The arguments to a node constructor consu
 are evaluated, so they must be written in the same order as the SQL clauses.
 """
 
-from __future__ import annotations
-
 from pyrqlite._sql import tree
 from pyrqlite._sql.grammar.queries import QueryRules
 

@@ -4,8 +4,6 @@ Operator precedence must match SQLite's exactly. The planner assumes that every 
 satisfies each operand of a top-level AND, so a wrongly nested tree would produce a wrong read set.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 
 from pyrqlite._sql import tree

@@ -5,8 +5,6 @@ arguments to a node constructor consume tokens as they are evaluated, so they mu
 same order as the SQL clauses.
 """
 
-from __future__ import annotations
-
 from pyrqlite._sql import tree
 from pyrqlite._sql.grammar.expressions import QUERY_START, ExpressionRules
 from pyrqlite._sql.grammar.token_reader import JOIN_WORDS

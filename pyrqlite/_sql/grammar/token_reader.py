@@ -3,17 +3,11 @@
 Most SQLite keywords are valid identifiers. Reserving them all would break a column named `key`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, words
 from pyrqlite._sql.tokenizer import Token, TokenKind
-
-T = TypeVar("T")
-N = TypeVar("N", bound=tree.AstNode)
 
 # All other keywords fall back to identifiers where the grammar does not expect them.
 _RESERVED = words(
@@ -89,20 +83,20 @@ class TokenReader:
             return UnknownSyntaxError(f'unrecognized token: "{token.text}"')
         return UnknownSyntaxError(f'near "{token.text}": syntax error')
 
-    def span(self, first: int, node: N) -> N:
+    def span[N: tree.AstNode](self, first: int, node: N) -> N:
         """Set the node's span to run from token index `first` through the last consumed token."""
         node.start = self.tokens[first].start
         node.stop = self.tokens[self.position - 1].end
         return node
 
-    def list_of(self, rule: Callable[[], T]) -> list[T]:
+    def list_of[T](self, rule: Callable[[], T]) -> list[T]:
         """Parse one or more comma-separated items with `rule`."""
         items = [rule()]
         while self.accept(","):
             items.append(rule())
         return items
 
-    def enclosed(self, rule: Callable[[], T]) -> T:
+    def enclosed[T](self, rule: Callable[[], T]) -> T:
         """Parse a parenthesized item with `rule`."""
         self.expect("(")
         content = rule()

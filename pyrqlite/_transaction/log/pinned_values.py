@@ -7,8 +7,6 @@ slow cipher. From then on, every run of the writes produces the values that the 
 A doubtful result counts as showing them. If one is missed, validation reports a conflict.
 """
 
-from __future__ import annotations
-
 from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
 from pyrqlite._plan.plan import Plan
 from pyrqlite._plan.volatile_columns import (

@@ -8,8 +8,6 @@ snapshot. The cache is bounded because a read-only connection may never commit. 
 fetch.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -40,7 +38,7 @@ class CachedRows:
 
 # A query result that is not indexed yet: the mapping from result rows to table rows, the query's
 # parameters, the rows, and their size in bytes.
-_UnindexedRead = tuple[CachedRead, ParameterSet, CachedRows, int]
+type _UnindexedRead = tuple[CachedRead, ParameterSet, CachedRows, int]
 
 
 class RowCache:

@@ -5,8 +5,6 @@ raised the error, and whether ON CONFLICT ROLLBACK or FAIL applies. Otherwise, a
 get the wrong exception class, or commit writes that SQLite would have rolled back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pyrqlite._database.schema_loader import current_schema

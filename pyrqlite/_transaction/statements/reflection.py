@@ -14,8 +14,6 @@ Before ten dry runs, a query about all tables       Its rows would not be in the
 needs an ORDER BY.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Check DDL that fires triggers or runs CHECKs, and so needs the schema after earlier DDL."""
 
-from __future__ import annotations
-
 from pyrqlite._database.prepare import check_unplanned
 from pyrqlite._plan.conflicts.schema_fingerprint import names_reached_by_drop
 from pyrqlite._plan.plan import Plan, plan

@@ -1,7 +1,5 @@
 """Take the locks of a FOR UPDATE clause in a subquery or CTE, before its statement runs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pyrqlite._database.state.session import CursorResult

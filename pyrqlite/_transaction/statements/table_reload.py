@@ -14,8 +14,6 @@ The AUTOINCREMENT counter is read only if the       Another client's key reserva
 loop inserts rows.                                  the lock, would cause a conflict.
 """
 
-from __future__ import annotations
-
 from pyrqlite._database.prepare import prepare
 from pyrqlite._database.state.session import CallOptions, Session
 from pyrqlite._plan.conflicts.predicate import TableLayout, layouts_of

@@ -5,8 +5,6 @@ the node stops it at a time limit. It cannot see the transaction's writes, so on
 counts.
 """
 
-from __future__ import annotations
-
 from pyrqlite._database.delivery.send import send_statements
 from pyrqlite._database.prepare import Prepared
 from pyrqlite._database.state.session import CallOptions, statement_timeout

@@ -18,8 +18,6 @@ restore end the snapshot.                           belongs to its time.
 Only `Transaction.check_consistent` records a snapshot, so an implicit transaction has none.
 """
 
-from __future__ import annotations
-
 from pyrqlite._database.delivery.send import send_query
 from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables import version_table

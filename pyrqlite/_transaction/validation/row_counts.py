@@ -9,8 +9,6 @@ DELETE FROM job -- done
 /**/;SELECT json_extract('{}', 'other row count') WHERE changes() != 2
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pyrqlite._plan.binding.system_table_names import PREAMBLE

@@ -18,11 +18,8 @@ A statement pauses for a fork.                      The fork would wait, and mig
                                                     SQLite's global locks while it is held.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from time import monotonic, thread_time
-from typing import TypeVar
 
 from pyrqlite._database.state.session import Session, statement_timeout
 from pyrqlite._protocol.error_mapping import statement_error
@@ -32,8 +29,6 @@ from pyrqlite._runtime.threads import yield_to_greenlets
 from pyrqlite._transport.background import call_in_thread
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import OperationalError
-
-T = TypeVar("T")
 
 # A statement loses its work when it moves to a thread, so it may first block the loop this long.
 _SECONDS_IN_LOOP = 0.25
@@ -64,7 +59,7 @@ class StatementWatch:
         """Make the statement end at its next check. Any thread may call this."""
         self._is_stopped = True
 
-    def in_thread(self, run: Callable[[], T]) -> Flow[T]:
+    def in_thread[T](self, run: Callable[[], T]) -> Flow[T]:
         """Call `run`, which executes the statement, in a new thread."""
 
         def work() -> T:

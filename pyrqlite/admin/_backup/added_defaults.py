@@ -3,8 +3,6 @@
 After `ADD COLUMN fee TEXT DEFAULT 0.00`, those rows have '0.00' in SQLite 3.53, and '0.0' in 3.55.
 """
 
-from __future__ import annotations
-
 import apsw
 
 from pyrqlite._sql import tree

@@ -32,7 +32,7 @@ def reindex_statements(database: apsw.Connection) -> list[str]:
 
     try:
         names = [str(name) for (name,) in database.execute(_INDEXES)]
-    except (apsw.Error, UnicodeError):
+    except apsw.Error, UnicodeError:
         # The nodes may be able to read a schema that the client cannot.
         return ["REINDEX"]
 

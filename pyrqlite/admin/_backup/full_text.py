@@ -4,8 +4,6 @@ SQLite treats such an index as corrupt, and from rqlite 10.4 a node exits when a
 corruption. SQLite's check of an index is itself a write, so it must never be sent to a cluster.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import closing

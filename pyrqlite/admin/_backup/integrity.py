@@ -4,8 +4,6 @@ A node that fails during a backup has already sent status 200. It appends an err
 data and ends the response normally, so the failure can only be detected from the content.
 """
 
-from __future__ import annotations
-
 from pyrqlite.errors import OperationalError
 
 _MAGIC = b"SQLite format 3\x00"

@@ -6,8 +6,6 @@
 | an older format | the file's format | applications with an older release would become read-only |
 """
 
-from __future__ import annotations
-
 from pyrqlite._database.delivery.send import send_statements
 from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables.stored_format import FORMAT, SET_FORMAT, format_of

@@ -6,8 +6,6 @@ has told it which entries are committed, but it serves backups at once.
 The result is only a warning, because a backup of one node is often the last way to save its data.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 
@@ -36,7 +34,7 @@ def replay_problem(session: Session, at: NodeChoice, timeout: float | None) -> F
 
     try:
         return _status_problem(document)
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         # rqlite does not guarantee these fields.
         return (yield from _readiness_problem(session, at, timeout))
 

@@ -4,8 +4,6 @@ Table copiers such as db-to-sqlite drop NOT NULL and WITHOUT ROWID. The driver r
 example, a NOT NULL violation is what stops a write from being applied twice.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Report TLS certificates that expire soon."""
 
-from __future__ import annotations
-
 import base64
 import re
 import ssl

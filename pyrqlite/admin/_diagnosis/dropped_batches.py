@@ -1,7 +1,5 @@
 """Report the batches of queued writes that nodes have dropped, as they do from rqlite 10.4."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 

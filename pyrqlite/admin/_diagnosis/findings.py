@@ -1,7 +1,5 @@
 """The result of `check` and its text representation."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterable
 from dataclasses import dataclass

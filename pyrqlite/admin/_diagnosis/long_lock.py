@@ -4,8 +4,6 @@ A dead holder's ticket stays in the queue until somebody wants to write. A lock 
 error only if its heartbeat advances during the check.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 rqlite does not show its log, so this relies on the record that `admin/_backup/log_reset.py` keeps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pyrqlite._database.system_tables.stored_format import FORMAT, format_of

@@ -1,7 +1,5 @@
 """Report the full-text indexes that do not match their rows. They are examined in a backup."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pyrqlite.admin._backup.backup_files import temporary_file

@@ -1,7 +1,5 @@
 """Decide whether a database is empty, so that a command may replace it without asking."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Find the rows that differ between two SQLite files, without reading each row in Python."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, BinaryIO
 
@@ -13,7 +11,7 @@ from pyrqlite._sql.schema import ROWID_NAMES
 from pyrqlite.admin._backup.backup_files import immutable_uri, open_database
 
 # The rowids that differ, by table name. None means that any row of the table may differ.
-ChangedRows = dict[str, frozenset[int] | None]
+type ChangedRows = dict[str, frozenset[int] | None]
 
 # The limit is for all tables together, and bounds the memory that the rowids take.
 _MAX_ROWIDS = 100_000

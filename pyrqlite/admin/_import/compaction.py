@@ -6,8 +6,6 @@ b-tree is declared as an imposter table (https://sqlite.org/imposter.html), whos
 byte for byte and in order, with their rowids. The copy then gets the real schema.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import apsw

@@ -11,8 +11,6 @@ Their timing could also hide a difference, in two ways:
 The leader's two backups also show the writes by other programs.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator, Sequence

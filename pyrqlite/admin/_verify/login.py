@@ -1,7 +1,5 @@
 """Put a connection's user and TLS options into the commands that a report suggests."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass, field
 from urllib.parse import quote, urlencode

@@ -1,7 +1,5 @@
 """The interface through which the command line shows the progress of a comparison."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol
 

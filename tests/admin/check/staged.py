@@ -3,8 +3,6 @@
 The servers do not replicate data. The first server reports itself as the leader.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """`check` reports the queued writes that a node has dropped."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite.admin import check

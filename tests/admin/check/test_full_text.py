@@ -3,8 +3,6 @@
 No test here changes or deletes a row of such an index.
 """
 
-from __future__ import annotations
-
 import re
 import sqlite3
 from collections.abc import Iterator

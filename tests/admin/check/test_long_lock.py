@@ -1,7 +1,5 @@
 """`check` names the holder of an old database lock, and fails only if the holder is alive."""
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import closing

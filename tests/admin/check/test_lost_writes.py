@@ -1,7 +1,5 @@
 """The command that the production checklist runs every minute finds a node that skips writes."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Which databases have format 3, and when `check` reports a log with an older release's writes."""
 
-from __future__ import annotations
-
 import io
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """`check` on a real cluster whose nodes fail one at a time."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A shared cluster for the `verify` tests. Each test must leave all nodes with identical data."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Helpers that bypass the driver, using plain HTTP or editing a node's database file."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import os

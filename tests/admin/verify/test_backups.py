@@ -1,7 +1,5 @@
 """`verify` compares real nodes through their backups."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

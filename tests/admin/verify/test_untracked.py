@@ -1,7 +1,5 @@
 """`verify` reports an untracked table only if a client without this driver writes to it."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """`verify` finds the differences between real nodes, and its repair instructions fix them."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Run the PEP 249 suite (PyPI: dbapi-compliance) for each interface, on both servers."""
 
-from __future__ import annotations
-
 import dbapi20
 import pytest
 

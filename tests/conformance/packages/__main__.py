@@ -4,8 +4,6 @@ The run fails if a test passes only on SQLite and is not listed in known.py, or 
 difference has disappeared.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import json

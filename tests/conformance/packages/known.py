@@ -1,7 +1,5 @@
 """Tests that pass on SQLite but not on rqlite, by package and documented limit."""
 
-from __future__ import annotations
-
 KNOWN: dict[str, dict[str, list[str]]] = {
     "sqlite-utils": {
         "FTS4 ranking calls a Python function on a virtual table (docs/sqlite3.md)": [

@@ -1,7 +1,5 @@
 """The packages, and how to run their tests. Their dependencies are in requirements.txt."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

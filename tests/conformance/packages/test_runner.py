@@ -1,7 +1,5 @@
 """The runner for third-party suites accepts exactly the listed differences."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.conformance.packages.__main__ import SuiteResult, compare

@@ -5,8 +5,6 @@
 This script imports nothing from `tests`, because most packages use that name for their own tests.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import runpy

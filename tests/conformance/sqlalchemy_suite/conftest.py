@@ -1,7 +1,5 @@
 """Load SQLAlchemy's pytest plugin, and the plugin that starts the test server."""
 
-from __future__ import annotations
-
 import pytest
 
 pytest.register_assert_rewrite("sqlalchemy.testing.assertions")

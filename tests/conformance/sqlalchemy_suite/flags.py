@@ -1,7 +1,5 @@
 """Overrides for SQLAlchemy's test requirements: "open" is supported, "closed" is not."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from sqlalchemy.testing import exclusions

@@ -3,8 +3,6 @@
 Tests and classes are named by pytest node ID, without the database suffix of the class name.
 """
 
-from __future__ import annotations
-
 import re
 
 _ATTACH = "ATTACH is refused: rqlite has one database"

@@ -1,7 +1,5 @@
 """A pytest plugin that starts a server for SQLAlchemy's tests and marks known failures."""
 
-from __future__ import annotations
-
 import contextlib
 import warnings
 

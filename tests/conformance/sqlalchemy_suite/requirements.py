@@ -1,7 +1,5 @@
 """Declare rqlite's features to SQLAlchemy's compliance suite."""
 
-from __future__ import annotations
-
 from sqlalchemy.testing.requirements import SuiteRequirements
 
 from tests.conformance.sqlalchemy_suite import flags

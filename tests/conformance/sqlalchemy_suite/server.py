@@ -6,8 +6,6 @@ Two environment variables configure it:
 - RQLITE_SUITE_DRIVER: `pyrqlite` (the default) or `aiopyrqlite`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import tempfile

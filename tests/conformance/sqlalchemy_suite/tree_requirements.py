@@ -4,8 +4,6 @@ This module imports SQLAlchemy's `test` package, so it can only be loaded from t
 SQLAlchemy's source distribution.
 """
 
-from __future__ import annotations
-
 from test.requirements import DefaultRequirements  # type: ignore[import-not-found]
 
 from tests.conformance.sqlalchemy_suite import flags

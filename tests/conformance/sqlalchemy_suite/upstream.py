@@ -5,8 +5,6 @@
 Source distributions are downloaded into `.cache`, which is safe to delete.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Run CPython's `test.test_sqlite3` package with `pyrqlite.sqlite3` in place of `sqlite3`."""
 
-from __future__ import annotations
-
 import pkgutil
 import sys
 import unittest

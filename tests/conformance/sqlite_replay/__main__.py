@@ -1,7 +1,5 @@
 """Replay SQLite's own tests through the driver on a real rqlited, and compare the results with SQLite's."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import logging

@@ -1,7 +1,5 @@
 """Compare the driver's result for a statement with SQLite's result."""
 
-from __future__ import annotations
-
 import base64
 import re
 import sqlite3

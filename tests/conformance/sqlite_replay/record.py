@@ -1,7 +1,5 @@
 """Record the SQL that one of SQLite's Tcl test files runs. The file's expected results are not used."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections import Counter
@@ -162,7 +160,7 @@ class _Recorder:
                 for row in (cursor := self._db.execute(sql, values)):
                     names = names if rows else [column[0] for column in cursor.get_description()]
                     rows.append(row)
-            except (apsw.InterruptError, apsw.TooBigError, apsw.BindingsError):
+            except apsw.InterruptError, apsw.TooBigError, apsw.BindingsError:
                 raise
             except (apsw.Error, UnicodeError) as error:
                 self._keep(sql, values, str(error))

@@ -10,8 +10,6 @@ After each commit, the node's file is compared with the oracle's. After a write 
 oracle's data, so that one difference does not cause others.
 """
 
-from __future__ import annotations
-
 import io
 import itertools
 import json
@@ -215,7 +213,7 @@ class Replay:
         body = json.dumps([[sql, values] if values else sql]).encode()
         try:
             return self._node.send("POST", target, body).json["results"][0]
-        except (LookupError, ValueError):
+        except LookupError, ValueError:
             return {"error": "the response has no result"}
 
     def _compare_files(self) -> tuple[str, str]:

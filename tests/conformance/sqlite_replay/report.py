@@ -1,7 +1,5 @@
 """Check a replay's differences against known.toml."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The replay notices differences, and fails unless they match the list."""
 
-from __future__ import annotations
-
 import pytest
 
 import pyrqlite

@@ -1,7 +1,5 @@
 """Connections whose writes are repeated by a late twin of the server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Triggers and views as applications write them, and the ways to send a write."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pyrqlite import Connection

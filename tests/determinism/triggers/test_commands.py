@@ -1,7 +1,5 @@
 """`check` and `export` report the triggers that need the owner's attention."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

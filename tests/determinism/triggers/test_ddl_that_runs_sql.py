@@ -1,7 +1,5 @@
 """DROP TABLE and ALTER TABLE are protected like the writes whose triggers and CHECKs they run."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, NotSupportedError

@@ -1,7 +1,5 @@
 """A refused write stores nothing, is predicted by `check`, and works after the advised change."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

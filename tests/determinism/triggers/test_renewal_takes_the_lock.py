@@ -1,7 +1,5 @@
 """A transaction that begins by reading fails on a node whose file another program has locked."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """A trigger's value from the clock is refused under REPLACE only if it really is NULL."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

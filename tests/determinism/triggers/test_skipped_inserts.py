@@ -1,7 +1,5 @@
 """After an INSERT that adds no row, a trigger reads the last rowid of the application's connection."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import apsw

@@ -1,7 +1,5 @@
 """`load` runs an SQL file alike on all nodes, or refuses it before anything is sent."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

@@ -1,7 +1,5 @@
 """A stored 'now' reads the request's time."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

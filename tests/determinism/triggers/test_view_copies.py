@@ -1,7 +1,5 @@
 """A write that reads a clock view gets SQLite's result, or is refused if a name is ambiguous."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import apsw

@@ -1,7 +1,5 @@
 """Server fixtures for every profile. Each worker starts its servers on demand."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

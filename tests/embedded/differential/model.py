@@ -1,7 +1,5 @@
 """Cases of the differential suite: sequences of raw requests, each on an empty database."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Run differential test cases against a server."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager

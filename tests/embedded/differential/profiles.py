@@ -1,7 +1,5 @@
 """Server configurations for the differential tests."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 

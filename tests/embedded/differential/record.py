@@ -9,8 +9,6 @@ known_differences.json. A difference with no reason in differences.py is printed
 the command fail.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

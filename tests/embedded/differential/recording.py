@@ -1,7 +1,5 @@
 """Load and save recorded responses in a JSON format that produces readable diffs."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Normalize responses so that they can be compared between servers."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Compare random mixes of placeholders, calls, transactions, tables and values with SQLite."""
 
-from __future__ import annotations
-
 import datetime
 import math
 import random

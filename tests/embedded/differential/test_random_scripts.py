@@ -1,7 +1,5 @@
 """Random scripts produce the same responses and table contents on both servers."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Compare both servers' responses with responses recorded from rqlited."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Run bank transfers under gunicorn through a series of faults, checking the data after each."""
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Invariant checks. Each prints its statistics and yields one message per violation."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from statistics import median

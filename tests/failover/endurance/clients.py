@@ -1,7 +1,5 @@
 """HTTP clients that generate load and record each response."""
 
-from __future__ import annotations
-
 import json
 import random
 import threading

@@ -1,7 +1,5 @@
 """Three nodes with TLS and users, HAProxy, and three sites under gunicorn."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Faults to inject. Each lasts `seconds`, after which the caller repairs the network."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from time import sleep
 from typing import NamedTuple

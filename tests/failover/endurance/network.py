@@ -1,7 +1,5 @@
 """Machines as network namespaces, each with a firewall. A machine is named by its address."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterable

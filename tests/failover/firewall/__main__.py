@@ -4,8 +4,6 @@ Arguments: the rqlited binary, an output directory, and optionally --fk or --bro
 1 under `network.UNSHARE`, so that all processes and firewall rules are removed on exit.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

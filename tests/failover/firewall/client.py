@@ -1,7 +1,5 @@
 """Run the workload in threads and tasks until stdin closes, printing each event as JSON."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Compare the outcomes reported to clients with the final database contents."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from math import inf

@@ -1,7 +1,5 @@
 """List appends, bank transfers and single statements, each recorded in a `Call`."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
@@ -25,7 +23,7 @@ INSERT INTO account (id) VALUES {",".join(f"({key})" for key in range(ACCOUNTS))
 _BOOK = "INSERT INTO ledger (call, payer, payee, amount) VALUES (?, ?, ?, ?)"
 
 # Yields (SQL, parameters) and receives the cursor, so both threads and tasks can drive it.
-Steps = Generator[tuple[str, tuple[object, ...]], Any, None]
+Steps = Generator[tuple[str, tuple[object, ...]], Any]
 
 
 @dataclass

@@ -5,8 +5,6 @@ Usage: outbox.py URL create | add FIRST END | relay | meet WORKERS
 A relay exits when a file named `stop` exists.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """The tests' Django project. Settings are configured here, before any model is imported."""
 
-from __future__ import annotations
-
 import django
 from django.conf import settings
 

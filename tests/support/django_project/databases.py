@@ -1,7 +1,5 @@
 """Point Django at a database, and create the project's tables."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from django.apps import apps

@@ -1,7 +1,5 @@
 """Generate batches and scripts for a small shop, many of which fail half way."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass

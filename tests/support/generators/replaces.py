@@ -1,7 +1,5 @@
 """Generate tables with triggers and foreign keys, and writes that replace their rows."""
 
-from __future__ import annotations
-
 from random import Random
 
 _TABLES = [

@@ -1,7 +1,5 @@
 """Random schemas: three related tables, with indexes, triggers, views and full-text search."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from random import Random
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ In a rule, `<name>` expands to another rule or a part of the table, and `$column
 that column.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from itertools import count

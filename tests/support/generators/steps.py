@@ -1,7 +1,5 @@
 """The steps of a generated program."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Literal, NamedTuple
 

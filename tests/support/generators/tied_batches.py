@@ -1,7 +1,5 @@
 """Batch jobs that read a query's first rows and then write by the same query, on rows that tie."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import NamedTuple
 

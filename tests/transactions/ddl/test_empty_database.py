@@ -1,7 +1,5 @@
 """Creating the driver's system tables does not conflict with a check for an empty database."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 

@@ -1,7 +1,5 @@
 """A node that has just started, or a replica, may not have a table yet."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

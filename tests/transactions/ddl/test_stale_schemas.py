@@ -1,7 +1,5 @@
 """DDL that finished before a transaction began never conflicts, even with a stale schema cache."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import Iterator

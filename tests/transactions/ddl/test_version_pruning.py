@@ -1,7 +1,5 @@
 """DDL deletes the versions of dropped and renamed tables, and hides no conflict."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import Mock
 from urllib.request import Request, urlopen

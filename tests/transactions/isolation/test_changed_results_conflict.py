@@ -1,7 +1,5 @@
 """A transaction conflicts if another client changes one of its results before the commit."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable

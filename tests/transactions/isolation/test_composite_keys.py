@@ -1,7 +1,5 @@
 """Transactions on disjoint rows do not conflict, whatever the type of primary key."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, SerializationError

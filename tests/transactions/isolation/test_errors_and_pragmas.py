@@ -1,7 +1,5 @@
 """The commit validates errors and PRAGMA results like any other result."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 

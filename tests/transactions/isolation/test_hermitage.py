@@ -3,8 +3,6 @@
 Each schedule returns whether its anomaly occurred.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from pathlib import Path

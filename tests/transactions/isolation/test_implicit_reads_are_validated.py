@@ -1,7 +1,5 @@
 """Validation covers data that a statement reads without naming it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Concurrent increments of a row do not conflict, but deleting the row is detected."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, closing
 
 import pytest

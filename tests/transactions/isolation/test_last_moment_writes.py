@@ -3,8 +3,6 @@
 The driver's clock is frozen, so no commit repeats its reads first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 from unittest import mock

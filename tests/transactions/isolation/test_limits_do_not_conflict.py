@@ -1,7 +1,5 @@
 """Reaching a driver limit is not a conflict, and a lone client never gets a conflict."""
 
-from __future__ import annotations
-
 import sqlite3
 import uuid
 from contextlib import closing

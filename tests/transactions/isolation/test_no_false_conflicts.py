@@ -1,7 +1,5 @@
 """Unusual values, names and result shapes do not cause false conflicts."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

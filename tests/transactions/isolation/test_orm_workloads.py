@@ -1,7 +1,5 @@
 """Concurrent SQLAlchemy and Django statement sequences on disjoint rows do not conflict."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

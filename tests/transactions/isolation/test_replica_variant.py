@@ -1,7 +1,5 @@
 """The replica variants of these tests really read from the replica."""
 
-from __future__ import annotations
-
 from pyrqlite import Connection
 from tests.support.clients import count_requests, query
 from tests.transactions.with_replica import replica_is_quick

@@ -1,7 +1,5 @@
 """Earlier results are validated before the next result is returned, and at commit."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from unittest import mock

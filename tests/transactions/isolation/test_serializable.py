@@ -1,7 +1,5 @@
 """Random concurrent transactions have the results of some serial order."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor

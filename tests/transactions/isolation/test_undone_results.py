@@ -1,7 +1,5 @@
 """A result that ROLLBACK TO has undone is still validated after another client's DDL."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, SerializationError

@@ -1,7 +1,5 @@
 """A write that changes a result causes a conflict, whichever request of the commit it precedes."""
 
-from __future__ import annotations
-
 from itertools import count
 
 import pytest

@@ -1,7 +1,5 @@
 """Generated keys increase over time and cost few Raft entries."""
 
-from __future__ import annotations
-
 import random
 import sqlite3
 from contextlib import closing, suppress

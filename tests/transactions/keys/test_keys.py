@@ -1,7 +1,5 @@
 """Generated keys do not collide between clients."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError

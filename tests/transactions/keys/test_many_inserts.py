@@ -1,7 +1,5 @@
 """A transaction with many INSERTs commits exactly the rows that it saw."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError

@@ -1,7 +1,5 @@
 """Beside other clients, the first INSERT reserves the keys of the whole transaction."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection

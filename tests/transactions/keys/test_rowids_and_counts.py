@@ -1,7 +1,5 @@
 """Rowids and change counts match SQLite, or the driver raises an error."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing, suppress
 from typing import Any

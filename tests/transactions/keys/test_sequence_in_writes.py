@@ -1,7 +1,5 @@
 """`sqlite_sequence` includes reserved keys, so a write must not use it to find a row's key."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """The last rowid stays known, although a server may send no counts for some writes."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing

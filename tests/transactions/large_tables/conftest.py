@@ -1,7 +1,5 @@
 """Low fetch limits make a few hundred rows a large table. These tests also run with a replica."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """An import whose parameters and keys have been compacted behaves like any other transaction."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """After a DELETE without WHERE, the sandbox knows that the table is empty."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, SerializationError

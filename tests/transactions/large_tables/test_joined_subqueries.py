@@ -1,7 +1,5 @@
 """A join to a subquery of a few rows fetches only the matching rows."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, SerializationError

@@ -1,7 +1,5 @@
 """An IN list fetches only its own rows, and does not scan the table for each value."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, SerializationError

@@ -1,7 +1,5 @@
 """A page needs extra rows only if the transaction has changed the rows on that page."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, SerializationError

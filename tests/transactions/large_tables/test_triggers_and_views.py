@@ -1,7 +1,5 @@
 """Common triggers and views run in the sandbox, with SQLite's results and the same conflicts."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, SerializationError

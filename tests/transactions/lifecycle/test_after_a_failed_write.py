@@ -1,7 +1,5 @@
 """After a write fails at commit, the next transaction skips the sandbox only if it has to."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

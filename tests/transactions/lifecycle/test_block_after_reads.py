@@ -1,7 +1,5 @@
 """A `transaction()` block adopts an implicit transaction that has only read."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

@@ -1,7 +1,5 @@
 """`run_transaction` retries a conflict that the function has wrapped or swallowed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 

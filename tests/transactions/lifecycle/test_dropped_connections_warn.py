@@ -1,7 +1,5 @@
 """Discarding a connection with uncommitted writes emits a warning, as `close()` does."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -3,8 +3,6 @@
 The threads and tasks share one autocommit connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

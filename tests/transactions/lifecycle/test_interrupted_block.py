@@ -1,7 +1,5 @@
 """An exception from a signal handler never loses a write silently, wherever it is raised."""
 
-from __future__ import annotations
-
 import socket
 import sys
 import threading

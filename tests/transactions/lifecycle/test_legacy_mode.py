@@ -1,7 +1,5 @@
 """`sqlite3`-style transactions begin at the first write, and writers wait for each other."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The statement log and the transaction status."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import pytest

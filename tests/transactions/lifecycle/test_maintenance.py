@@ -1,7 +1,5 @@
 """Maintenance statements such as VACUUM work as in `sqlite3`, even with implicit transactions."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from typing import Any

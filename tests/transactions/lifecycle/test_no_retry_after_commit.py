@@ -1,7 +1,5 @@
 """Retry helpers do not rerun a function that has already committed a write."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Another thread may read a connection's state, or close it, in the middle of any call."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor

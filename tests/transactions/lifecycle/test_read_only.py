@@ -1,7 +1,5 @@
 """With `PRAGMA query_only`, a connection neither writes nor locks, whatever the parser says."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Sequence
 from contextlib import suppress

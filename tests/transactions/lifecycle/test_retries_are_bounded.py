@@ -1,7 +1,5 @@
 """Retries are bounded, even if application data resembles an internal error marker."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from contextlib import closing

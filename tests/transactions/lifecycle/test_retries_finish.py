@@ -1,7 +1,5 @@
 """A retried transaction locks the database from its fourth attempt, so it cannot starve."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A signal handler that commits, or raises an exception, in the middle of a call."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing

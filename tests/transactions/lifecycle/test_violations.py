@@ -1,7 +1,5 @@
 """Write errors have the same class and effect as in SQLite. A failed transaction stays failed."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from typing import Any

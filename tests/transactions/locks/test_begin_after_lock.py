@@ -1,7 +1,5 @@
 """No way of beginning a transaction releases the lock of an earlier FOR UPDATE."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, OperationalError, SerializationError

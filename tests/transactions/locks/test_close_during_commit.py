@@ -1,7 +1,5 @@
 """A commit that waits for a lock survives `close()`, but keeps no lock in a paused event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """In `sqlite3`'s modes, the lock's response carries the first write's rows and the next keys."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, IntegrityError

@@ -1,7 +1,5 @@
 """A commit queues the next waiter of its process for the database lock."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, hooks

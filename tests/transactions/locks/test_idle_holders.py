@@ -1,7 +1,5 @@
 """A database lock that the application did not ask for lapses while its transaction is idle."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable

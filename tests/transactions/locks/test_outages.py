@@ -1,7 +1,5 @@
 """A cluster outage does not count against `lock_timeout` or the holder's lease."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, OperationalError

@@ -1,7 +1,5 @@
 """A block that holds the database lock looks for earlier row locks only until none is left."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, OperationalError, hooks

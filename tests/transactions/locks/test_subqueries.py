@@ -1,7 +1,5 @@
 """FOR UPDATE in a subquery or CTE locks its rows, in queries and in writes."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """The holder of a migration lock may pause for longer than the holders of other locks."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection

@@ -1,7 +1,5 @@
 """Enforcement returns after a transaction that turns foreign keys off and on."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """PRAGMA legacy_alter_table has the same effect as in SQLite, although no node runs it."""
 
-from __future__ import annotations
-
 import sqlite3 as standard
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """A commit that holds a lock, with a foreign key setting that differs from the server's flag."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A PRAGMA reports this connection's setting, whatever other connections have set."""
 
-from __future__ import annotations
-
 from pyrqlite import Connection
 
 

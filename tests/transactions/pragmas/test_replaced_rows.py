@@ -1,7 +1,5 @@
 """Under `recursive_triggers`, REPLACE has SQLite's result, or a refusal that names the cause."""
 
-from __future__ import annotations
-
 import sqlite3 as standard
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The result of a PRAGMA does not depend on the history of the server's connection."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

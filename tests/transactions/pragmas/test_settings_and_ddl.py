@@ -1,7 +1,5 @@
 """An emulated PRAGMA is honoured or rejected, regardless of who created the schema and when."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

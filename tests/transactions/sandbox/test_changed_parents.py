@@ -1,7 +1,5 @@
 """The server decides on parent key updates that SQLite 3.53 rejects and 3.55 accepts."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """Every dry run is reported with its reason."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

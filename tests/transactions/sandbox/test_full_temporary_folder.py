@@ -1,7 +1,5 @@
 """A full temporary directory is reported as a storage error, not as a conflict."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """An extension's function that is not declared deterministic may read any table."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

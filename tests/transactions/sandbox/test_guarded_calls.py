@@ -1,7 +1,5 @@
 """Guarded functions give the node's result for awkward arguments, wherever the call stands."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing

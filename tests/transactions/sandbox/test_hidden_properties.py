@@ -3,8 +3,6 @@
 These tests need a server with another SQLite than the client's: rqlited, or `--server-apsw`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

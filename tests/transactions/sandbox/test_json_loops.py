@@ -1,7 +1,5 @@
 """Common loops over JSON documents need no dry runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.io_modes import asyncio_is_slow

@@ -1,7 +1,5 @@
 """The sandbox creates tables on demand, and its results still match SQLite."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing

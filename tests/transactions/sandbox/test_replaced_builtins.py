@@ -1,7 +1,5 @@
 """Servers with an extension that overrides built-in functions and NOCASE, e.g. for Unicode."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path

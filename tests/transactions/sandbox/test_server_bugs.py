@@ -1,7 +1,5 @@
 """A transaction reads what its commit stores, also where SQLite versions disagree."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, IntegrityError

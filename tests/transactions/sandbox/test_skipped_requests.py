@@ -1,7 +1,5 @@
 """Optimizations that skip a statement or a request do not change results."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, IntegrityError, ProgrammingError, SerializationError

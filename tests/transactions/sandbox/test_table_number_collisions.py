@@ -1,7 +1,5 @@
 """A new table's number in the sandbox may collide with another table's number on the server."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """A cluster has a single database, which cannot be used under two different names."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable
 from contextlib import closing

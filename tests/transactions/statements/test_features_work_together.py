@@ -1,7 +1,5 @@
 """Statements that need several features of the driver at once."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

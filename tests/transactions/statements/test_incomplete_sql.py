@@ -1,7 +1,5 @@
 """An incomplete statement raises the same error as in SQLite."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, DatabaseError

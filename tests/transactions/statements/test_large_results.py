@@ -1,7 +1,5 @@
 """A large result stays packed: rows are decoded when they are fetched, and hashed only for validation."""
 
-from __future__ import annotations
-
 import random
 import sqlite3
 import sys

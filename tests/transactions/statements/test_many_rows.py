@@ -1,7 +1,5 @@
 """`executemany` stores what `sqlite3` stores, inside and outside of transactions."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing

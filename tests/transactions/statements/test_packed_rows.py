@@ -1,7 +1,5 @@
 """`executemany` matches row-by-row execution, even when it packs rows into one statement."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import apsw

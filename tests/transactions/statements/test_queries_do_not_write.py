@@ -1,7 +1,5 @@
 """A query that writes raises an error, because rqlite would discard the write."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

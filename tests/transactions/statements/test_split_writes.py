@@ -1,7 +1,5 @@
 """Splitting a write into a query and a constant write does not change its effect."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Streams return the same rows as an ordinary query, whether paginated or spooled to a file."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A connection's SQL reads one clock, and a wrong clock does not affect other clients."""
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Each row gets its own random value, which reaches the Raft log as a constant."""
 
-from __future__ import annotations
-
 import pytest
 
 import pyrqlite

@@ -1,7 +1,5 @@
 """A trigger's random values are unique, the same before and after the commit, and cheap."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A write that passes a stored 'now' to a date function uses the client's clock on all nodes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A transaction stores the times and random values that it has read from its triggers."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite import Connection, IntegrityError

@@ -1,7 +1,5 @@
 """Canned responses to backup requests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """A backup asks for a whole copy and waits for a busy node, tested with canned responses."""
 
-from __future__ import annotations
-
 import io
 from types import SimpleNamespace
 

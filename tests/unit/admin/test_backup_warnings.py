@@ -1,7 +1,5 @@
 """A backup of one node warns if that node may not have replayed its Raft log."""
 
-from __future__ import annotations
-
 import io
 import json
 

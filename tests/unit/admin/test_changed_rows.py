@@ -1,7 +1,5 @@
 """Comparing two SQLite files finds every difference, and reads only the rows that differ."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 from pathlib import Path

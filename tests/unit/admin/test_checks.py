@@ -1,7 +1,5 @@
 """A truncated backup is detected from its content, wherever it was cut off."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from functools import cache

@@ -1,7 +1,5 @@
 """The commands `nodes`, `status`, `backup` and `load`."""
 
-from __future__ import annotations
-
 import io
 import json
 import sqlite3

@@ -1,7 +1,5 @@
 """File handling for backups and loads."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import os

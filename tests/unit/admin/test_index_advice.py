@@ -1,7 +1,5 @@
 """`verify` does not advise wiping a node for an FTS5 index that only has other bytes."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

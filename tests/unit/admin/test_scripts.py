@@ -1,7 +1,5 @@
 """Detection of truncated SQL scripts."""
 
-from __future__ import annotations
-
 import sqlite3
 import tracemalloc
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Concurrent requests and leader search cancellation under asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 With round-robin balancing and a single client, every retry round can hit the same nodes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import cycle, permutations
 

@@ -1,7 +1,5 @@
 """Leader and node discovery, including stale and invalid status responses."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite._cluster.cluster import Cluster

@@ -1,7 +1,5 @@
 """Requests that search for the leader or another node before retrying."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """When a late TCP handshake makes a request leave its node, and when it must not."""
 
-from __future__ import annotations
-
 import logging
 import re
 from typing import Any

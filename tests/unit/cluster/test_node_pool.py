@@ -1,7 +1,5 @@
 """Node selection: backoff, leader tracking, membership changes and selectors."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Each node has its own reverse proxy, which outlives it."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite._cluster.cluster import Cluster

@@ -1,7 +1,5 @@
 """Reference counting for resources shared between connections."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

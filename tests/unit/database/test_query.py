@@ -1,7 +1,5 @@
 """Reads: column metadata, exact values, and retries after lossy responses."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """Processes restored from the same memory snapshot use distinct tickets and slots."""
 
-from __future__ import annotations
-
 import copy
 import time
 

@@ -1,7 +1,5 @@
 """The version table's SQL, run on the standard library's SQLite."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Collection, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Flows that are interrupted during an I/O operation, for example by Ctrl-C."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """The truth table in the `read_policy` docstring matches the code."""
 
-from __future__ import annotations
-
 import re
 from operator import attrgetter
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Which operands hide a subquery, so that a check in SQL would run it twice."""
 
-from __future__ import annotations
-
 import apsw
 import pytest
 

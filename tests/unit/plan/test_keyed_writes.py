@@ -1,7 +1,5 @@
 """Only some FTS5 and `vec0` tables are known to accept any write of a known shape."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import apsw

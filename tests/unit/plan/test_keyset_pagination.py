@@ -1,7 +1,5 @@
 """Keyset pagination returns the query's rows, and later pages cost no extra VM steps."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

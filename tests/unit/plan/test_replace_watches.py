@@ -1,7 +1,5 @@
 """A watched write without `recursive_triggers` does what SQLite does with that setting."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from random import Random

@@ -1,7 +1,5 @@
 """The functions of sqlite-vector depend on a connection's state, which no write may use."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite._plan.determinism.static_rewrites import objections_to

@@ -1,7 +1,5 @@
 """The statements that are refused while the nodes have different versions of SQLite."""
 
-from __future__ import annotations
-
 import apsw
 import pytest
 

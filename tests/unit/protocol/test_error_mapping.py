@@ -1,7 +1,5 @@
 """Mapping server error messages to exception classes."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 import sqlite3

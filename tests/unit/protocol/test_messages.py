@@ -1,7 +1,5 @@
 """The orjson and standard library JSON codecs produce the same values and errors."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import math

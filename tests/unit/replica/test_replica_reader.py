@@ -1,7 +1,5 @@
 """The rules for safely reading a local replica file."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The busy timeout must be set before the first ATTACH, which reads the attached file's schema."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

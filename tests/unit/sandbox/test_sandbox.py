@@ -1,7 +1,5 @@
 """Loading rows and running statements in the client-side SQLite sandbox."""
 
-from __future__ import annotations
-
 import apsw
 
 from pyrqlite._plan.binding.schema_copy import SchemaCopy, empty_copy

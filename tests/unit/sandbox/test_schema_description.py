@@ -1,7 +1,5 @@
 """The sandbox's schema after each step of a migration is SQLite's, and is read only in part."""
 
-from __future__ import annotations
-
 import apsw
 import pytest
 

@@ -1,7 +1,5 @@
 """Generate random, mostly valid SQL from https://www.sqlite.org/syntaxdiagrams.html."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from random import Random

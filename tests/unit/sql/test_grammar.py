@@ -1,7 +1,5 @@
 """Compare the parser with SQLite, and with the syntax trees that syntaqlite produces."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator
@@ -275,7 +273,7 @@ def statements_in(path: Path) -> Iterator[str]:
             case ast.Constant(str(text)) if re.match(r"\s*[A-Z]{3,} ", text):
                 try:
                     yield from (parse_once(sql).text for sql in split(text))
-                except (Error, UnicodeError):  # tests of NUL, of surrogates and of ?0
+                except Error, UnicodeError:  # tests of NUL, of surrogates and of ?0
                     continue
 
 

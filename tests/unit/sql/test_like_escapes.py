@@ -1,7 +1,5 @@
 """The GLOB that stands in for a case-sensitive LIKE treats escapes as SQLite does."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from itertools import product
 

@@ -1,7 +1,5 @@
 """Compare the LIKE-to-GLOB rewrite with SQLite's PRAGMA case_sensitive_like."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 

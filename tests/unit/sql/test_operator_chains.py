@@ -1,7 +1,5 @@
 """Long chains of operators stay within SQLite's expression depth limit."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import apsw

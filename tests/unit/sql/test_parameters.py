@@ -1,7 +1,5 @@
 """Parameter binding for every placeholder style."""
 
-from __future__ import annotations
-
 import re
 from collections import ChainMap, OrderedDict, UserDict, UserList, defaultdict, deque
 from collections.abc import Iterator, Mapping

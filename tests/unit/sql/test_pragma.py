@@ -1,7 +1,5 @@
 """Statements that change the state of a single server connection are rejected."""
 
-from __future__ import annotations
-
 import pytest
 
 from pyrqlite._sql.pragma import refuse

@@ -1,7 +1,5 @@
 """Loading the schema from SQLite's catalog."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import sqlite3

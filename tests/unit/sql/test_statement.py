@@ -1,7 +1,5 @@
 """Statement splitting, classification and placeholder numbering match SQLite."""
 
-from __future__ import annotations
-
 import apsw
 import apsw.ext
 import pytest

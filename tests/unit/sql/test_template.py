@@ -1,7 +1,5 @@
 """Python 3.14 template strings, mostly tested with a stand-in that works on older versions."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

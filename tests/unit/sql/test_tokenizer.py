@@ -1,7 +1,5 @@
 """The tokenizer finds the same token boundaries as SQLite."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Other modules must not assign to the fields of a transaction, its log and entries, or its lock."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The statement log records the reads and writes needed to validate a commit."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

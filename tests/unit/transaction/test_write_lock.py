@@ -3,8 +3,6 @@
 Otherwise SQLite would fail instead of waiting when another process holds a lock.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Fixtures that provide each transport implementation, and TLS certificates."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterator
 from contextlib import ExitStack

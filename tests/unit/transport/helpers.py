@@ -1,7 +1,5 @@
 """The types of the transport fixtures, and a sink for downloads."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from dataclasses import dataclass

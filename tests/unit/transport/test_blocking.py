@@ -1,7 +1,5 @@
 """Reading HTTP responses from a blocking socket."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """The asyncio transport's per-node connection limit."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Coroutine

@@ -1,7 +1,5 @@
 """Asyncio transports: concurrency, and cancellation or closing during a request."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """The HTTP response parser matches http.client, however the input is split into chunks."""
 
-from __future__ import annotations
-
 import http.client
 import itertools
 import socket

@@ -1,7 +1,5 @@
 """A probe ends with its search, apart from one that can leave an open socket for the next."""
 
-from __future__ import annotations
-
 import socket
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Streaming uploads and downloads."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -1,7 +1,5 @@
 """TLS certificate verification, and whether a request counts as sent after a TLS failure."""
 
-from __future__ import annotations
-
 import ssl
 
 import pytest

@@ -1,7 +1,5 @@
 """The watch callback, which a transport calls while it waits for a silent node."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import sys

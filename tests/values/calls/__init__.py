@@ -1,7 +1,5 @@
 """API calls that are compared between `sqlite3` and the driver, with known differences."""
 
-from __future__ import annotations
-
 from tests.values.calls import conveniences, faults, parameters, results
 from tests.values.calls.model import CALLS, Call, Observed
 

@@ -1,7 +1,5 @@
 """Calls that use named rows, factories, scripts and module attributes."""
 
-from __future__ import annotations
-
 import datetime
 import sqlite3
 from typing import Any

@@ -1,7 +1,5 @@
 """Calls that raise errors."""
 
-from __future__ import annotations
-
 import sqlite3
 from typing import Any
 

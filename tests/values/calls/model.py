@@ -1,7 +1,5 @@
 """Helpers for registering comparison scripts and their expected differences from `sqlite3`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

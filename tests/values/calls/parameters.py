@@ -1,7 +1,5 @@
 """Parameters and adapters."""
 
-from __future__ import annotations
-
 import datetime
 import decimal
 import sqlite3

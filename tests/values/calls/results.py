@@ -1,7 +1,5 @@
 """Calls that check rows, row counts, rowids and descriptions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.values.calls.model import (

@@ -11,8 +11,6 @@ A time zone cannot be replaced with a constant, so the guard aborts the write if
 is 'localtime' or 'utc'.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from pyrqlite._plan.determinism.freezing.indexed_calls import indexed_calls
@@ -34,7 +32,7 @@ from pyrqlite._sql.volatile_functions import (
 )
 from pyrqlite.errors import NotSupportedError
 
-_Guard = tuple[str, str]  # the SQL before and after an argument
+type _Guard = tuple[str, str]  # the SQL before and after an argument
 
 _NOW = "strftime('%Y-%m-%d %H:%M:%fZ')"
 _NO_SUBSEC = refuse_with("subsec cannot be a computed time value: use a literal or bind it")

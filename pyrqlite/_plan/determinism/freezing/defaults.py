@@ -10,8 +10,6 @@ SQLite uses a DEFAULT when an INSERT omits the column, and when REPLACE resolves
 violation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pyrqlite._plan.binding.column_values import inserted_columns

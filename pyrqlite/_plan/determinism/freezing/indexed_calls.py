@@ -4,8 +4,6 @@ SQLite would not use the index for a rewritten call. Such a call cannot read the
 SQLite rejects a row for which an indexed expression would.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pyrqlite._sql import tree

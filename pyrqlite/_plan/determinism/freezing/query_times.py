@@ -7,8 +7,6 @@ The time is one further parameter, so the SQL and its plan can be reused:
 WITH "today"("day") AS NOT MATERIALIZED (SELECT date(?2) AS day) SELECT * FROM today WHERE day > ?1
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from pyrqlite._plan.binding.used_tables import views_in

@@ -13,8 +13,6 @@ The `json_extract` call raises the error. Every written row must pass the guard,
 not depend on a node's query plan.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from pyrqlite._plan.determinism.freezing.volatile_calls import calls_in
@@ -23,7 +21,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._sql.text_edits import Edit, add_condition, splice
 
-Loop = tree.Update | tree.Select  # a construct that evaluates its expressions once per row
+type Loop = tree.Update | tree.Select  # a construct that evaluates its expressions once per row
 
 
 def guard_random_values(statement: Statement) -> Statement:

@@ -4,8 +4,6 @@ A statement that the driver cannot parse cannot be rewritten. If it is a write t
 volatile call, it is rejected here, because nodes could store different values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 

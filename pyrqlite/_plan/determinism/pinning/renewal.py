@@ -4,8 +4,6 @@ A trigger is *outdated* if it came from an import or another program, or if its 
 matches the tables that it uses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

@@ -9,8 +9,6 @@ CREATE TRIGGER audit AFTER INSERT ON t BEGIN INSERT INTO log(a/*pyrqlite*/, "day
 VALUES (new.a/*pyrqlite*/, coalesce(date((SELECT ...)), CURRENT_DATE)/*pyrqlite*/); END
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ for the same query by itself. Only the plan of the whole write shows this. The i
 columns that are compared, then by the query's other columns in table order, and then by rowid.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

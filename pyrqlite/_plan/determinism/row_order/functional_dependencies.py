@@ -9,8 +9,6 @@ which may in turn determine another table's key. If every table's row is determi
 are the same row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple

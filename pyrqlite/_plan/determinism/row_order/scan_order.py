@@ -6,8 +6,6 @@ chooses among unique sort orders, so a wrong answer cannot make the nodes differ
 See https://www.sqlite.org/eqp.html for the format of a plan.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
@@ -67,7 +65,7 @@ class Loop(NamedTuple):
 
 # A plan's loops, outermost first. They end before the first loop that has no simple order, such as
 # a multi-index OR. None means that the plan is unknown.
-ScanOrder = tuple[Loop, ...] | None
+type ScanOrder = tuple[Loop, ...] | None
 
 
 class StandaloneQuery:
@@ -213,7 +211,7 @@ class _Planner:
             loops = self._loops(query, values)
             if query.is_ordered:
                 loops = self._with_directions(loops, query, values)
-        except (apsw.Error, OverflowError, UnicodeError):
+        except apsw.Error, OverflowError, UnicodeError:
             if any(fold(entry.name) in query.names for entry in self._copy.missing):
                 return ()  # only the server has the module of a virtual table
             return None  # the write itself reports invalid SQL or values
@@ -231,7 +229,7 @@ class _Planner:
             self._parts.allow_writes([root.target.name.folded])
         try:
             return self._steps(splice(write.text, edits), values, is_nested=True)
-        except (apsw.Error, OverflowError, UnicodeError):
+        except apsw.Error, OverflowError, UnicodeError:
             return []  # its queries may still compile by themselves
 
     def _steps(self, sql: str, values: Sequence[Value], *, is_nested: bool = False) -> list[str]:

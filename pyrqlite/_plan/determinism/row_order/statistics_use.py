@@ -10,8 +10,6 @@ the common statements that have one plan.
 'PLAN'
 """
 
-from __future__ import annotations
-
 import enum
 
 from pyrqlite._plan.binding.column_values import column_of, has_subquery, names_in, operand_of

@@ -15,8 +15,6 @@ such as a multi-index OR, have no such order. Their queries stay as they are, an
 them, which all have the same statistics.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 from typing import NamedTuple

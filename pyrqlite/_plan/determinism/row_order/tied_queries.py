@@ -9,8 +9,6 @@
 Implicit rowids count because they break the ties of later writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """All cases of the differential suite, by subject."""
 
-from __future__ import annotations
-
 from tests.embedded.differential.corpus import (
     auth,
     backup,

@@ -1,7 +1,5 @@
 """Authentication cases: every permission at every endpoint, and invalid credentials."""
 
-from __future__ import annotations
-
 from tests.embedded.differential.model import Case, Compare, Step, case, get, post
 from tests.embedded.differential.profiles import ALL_PERMISSIONS, PASSWORD
 from tests.support.plain_http import basic_authorization

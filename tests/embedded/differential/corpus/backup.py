@@ -1,7 +1,5 @@
 """Cases for backup formats and for loading data."""
 
-from __future__ import annotations
-
 import sqlite3
 import tempfile
 from functools import cache

@@ -1,7 +1,5 @@
 """Valid and invalid request bodies, for every content type and SQL endpoint."""
 
-from __future__ import annotations
-
 import gzip
 
 from tests.embedded.differential.model import Case, Step, case, execute, get, post, query, setup

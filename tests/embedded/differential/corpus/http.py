@@ -1,7 +1,5 @@
 """Cases for HTTP paths, methods, headers and query strings."""
 
-from __future__ import annotations
-
 from tests.embedded.differential.model import (
     Case,
     Compare,

@@ -1,7 +1,5 @@
 """Read levels, freshness, the Raft index and the other flags of a single node."""
 
-from __future__ import annotations
-
 from tests.embedded.differential.model import Case, case, execute, get, query, request, setup
 from tests.support.guard_inputs import SLOW_QUERY
 

@@ -1,7 +1,5 @@
 """Endpoints about the node and its cluster, on a single node."""
 
-from __future__ import annotations
-
 from tests.embedded.differential.model import (
     JSON,
     Case,

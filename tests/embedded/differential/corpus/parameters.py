@@ -1,7 +1,5 @@
 """Cases for binding JSON values to positional and named placeholders."""
 
-from __future__ import annotations
-
 import json
 
 from tests.embedded.differential.model import Case, case, post, setup

@@ -1,7 +1,5 @@
 """Queued writes."""
 
-from __future__ import annotations
-
 from tests.embedded.differential.model import Case, Step, case, execute, get, post, setup
 
 TABLE = setup("CREATE TABLE t (id INTEGER PRIMARY KEY, a)")

@@ -1,7 +1,5 @@
 """The shape of results: counts, columns, associative rows, qualified names, several statements."""
 
-from __future__ import annotations
-
 from tests.embedded.differential.model import (
     Case,
     Compare,

@@ -1,7 +1,5 @@
 """Statements with time and random functions, which the server must run unchanged."""
 
-from __future__ import annotations
-
 from tests.embedded.differential.model import (
     Case,
     case,

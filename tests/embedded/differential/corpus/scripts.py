@@ -1,7 +1,5 @@
 """Randomly generated sequences of statement batches."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

@@ -1,7 +1,5 @@
 """Batches with one failing statement, for every error, position and request form."""
 
-from __future__ import annotations
-
 from tests.embedded.differential.model import (
     Case,
     Statement,

@@ -1,7 +1,5 @@
 """Cases for encoding results: every storage class under every declared type."""
 
-from __future__ import annotations
-
 from tests.embedded.differential.model import Case, case, execute, query, request, setup
 from tests.support.sqlite_versions import STORED_ANEW
 

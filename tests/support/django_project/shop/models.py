@@ -1,7 +1,5 @@
 """Models shared by the Django backend tests."""
 
-from __future__ import annotations
-
 from django.db import models
 
 

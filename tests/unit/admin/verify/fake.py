@@ -1,7 +1,5 @@
 """A fake transport that simulates a cluster with SQLite databases and a shared log."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """In a large database, `verify` reads only the rows that differ between the nodes' backups."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

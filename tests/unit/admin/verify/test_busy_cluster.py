@@ -1,7 +1,5 @@
 """`verify` on a busy cluster: replication lag, concurrent writes and node failures."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

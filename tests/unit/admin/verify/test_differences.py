@@ -1,7 +1,5 @@
 """`verify` finds differences in every kind of table, with no false positives."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.unit.admin.verify.fake import FakeCluster, summarize_rows

@@ -1,7 +1,5 @@
 """Compare a statement's predicted read and write tables with its actual effects."""
 
-from __future__ import annotations
-
 import gc
 import sqlite3
 import weakref

@@ -1,7 +1,5 @@
 """Check read and write sets against the effects of statements in SQLite."""
 
-from __future__ import annotations
-
 from pyrqlite._plan.conflicts.conflict_ranges import READS_ALL, WRITES_ALL, ConflictRange
 from pyrqlite._plan.plan import plan
 from pyrqlite._sql.statement import parse

@@ -1,7 +1,5 @@
 """Check conflict ranges for composite and non-integer keys against SQLite's actual behaviour."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Check predicted read sets and write sets against SQLite's actual behaviour."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The generator of pinned triggers is Speck64, and never gets the same input twice."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """The planner that a process shares survives interrupts, other callers and server extensions."""
 
-from __future__ import annotations
-
 import apsw
 import pytest
 

@@ -1,7 +1,5 @@
 """Planning a write's effect on the change counters."""
 
-from __future__ import annotations
-
 import apsw
 import pytest
 

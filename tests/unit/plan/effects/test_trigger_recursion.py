@@ -1,7 +1,5 @@
 """A trigger that fires itself is accepted only if SQLite's result needs no recursion."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

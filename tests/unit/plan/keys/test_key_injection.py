@@ -1,7 +1,5 @@
 """Reserving row keys and injecting them into INSERT statements."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Mapping, Sequence

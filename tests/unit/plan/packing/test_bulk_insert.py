@@ -1,7 +1,5 @@
 """Which INSERT statements can be packed, and whether packing preserves their results."""
 
-from __future__ import annotations
-
 import math
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """Run the SQL generated for packed reads on SQLite, and check the results."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 
