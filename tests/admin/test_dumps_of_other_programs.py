@@ -20,8 +20,9 @@ import pyrqlite.sqlite3
 from pyrqlite import Connection, dbshell
 from pyrqlite._cli import main
 from pyrqlite._sql.dump_forms import DumpReader, split_dump
-from pyrqlite._sql.script_reader import read_commands
 from pyrqlite._sql.statement import split
+from pyrqlite.admin._sql_files.script_file import without_dump_forms
+from pyrqlite.admin._sql_files.script_reader import read_commands
 from tests.support.io_modes import ASYNCIO
 from tests.support.meter import measure
 from tests.support.servers import reset_server
@@ -202,8 +203,8 @@ def test_dump_may_arrive_in_parts(program: str) -> None:
     commands = list(read_commands(lines, "dump.sql"))
 
     reader = DumpReader()
-    singly = [added for command in commands for added in reader.read([command])]
-    assert singly == list(DumpReader().read(commands))
+    singly = [added for command in commands for added in without_dump_forms([command], reader)]
+    assert singly == list(without_dump_forms(commands, DumpReader()))
 
 
 @pytest.mark.every_case

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from pyrqlite._cli.shell.result_formats import FORMATS, Printer
 from pyrqlite._sql.schema import INTERNAL_PREFIX
-from pyrqlite._sql.script_file import with_semicolon
-from pyrqlite._sql.script_reader import Command, read_commands
+from pyrqlite._sql.statement_text import with_semicolon
+from pyrqlite.admin._sql_files.script_reader import Command, read_commands
 from pyrqlite.connection import Connection
 from pyrqlite.errors import ProgrammingError
 

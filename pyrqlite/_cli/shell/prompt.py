@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from pyrqlite._cli.shell.result_formats import Printer
-from pyrqlite._cli.shell.script_runner import ScriptRunner
+from pyrqlite._cli.shell.shell_runner import ShellRunner
 from pyrqlite._cli.terminal_text import report
-from pyrqlite._sql.script_reader import Command, ScriptReader
+from pyrqlite.admin._sql_files.script_reader import Command, ScriptReader
 from pyrqlite.connection import Connection
 from pyrqlite.errors import Error
 
@@ -26,7 +26,7 @@ def interact(connection: Connection, printer: Printer) -> None:
     except Error as error:
         report(f"Error: {error}")
 
-    runner = ScriptRunner(connection, printer)
+    runner = ShellRunner(connection, printer)
     with _history():
         while not printer.is_closed:
             try:

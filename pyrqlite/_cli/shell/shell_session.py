@@ -11,13 +11,13 @@ from dataclasses import replace
 from typing import Any
 
 from pyrqlite import hooks
-from pyrqlite._cli.shell.pipe_input import file_parts, input_parts
 from pyrqlite._cli.shell.prompt import interact
 from pyrqlite._cli.shell.result_formats import Printer
-from pyrqlite._cli.shell.script_runner import ScriptRunner
+from pyrqlite._cli.shell.shell_runner import ShellRunner
 from pyrqlite._cli.termination import interrupt_on_termination
-from pyrqlite._sql.script_reader import Command, read_commands
 from pyrqlite.admin._backup import raft_log
+from pyrqlite.admin._sql_files.pipe_input import file_parts, input_parts
+from pyrqlite.admin._sql_files.script_reader import Command, read_commands
 from pyrqlite.connection import Connection
 from pyrqlite.errors import PerformanceWarning, hides_locals
 from pyrqlite.options import Options
@@ -80,7 +80,7 @@ def run_shell(options: Options[Any], arguments: argparse.Namespace) -> None:
             return
 
         with interrupt_on_termination():
-            runner = ScriptRunner(connection, printer)
+            runner = ShellRunner(connection, printer)
             runner.run_file(parts, is_atomic=arguments.single_transaction)
 
 

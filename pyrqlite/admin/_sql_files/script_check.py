@@ -10,7 +10,7 @@ from dataclasses import replace
 from pyrqlite._database.prepare import check_unplanned, stores_rows
 from pyrqlite._database.state.session import Session
 from pyrqlite._database.writes.node_differences import check_nodes
-from pyrqlite._engine.script_schema import predict_schema
+from pyrqlite._engine.script.script_schema import predict_schema
 from pyrqlite._plan.binding.statement_shape import runs_stored_sql
 from pyrqlite._plan.determinism.local_time import refuse_zone
 from pyrqlite._plan.determinism.script_definitions import ScriptDefinitions
@@ -28,10 +28,10 @@ from pyrqlite._plan.pragma_references import LoggedScript
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import pragma_name, requested_setting
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.script_digest import Step, unfold
-from pyrqlite._sql.script_file import distinct
 from pyrqlite._sql.statement import Statement, StatementKind, parse
 from pyrqlite._transport.sans_io import Flow, Sleep
+from pyrqlite.admin._sql_files.script_digest import Step, unfold
+from pyrqlite.admin._sql_files.script_file import distinct
 from pyrqlite.errors import NotSupportedError
 
 _ADVICE = "run the file with executescript() or `pyrqlite shell`"

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import PragmaKind, own_setting, pragma_kind, pragma_name
-from pyrqlite._sql.script_digest import Step
 from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite.admin._sql_files.script_digest import Step
 from pyrqlite.connection import Connection
 from pyrqlite.errors import NotSupportedError
 

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from pyrqlite._sql.statement import split
+from pyrqlite._sql.statement_text import is_complete
 from pyrqlite.errors import ProgrammingError
 
 _QUOTED = rb"""'[^']*+'|"[^"]*+"|`[^`]*+`|\[[^\]]*+\]"""
@@ -181,13 +182,6 @@ def _end_of(pattern: re.Pattern[bytes], line: bytes, position: int) -> int:
     match = pattern.match(line, position)
     assert match is not None  # the pattern can be empty
     return match.end()
-
-
-def is_complete(sql: str) -> bool:
-    """Return whether `sql` ends with a semicolon outside strings, comments and trigger bodies."""
-    import apsw
-
-    return apsw.complete(sql)
 
 
 def read_commands(lines: Iterable[bytes], source: str) -> Iterator[Command]:

@@ -1,50 +1,42 @@
 """Run SQL files for `shell`, `dbshell` and `load`, and stop at the first error.
 
 Statements go through the driver one at a time, with its locks and retries. That is too slow for a
-dump, so a dump is sent to the nodes in one request (`admin/_backup/script_load.py`). `load` does the
+dump, so a dump is sent to the nodes in one request (`script_load.py`). `load` does the
 same with any file that the nodes can run alike. Either way, the same code splits the file, chooses
 the foreign key setting, and says what was applied.
 """
 
-import io
+from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from copy import copy
 from dataclasses import replace
-from itertools import chain, islice, takewhile
+from itertools import chain, takewhile
 
-from pyrqlite._cli.shell.dot_commands import expand, run_dot_command
-from pyrqlite._cli.shell.result_formats import Printer
-from pyrqlite._cli.shell.unsupported_steps import refuse_unsupported
-from pyrqlite._cli.terminal_text import report
 from pyrqlite._database.schema_loader import current_schema
-from pyrqlite._database.state.session import DEFAULT
-from pyrqlite._plan.effects.script_keys import explain_check, key_choice, with_key_switches
 from pyrqlite._sql import tree
 from pyrqlite._sql.dump_forms import SCRATCH_TABLE, DumpReader
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind
-from pyrqlite._sql.script_digest import Step, added_step, byte_size, command_count, unfold
-from pyrqlite._sql.script_file import (
+from pyrqlite._sql.statement import StatementKind
+from pyrqlite._sql.statement_text import with_abort_for_fail
+from pyrqlite.admin._sql_files.script_digest import Step, added_step, command_count, unfold
+from pyrqlite.admin._sql_files.script_file import (
     ScriptFile,
     check_ending,
     distinct,
     parse_script,
     subject_of,
-    with_abort_for_fail,
 )
-from pyrqlite._sql.script_progress import ScriptProgress, as_one_transaction, is_write
-from pyrqlite._sql.script_reader import Command
-from pyrqlite._sql.statement import StatementKind, parse
-from pyrqlite.admin._backup import backup_and_load, raft_log
-from pyrqlite.admin._backup.backup_files import FileUpload, SourceFile, refuse_replica
-from pyrqlite.admin._backup.script_load import plan_load
+from pyrqlite.admin._sql_files.script_keys import explain_check, key_choice, with_key_switches
+from pyrqlite.admin._sql_files.script_load import plan_load
+from pyrqlite.admin._sql_files.script_progress import ScriptProgress, as_one_transaction, is_write
+from pyrqlite.admin._sql_files.script_reader import Command
+from pyrqlite.admin._sql_files.unsupported_steps import refuse_unsupported
 from pyrqlite.connection import Connection
 from pyrqlite.errors import (
-    AccessDeniedError,
     DatabaseError,
     Error,
     IntegrityError,
     NotSupportedError,
-    OperationalError,
     OutcomeUnknownError,
     ProgrammingError,
 )
@@ -53,17 +45,47 @@ from pyrqlite.errors import (
 _MIN_DUMP_STATEMENTS = 100
 
 
-class ScriptRunner:
-    """Runs scripts on a connection in autocommit mode, and prints their results."""
+class ScriptRunner(ABC):
+    """Runs scripts on a connection in autocommit mode.
 
-    def __init__(self, connection: Connection, printer: Printer) -> None:
+    Dot commands, output and uploads belong to higher layers, so a subclass supplies them.
+    """
+
+    def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._dump = DumpReader()
-        self._printer = printer
         self._progress = ScriptProgress()
         self._running: Step | None = None
         self._is_loading = False  # the error of a load already says what was applied
         self._owns_transactions = False  # an error ends the script, and rolls back its transaction
+
+    @abstractmethod
+    def _expand(self, commands: Iterable[Command]) -> Iterable[Command]:
+        """Check the dot commands, and replace each `.read` with the commands of its file."""
+
+    @abstractmethod
+    def _run_command(self, step: Step, sql: str) -> None:
+        """Run a dot command or a statement, and print its result."""
+
+    @abstractmethod
+    def _warn(self, message: str) -> None:
+        """Print a warning."""
+
+    @abstractmethod
+    def _check_source(self, script: ScriptFile) -> None:
+        """Raise ProgrammingError if a file must not be run at all."""
+
+    @abstractmethod
+    def _may_load(self, script: ScriptFile) -> bool:
+        """Return whether the nodes can run a file as it is, and the user may load it."""
+
+    @abstractmethod
+    def _check_size(self, script: ScriptFile) -> None:
+        """Raise ProgrammingError if a file is too large for one request."""
+
+    @abstractmethod
+    def _upload(self, script: ScriptFile) -> None:
+        """Send a file to the nodes in one request."""
 
     def run_file(self, parts: Iterable[Iterable[Command]], *, is_atomic: bool = False) -> None:
         """Run a file whose commands arrive in parts. An error says where it stopped.
@@ -81,7 +103,7 @@ class ScriptRunner:
 
         try:
             for commands in parts:
-                script = parse_script(expand(commands), self._dump)
+                script = parse_script(self._expand(commands), self._dump)
                 if is_atomic:
                     script = replace(script, steps=as_one_transaction(script.steps))
                 self._run(script)
@@ -98,7 +120,7 @@ class ScriptRunner:
                 self._connection.rollback()
 
         for rollback in self._progress.rollbacks:
-            report(f"warning: {rollback}")
+            self._warn(rollback)
 
     def run_typed(self, commands: Sequence[Command]) -> None:
         """Run the commands of a typed line. A transaction can stay open, even after an error."""
@@ -130,7 +152,7 @@ class ScriptRunner:
 
     def _run(self, script: ScriptFile) -> None:
         if script.steps:
-            refuse_replica(script.steps[0].command.source, script.own_tables)
+            self._check_source(script)
 
         refuse_unsupported(self._connection, script.steps)
 
@@ -156,26 +178,10 @@ class ScriptRunner:
         else:
             self._execute_all(script.steps[start:])
 
-    def _may_load(self, script: ScriptFile) -> bool:
-        if not can_load(self._connection, script):
-            return False
-
-        try:
-            self._connection._run(backup_and_load.check_load_permission(self._connection._session))
-        except AccessDeniedError:
-            return False
-        return True
-
     def _load(self, script: ScriptFile) -> None:
         """Send a dump in one request."""
-        session = self._connection._session
-        name = script.steps[0].command.source
-        size = byte_size(script.steps)
-        source = SourceFile(io.BytesIO(), name, size, script)
-
         self._is_loading = True
-        if check_size := raft_log.size_check(session, force=False):
-            check_size(name, size, False)
+        self._check_size(script)
         check_ending(script)
         self._is_loading = False
 
@@ -183,9 +189,9 @@ class ScriptRunner:
         self._connection.execute("BEGIN IMMEDIATE")
         self._is_loading = True
         try:
-            self._connection._run(backup_and_load.load(session, FileUpload(source, None), DEFAULT))
-            self._connection._run(raft_log.drop_loaded_file_or_warn(session, source, DEFAULT))
+            self._upload(script)
         except KeyboardInterrupt as interrupt:
+            name = script.steps[0].command.source
             interrupt.add_note(f"{name} may have been applied, or may be applied later.")
             raise
         finally:
@@ -228,21 +234,15 @@ class ScriptRunner:
 
     def _execute(self, step: Step) -> None:
         self._running = step
-        if self._printer.is_closed:
-            raise OperationalError("the output was closed")
-
+        sql = step.command.text.decode()
+        node = step.statement.tree
         if self._owns_transactions and self._progress.begin is not None:
-            sql = with_abort_for_fail(step)
-        else:
-            sql = step.command.text.decode()
+            # A transaction refuses OR FAIL. ABORT has the same effect, since an error ends the file.
+            if isinstance(node, tree.Write) and node.resolution == "FAIL":
+                sql = with_abort_for_fail(sql)
 
         try:
-            if step.command.is_dot_command:
-                run_dot_command(self._connection, self._printer, step.command)
-            elif has_output(step) and not step.is_added:
-                self._print_result(sql)
-            else:
-                self._connection.execute(sql)
+            self._run_command(step, sql)
         except DatabaseError as error:
             if not self._load_if_partial(step, error):
                 raise explain_check(error, step) from None
@@ -276,20 +276,6 @@ class ScriptRunner:
                 load_error.add_note(f"The statements before {step.command.place} were applied.")
             raise
         return True
-
-    def _print_result(self, sql: str) -> None:
-        cursor = self._connection.cursor()
-        if parse(sql).kind is StatementKind.PRAGMA:  # an unknown one has no result to stream
-            cursor.execute(sql)
-            if cursor.description:
-                self._printer.print_rows([column[0] for column in cursor.description], cursor)
-            return
-
-        with cursor.stream(sql) as rows:
-            first_row = list(islice(rows, 1))  # runs the statement
-            if cursor.description:
-                columns = [column[0] for column in cursor.description]
-                self._printer.print_rows(columns, chain(first_row, rows))
 
 
 def can_load(connection: Connection, script: ScriptFile) -> bool:

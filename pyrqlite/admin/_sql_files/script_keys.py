@@ -26,9 +26,13 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_string
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, requested_setting
 from pyrqlite._sql.schema import Schema, reachable
-from pyrqlite._sql.script_digest import Step, added_step, byte_size
-from pyrqlite._sql.script_progress import ScriptProgress, is_write, split_at_transactions
 from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite.admin._sql_files.script_digest import Step, added_step, byte_size
+from pyrqlite.admin._sql_files.script_progress import (
+    ScriptProgress,
+    is_write,
+    split_at_transactions,
+)
 from pyrqlite.errors import DatabaseError, IntegrityError
 
 KEYS_OFF = "PRAGMA foreign_keys = OFF"

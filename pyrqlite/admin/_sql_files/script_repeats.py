@@ -7,7 +7,7 @@ import pickle
 import zlib
 from collections.abc import Iterator
 
-from pyrqlite._sql.script_reader import Command
+from pyrqlite.admin._sql_files.script_reader import Command
 
 _BLOCK_BYTES = 1 << 17
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from pyrqlite._sql.script_digest import unfold
-from pyrqlite._sql.script_file import check_ending, parse_script
-from pyrqlite._sql.script_reader import read_commands
+from pyrqlite.admin._sql_files.script_digest import unfold
+from pyrqlite.admin._sql_files.script_file import check_ending, parse_script
+from pyrqlite.admin._sql_files.script_reader import read_commands
 from pyrqlite.errors import ProgrammingError
 
 TRIGGER = (

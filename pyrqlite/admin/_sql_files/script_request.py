@@ -15,9 +15,9 @@ from itertools import groupby
 from typing import NamedTuple
 
 from pyrqlite._protocol.chained_transactions import FLAGGED
-from pyrqlite._sql.script_digest import Step, unfold
-from pyrqlite._sql.script_progress import split_at_transactions
 from pyrqlite._sql.statement import parse_once
+from pyrqlite.admin._sql_files.script_digest import Step, unfold
+from pyrqlite.admin._sql_files.script_progress import split_at_transactions
 
 _MAX_BYTES = 1 << 15
 _MAX_STATEMENTS = 20

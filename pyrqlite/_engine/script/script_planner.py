@@ -41,9 +41,9 @@ from pyrqlite._database.writes.foreign_key_choice import (
 from pyrqlite._database.writes.key_reservation import with_next_key_in_text
 from pyrqlite._database.writes.node_differences import check_nodes
 from pyrqlite._engine.engine_session import EngineSession
-from pyrqlite._engine.script_counters import ScriptCounters
-from pyrqlite._engine.script_queries import in_one_step
-from pyrqlite._engine.script_schema import predict_schema
+from pyrqlite._engine.script.script_counters import ScriptCounters
+from pyrqlite._engine.script.script_queries import in_one_step
+from pyrqlite._engine.script.script_schema import predict_schema
 from pyrqlite._plan.binding.statement_shape import may_insert_into, runs_stored_sql
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS
 from pyrqlite._plan.binding.used_tables import relations_in

@@ -4,7 +4,7 @@ Such a file runs on each node's shared write connection. A truncated file would 
 open there, and a PRAGMA would stay in effect for all clients.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from pyrqlite._sql import tree
@@ -19,11 +19,15 @@ from pyrqlite._sql.pragma import (
     stays_in_client,
 )
 from pyrqlite._sql.schema import INTERNAL_PREFIX
-from pyrqlite._sql.script_digest import Step, digest, unfold
-from pyrqlite._sql.script_progress import ScriptProgress, is_write, split_at_transactions
-from pyrqlite._sql.script_reader import Command, is_complete
-from pyrqlite._sql.statement import Statement, StatementKind, parse_once
-from pyrqlite._sql.tokenizer import TokenKind
+from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.statement_text import unfinished_token
+from pyrqlite.admin._sql_files.script_digest import Step, digest, unfold
+from pyrqlite.admin._sql_files.script_progress import (
+    ScriptProgress,
+    is_write,
+    split_at_transactions,
+)
+from pyrqlite.admin._sql_files.script_reader import Command
 from pyrqlite.errors import Error, NotSupportedError, ProgrammingError
 
 # The settings that rqlite lets a file change. The driver emulates or refuses the others.
@@ -76,9 +80,19 @@ def distinct(steps: Iterable[Step]) -> list[Step]:
     return list(first.values())
 
 
+def without_dump_forms(commands: Iterable[Command], dump: DumpReader) -> Iterator[Command]:
+    """Yield the commands. Those that are added have the line of the one that they replace."""
+    for command in commands:
+        texts = dump.replace(command.text)
+        if texts is None:
+            yield command
+        else:
+            yield from (command._replace(text=text.encode()) for text in texts)
+
+
 def parse_script(commands: Iterable[Command], dump: DumpReader | None = None) -> ScriptFile:
     """Parse a file's commands. If they are only a part of it, `dump` has read the earlier parts."""
-    steps = digest((dump or DumpReader()).read(commands))
+    steps = digest(without_dump_forms(commands, dump or DumpReader()))
     statements = [step.statement for step in distinct(steps)]
     nodes = [statement.tree for statement in statements if statement.verb == "CREATE"]
 
@@ -119,11 +133,10 @@ def check_ending(script: ScriptFile) -> None:
     """Raise ProgrammingError if a file seems truncated, or rolls back all that it writes."""
     if script.steps:
         last = script.steps[-1]
-        tokens = last.statement.tokens
-        if tokens and tokens[-1].kind is TokenKind.ILLEGAL:
+        if token := unfinished_token(last.statement):
             raise ProgrammingError(
                 f"{last.command.place}: unterminated string or unrecognized token "
-                f"({tokens[-1].text[:20]!r}); the file may be truncated. Nothing was sent."
+                f"({token[:20]!r}); the file may be truncated. Nothing was sent."
             )
 
     progress = ScriptProgress(script.steps)
@@ -191,37 +204,3 @@ def changed_settings(steps: Iterable[Step]) -> set[str]:
             if pragma_kind(statement) is not PragmaKind.READ:
                 names.add(pragma_name(statement))
     return names & _RESTORABLE
-
-
-def with_abort_for_fail(step: Step) -> str:
-    """Return a step's SQL with OR ABORT in place of OR FAIL, which a transaction refuses.
-
-    They have the same effect if an error rolls back the transaction, as it does in a file.
-    """
-    sql = step.command.text.decode()
-    node = step.statement.tree
-    if not (isinstance(node, tree.Write) and node.resolution == "FAIL"):
-        return sql
-
-    statement = parse_once(sql)
-    tokens = statement.tokens
-    word = next(
-        tokens[index + 2]
-        for index, token in enumerate(tokens)
-        if token.keyword in ("INSERT", "UPDATE")
-    )
-    return f"{statement.text[: word.start]}ABORT{statement.text[word.end :]}"
-
-
-def with_semicolon(sql: str) -> str:
-    """Append a semicolon to DDL from `sqlite_schema`, closing any trailing comment first."""
-    return next(sql + end for end in (";", "\n;", "*/;") if is_complete(sql + end))
-
-
-def with_if_not_exists(sql: str) -> str:
-    """Add IF NOT EXISTS to table DDL from `sqlite_schema`, where the prefix is normalized.
-
-    >>> with_if_not_exists("CREATE TABLE t (a)")
-    'CREATE TABLE IF NOT EXISTS t (a)'
-    """
-    return "CREATE TABLE IF NOT EXISTS" + sql.removeprefix("CREATE TABLE")

@@ -13,10 +13,10 @@ import time
 from collections.abc import Iterable, Iterator
 from itertools import chain
 
-from pyrqlite._cli.shell.script_runner import has_output
-from pyrqlite._sql.script_digest import digest
-from pyrqlite._sql.script_progress import ScriptProgress
-from pyrqlite._sql.script_reader import Command, ScriptReader, read_commands
+from pyrqlite.admin._sql_files.script_digest import digest
+from pyrqlite.admin._sql_files.script_progress import ScriptProgress
+from pyrqlite.admin._sql_files.script_reader import Command, ScriptReader, read_commands
+from pyrqlite.admin._sql_files.script_runner import has_output
 
 _NAME = "<stdin>"
 # The seconds that a part waits for more input in total, and at most after a query.

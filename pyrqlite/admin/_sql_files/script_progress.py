@@ -5,9 +5,9 @@ from itertools import takewhile
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragma import PragmaKind, pragma_kind
-from pyrqlite._sql.script_digest import Step, added_step
-from pyrqlite._sql.script_reader import Command
 from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite.admin._sql_files.script_digest import Step, added_step
+from pyrqlite.admin._sql_files.script_reader import Command
 from pyrqlite.errors import ProgrammingError
 
 _WRITING_KINDS = (StatementKind.WRITE, StatementKind.DDL, StatementKind.MAINTENANCE)

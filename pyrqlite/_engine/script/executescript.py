@@ -42,8 +42,8 @@ from pyrqlite._engine.pragma_emulation import (
     pause_foreign_keys,
 )
 from pyrqlite._engine.pragma_tables import with_pragma_rows
-from pyrqlite._engine.script_inserts import run_next
-from pyrqlite._engine.script_planner import write_script
+from pyrqlite._engine.script.script_inserts import run_next
+from pyrqlite._engine.script.script_planner import write_script
 from pyrqlite._engine.script_position import ScriptPosition
 from pyrqlite._engine.transaction_control import commit_open
 from pyrqlite._plan.effects.dump_order import filled_before_parents

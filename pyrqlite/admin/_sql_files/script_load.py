@@ -8,7 +8,7 @@ import json
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice
 from tempfile import SpooledTemporaryFile
-from typing import NamedTuple
+from typing import IO, NamedTuple, Protocol
 
 from pyrqlite._cluster.failover import send_request
 from pyrqlite._cluster.failover_errors import unknown_outcome
@@ -21,7 +21,6 @@ from pyrqlite._database.state.session import Session
 from pyrqlite._plan.binding.system_table_names import CREATE, create
 from pyrqlite._plan.determinism.row_order.statistics_use import StatisticsUse
 from pyrqlite._plan.effects.on_conflict import violation_of
-from pyrqlite._plan.effects.script_keys import explain_check, key_choice, with_key_switches
 from pyrqlite._protocol.chained_transactions import CLEAR_FLAG, FLAGGED
 from pyrqlite._protocol.endpoints import (
     EXECUTE,
@@ -35,18 +34,33 @@ from pyrqlite._protocol.foreign_keys import AS_WRITE, RECORD_SETTING, RESTORE_SE
 from pyrqlite._protocol.messages import WireResult, WireStatement, mark_denials, parse_batch_result
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.script_digest import Step
-from pyrqlite._sql.script_file import ScriptFile, changed_settings, distinct, steps_for_nodes
-from pyrqlite._sql.script_progress import ScriptProgress
 from pyrqlite._sql.statement import parse_once
-from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Sleep
-from pyrqlite.admin._backup.backup_files import FileUpload
-from pyrqlite.admin._backup.script_check import check_statements
-from pyrqlite.admin._backup.script_request import Chunk, one_by_one, pack
+from pyrqlite._transport.sans_io import Flow, Request, RequestKind, Response, Sleep, Upload
+from pyrqlite.admin._sql_files.script_check import check_statements
+from pyrqlite.admin._sql_files.script_digest import Step
+from pyrqlite.admin._sql_files.script_file import (
+    ScriptFile,
+    changed_settings,
+    distinct,
+    steps_for_nodes,
+)
+from pyrqlite.admin._sql_files.script_keys import explain_check, key_choice, with_key_switches
+from pyrqlite.admin._sql_files.script_progress import ScriptProgress
+from pyrqlite.admin._sql_files.script_request import Chunk, one_by_one, pack
 from pyrqlite.errors import DatabaseError, InternalError
 
 # A larger request is built in a temporary file.
 _MAX_BYTES_IN_MEMORY = 4_000_000
+
+
+class ScriptUpload(Upload, Protocol):
+    """The upload of a file, for which a load builds the body."""
+
+    def use_body(self, body: IO[bytes]) -> None:
+        """Send `body` instead of the file."""
+
+    def without_progress(self) -> ScriptUpload:
+        """Return another upload of the file, which reports no progress."""
 
 
 class LoadPlan(NamedTuple):
@@ -109,7 +123,7 @@ def _may_merge_rows(session: Session, steps: Sequence[Step], schema: Schema | No
 
 
 def send_script(
-    session: Session, script: ScriptFile, request: Request, upload: FileUpload
+    session: Session, script: ScriptFile, request: Request, upload: ScriptUpload
 ) -> Flow[Failure | None]:
     """Run a file in `request`, whose body is `upload`. Return its failure, if it stops early."""
     plan = yield from plan_load(session, script)
@@ -126,7 +140,7 @@ def send_script(
     stop = _stop_at(plan, index)
     count = 0
     if len(stop.suspects) > 1:
-        upload = FileUpload(upload.source, None)
+        upload = upload.without_progress()
         count, message = yield from _find_step(session, plan, stop, request, upload, message)
 
     progress = stop.progress
@@ -186,7 +200,7 @@ def _find_step(
     plan: LoadPlan,
     stop: _Stop,
     request: Request,
-    upload: FileUpload,
+    upload: ScriptUpload,
     message: str,
 ) -> Flow[tuple[int, str]]:
     """Run the INSERTs of a failed chunk singly. Return how many succeed, and the error.
@@ -209,7 +223,11 @@ def _find_step(
 
 
 def _send(
-    session: Session, plan: LoadPlan, chunks: Iterable[Chunk], request: Request, upload: FileUpload
+    session: Session,
+    plan: LoadPlan,
+    chunks: Iterable[Chunk],
+    request: Request,
+    upload: ScriptUpload,
 ) -> Flow[tuple[int, str]]:
     """Send chunks. Return the index and the error of the one that failed, or else (0, "")."""
     before = _before(session, plan)

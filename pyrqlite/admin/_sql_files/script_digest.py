@@ -22,9 +22,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from pyrqlite._sql.script_reader import Command
-from pyrqlite._sql.script_repeats import Repeats
 from pyrqlite._sql.statement import Statement, parse, parse_once
+from pyrqlite.admin._sql_files.script_reader import Command
+from pyrqlite.admin._sql_files.script_repeats import Repeats
 from pyrqlite.errors import Error
 
 _NAME = rb"""(?:(?:"[^"]*")++|(?:'[^']*')++|`[^`]*`|\[[^\]]*\]|[\w\x80-\xff]+)"""

@@ -5,9 +5,9 @@ from contextlib import closing
 import apsw
 
 from pyrqlite._sql import tree
-from pyrqlite._sql.script_digest import Step, unfold
-from pyrqlite._sql.script_file import ScriptFile
 from pyrqlite._sql.statement import StatementKind
+from pyrqlite.admin._sql_files.script_digest import Step, unfold
+from pyrqlite.admin._sql_files.script_file import ScriptFile
 from pyrqlite.errors import InvalidStatementError
 
 _SYNTAX_ERRORS = ("near ", "unrecognized token", "incomplete input", "all VALUES must have")

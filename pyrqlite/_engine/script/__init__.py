@@ -1,0 +1,15 @@
+"""`executescript`, which takes a string. For SQL files, see `admin/_sql_files`.
+
+| module          | purpose                                                 |
+|-----------------|---------------------------------------------------------|
+| executescript   | the entry point, which divides a script into requests   |
+| script_planner  | planning a script's statements for one request          |
+| script_inserts  | merging a script's INSERTs in an open transaction       |
+| script_queries  | running a script's query to its end                     |
+| script_counters | `last_insert_rowid()` and `changes()` inside a script   |
+| script_schema   | the schema after a script's DDL, without a dry run      |
+"""
+
+from pyrqlite._engine.script.executescript import execute_script, in_autocommit_mode
+
+__all__ = ["execute_script", "in_autocommit_mode"]
