@@ -15,7 +15,7 @@ from contextlib import closing
 from typing import Any
 
 import pyrqlite
-from pyrqlite import hooks
+from pyrqlite.hooks import transaction_hooks
 
 # For fewer written rows, a dry run costs about as much as the two checks.
 _MIN_ROWS = 50
@@ -44,7 +44,7 @@ def _orphan_query(connection: pyrqlite.Connection) -> str | None:
 
     Return None if the caller should run `PRAGMA foreign_key_check` instead.
     """
-    foreign_keys = hooks.affected_foreign_keys(connection, min_rows=_MIN_ROWS)
+    foreign_keys = transaction_hooks.affected_foreign_keys(connection, min_rows=_MIN_ROWS)
     if foreign_keys is None:
         return None
 

@@ -14,6 +14,7 @@ from typing import Any
 
 import pyrqlite
 from pyrqlite import hooks
+from pyrqlite.hooks import connection_hooks
 
 _CLAIM = f"{hooks.INTERNAL_PREFIX}test_run"
 _FIND_CLAIM = f"SELECT 1 FROM pragma_table_info('{_CLAIM}')"
@@ -21,7 +22,7 @@ _FIND_CLAIM = f"SELECT 1 FROM pragma_table_info('{_CLAIM}')"
 
 def foreign_tables(connection: pyrqlite.Connection) -> list[str]:
     """Return the names of the server's tables and views that no test run has created."""
-    tables = hooks.application_tables(connection)
+    tables = connection_hooks.application_tables(connection)
     if not connection.execute(_FIND_CLAIM, level="strong").fetchall():
         return tables
 
@@ -43,7 +44,7 @@ def record_tables(connection: pyrqlite.Connection) -> None:
         return
 
     # The claim lists itself, so that it has a row even if there are no other tables.
-    names = [_CLAIM, *hooks.application_tables(connection)]
+    names = [_CLAIM, *connection_hooks.application_tables(connection)]
     connection.executemany(f"REPLACE INTO {_CLAIM} VALUES (?)", [[name] for name in names])
 
 

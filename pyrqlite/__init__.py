@@ -17,7 +17,7 @@ if sys.hexversion < 0x030B0500:
 # Names are imported lazily, because every pytest run imports this package to load its plugin.
 if TYPE_CHECKING:
     from pyrqlite._cluster.retry_policies import conflict_retry
-    from pyrqlite._database.state.session import StatementOptions
+    from pyrqlite._database.state.call_options import StatementOptions
     from pyrqlite._sql.identifiers import quote_name
     from pyrqlite.connection import Connection, connect, run_transaction
     from pyrqlite.cursor import Cursor, Stream

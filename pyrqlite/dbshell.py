@@ -8,7 +8,8 @@ from typing import Any
 from pyrqlite._cli.commands.run_sql import add_shell_arguments
 from pyrqlite._cli.shell.shell_session import run_shell
 from pyrqlite._cli.terminal_text import printable
-from pyrqlite.errors import Error, hides_locals
+from pyrqlite._runtime.frames import hides_locals
+from pyrqlite.errors import Error
 from pyrqlite.options import Options
 
 

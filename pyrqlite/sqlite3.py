@@ -15,7 +15,6 @@ from sqlite3 import register_converter as register_converter
 from typing import Any
 
 import pyrqlite
-from pyrqlite import errors as _errors
 from pyrqlite import options as _options
 from pyrqlite._facade import proxy_classes as _proxy_classes
 from pyrqlite._facade import proxy_connection as _proxy_connection
@@ -25,6 +24,7 @@ from pyrqlite._facade.redirect import guard_files
 from pyrqlite._facade.sqlite3_connection import Connection as Connection
 from pyrqlite._facade.sqlite3_cursor import Cursor as Cursor
 from pyrqlite._protocol.capabilities import OLDEST_SQLITE
+from pyrqlite._runtime import frames as _frames
 
 LEGACY_TRANSACTION_CONTROL = _options.LEGACY_TRANSACTION_CONTROL
 sqlite_version_info = OLDEST_SQLITE
@@ -42,7 +42,7 @@ def __getattr__(name: str) -> Any:
     return getattr(sqlite3, name)
 
 
-@_errors.hides_locals
+@_frames.hides_locals
 def connect(
     database: DatabaseName,
     timeout: float = 5.0,
@@ -86,7 +86,7 @@ def connect(
     return connection
 
 
-@_errors.hides_locals
+@_frames.hides_locals
 def redirect(
     path: DatabaseName, url: str, *, password: str | Callable[[], str] | None = None
 ) -> Redirection:

@@ -11,7 +11,7 @@ from weakref import WeakSet
 from sqlalchemy import Connection, RootTransaction, event
 from sqlalchemy.orm import Session, SessionTransaction, SessionTransactionOrigin
 
-from pyrqlite import hooks
+from pyrqlite.hooks import transaction_hooks
 
 _begun_by_sessions: WeakSet[RootTransaction] = WeakSet()
 
@@ -39,4 +39,4 @@ def keep_snapshot_if_begun(connection: Connection) -> None:
 
     if connection._trans_context_manager is root or root in _begun_by_sessions:
         driver: Any = connection.connection.driver_connection
-        hooks.keep_snapshot(driver)
+        transaction_hooks.keep_snapshot(driver)

@@ -6,7 +6,7 @@ import inspect
 from collections.abc import Callable
 from typing import Any
 
-from pyrqlite.errors import hides_locals
+from pyrqlite._runtime.frames import hides_locals
 from pyrqlite.options import Options, make_options
 
 

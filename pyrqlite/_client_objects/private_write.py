@@ -14,7 +14,8 @@ from pyrqlite._client_objects.pushdown import push_down
 from pyrqlite._client_objects.routing import client_cause, place
 from pyrqlite._client_objects.server_behavior import with_text_patterns
 from pyrqlite._database.schema_loader import current_schema
-from pyrqlite._database.state.session import CallOptions, CursorResult
+from pyrqlite._database.state.call_options import CallOptions
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.implicit_transaction import in_own_transaction
 from pyrqlite._plan.binding.statement_shape import begins_with_cte
@@ -22,6 +23,7 @@ from pyrqlite._plan.effects.change_counters import NO_ROWID
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.replaced_builtins import operations_in
 from pyrqlite._plan.stable_column_names import arranged, rewrite
+from pyrqlite._runtime.frames import warn
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import ParameterSet, ParameterSets
 from pyrqlite._sql.schema import Schema
@@ -29,7 +31,7 @@ from pyrqlite._sql.statement import Statement, StatementKind, parse_once
 from pyrqlite._sql.text_edits import Edit
 from pyrqlite._transaction.statements.split_write import add_cursor_result
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite.errors import Error, InvalidStatementError, NotReplicatedWarning, warn
+from pyrqlite.errors import Error, InvalidStatementError, NotReplicatedWarning
 
 if TYPE_CHECKING:
     from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox

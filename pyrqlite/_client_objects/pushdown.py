@@ -13,7 +13,8 @@ from pyrqlite._client_objects.prefetch_plan import is_fetched_by_keys, uses_time
 from pyrqlite._client_objects.projection import CannotPushDown, Projection
 from pyrqlite._client_objects.routing import client_cause, operations_of, with_views
 from pyrqlite._client_objects.server_behavior import with_text_patterns
-from pyrqlite._database.state.session import CallOptions, CursorResult
+from pyrqlite._database.state.call_options import CallOptions
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._plan.packing.packed_query import check_strings
 from pyrqlite._plan.stable_column_names import arranged

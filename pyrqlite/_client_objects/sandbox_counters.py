@@ -9,7 +9,7 @@ from functools import partial
 
 import apsw
 
-from pyrqlite._database.state.session import ConnectionState
+from pyrqlite._database.state.connection_state import ConnectionState
 from pyrqlite._plan.determinism.freezing.freeze import unknown_state
 from pyrqlite._plan.effects.change_counters import NO_ROWID
 from pyrqlite._sql.schema import INTERNAL_PREFIX

@@ -10,7 +10,8 @@ from collections.abc import Callable
 
 from pyrqlite._client_objects.client_state import state_of
 from pyrqlite._client_objects.routing import has_own_ddl, schema_if_allowed
-from pyrqlite._database.state.session import CallOptions, CursorResult
+from pyrqlite._database.state.call_options import CallOptions
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.implicit_transaction import as_first_statement, in_own_transaction
 from pyrqlite._plan.binding.statement_shape import begins_with_cte

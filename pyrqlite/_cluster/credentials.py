@@ -12,8 +12,9 @@ from contextlib import suppress
 from typing import Any
 
 from pyrqlite._runtime.fork_safety import with_lock
-from pyrqlite._transport import TransportOptions
-from pyrqlite.errors import AccessDeniedError, InterfaceError, hides_locals
+from pyrqlite._runtime.frames import hides_locals
+from pyrqlite._transport.transport_options import TransportOptions
+from pyrqlite.errors import AccessDeniedError, InterfaceError
 from pyrqlite.options import Options
 
 

@@ -6,7 +6,8 @@ them to the script's request instead.
 
 from functools import partial
 
-from pyrqlite._database.state.session import CallOptions, CursorResult
+from pyrqlite._database.state.call_options import CallOptions
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._engine.deferred_foreign_keys import expire_deferral
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.implicit_transaction import in_own_transaction

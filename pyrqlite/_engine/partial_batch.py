@@ -21,8 +21,10 @@ from typing import Any
 
 from pyrqlite._database.leases import release_locks
 from pyrqlite._database.prepare import adapt_parameter_sets, drop_returning
-from pyrqlite._database.state.cursor_result import ConnectionState
-from pyrqlite._database.state.session import CallOptions, CursorResult, pending_writes
+from pyrqlite._database.state.call_options import CallOptions
+from pyrqlite._database.state.connection_state import ConnectionState
+from pyrqlite._database.state.cursor_result import CursorResult
+from pyrqlite._database.state.session import pending_writes
 from pyrqlite._engine.batch_lookups import may_see
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute_with_state, parse_write

@@ -14,7 +14,7 @@ import sqlite3
 from collections.abc import Callable
 from typing import Any
 
-from pyrqlite._database.state.session import CallOptions
+from pyrqlite._database.state.call_options import CallOptions
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.partial_script import run_parts, run_singly
 from pyrqlite._engine.script_position import ScriptPosition

@@ -16,7 +16,8 @@ from typing import Any
 from pyrqlite._facade import c_base_classes  # noqa: F401
 from pyrqlite._facade.builtin_wrapper import BuiltinWrapper
 from pyrqlite._facade.database_paths import DatabaseName, real_path, redirected_path, size_of
-from pyrqlite.errors import OperationalError, hides_locals
+from pyrqlite._runtime.frames import hides_locals
+from pyrqlite.errors import OperationalError
 
 # A name is never released, because a program may keep the name and discard its engine.
 _names: set[str] = set()

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from pyrqlite._facade.database_paths import redirected_path, routes
-from pyrqlite.errors import hides_locals
+from pyrqlite._runtime.frames import hides_locals
 
 
 @hides_locals

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any
 
-from pyrqlite._database.state.session import DEFAULT, CallOptions
+from pyrqlite._database.state.call_options import DEFAULT, CallOptions
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
 from pyrqlite._facade.c_base_classes import StandardConnection

@@ -8,7 +8,8 @@ from collections.abc import Sequence
 
 from pyrqlite._database.delivery.write_request import WriteForm
 from pyrqlite._database.schema_loader import renewed_schema
-from pyrqlite._database.state.session import Session, call_options
+from pyrqlite._database.state.call_options import call_options
+from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables import tracked_tables, version_table
 from pyrqlite._database.writes.autocommit import check_all, send_with_versions
 from pyrqlite._plan.conflicts.read_write_sets import DDL

@@ -6,7 +6,8 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from pyrqlite._database.state.session import Session, call_options
+from pyrqlite._database.state.call_options import call_options
+from pyrqlite._database.state.session import Session
 from pyrqlite._replica.freshness import IS_LATE, ReplicaFreshness, freshness_of
 from pyrqlite._replica.poller import start_poller
 from pyrqlite._replica.replica_reads import required_time, wait_for_replica

@@ -14,7 +14,7 @@ from typing import Any
 
 from pyrqlite._runtime.fork_safety import fork_barrier, with_lock
 from pyrqlite._runtime.threads import start_thread
-from pyrqlite._transport import reason
+from pyrqlite._transport.network_errors import reason
 from pyrqlite._transport.sans_io import Address
 from pyrqlite._transport.wakeup import Wakeup
 from pyrqlite.node import Node

@@ -18,7 +18,8 @@ from urllib3.exceptions import (
     NewConnectionError,
 )
 
-from pyrqlite._transport import TransportOptions, innermost, reason
+from pyrqlite._runtime.frames import hides_locals
+from pyrqlite._transport.network_errors import innermost, reason
 from pyrqlite._transport.sans_io import (
     CHUNK_SIZE,
     NotSent,
@@ -28,7 +29,8 @@ from pyrqlite._transport.sans_io import (
     Upload,
     sending_error,
 )
-from pyrqlite.errors import InterfaceError, hides_locals
+from pyrqlite._transport.transport_options import TransportOptions
+from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node
 
 _CONNECT_ERRORS = (NewConnectionError, NameResolutionError, ConnectTimeoutError)

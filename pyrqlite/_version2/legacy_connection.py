@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qs
 
 from pyrqlite import connection
+from pyrqlite._runtime.frames import hides_locals, warn
 from pyrqlite._version2 import UNLIMITED_REDIRECTS
 from pyrqlite._version2.legacy_cursor import Cursor
-from pyrqlite.errors import InterfaceError, ProgrammingError, hides_locals, warn
+from pyrqlite.errors import InterfaceError, ProgrammingError
 from pyrqlite.options import DEFAULT_PORT, make_options
 from pyrqlite.types import PARSE_COLNAMES, PARSE_DECLTYPES
 

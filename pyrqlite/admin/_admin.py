@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
-from pyrqlite._database.state.session import DEFAULT
+from pyrqlite._database.state.call_options import DEFAULT
 from pyrqlite.admin import _node_operations
 from pyrqlite.admin._backup import backup_and_load, raft_log
 from pyrqlite.admin._backup.backup_files import (

@@ -11,9 +11,10 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from pyrqlite import Connection, hooks, sqlite3
+from pyrqlite import Connection, sqlite3
 from pyrqlite._database.state import read_your_writes, schema_cache
 from pyrqlite._transport.sans_io import Request
+from pyrqlite.hooks import transaction_hooks
 from tests.support.clients import Connect, count_requests, query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import IOMode
@@ -166,7 +167,7 @@ def begin_immediate(connection: Connection) -> None:
 
 def like_atomic(connection: Connection) -> None:
     connection.execute("BEGIN")
-    hooks.lock_database(connection)
+    transaction_hooks.lock_database(connection)
 
 
 def for_update(connection: Connection) -> None:

@@ -11,9 +11,9 @@ from urllib3 import Retry
 
 import pyrqlite
 from pyrqlite import OperationalError, OutcomeUnknownError
-from pyrqlite._transport import TransportOptions
 from pyrqlite._transport.requests_session import RequestsTransport
 from pyrqlite._transport.sans_io import NotSent, Request, RequestKind, ResponseLost
+from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite.node import Node
 from tests.support.io_modes import IOMode
 from tests.support.proxy import APPLY, READ, Act, Message, Proxy, Reply, drop_response

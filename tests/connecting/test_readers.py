@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from pyrqlite import AccessDeniedError, Connection, ProgrammingError, hooks
-from pyrqlite._transport import Transport
-from pyrqlite._transport.sans_io import Request, Response
+from pyrqlite import AccessDeniedError, Connection, ProgrammingError
+from pyrqlite._transport.sans_io import Request, Response, Transport
 from pyrqlite.admin import verify
+from pyrqlite.hooks import connection_hooks
 from pyrqlite.node import Node
 from tests.support.clients import Counting
 from tests.support.connections import ConnectTo
@@ -92,6 +92,6 @@ def test_user_of_a_real_node(
     with pytest.raises(ProgrammingError, match="no such table: planet"):
         reader.execute("SELECT * FROM planet")
     assert reader.execute("SELECT * FROM photo").fetchall() == [("Sirius", b"\0\xff")]
-    assert hooks.application_tables(reader) == ["photo", "star"]
+    assert connection_hooks.application_tables(reader) == ["photo", "star"]
     assert verify(url, watch=0.01, **login).equal
     assert connect_autocommit(url, replica=str(tmp_path / "b"), **login).replica.wait(30)

@@ -12,8 +12,7 @@ from django.db.models import F
 
 import pyrqlite
 from pyrqlite import Connection
-from pyrqlite._transport import Transport
-from pyrqlite._transport.sans_io import Request, Response
+from pyrqlite._transport.sans_io import Request, Response, Transport
 from pyrqlite.node import Node
 from rqlite_embedded import EmbeddedServer
 from tests.costs import catalog

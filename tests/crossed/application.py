@@ -14,8 +14,7 @@ import pytest
 import pyrqlite
 from pyrqlite import sqlite3
 from pyrqlite._sandbox.sandbox import Sandbox
-from pyrqlite._transport import Transport
-from pyrqlite._transport.sans_io import Request, Response
+from pyrqlite._transport.sans_io import Request, Response, Transport
 from pyrqlite.node import Node
 from tests.crossed.configurations import AT_LEADER, PLAIN, Configuration
 from tests.support import io_modes

@@ -10,7 +10,8 @@ from uuid import UUID
 import pytest
 from django.db import migrations, models
 
-from pyrqlite import hooks, quote_name
+from pyrqlite import quote_name
+from pyrqlite.hooks import migration_hooks
 from tests.django.migrating import Project
 from tests.support.django_project.databases import use
 from tests.support.servers import reset_server
@@ -188,7 +189,7 @@ def run_history(url: str, seed: int) -> list[dict[str, Any]]:
 def test_both_paths_agree(node_url: str, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     in_place = run_history(node_url, seed)
 
-    monkeypatch.setattr(hooks, "steps_in_place", lambda *_: None)
+    monkeypatch.setattr(migration_hooks, "steps_in_place", lambda *_: None)
     rebuilt = run_history(node_url, seed)
 
     for seen, expected in zip(in_place, rebuilt, strict=True):

@@ -9,8 +9,8 @@ import pytest
 
 import pyrqlite
 import pyrqlite.sqlite3
-from pyrqlite import hooks
 from pyrqlite._sql.statement import split
+from pyrqlite.hooks import sqlite3_hooks, transaction_hooks
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL
 from tests.support.generators import failing_calls
 from tests.support.generators.failing_calls import Batch, Script
@@ -51,13 +51,13 @@ def open_file(mode: str) -> sqlite3.Connection:
 def open_cluster(url: str, mode: str) -> Any:
     if mode == "django":
         connection = pyrqlite.connect(url, autocommit=True)
-        hooks.keep_earlier_work(connection)
-        hooks.set_gapless_keys(connection, True)
+        sqlite3_hooks.keep_earlier_work(connection)
+        transaction_hooks.set_gapless_keys(connection, True)
     elif mode == "asyncio_dialect":
         connection = pyrqlite.connect(
             url, isolation_level="", autocommit=LEGACY_TRANSACTION_CONTROL
         )
-        hooks.use_sqlite3_interface(connection)
+        sqlite3_hooks.use_sqlite3_interface(connection)
     elif mode == "always_open":
         connection = pyrqlite.sqlite3.connect(url, autocommit=True)  # until it is set up
     else:

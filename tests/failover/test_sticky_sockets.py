@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pyrqlite._transport import connect_error
+from pyrqlite._transport.network_errors import connect_error
 from pyrqlite._transport.sans_io import HandshakeAborted
 from rqlite_embedded import TLS, EmbeddedServer, Options
 from tests.failover.partitions import CAN_TELL_NODES_APART, Network

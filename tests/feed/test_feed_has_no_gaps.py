@@ -10,8 +10,7 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection, PositionLostError, ProgrammingError
 from pyrqlite._feed import log_reader
-from pyrqlite._transport import Transport
-from pyrqlite._transport.sans_io import Request, Response
+from pyrqlite._transport.sans_io import Request, Response, Transport
 from pyrqlite.node import Node
 from tests.feed.consumer import Consumer, begin, catch_up, download, execute_over_http, resets_in
 from tests.feed.fuzz import fuzz

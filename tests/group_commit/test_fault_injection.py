@@ -12,8 +12,7 @@ import pytest
 
 from pyrqlite import Connection, OperationalError, OutcomeUnknownError, SerializationError
 from pyrqlite._database import group_commit
-from pyrqlite._transport import Transport
-from pyrqlite._transport.sans_io import Request, RequestKind, Response, ResponseLost
+from pyrqlite._transport.sans_io import Request, RequestKind, Response, ResponseLost, Transport
 from pyrqlite.node import Node
 from tests.group_commit.failures import CONTENTS, FAILURES, SCHEMA, SUCCESSES, oracle, outcome
 from tests.support.io_modes import IOMode, replace_transport

@@ -3,9 +3,10 @@
 from contextlib import ExitStack, suppress
 from typing import Any
 
-from pyrqlite import Connection, hooks, sqlite3
+from pyrqlite import Connection, sqlite3
 from pyrqlite._client_objects.client_state import state_of
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
+from pyrqlite.hooks import sqlite3_hooks
 from tests.model.program import READ_PRIVATE, Mode, Outcome, Program, py, rows_as_text
 from tests.support.generators.steps import Step
 from tests.support.io_modes import ASYNCIO, SYNC
@@ -41,7 +42,7 @@ class Client:
             self.connection = io_mode.connect(url, **options)
         elif program.asyncio:  # as `sqlite+rqlite://` does
             self.connection = io_mode.connect(url, foreign_keys=program.fk, **options)
-            hooks.use_sqlite3_interface(self.connection)
+            sqlite3_hooks.use_sqlite3_interface(self.connection)
         else:
             self.connection = sqlite3.connect(url, foreign_keys=program.fk, **options)
 

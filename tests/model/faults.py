@@ -7,8 +7,7 @@ from contextlib import contextmanager
 
 from pyrqlite import Connection
 from pyrqlite._plan.binding.system_table_names import VERSIONS, create
-from pyrqlite._transport import Transport
-from pyrqlite._transport.sans_io import Request, RequestKind, Response, ResponseLost
+from pyrqlite._transport.sans_io import Request, RequestKind, Response, ResponseLost, Transport
 from pyrqlite.node import Node
 from tests.model.program import Outcome
 from tests.support.generators.steps import Step

@@ -8,8 +8,7 @@ import pytest
 
 from pyrqlite import sqlite3
 from pyrqlite._cli import main
-from pyrqlite._transport import Transport
-from pyrqlite._transport.sans_io import Request, Response, ResponseLost
+from pyrqlite._transport.sans_io import Request, Response, ResponseLost, Transport
 from pyrqlite.node import Node
 from tests.support.io_modes import replace_transport
 from tests.support.secured import SecuredCluster

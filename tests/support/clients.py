@@ -15,8 +15,7 @@ from pyrqlite._transaction.log.read_set import ReadSet
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.validation.commit import Committer
 from pyrqlite._transaction.workspace.read_dependencies import Dependencies
-from pyrqlite._transport import Transport
-from pyrqlite._transport.sans_io import Request, Response
+from pyrqlite._transport.sans_io import Request, Response, Transport
 from pyrqlite.node import Node
 from tests.support.io_modes import SYNC, IOMode, replace_transport
 from tests.support.simulated_processes import as_process

@@ -15,8 +15,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, aio
-from pyrqlite._transport import Transport
-from pyrqlite._transport.sans_io import Request, Response
+from pyrqlite._transport.sans_io import Request, Response, Transport
 from pyrqlite.aio._transports import AsyncTransport
 from pyrqlite.aio.admin import AsyncAdmin
 from pyrqlite.aio.replica import AsyncReplicaStatus

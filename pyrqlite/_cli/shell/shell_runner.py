@@ -7,7 +7,7 @@ from itertools import chain, islice
 from pyrqlite._cli.shell.dot_commands import expand, run_dot_command
 from pyrqlite._cli.shell.result_formats import Printer
 from pyrqlite._cli.terminal_text import report
-from pyrqlite._database.state.session import DEFAULT
+from pyrqlite._database.state.call_options import DEFAULT
 from pyrqlite._sql.statement import StatementKind, parse
 from pyrqlite.admin._backup import backup_and_load, raft_log
 from pyrqlite.admin._backup.backup_files import FileUpload, SourceFile, refuse_replica

@@ -10,16 +10,17 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from typing import Any
 
-from pyrqlite import hooks
 from pyrqlite._cli.shell.prompt import interact
 from pyrqlite._cli.shell.result_formats import Printer
 from pyrqlite._cli.shell.shell_runner import ShellRunner
 from pyrqlite._cli.termination import interrupt_on_termination
+from pyrqlite._runtime.frames import hides_locals
 from pyrqlite.admin._backup import raft_log
 from pyrqlite.admin._sql_files.pipe_input import file_parts, input_parts
 from pyrqlite.admin._sql_files.script_reader import Command, read_commands
 from pyrqlite.connection import Connection
-from pyrqlite.errors import PerformanceWarning, hides_locals
+from pyrqlite.errors import PerformanceWarning
+from pyrqlite.hooks import sqlite3_hooks, transaction_hooks
 from pyrqlite.options import Options
 
 
@@ -44,9 +45,9 @@ def shell_connection(options: Options[Any]) -> Iterator[Connection]:
     with closing(Connection(options)) as connection, warnings.catch_warnings():
         warnings.simplefilter("ignore", PerformanceWarning)  # they advise on application code
         # A person who leaves a transaction open must not stop the application's writes.
-        hooks.allow_lock_lapse(connection, True)
+        transaction_hooks.allow_lock_lapse(connection, True)
         if has_foreign_keys:
-            hooks.default_to_foreign_keys(connection)
+            sqlite3_hooks.default_to_foreign_keys(connection)
         yield connection
 
 

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import pyrqlite
 from pyrqlite import hooks
 from pyrqlite._database.delivery.instance_fence import TERM
+from pyrqlite.hooks import connection_hooks, lease_hooks
 from pyrqlite.options import Options
 
 _TIMEOUT_SECONDS = 3.0
@@ -115,7 +116,7 @@ class LeaseStore:
             return
 
         with closing(pyrqlite.Connection(self._read_options)) as connection:
-            leader = hooks.leader_address(connection)
+            leader = connection_hooks.leader_address(connection)
             try:
                 members = connection.admin.status(
                     "store.nodes", node=leader, timeout=_TIMEOUT_SECONDS
@@ -131,8 +132,8 @@ class LeaseStore:
 
     def _query(self, sql: str) -> list[Any]:
         with closing(pyrqlite.Connection(self._read_options)) as connection:
-            return hooks.read_beside_writes(connection, sql, _TIMEOUT_SECONDS)
+            return lease_hooks.read_beside_writes(connection, sql, _TIMEOUT_SECONDS)
 
     def _write(self, *statements: list[Any]) -> None:
         with closing(pyrqlite.Connection(self._write_options)) as connection:
-            hooks.write_beside_locks(connection, statements, _TIMEOUT_SECONDS)
+            lease_hooks.write_beside_locks(connection, statements, _TIMEOUT_SECONDS)

@@ -26,7 +26,8 @@ from pyrqlite._database.prepare import (
 from pyrqlite._database.schema_loader import (
     current_schema,
 )
-from pyrqlite._database.state.session import CallOptions, CursorResult
+from pyrqlite._database.state.call_options import CallOptions
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._database.writes.database_change import change_database
 from pyrqlite._database.writes.exclusive_mode import hold_exclusive_lock
 from pyrqlite._database.writes.feature_gate import admit_write

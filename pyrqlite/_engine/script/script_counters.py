@@ -13,7 +13,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from enum import Enum, auto
 
-from pyrqlite._database.state.cursor_result import ConnectionState, CursorResult
+from pyrqlite._database.state.connection_state import ConnectionState
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._database.system_tables.tracked_tables import reset_before
 from pyrqlite._plan.determinism.freezing.freeze import ConnectionValues, unknown_state
 from pyrqlite._plan.effects.change_counters import (

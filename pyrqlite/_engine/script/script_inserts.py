@@ -14,7 +14,7 @@ has to run them if the script fails after its BEGIN, because a file would keep t
 
 from collections.abc import Sequence
 
-from pyrqlite._database.state.session import CallOptions
+from pyrqlite._database.state.call_options import CallOptions
 from pyrqlite._engine.batch_lookups import visible_schema
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute

@@ -29,7 +29,8 @@ from pyrqlite._database.schema_loader import (
     expire_after_ddl,
     schema_after,
 )
-from pyrqlite._database.state.session import CallOptions, CursorResult
+from pyrqlite._database.state.call_options import CallOptions
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._database.system_tables.tracked_tables import with_tracking
 from pyrqlite._database.writes.autocommit import send_with_versions
 from pyrqlite._database.writes.database_change import needs_rehearsal, rehearse

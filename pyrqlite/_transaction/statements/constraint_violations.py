@@ -8,7 +8,8 @@ get the wrong exception class, or commit writes that SQLite would have rolled ba
 from collections.abc import Sequence
 
 from pyrqlite._database.schema_loader import current_schema
-from pyrqlite._database.state.session import CursorResult, Session
+from pyrqlite._database.state.cursor_result import CursorResult
+from pyrqlite._database.state.session import Session
 from pyrqlite._plan.effects.on_conflict import (
     names_primary_key,
     raised_resolutions,

@@ -19,7 +19,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from pyrqlite._database.prepare import Prepared
-from pyrqlite._database.state.session import CallOptions, CursorResult
+from pyrqlite._database.state.call_options import CallOptions
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema

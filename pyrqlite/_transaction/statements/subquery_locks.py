@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from pyrqlite._database.state.session import CursorResult
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._plan.locked_subquery import LockedSubquery, query_of_tables
 from pyrqlite._plan.row_locks import CannotClaimError
 from pyrqlite._sql.parameters import ParameterSets

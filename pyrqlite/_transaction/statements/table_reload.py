@@ -15,16 +15,18 @@ loop inserts rows.                                  the lock, would cause a conf
 """
 
 from pyrqlite._database.prepare import prepare
-from pyrqlite._database.state.session import CallOptions, Session
+from pyrqlite._database.state.call_options import CallOptions
+from pyrqlite._database.state.session import Session
 from pyrqlite._plan.conflicts.predicate import TableLayout, layouts_of
 from pyrqlite._plan.fallback import NeedsServer, StalePart, StaleTable
 from pyrqlite._plan.plan import plan
+from pyrqlite._runtime.frames import warn
 from pyrqlite._sql.identifiers import quote_name, quote_string
 from pyrqlite._sql.statement import parse
 from pyrqlite._transaction.statements.transaction_read import read_in
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite.errors import DatabaseError, PerformanceWarning, SerializationError, warn
+from pyrqlite.errors import DatabaseError, PerformanceWarning, SerializationError
 
 MAX_BYTES = 32_000_000  # each value counts as its length plus 8, because even NULL takes memory
 

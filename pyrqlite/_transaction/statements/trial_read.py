@@ -7,7 +7,8 @@ counts.
 
 from pyrqlite._database.delivery.send import send_statements
 from pyrqlite._database.prepare import Prepared
-from pyrqlite._database.state.session import CallOptions, statement_timeout
+from pyrqlite._database.state.call_options import CallOptions
+from pyrqlite._database.state.session import statement_timeout
 from pyrqlite._plan.packing.packed_query import count_query
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._protocol.endpoints import QUERY, TIME_LIMIT_MARGIN

@@ -2,12 +2,13 @@
 
 import pytest
 
-from pyrqlite import Connection, hooks
+from pyrqlite import Connection
 from pyrqlite._database.delivery.send import send_repeatable
 from pyrqlite._database.state.lock_queue import Ticket
 from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._transport.sans_io import Request
+from pyrqlite.hooks import transaction_hooks
 from tests.support.clients import Connect, count_requests, query
 from tests.support.io_modes import sync_only
 from tests.support.waiting import Clock, keep
@@ -72,9 +73,9 @@ def test_waiter_that_gave_up_leaves_no_ticket(holder: Connection, connect: Conne
 def test_commit_after_a_lapse_grants_the_lock(
     client: Connection, other: Connection, clock: Clock
 ) -> None:
-    hooks.allow_lock_lapse(client, True)
+    transaction_hooks.allow_lock_lapse(client, True)
     client.execute("BEGIN")
-    hooks.lock_database(client)
+    transaction_hooks.lock_database(client)
     client.execute("INSERT INTO t (a) VALUES (1)")
     clock.now += 11
     queue = client._session.database.locks

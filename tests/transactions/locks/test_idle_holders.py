@@ -6,8 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
-from pyrqlite import Connection, OperationalError, SerializationError, hooks
+from pyrqlite import Connection, OperationalError, SerializationError
 from pyrqlite._transport.sans_io import Request
+from pyrqlite.hooks import connection_hooks, transaction_hooks
 from tests.support.clients import Connect, count_requests, query, write_unless_locked
 from tests.support.io_modes import sync_only
 from tests.support.waiting import PROCESSES, Clock, keep
@@ -21,9 +22,9 @@ READ = "SELECT a FROM t WHERE id = 1"
 def holder(client: Connection, other: Connection, clock: Clock) -> Connection:
     """A connection that has locked the database as a framework does."""
     other.execute("INSERT INTO t (id, a) VALUES (1, 0), (2, 0), (3, 0)")
-    hooks.allow_lock_lapse(client, True)
+    transaction_hooks.allow_lock_lapse(client, True)
     client.execute("BEGIN")
-    hooks.lock_database(client)
+    transaction_hooks.lock_database(client)
     clock.each_round = lambda: keep(client)
     return client
 
@@ -115,7 +116,7 @@ def test_requested_lock_is_kept(
 def test_fetches_from_a_stream_are_activity(
     holder: Connection, clock: Clock, is_locked: Callable[[], bool]
 ) -> None:
-    for _ in hooks.enable_streaming(holder.cursor()).execute("SELECT id FROM t"):
+    for _ in connection_hooks.enable_streaming(holder.cursor()).execute("SELECT id FROM t"):
         clock.now += 6
         assert is_locked()
     assert clock.now == 18

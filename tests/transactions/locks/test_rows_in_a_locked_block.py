@@ -2,8 +2,9 @@
 
 import pytest
 
-from pyrqlite import Connection, OperationalError, hooks
+from pyrqlite import Connection, OperationalError
 from pyrqlite._plan.binding.system_table_names import QUEUE
+from pyrqlite.hooks import transaction_hooks
 from tests.support.clients import Connect, count_requests, query
 from tests.support.io_modes import sync_only
 from tests.support.waiting import PROCESSES, Clock, keep
@@ -19,7 +20,7 @@ def rows(other: Connection, clock: Clock) -> None:
 def begin_block(connection: Connection) -> None:
     """Begin a transaction as Django's `atomic` does."""
     connection.execute("BEGIN")
-    hooks.lock_database(connection)
+    transaction_hooks.lock_database(connection)
 
 
 def increment(connection: Connection, name: str) -> int:

@@ -12,7 +12,8 @@ import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._client_objects.split_executor import write_split
 from pyrqlite._database.prepare import adapt_parameters
-from pyrqlite._database.state.session import CallOptions, CursorResult
+from pyrqlite._database.state.call_options import CallOptions
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._engine.execute import execute_with_state
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._sql.parameters import ParameterSets

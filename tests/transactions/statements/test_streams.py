@@ -10,8 +10,7 @@ import pyrqlite
 from pyrqlite import Connection, OperationalError, ProgrammingError, SerializationError
 from pyrqlite._database.reads import paged_read, stored_rows
 from pyrqlite._protocol import spool
-from pyrqlite._transport import Transport
-from pyrqlite._transport.sans_io import Request, Response, ResponseLost
+from pyrqlite._transport.sans_io import Request, Response, ResponseLost, Transport
 from pyrqlite.node import Node
 from tests.support.clients import Connect
 from tests.support.io_modes import asyncio_is_slow, replace_transport

@@ -7,7 +7,7 @@ import pytest
 
 from pyrqlite import NotSupportedError, OperationalError
 from pyrqlite._database.delivery import backup_request
-from pyrqlite._database.state.session import DEFAULT
+from pyrqlite._database.state.call_options import DEFAULT
 from pyrqlite._transport.sans_io import Request, ResponseLost
 from pyrqlite.admin._backup import backup_and_load
 from pyrqlite.admin._backup.backup_and_load import BackupFormat, backup

@@ -10,8 +10,8 @@ from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.discovery import find_successor, update_nodes
 from pyrqlite._cluster.failover import send_request
 from pyrqlite._database.group_commit import Coalesced, GroupMember
-from pyrqlite._transport import TransportOptions
 from pyrqlite._transport.sans_io import NodeSilent, NotSent, Request, SendAll, Sleep
+from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite.errors import UnreachableError
 from tests.support.canned_nodes import CannedReply, Nodes, attempts
 from tests.support.fake_cluster import (

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import DatabaseError, DataError, InterfaceError, OperationalError, ProgrammingError
-from pyrqlite._database.state.session import CursorResult
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
 from pyrqlite._plan.binding.system_table_names import VERSIONS, create

@@ -9,10 +9,11 @@ import pytest
 import requests
 import trustme
 
-from pyrqlite._transport import Transport, TransportOptions
 from pyrqlite._transport.blocking import BlockingTransport
 from pyrqlite._transport.event_loop import AsyncioTransport
 from pyrqlite._transport.requests_session import RequestsTransport
+from pyrqlite._transport.sans_io import Transport
+from pyrqlite._transport.transport_options import TransportOptions
 from tests.support.io_modes import BlockingTransportAdapter
 from tests.unit.transport.helpers import Certificates, MakeTransport
 

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from pyrqlite._transport import Transport
+from pyrqlite._transport.sans_io import Transport
 
 MakeTransport = Callable[..., Transport]
 

@@ -6,10 +6,10 @@ from contextlib import suppress
 import pytest
 from urllib3.connection import HTTPConnection
 
-from pyrqlite._transport import TransportOptions
 from pyrqlite._transport.blocking import _NodeConnection
 from pyrqlite._transport.http1 import InvalidResponse
 from pyrqlite._transport.sans_io import Request, RequestKind, Response
+from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite.node import Node
 
 

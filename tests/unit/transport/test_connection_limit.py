@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from pyrqlite._transport import TransportOptions
 from pyrqlite._transport.event_loop import MAX_CONNECTIONS, AsyncioTransport, ConnectionLimit
 from pyrqlite._transport.sans_io import (
     DeadlineExceeded,
@@ -17,6 +16,7 @@ from pyrqlite._transport.sans_io import (
     Request,
     RequestKind,
 )
+from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite.node import Node
 from tests.support.socket_server import SocketServer, no_response
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from pyrqlite._cluster.cluster import Cluster
-from pyrqlite._transport import TransportOptions
 from pyrqlite._transport.event_loop import AsyncioTransport
 from pyrqlite._transport.sans_io import NotSent, Request, RequestKind, Response, ResponseLost
+from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite.aio import _transports
 from pyrqlite.aio._transports import AsyncEmbeddedTransport
 from pyrqlite.node import Node

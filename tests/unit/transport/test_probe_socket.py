@@ -8,9 +8,9 @@ from contextlib import ExitStack, closing
 import pytest
 
 from pyrqlite._runner import send_in_threads
-from pyrqlite._transport import TransportOptions
 from pyrqlite._transport.blocking import BlockingTransport
 from pyrqlite._transport.sans_io import Request, RequestKind, Send, SendAll
+from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite._transport.wakeup import Wakeup
 from pyrqlite.node import Node
 from tests.support.rqlited import wait_until

@@ -9,7 +9,6 @@ from collections.abc import Callable
 
 import pytest
 
-from pyrqlite._transport import Transport
 from pyrqlite._transport.sans_io import (
     LocalFailure,
     NotSent,
@@ -17,6 +16,7 @@ from pyrqlite._transport.sans_io import (
     RequestKind,
     Response,
     ResponseLost,
+    Transport,
 )
 from pyrqlite.node import Node
 from tests.support.socket_server import Act, Received, SocketServer, reset, respond, send_raw

@@ -4,7 +4,6 @@ import ssl
 
 import pytest
 
-from pyrqlite._transport import Transport, TransportOptions
 from pyrqlite._transport.blocking import BlockingTransport
 from pyrqlite._transport.sans_io import (
     NotSent,
@@ -12,8 +11,10 @@ from pyrqlite._transport.sans_io import (
     RequestKind,
     Response,
     ResponseLost,
+    Transport,
     TransportError,
 )
+from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite.errors import Error
 from pyrqlite.node import Node
 from tests.support.socket_server import (

@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from pyrqlite import _transport
+from pyrqlite._transport import liveness
 from pyrqlite._transport.sans_io import (
     NodeUnresponsive,
     Request,
@@ -42,7 +42,7 @@ def name(request: pytest.FixtureRequest) -> str:
 @pytest.fixture(autouse=True)
 def short_probe_interval(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the delay before the first watch call."""
-    monkeypatch.setattr(_transport, "PROBE_INTERVAL", 0.01)
+    monkeypatch.setattr(liveness, "PROBE_INTERVAL", 0.01)
 
 
 class Watch:
@@ -74,7 +74,7 @@ class Watch:
 
 def pause(server: SocketServer, connection: socket.socket, received: Received) -> None:
     """Keep the node silent for a while."""
-    threading.Event().wait(5 * _transport.PROBE_INTERVAL)
+    threading.Event().wait(5 * liveness.PROBE_INTERVAL)
 
 
 def send_watched(
@@ -206,7 +206,7 @@ def test_request_may_stall_beyond_the_probe_interval(make: MakeTransport, name: 
         def serve() -> None:
             accepted, _ = listener.accept()
             with accepted:
-                threading.Event().wait(5 * _transport.PROBE_INTERVAL)
+                threading.Event().wait(5 * liveness.PROBE_INTERVAL)
                 left = len(body)
                 while left > 0 and (chunk := accepted.recv(1 << 20)):
                     left -= len(chunk)
@@ -235,9 +235,9 @@ def test_response_during_the_watch_is_accepted(make: MakeTransport, name: str) -
 
 
 def test_probe_delays() -> None:
-    _transport.PROBE_INTERVAL = 1.0
-    assert _transport.next_probe_delay(5.0, 10.0) == 1.0
-    assert _transport.next_probe_delay(9.5, 10.0) == 0.5
+    liveness.PROBE_INTERVAL = 1.0
+    assert liveness.next_probe_delay(5.0, 10.0) == 1.0
+    assert liveness.next_probe_delay(9.5, 10.0) == 0.5
     with pytest.raises(TimeoutError):
-        _transport.next_probe_delay(10.0, 10.0)
-    assert _transport.next_probe_delay(10.0, None) == 1.0
+        liveness.next_probe_delay(10.0, 10.0)
+    assert liveness.next_probe_delay(10.0, None) == 1.0
