@@ -23,7 +23,7 @@ OPTIONAL = {"harlequin", "opentelemetry"}
 MODULES = [
     found.name
     for found in walk_packages(pyrqlite.__path__, "pyrqlite.")
-    if "._" not in found.name and found.name.removeprefix("pyrqlite.") not in KEPT | INTERNAL
+    if "._" not in found.name and found.name.split(".")[1] not in KEPT | INTERNAL
 ]
 
 
