@@ -5,8 +5,8 @@ from typing import Any
 
 import apsw
 
-from pyrqlite._database.state.emulated_settings import Setting
 from pyrqlite._runtime.fork_safety import fork_barrier
+from pyrqlite._sql.pragmas.pragma_table import Setting
 from pyrqlite.errors import NotSupportedError
 
 

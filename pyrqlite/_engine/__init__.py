@@ -9,7 +9,6 @@ functions return flows, which are generators that yield requests for the sync or
 | execute               | the entry point, which routes a statement by its kind          |
 | engine_session        | a connection's open transaction and client objects             |
 | transaction_control   | BEGIN, COMMIT, savepoints and `with` blocks                    |
-| deferred_foreign_keys | `PRAGMA defer_foreign_keys` set before a transaction begins    |
 
 Special cases, which an ordinary transaction does not use:
 
@@ -29,9 +28,7 @@ Special cases, which an ordinary transaction does not use:
 | parameter_source      | the rows that a failed batch leaves to a retry                 |
 | batch_lookups         | whether a batch's generator queries the batch's rows           |
 | stream                | reading large results in batches                               |
-| pragma_emulation      | per-connection PRAGMAs                                         |
-| pragma_tables         | the `pragma_*` tables of those PRAGMAs                         |
+| pragmas               | per-connection PRAGMAs                                         |
 | table_change          | changing a table in place, for the frameworks' migrations      |
-| legacy_alter          | RENAME TO under `PRAGMA legacy_alter_table`                    |
 | cluster_switch        | aborting open work when the DNS name moves to another cluster  |
 """

@@ -27,7 +27,6 @@ Special cases, which an ordinary transaction does not use:
     replaced_builtins    functions and collations overridden by a server extension
     version_dependence   the writes that two versions of SQLite may run differently
     catalog_filter       hides the driver's objects from queries of `sqlite_master`
-    pragma_references    replaces `pragma_*` tables with queries
     migrations/          table changes that copy no rows, and conversions to a new column type
 
 In the doctests, `parse` is `_sql.statement.parse`, and `make_schema` builds a `Schema` from DDL.

@@ -17,7 +17,6 @@ If that is impossible, the statement locks all of its tables.
 from collections.abc import Sequence
 from itertools import chain
 
-from pyrqlite._plan.determinism.freezing.views import stored_references
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._plan.row_locks import MAX_KEY_VALUES, CannotClaimError
 from pyrqlite._plan.stable_column_names import rewrite
@@ -26,6 +25,7 @@ from pyrqlite._sql.identifiers import quote_name, words
 from pyrqlite._sql.parameters import numbering
 from pyrqlite._sql.schema import ROWID_NAMES, Schema
 from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.table_references import stored_references
 from pyrqlite._sql.text_edits import add_condition, splice_span
 from pyrqlite.types import Value
 

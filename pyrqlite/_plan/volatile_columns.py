@@ -40,7 +40,7 @@ from pyrqlite._plan.conflicts.read_write_sets import ReadWriteSets
 from pyrqlite._plan.determinism.freezing.defaults import omitted_defaults, replaces_null
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
-from pyrqlite._sql.pragma import shows_connection
+from pyrqlite._sql.pragmas.pragma_table import shows_connection
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
 from pyrqlite._sql.statement import Statement, parse
 from pyrqlite._sql.volatile_functions import source_of_call, stored_times

@@ -9,7 +9,7 @@ from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.where_terms import own_entries
 from pyrqlite._plan.plan import Plan
 from pyrqlite._sql import tree
-from pyrqlite._sql.pragma import pragma_name
+from pyrqlite._sql.pragmas.pragma_statements import pragma_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transaction.log.log_entries import Write

@@ -94,7 +94,9 @@ def test_lock_after_a_conflict_permits_no_write(
     reader.execute(READ)
     assert tickets(writer) == 1
 
-    monkeypatch.setattr("pyrqlite._engine.pragma_emulation._check_only_reads", lambda _: None)
+    monkeypatch.setattr(
+        "pyrqlite._engine.pragmas.setting_effects._check_only_reads", lambda _: None
+    )
     for sql in (UPDATE, f"{READ} FOR UPDATE"):
         with pytest.raises(standard.OperationalError, match="readonly"):
             reader.execute(sql)

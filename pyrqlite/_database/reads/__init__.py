@@ -4,5 +4,5 @@
 snapshot as the query. `query_time` gives the query the connection's time of day, and `view_state`
 gives its views the connection's counters and settings. For streams, `paged_read` reads a large
 result in pages, and `stored_rows` keeps them in a temporary file. `search_refresh` prepares
-full-text indexes for an integrity check. `denied_pragmas` runs such checks outside the Raft log.
+full-text indexes for an integrity check. `downloaded_copy` runs such checks outside the Raft log.
 """

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pyrqlite._database.state.cursor_result import CursorResult, PendingRowid
 from pyrqlite._database.state.lock_queue import Ticket
 from pyrqlite._plan.effects.change_counters import CounterEffects
+from pyrqlite._sql.pragmas.pragma_settings import PragmaSettings
 from pyrqlite.errors import (
     Error,
     IntegrityError,
@@ -20,7 +21,7 @@ from pyrqlite.errors import (
 
 
 @dataclass
-class ConnectionState:
+class ConnectionState(PragmaSettings):
     """A connection's PRAGMA settings, change counters and last rowid.
 
     A counter or rowid of None is unknown.
@@ -32,8 +33,6 @@ class ConnectionState:
     # Set if the last INSERT did not report its rowid.
     pending_rowid: PendingRowid | None = None
     _rowid: int | PendingRowid | None = 0  # the last rowid before the pending INSERT
-    settings: frozenset[str] = frozenset()
-    has_read_only_mode: bool = False  # `mode=ro`: `query_only` stays on, but spares TEMP tables
     foreign_keys: bool | None = None  # None means the default
     defaults_to_foreign_keys: bool = False  # otherwise, the default is the leader's -fk flag
     warns_of_foreign_keys: bool = False  # they are off only because that is SQLite's default
@@ -43,16 +42,8 @@ class ConnectionState:
     has_paused_foreign_keys: bool = False
     # They were turned off just before the implicit transaction, which the PRAGMA may belong to.
     has_leading_off: bool = False
-    lock_timeout: float | None = None  # in seconds; set by PRAGMA busy_timeout
-    # Set only for a redirected file. The PRAGMA cannot choose a shorter wait than this, except 0.
-    min_busy_timeout: float | None = None
-    analysis_limit: int = 0  # in rows per index; 0 means no limit
-    synchronous: int = 2  # only reported: the Raft log, not SQLite, makes a commit durable
     unsafe_functions: frozenset[str] | None = None  # the server's, once trusted_schema needs them
-    secure_delete: bool = False  # applies only to attached files and TEMP tables
-    is_exclusive: bool = False  # PRAGMA locking_mode
-    exclusive_ticket: Ticket | None = None  # the lock of that mode, from the first write
-    max_pages: int = 0  # PRAGMA max_page_count; 0 means no quota
+    exclusive_ticket: Ticket | None = None  # the lock of `locking_mode`, from the first write
 
     @property
     def last_insert_rowid(self) -> int | None:
@@ -108,11 +99,6 @@ class ConnectionState:
         """Follow the default again after a pause. DROP TABLE still keeps child rows."""
         if self.has_paused_foreign_keys:
             self.foreign_keys = None
-
-    def make_read_only(self) -> None:
-        """Turn `query_only` on, so that no PRAGMA can turn it off."""
-        self.settings |= {"query_only"}
-        self.has_read_only_mode = True
 
     def record(self, cursor_result: CursorResult) -> None:
         """Update the counters after an INSERT, REPLACE, UPDATE or DELETE."""

@@ -18,7 +18,8 @@ from pyrqlite._database.system_tables.lock_tickets import named_lock
 from pyrqlite._database.try_lock import try_name
 from pyrqlite._database.writes.no_op_ddl import is_no_op
 from pyrqlite._protocol.error_mapping import statement_error
-from pyrqlite._sql.pragma import PragmaKind, pragma_kind
+from pyrqlite._sql.pragmas.pragma_statements import pragma_kind
+from pyrqlite._sql.pragmas.pragma_table import PragmaKind
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transport.sans_io import Flow
 

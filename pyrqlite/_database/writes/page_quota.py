@@ -13,8 +13,6 @@ from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._protocol.messages import WireStatement, first_error
 from pyrqlite._transport.sans_io import Flow
 
-# SQLite's default before 3.45, about 4 TB. Tuning scripts set this or more to mean "no quota".
-NO_QUOTA = 1_073_741_823
 _PAGES = "SELECT page_count FROM pragma_page_count"
 
 

@@ -32,17 +32,15 @@ from pyrqlite._database.writes.database_change import change_database
 from pyrqlite._database.writes.exclusive_mode import hold_exclusive_lock
 from pyrqlite._database.writes.feature_gate import admit_write
 from pyrqlite._database.writes.no_op_ddl import can_skip
-from pyrqlite._engine.deferred_foreign_keys import DEFER_FOREIGN_KEYS, take_deferral
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute, execute_with_state
 from pyrqlite._engine.implicit_transaction import in_own_transaction
-from pyrqlite._engine.legacy_alter import rename_in
-from pyrqlite._engine.pragma_emulation import (
-    accept_setting,
-    apply_settings,
-    pause_foreign_keys,
-)
-from pyrqlite._engine.pragma_tables import with_pragma_rows
+from pyrqlite._engine.pragmas.deferred_foreign_keys import take_deferral
+from pyrqlite._engine.pragmas.emulated_tables import with_pragma_rows
+from pyrqlite._engine.pragmas.foreign_keys_pragma import pause_foreign_keys
+from pyrqlite._engine.pragmas.legacy_alter import rename_in
+from pyrqlite._engine.pragmas.pragma_emulation import accept_setting
+from pyrqlite._engine.pragmas.setting_effects import apply_settings
 from pyrqlite._engine.script.script_inserts import run_next
 from pyrqlite._engine.script.script_planner import write_script
 from pyrqlite._engine.script_position import ScriptPosition
@@ -54,7 +52,6 @@ from pyrqlite._plan.effects.pragma_effects import (
     may_read_view,
 )
 from pyrqlite._plan.plan import plan
-from pyrqlite._plan.pragma_references import LoggedScript
 from pyrqlite._protocol.endpoints import (
     FOREIGN_KEYS_OFF,
     NO_PRAGMAS,
@@ -64,20 +61,22 @@ from pyrqlite._protocol.foreign_keys import check_foreign_keys, raise_violation
 from pyrqlite._sql import tree
 from pyrqlite._sql.dump_forms import split_dump
 from pyrqlite._sql.identifiers import quote_string
-from pyrqlite._sql.pragma import (
-    PragmaKind,
+from pyrqlite._sql.local_effects import refuse
+from pyrqlite._sql.pragmas.pragma_references import LoggedScript
+from pyrqlite._sql.pragmas.pragma_statements import (
     checked_index,
+    has_trait,
     own_setting,
     pragma_kind,
     pragma_name,
-    refuse,
     requested_setting,
 )
+from pyrqlite._sql.pragmas.pragma_table import PragmaKind, Trait
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse
 from pyrqlite._transaction.statements.constraint_violations import classify_script_error
 from pyrqlite._transaction.statements.dispatch import execute_in
-from pyrqlite._transaction.statements.pragma_choice import needs_foreign_keys_off
+from pyrqlite._transaction.statements.foreign_key_switch import needs_foreign_keys_off
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import (
@@ -88,7 +87,6 @@ from pyrqlite.errors import (
 )
 
 _OF_TRANSACTIONS = (StatementKind.READ, StatementKind.WRITE, StatementKind.DDL, StatementKind.EMPTY)
-_BUFFERED_PRAGMAS = ("application_id", "user_version", DEFER_FOREIGN_KEYS)
 
 
 def execute_script(session: EngineSession, script: str, options: CallOptions) -> Flow[CursorResult]:
@@ -429,7 +427,7 @@ def _is_same_in_transaction(
         return False
     if statement.kind is StatementKind.READ:
         return not statement.may_write  # a commit does not include queries
-    return statement.kind in _OF_TRANSACTIONS or pragma_name(statement) in _BUFFERED_PRAGMAS
+    return statement.kind in _OF_TRANSACTIONS or has_trait(statement, Trait.BUFFERED)
 
 
 def _run_in_transaction(

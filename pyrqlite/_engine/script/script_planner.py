@@ -73,7 +73,7 @@ from pyrqlite._protocol.messages import WireStatement, wire_statement
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse
-from pyrqlite._transaction.statements.pragma_choice import may_change_rows
+from pyrqlite._transaction.statements.foreign_key_switch import may_change_rows
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite.errors import (
     DatabaseError,

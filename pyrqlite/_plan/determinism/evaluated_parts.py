@@ -18,11 +18,11 @@ from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.statement_shape import dropped_table
 from pyrqlite._plan.binding.used_tables import reach, relations_in
 from pyrqlite._plan.determinism.freezing.defaults import omitted_columns, takes_default
-from pyrqlite._plan.determinism.freezing.views import stored_references
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Column, Schema, Table, View, reachable
 from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.table_references import stored_references
 
 STATEMENT = "this statement"
 _EVALUATED_KINDS = (StatementKind.READ, StatementKind.WRITE, StatementKind.UNKNOWN)

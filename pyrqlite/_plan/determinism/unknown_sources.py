@@ -14,13 +14,13 @@ from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.determinism.evaluated_parts import Part
-from pyrqlite._plan.determinism.freezing.views import stored_references
 from pyrqlite._plan.determinism.refusals import Refusal
 from pyrqlite._protocol.server_extensions import Extensions
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import SANDBOX_FUNCTIONS
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Table
+from pyrqlite._sql.table_references import stored_references
 from pyrqlite._sql.volatile_functions import source_of_call
 from pyrqlite._sql.writing_functions import is_replicable_write
 

@@ -15,7 +15,6 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.volatile_functions import JSON_TABLES
 
-UNTRUSTED = "untrusted_schema"  # among a connection's settings while the PRAGMA is off
 # SQL cannot ask for a module's flag, so the modules of other extensions count as unsafe.
 _INNOCUOUS_MODULES = words("fts3 fts4 fts5 generate_series geopoly rtree rtree_i32").union(
     JSON_TABLES

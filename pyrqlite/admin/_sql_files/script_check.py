@@ -24,9 +24,9 @@ from pyrqlite._plan.guards.largest_key import (
 )
 from pyrqlite._plan.guards.unseen_schema import unseen_schema_guard
 from pyrqlite._plan.plan import Plan, WritePlan
-from pyrqlite._plan.pragma_references import LoggedScript
 from pyrqlite._sql import tree
-from pyrqlite._sql.pragma import pragma_name, requested_setting
+from pyrqlite._sql.pragmas.pragma_references import LoggedScript
+from pyrqlite._sql.pragmas.pragma_statements import pragma_name, requested_setting
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse
 from pyrqlite._transport.sans_io import Flow, Sleep

@@ -10,14 +10,14 @@ from dataclasses import dataclass
 from pyrqlite._sql import tree
 from pyrqlite._sql.dump_forms import DumpReader
 from pyrqlite._sql.identifiers import words
-from pyrqlite._sql.pragma import (
-    PragmaKind,
+from pyrqlite._sql.local_effects import refuse
+from pyrqlite._sql.pragmas.pragma_statements import (
     own_setting,
     pragma_kind,
     pragma_name,
-    refuse,
     stays_in_client,
 )
+from pyrqlite._sql.pragmas.pragma_table import PragmaKind
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._sql.statement_text import unfinished_token

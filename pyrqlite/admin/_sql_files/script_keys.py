@@ -24,7 +24,8 @@ from dataclasses import dataclass, field
 from pyrqlite._protocol.foreign_keys import check_related_keys, raise_violation
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_string
-from pyrqlite._sql.pragma import PragmaKind, pragma_kind, pragma_name, requested_setting
+from pyrqlite._sql.pragmas.pragma_statements import pragma_kind, pragma_name, requested_setting
+from pyrqlite._sql.pragmas.pragma_table import PragmaKind
 from pyrqlite._sql.schema import Schema, reachable
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.admin._sql_files.script_digest import Step, added_step, byte_size

@@ -4,7 +4,8 @@ from collections.abc import Iterable, Sequence
 from itertools import takewhile
 
 from pyrqlite._sql import tree
-from pyrqlite._sql.pragma import PragmaKind, pragma_kind
+from pyrqlite._sql.pragmas.pragma_statements import pragma_kind
+from pyrqlite._sql.pragmas.pragma_table import PragmaKind
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.admin._sql_files.script_digest import Step, added_step
 from pyrqlite.admin._sql_files.script_reader import Command

@@ -15,7 +15,8 @@ from itertools import chain, takewhile
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._sql import tree
 from pyrqlite._sql.dump_forms import SCRATCH_TABLE, DumpReader
-from pyrqlite._sql.pragma import PragmaKind, pragma_kind
+from pyrqlite._sql.pragmas.pragma_statements import pragma_kind
+from pyrqlite._sql.pragmas.pragma_table import PragmaKind
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._sql.statement_text import with_abort_for_fail
 from pyrqlite.admin._sql_files.script_digest import Step, added_step, command_count, unfold

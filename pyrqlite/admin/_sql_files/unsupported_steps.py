@@ -3,7 +3,8 @@
 from collections.abc import Iterable
 
 from pyrqlite._sql import tree
-from pyrqlite._sql.pragma import PragmaKind, own_setting, pragma_kind, pragma_name
+from pyrqlite._sql.pragmas.pragma_statements import own_setting, pragma_kind, pragma_name
+from pyrqlite._sql.pragmas.pragma_table import PragmaKind
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.admin._sql_files.script_digest import Step
 from pyrqlite.connection import Connection

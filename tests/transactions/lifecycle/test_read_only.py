@@ -60,7 +60,9 @@ def test_misread_write_reaches_only_the_query_endpoint(
         return verb if tokens[0].text == "insert" else honest_verb(tokens)
 
     monkeypatch.setattr(statement, "_verb", misread)
-    monkeypatch.setattr("pyrqlite._engine.pragma_emulation._check_only_reads", lambda _: None)
+    monkeypatch.setattr(
+        "pyrqlite._engine.pragmas.setting_effects._check_only_reads", lambda _: None
+    )
     for route in ROUTES.values():
         with suppress(Error):  # which error it is depends on the misreading
             route(reader, f"insert INTO t (a, b) VALUES ({next(NUMBERS)}, 'b')")
@@ -75,7 +77,9 @@ def test_earlier_write_admits_no_misread_write(
 ) -> None:
     client.execute(INSERT)
     client.execute(ON)
-    monkeypatch.setattr("pyrqlite._engine.pragma_emulation._check_only_reads", lambda _: None)
+    monkeypatch.setattr(
+        "pyrqlite._engine.pragmas.setting_effects._check_only_reads", lambda _: None
+    )
 
     with pytest.raises(OperationalError, match="readonly"):
         client.execute(INSERT)

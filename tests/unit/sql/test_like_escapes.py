@@ -7,7 +7,7 @@ import apsw
 import pytest
 
 from pyrqlite import NotSupportedError
-from pyrqlite._sql.like_to_glob import with_case_sensitive_like
+from pyrqlite._sql.pragmas.like_to_glob import with_case_sensitive_like
 from pyrqlite._sql.statement import parse
 
 

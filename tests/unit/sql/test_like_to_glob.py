@@ -8,7 +8,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from pyrqlite import NotSupportedError
-from pyrqlite._sql.like_to_glob import with_case_sensitive_like
+from pyrqlite._sql.pragmas.like_to_glob import with_case_sensitive_like
 from pyrqlite._sql.statement import parse
 
 TEXTS = st.text(alphabet="aAé%_*?[]^-\\", max_size=6)

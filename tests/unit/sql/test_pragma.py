@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyrqlite._sql.pragma import refuse
+from pyrqlite._sql.local_effects import refuse
 from pyrqlite._sql.statement import parse
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
 

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from pyrqlite._plan.binding.used_tables import views_in
 from pyrqlite._plan.determinism.freezing.computed_times import unindexed_times
-from pyrqlite._plan.determinism.freezing.views import stored_references, with_copies
+from pyrqlite._plan.determinism.freezing.views import with_copies
 from pyrqlite._runtime.fork_safety import cached_property
 from pyrqlite._sql import tree
 from pyrqlite._sql.column_names import keep_names, unnamed_results
@@ -19,6 +19,7 @@ from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.parameters import numbering
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement
+from pyrqlite._sql.table_references import stored_references
 from pyrqlite._sql.text_edits import Edit, add_in_order, splice
 from pyrqlite._sql.volatile_functions import (
     CURRENT_TIME,

@@ -2,11 +2,12 @@
 
 from collections.abc import Container, Set
 
-from pyrqlite._plan.determinism.freezing.views import stored_references
 from pyrqlite._sql import tree
-from pyrqlite._sql.pragma import UNLOGGED_TABLES, checked_index
+from pyrqlite._sql.pragmas.pragma_statements import checked_index
+from pyrqlite._sql.pragmas.pragma_table import UNLOGGED_TABLES
 from pyrqlite._sql.schema import Schema, reachable
 from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._sql.table_references import stored_references
 from pyrqlite._sql.text_edits import Edit
 from pyrqlite.errors import NotSupportedError
 

@@ -9,32 +9,17 @@ from dataclasses import replace
 from pyrqlite._database.state.call_options import CallOptions
 from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._engine.engine_session import EngineSession, Server
-from pyrqlite._engine.pragma_emulation import schema_for_checks
-from pyrqlite._plan.pragma_references import pragma_references, replace_reference
+from pyrqlite._engine.pragmas.setting_effects import schema_for_checks
 from pyrqlite._plan.stable_column_names import rewrite
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import quote_name, quote_string, words
+from pyrqlite._sql.identifiers import quote_name, quote_string
 from pyrqlite._sql.literals import literal
 from pyrqlite._sql.parameters import ParameterSets
-from pyrqlite._sql.pragma import INTEGRITY_CHECKS
-from pyrqlite._sql.statement import EMULATED_TABLES, Statement, parse
+from pyrqlite._sql.pragmas.pragma_references import pragma_references, replace_reference
+from pyrqlite._sql.pragmas.pragma_table import EMULATED_TABLES, PRAGMAS
+from pyrqlite._sql.statement import Statement, parse
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import NotSupportedError
-
-# The columns to which a table's arguments are assigned, by the name of its PRAGMA.
-_HIDDEN_COLUMNS: dict[str, tuple[str, ...]] = {
-    **dict.fromkeys(
-        words(
-            """
-            auto_vacuum cache_size cache_spill journal_size_limit locking_mode max_page_count
-            synchronous
-            """
-        ),
-        ("schema",),
-    ),
-    **dict.fromkeys(INTEGRITY_CHECKS, ("arg", "schema")),
-    "optimize": ("arg",),
-}
 
 
 def run_with_pragma_rows(
@@ -95,7 +80,7 @@ def _emulated_tables(
 def _pragma_of(table: tree.TableRef, parameter_sets: ParameterSets) -> str | None:
     """Return the PRAGMA for a reference, or None if SQLite rejects its arguments."""
     name = table.name.folded.removeprefix("pragma_")
-    columns = _HIDDEN_COLUMNS.get(name, ())
+    columns = PRAGMAS[name].hidden_columns
     arguments = table.arguments.items if table.arguments else []
     if len(arguments) > len(columns):
         return None

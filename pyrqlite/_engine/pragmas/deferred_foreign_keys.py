@@ -9,7 +9,8 @@ from pyrqlite._database.state.call_options import CallOptions
 from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._sql import tree
-from pyrqlite._sql.pragma import boolean_argument, pragma_name
+from pyrqlite._sql.pragmas.pragma_settings import boolean
+from pyrqlite._sql.pragmas.pragma_statements import pragma_argument, pragma_name
 from pyrqlite._sql.statement import Statement, StatementKind, parse
 from pyrqlite._transaction.statements.dispatch import execute_in
 from pyrqlite._transport.sans_io import Flow
@@ -20,10 +21,7 @@ DEFER_FOREIGN_KEYS = "defer_foreign_keys"
 
 def defer_foreign_keys_early(session: EngineSession, pragma: Statement) -> CursorResult:
     """Record a `PRAGMA defer_foreign_keys` executed outside a transaction."""
-    if boolean_argument(pragma):
-        session.state.settings |= {DEFER_FOREIGN_KEYS}
-    else:
-        session.state.settings -= {DEFER_FOREIGN_KEYS}
+    session.state.switch(DEFER_FOREIGN_KEYS, is_on=boolean(pragma_argument(pragma) or ""))
     return CursorResult()
 
 

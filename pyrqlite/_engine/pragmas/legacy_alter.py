@@ -8,15 +8,15 @@ from functools import partial
 
 from pyrqlite._database.state.call_options import CallOptions
 from pyrqlite._database.state.cursor_result import CursorResult
-from pyrqlite._engine.deferred_foreign_keys import expire_deferral
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.implicit_transaction import in_own_transaction
+from pyrqlite._engine.pragmas.deferred_foreign_keys import expire_deferral
 from pyrqlite._engine.table_change import schema_to_change
 from pyrqlite._plan.migrations.legacy_rename import asserted_names, legacy_steps
 from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.statements.dispatch import execute_in
-from pyrqlite._transaction.statements.pragma_choice import (
+from pyrqlite._transaction.statements.foreign_key_switch import (
     choose_foreign_keys,
     needs_foreign_keys_off,
 )

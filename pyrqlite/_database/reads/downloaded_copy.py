@@ -1,9 +1,4 @@
-"""Answer the PRAGMAs about the database that a read connection of rqlite 10.11.2 denies.
-
-The write connection allows them, but a request for it is a Raft entry, which every node runs. That
-does not suit an integrity check: all writes would wait for it, and a node exits if an entry finds
-its file corrupt. The check therefore runs on a downloaded copy, which has the same pages.
-"""
+"""Answer a query that the server's read connections deny, if need be on a downloaded copy."""
 
 import os
 import tempfile
@@ -18,24 +13,19 @@ from pyrqlite._database.delivery.backup_request import (
     FileSink,
     wait_for_backup,
 )
-from pyrqlite._database.delivery.send import send_repeatable, send_statements
-from pyrqlite._database.reads.search_refresh import send_after_refresh
-from pyrqlite._database.state.call_options import CallOptions
+from pyrqlite._database.delivery.send import send_repeatable
 from pyrqlite._database.state.session import Session
-from pyrqlite._plan.packing.packed_query import RELOAD_SCHEMA
-from pyrqlite._protocol.endpoints import QUERY, REQUEST
-from pyrqlite._protocol.error_mapping import DENIED, Denial
+from pyrqlite._protocol.endpoints import REQUEST
+from pyrqlite._protocol.error_mapping import Denial
 from pyrqlite._protocol.messages import WireResult
 from pyrqlite._runtime.fork_safety import fork_barrier, pause_for_fork
 from pyrqlite._sql.parameters import ParameterSets
-from pyrqlite._sql.pragma import pragma_name
+from pyrqlite._sql.pragmas.pragma_statements import pragma_name
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.background import call_in_thread
-from pyrqlite._transport.sans_io import Flow, RequestKind
+from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import NotSupportedError
 
-# A read at a stronger level could enter the Raft log.
-_AT_LEADER = QUERY._replace(level="weak", accepts_replay=True)
 _STEPS_PER_CHECK = 100_000
 _NEEDS_EXTENSION = (
     "no such function",
@@ -43,28 +33,6 @@ _NEEDS_EXTENSION = (
     "no such collation",
     "no such tokenizer",
 )
-
-
-def check_integrity(session: Session, pragma: Statement, options: CallOptions) -> Flow[WireResult]:
-    """Run `integrity_check` or `quick_check` on the committed data, outside the Raft log."""
-    endpoint = _AT_LEADER
-    kind = RequestKind.READ
-    if not options.read_kind.needs_leader:
-        endpoint = options.read_endpoint
-        kind = options.read_kind
-
-    send = partial(
-        send_statements,
-        session,
-        endpoint._replace(is_transaction=True),
-        timeout=options.timeout,
-        kind=kind,
-        needs_own_writes=False,
-    )
-    batch_result = yield from send_after_refresh(send, [RELOAD_SCHEMA, pragma.text])
-    if batch_result.results[-1].error == DENIED:
-        return (yield from run_on_copy(session, pragma, [()]))
-    return batch_result.results[-1]
 
 
 def read_denied(session: Session, pragma: Statement) -> Flow[WireResult]:
