@@ -1,0 +1,130 @@
+"""Name the rows at which a statement takes its turn. See `turn_policy.py` for the waits.
+
+A write queues before its rows are fetched, so that a wait needs no second read. The rows are not
+known yet, so they are named by what the statement looks up:
+
+    statement                                       name
+    UPDATE, DELETE or DO UPDATE, by indexed values  the buckets of those values
+    a search with RETURNING, as in a job queue      the table
+    UPDATE or DELETE without WHERE                  the table
+    another search, such as a clean-up              none, because its rows are mostly its own
+    INSERT, also with DO NOTHING                    none
+"""
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+
+from pyrqlite._database.state.row_turns import Place, Turn
+from pyrqlite._plan.binding.where_terms import is_found_by_key
+from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange, is_bucket, is_of_table
+from pyrqlite._plan.conflicts.predicate import Predicate, TableLayout
+from pyrqlite._plan.conflicts.predicate_ranges import ranges_of
+from pyrqlite._plan.plan import WritePlan
+from pyrqlite._plan.sandboxing.sandbox_plan import ResultScope
+from pyrqlite._sql import tree
+from pyrqlite._transaction.log.log_entries import BoundPlan, LoggedStatement, Write
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transaction.workspace.workspace import BeforeFetch, Workspace
+from pyrqlite._transport.sans_io import Flow
+
+# A write with more lookups takes no turn.
+_MAX_KEYS = 16
+
+
+def take_turn(
+    transaction: Transaction, workspace: Workspace, entry: LoggedStatement
+) -> Flow[BeforeFetch | None]:
+    """Wait for a statement's turn before it runs in the sandbox.
+
+    If only the run can tell which rows a write looks up, return the step that waits for them.
+    """
+    bound_plan = entry.bound_plan
+    assert bound_plan is not None
+    plan = bound_plan.plan
+
+    if not isinstance(entry, Write):
+        turn = transaction.turn_policy.turn
+        if turn is not None:
+            yield from _see(transaction, workspace, _shown_by(entry, bound_plan, turn))
+        return None
+    if not plan.may_change_rows:
+        return None
+
+    # An earlier statement may have fetched this row, so there may be no fetch to wait for.
+    if plan.changed is not None and len(bound_plan.parameter_sets) == 1:
+        row = plan.changed.only_predicate(bound_plan.parameter_sets[0])
+        if row is not None:
+            yield from _join(transaction, workspace, entry, [row])
+            return None
+    return partial(_join, transaction, workspace, entry)
+
+
+def take_turn_to_search(transaction: Transaction, planned: WritePlan) -> Flow[None]:
+    """Wait before the query of a split write looks for the rows that RETURNING will show."""
+    node = planned.statement.tree
+    if not (isinstance(node, tree.Update | tree.Delete) and node.returning):
+        return
+    if planned.schema is None or is_found_by_key(node, planned.schema, needs_constants=True):
+        return
+
+    names = frozenset[str]([ConflictRange.whole_table(node.target.name.folded)])
+    place = Place(planned.statement.text, len(transaction.log.writes))
+    yield from transaction.turn_policy.join(names, place, may_lock=True)
+    yield from transaction.turn_policy.see(names)
+
+
+def _join(
+    transaction: Transaction, workspace: Workspace, write: Write, lookups: Sequence[Predicate]
+) -> Flow[None]:
+    """Queue for the rows that a write looks up, and wait if its result depends on them."""
+    assert write.bound_plan is not None
+    plan = write.bound_plan.plan
+    target = plan.target
+    assert target is not None
+
+    own = [predicate for predicate in lookups if predicate.table == target.name]
+    if not 0 < sum(len(predicate.keys) for predicate in own) <= _MAX_KEYS:
+        return
+
+    statement = write.plan.statement
+    names = _buckets(target, own)
+    if not names:
+        node = statement.tree
+        changes_all = isinstance(node, tree.Update | tree.Delete) and node.where is None
+        if not (statement.has_returning or changes_all):
+            return
+        names = frozenset([ConflictRange.whole_table(target.name)])
+
+    # If the application has computed the write from a query, it is too late for a lock to help.
+    log = transaction.log
+    may_lock = statement.has_returning or log.row_cache.get(own[0]) is None
+    yield from transaction.turn_policy.join(
+        names, Place(write.sql, len(log.writes)), may_lock=may_lock
+    )
+    if plan.shows is ResultScope.ROWS:
+        yield from _see(transaction, workspace, names)
+
+
+def _see(transaction: Transaction, workspace: Workspace, names: Iterable[str]) -> Flow[None]:
+    if (yield from transaction.turn_policy.see(names)):
+        # Fetched rows may predate the previous turn's commit, and a follower may lack it too.
+        workspace.predicates.read_options = None
+        workspace.predicates.has_stale_cached_read = True
+
+
+def _shown_by(query: LoggedStatement, bound_plan: BoundPlan, turn: Turn) -> set[str]:
+    """Return the names of the rows that a query may show."""
+    names = set[str](query.rw_sets.read_set)
+    for scan in bound_plan.plan.scans:
+        if not scan.is_partial:
+            names.update(name for name in list(turn.places) if is_of_table(name, scan.layout.name))
+        elif row := scan.only_predicate(bound_plan.parameter_sets[0]):
+            names |= _buckets(scan.layout, [row])
+    return names
+
+
+def _buckets(layout: TableLayout, lookups: Iterable[Predicate]) -> frozenset[str]:
+    names: list[str] = []
+    for predicate in lookups:
+        names += filter(is_bucket, ranges_of(layout, predicate, ()))
+    return frozenset(names)
