@@ -15,13 +15,14 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 
 from pyrqlite._database.state.row_turns import Place, Turn
-from pyrqlite._plan.binding.where_terms import is_found_by_key
+from pyrqlite._plan.binding.where_terms import own_entries
 from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange, is_bucket, is_of_table
-from pyrqlite._plan.conflicts.predicate import Predicate, TableLayout
-from pyrqlite._plan.conflicts.predicate_ranges import ranges_of
+from pyrqlite._plan.conflicts.predicate import Predicate, TableLayout, layouts_of
+from pyrqlite._plan.conflicts.predicate_ranges import match_of, ranges_of
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._plan.sandboxing.sandbox_plan import ResultScope
 from pyrqlite._sql import tree
+from pyrqlite._sql.parameters import ParameterSets
 from pyrqlite._transaction.log.log_entries import BoundPlan, LoggedStatement, Write
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transaction.workspace.workspace import BeforeFetch, Workspace
@@ -59,18 +60,31 @@ def take_turn(
     return partial(_join, transaction, workspace, entry)
 
 
-def take_turn_to_search(transaction: Transaction, planned: WritePlan) -> Flow[None]:
-    """Wait before the query of a split write looks for the rows that RETURNING will show."""
+def take_turn_to_split(
+    transaction: Transaction, planned: WritePlan, parameter_sets: ParameterSets
+) -> Flow[None]:
+    """Wait before the query of a split UPDATE or DELETE reads the rows that it will change."""
     node = planned.statement.tree
-    if not (isinstance(node, tree.Update | tree.Delete) and node.returning):
+    schema = planned.schema
+    if schema is None or len(parameter_sets) != 1:
         return
-    if planned.schema is None or is_found_by_key(node, planned.schema, needs_constants=True):
+    if not isinstance(node, tree.Update | tree.Delete):
         return
 
-    names = frozenset[str]([ConflictRange.whole_table(node.target.name.folded)])
-    place = Place(planned.statement.text, len(transaction.log.writes))
-    yield from transaction.turn_policy.join(names, place, may_lock=True)
-    yield from transaction.turn_policy.see(names)
+    table = node.target.name.folded
+    [entry] = own_entries(node, schema)
+    match = entry.table and match_of(entry, layouts_of(schema)[table])
+    if match and (buckets := match.buckets(parameter_sets[0])):
+        names = frozenset[str](map(match.partition.conflict_range, buckets))
+    elif node.returning:
+        names = frozenset([ConflictRange.whole_table(table)])
+    else:
+        return
+
+    if len(names) <= _MAX_KEYS:
+        place = Place(planned.statement.text, len(transaction.log.writes))
+        yield from transaction.turn_policy.join(names, place, may_lock=True)
+        yield from transaction.turn_policy.see(names)
 
 
 def _join(
@@ -97,7 +111,7 @@ def _join(
 
     # If the application has computed the write from a query, it is too late for a lock to help.
     log = transaction.log
-    may_lock = statement.has_returning or log.row_cache.get(own[0]) is None
+    may_lock = statement.has_returning or not log.read_set.observed_among(names)
     yield from transaction.turn_policy.join(
         names, Place(write.sql, len(log.writes)), may_lock=may_lock
     )
@@ -123,8 +137,8 @@ def _shown_by(query: LoggedStatement, bound_plan: BoundPlan, turn: Turn) -> set[
     return names
 
 
-def _buckets(layout: TableLayout, lookups: Iterable[Predicate]) -> frozenset[str]:
-    names: list[str] = []
+def _buckets(layout: TableLayout, lookups: Iterable[Predicate]) -> frozenset[ConflictRange]:
+    names: list[ConflictRange] = []
     for predicate in lookups:
         names += filter(is_bucket, ranges_of(layout, predicate, ()))
     return frozenset(names)
