@@ -202,5 +202,5 @@ def test_no_command_line_keeps_the_password(address: str, tmp_path: Path) -> Non
                 command_lines.append(file.read_text(errors="replace"))
         application.communicate("\n")
 
-    [reporter] = [line for line in command_lines if f"{tmp_path}/a.db" in line]
+    [reporter] = {line for line in command_lines if f"{tmp_path}/a.db" in line}
     assert SECRET not in reporter
