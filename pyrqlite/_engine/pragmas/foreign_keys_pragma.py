@@ -1,7 +1,6 @@
 """Emulate `PRAGMA foreign_keys` for one connection."""
 
 from pyrqlite._engine.engine_session import EngineSession
-from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF
 from pyrqlite.errors import NotSupportedError
 
 
@@ -41,10 +40,13 @@ def set_foreign_keys(session: EngineSession, *, is_on: bool) -> None:
         begins_pause = True
 
     state.has_leading_off = False
-    transaction.record_foreign_keys_pragma(is_on=is_on, begins_pause=begins_pause)
+    log = transaction.log
+    log.foreign_keys.record_pragma(
+        is_on=is_on, begins_pause=begins_pause, savepoints=len(log.savepoints)
+    )
 
     # On a file, a revision's transaction would begin only at its first DML statement.
-    if session.keeps_children and all(write.plan.is_ddl for write in transaction.log.writes):
+    if session.keeps_children and all(write.plan.is_ddl for write in log.writes):
         state.has_foreign_keys_pragma = is_on
 
 
@@ -91,7 +93,7 @@ def configure_foreign_keys(session: EngineSession, is_on: bool) -> None:
     """
     if is_on != session.state.foreign_keys:
         log = None if session.transaction is None else session.transaction.log
-        if log is not None and (log.writes or FOREIGN_KEYS_OFF in log.pragmas):
+        if log is not None and (log.writes or log.foreign_keys.is_off):
             raise NotSupportedError(
                 "cannot enable or disable foreign keys after a transaction has written: commit or "
                 "roll back first"

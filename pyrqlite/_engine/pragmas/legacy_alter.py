@@ -13,8 +13,8 @@ from pyrqlite._engine.implicit_transaction import in_own_transaction
 from pyrqlite._engine.pragmas.deferred_foreign_keys import expire_deferral
 from pyrqlite._engine.table_change import schema_to_change
 from pyrqlite._plan.migrations.legacy_rename import asserted_names, legacy_steps
-from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF
 from pyrqlite._sql.statement import Statement
+from pyrqlite._transaction.log.foreign_key_setting import Enforcement
 from pyrqlite._transaction.statements.dispatch import execute_in
 from pyrqlite._transaction.statements.foreign_key_switch import (
     choose_foreign_keys,
@@ -42,7 +42,7 @@ def _rename_alone(
 ) -> Flow[CursorResult]:
     # Otherwise, the commit of a migration's rename would reject the references to the old name.
     if (yield from needs_foreign_keys_off(transaction.session, None, [rename])):
-        transaction.log.add_pragma(FOREIGN_KEYS_OFF)
+        transaction.log.foreign_keys.turn_off()
     return (yield from rename_in(transaction, rename, options))
 
 
@@ -57,7 +57,7 @@ def rename_in(
     committed = transaction.log.schema.base
     yield from choose_foreign_keys(session, transaction, rename, schema)
     log = transaction.log
-    has_foreign_keys = FOREIGN_KEYS_OFF not in log.pragmas or log.has_suspended_foreign_keys
+    has_foreign_keys = log.foreign_keys.state is not Enforcement.OFF
 
     with transaction.all_or_nothing():
         for step in legacy_steps(rename, schema, has_foreign_keys=has_foreign_keys):

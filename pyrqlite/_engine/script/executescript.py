@@ -441,7 +441,7 @@ def _run_in_transaction(
 
         # By itself, a transaction might turn them off only at DROP TABLE, after a cascade.
         if FOREIGN_KEYS_OFF in options.pragmas:
-            transaction.log.add_pragma(FOREIGN_KEYS_OFF)
+            transaction.log.foreign_keys.turn_off()
 
         for statement in statements:
             if statement.is_legacy_alter:

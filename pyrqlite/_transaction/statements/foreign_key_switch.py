@@ -24,14 +24,10 @@ from pyrqlite._plan.effects.foreign_key_uses import (
     may_change_children,
     may_use_foreign_keys,
 )
-from pyrqlite._protocol.endpoints import (
-    FOREIGN_KEY_PRAGMAS,
-    FOREIGN_KEYS_OFF,
-    FOREIGN_KEYS_ON,
-)
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._transaction.log.foreign_key_setting import Enforcement
 from pyrqlite._transaction.log.log_entries import Write
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.transaction import Transaction
@@ -139,16 +135,16 @@ def choose_foreign_keys(
     The first write fixes the setting that it was planned with. Later, it can only be turned off.
     """
     log = transaction.log
-    if log.pragmas.isdisjoint(FOREIGN_KEY_PRAGMAS):
+    if log.foreign_keys.state is Enforcement.UNDECIDED:
         planned = log.schema.base or (yield from schema_for_settings(session))
         if session.foreign_keys or (planned is not None and planned.enforces_foreign_keys):
-            log.add_pragma(FOREIGN_KEYS_ON)
+            log.foreign_keys.state = Enforcement.ON
         elif planned is not None:
-            log.add_pragma(FOREIGN_KEYS_OFF)
+            log.foreign_keys.turn_off()
 
-    if log.has_suspended_foreign_keys:
+    if log.foreign_keys.state is Enforcement.SUSPENDED:
         _follow_suspension(log, statement, schema)
-    if FOREIGN_KEYS_OFF in log.pragmas:
+    if log.foreign_keys.is_off:
         return
 
     bypass = bypass_for(session, statement, schema)
@@ -177,7 +173,7 @@ def _turn_off_if_needed(
     if bypass is Bypass.TRACKING:
         plans = (write.plan for write in log.writes)
         if not any(_relies_on_foreign_keys(earlier.statement, earlier.schema) for earlier in plans):
-            log.suspend_foreign_keys()
+            log.foreign_keys.state = Enforcement.SUSPENDED
         return
 
     are_off_by_choice = session.foreign_keys is False
@@ -197,9 +193,9 @@ def _turn_off_if_needed(
     if not were_always_off:
         yield from _refuse_earlier_actions(session, transaction)
 
-    log.add_pragma(FOREIGN_KEYS_OFF)
+    log.foreign_keys.turn_off()
     if session.keeps_children or (session.is_migrating and not are_off_by_choice):
-        log.check_foreign_keys_at_commit()
+        log.foreign_keys.is_checked = True
 
 
 def _follow_suspension(log: StatementLog, statement: Statement, schema: Schema | None) -> None:
@@ -212,7 +208,7 @@ def _follow_suspension(log: StatementLog, statement: Statement, schema: Schema |
             "this write uses foreign keys, but the transaction has inserted into a tracked table "
             "whose parent key is not unique: commit first, or add a unique index on that key"
         )
-    log.check_foreign_keys_at_commit()
+    log.foreign_keys.is_checked = True
 
 
 def _adds_foreign_key(statement: Statement, schema: Schema | None) -> bool:

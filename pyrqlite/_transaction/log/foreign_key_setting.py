@@ -1,0 +1,96 @@
+"""A transaction's foreign key setting. Its commit is one request, so all its writes share it.
+
+| state     | entered                                        | a later write                        |
+|-----------|------------------------------------------------|--------------------------------------|
+| UNDECIDED | at the start, and by a PRAGMA before any write | chooses ON or OFF                    |
+| ON        | if the first write was planned with them on    | may turn them off or suspend them    |
+| OFF       | if any write needs them off                    | runs without them                    |
+| SUSPENDED | if only tracking would make an INSERT fail     | that uses them is checked or refused |
+
+`statements/foreign_key_switch.py` chooses the state. A `PRAGMA foreign_keys` inside the transaction
+also decides the connection's setting afterwards: see `pause_foreign_keys`.
+"""
+
+import enum
+
+from pyrqlite._database.state.connection_state import ConnectionState
+from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF, FOREIGN_KEYS_ON, NO_PRAGMAS, Pragmas
+
+_ON = frozenset({FOREIGN_KEYS_ON})
+_OFF = frozenset({FOREIGN_KEYS_OFF})
+
+
+class Enforcement(enum.Enum):
+    """Whether the server enforces foreign keys for the transaction's writes."""
+
+    UNDECIDED = enum.auto()
+    ON = enum.auto()
+    OFF = enum.auto()
+    SUSPENDED = enum.auto()
+
+
+class ForeignKeySetting:
+    """The setting of a transaction's writes, and the PRAGMAs that the transaction has run."""
+
+    state = Enforcement.UNDECIDED
+    # The commit runs a foreign key check, because the transaction has turned enforcement off.
+    is_checked = False
+    # The tables in which a revision may have removed keys that still have children.
+    removed_keys: frozenset[str] = frozenset()
+    # Either of these ends the connection's pause together with the transaction.
+    _has_uncommitted_pause = False
+    _has_pending_on = False
+    _savepoints_before_pause = 0
+
+    @property
+    def is_off(self) -> bool:
+        """Whether the writes run without enforcement."""
+        return self.state in (Enforcement.OFF, Enforcement.SUSPENDED)
+
+    @property
+    def pragmas(self) -> Pragmas:
+        """The PRAGMAs of the transaction's dry runs and of its commit."""
+        if self.state is Enforcement.UNDECIDED:
+            return NO_PRAGMAS
+        return _ON if self.state is Enforcement.ON else _OFF
+
+    def turn_off(self) -> None:
+        """Turn enforcement off for all writes, including earlier ones."""
+        if not self.is_off:
+            self.state = Enforcement.OFF
+
+    def restart(self) -> None:
+        """Forget the effect of the writes, which the transaction is about to run again."""
+        self.state = Enforcement.UNDECIDED
+        self.removed_keys = frozenset()
+
+    def record_pragma(self, *, is_on: bool, begins_pause: bool, savepoints: int) -> None:
+        """Record a `PRAGMA foreign_keys` that runs inside this many savepoints."""
+        self._has_pending_on = is_on
+        if begins_pause:
+            self._has_uncommitted_pause = True
+            self._savepoints_before_pause = savepoints
+
+    def record_rollback_to(self, savepoints: int) -> None:
+        """End the pause with the transaction if a ROLLBACK TO has undone its OFF."""
+        if savepoints <= self._savepoints_before_pause:
+            self._has_pending_on = True
+
+    def record_conflict(self) -> None:
+        """Cancel an ON, because the retry must start with the same setting."""
+        self._has_pending_on = False
+
+    def record_commit(self, connection: ConnectionState) -> None:
+        """Let the pause continue, unless an ON has ended it."""
+        self._has_uncommitted_pause = False
+        connection.has_leading_off = False
+
+    def settle(self, connection: ConnectionState, *, has_implicit_ddl: bool) -> None:
+        """Give the connection its setting for the time after the transaction."""
+        if connection.has_leading_off and has_implicit_ddl:
+            # A migration failed before its ON. The ON of its retry must still take effect.
+            connection.has_paused_foreign_keys = True
+        connection.has_leading_off = False
+
+        if self._has_pending_on or self._has_uncommitted_pause:
+            connection.resume_foreign_keys()
