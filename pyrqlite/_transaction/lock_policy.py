@@ -40,11 +40,9 @@ from pyrqlite._database.lock_waits import has_rows
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE
-from pyrqlite._plan.plan import Plan
 from pyrqlite._runtime import monotonic
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transaction.log.statement_log import StatementLog
-from pyrqlite._transaction.migration_lock import Migration
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import AccessDeniedError
 
@@ -200,20 +198,6 @@ class LockPolicy:
             yield from lock.yield_to_rows(names, may_yield=True)
         else:
             yield from self.lock.acquire_rows(names)
-
-    def before_migrating(
-        self, migration: Migration, plan: Plan, log: StatementLog, take: Take
-    ) -> Flow[None]:
-        """Take the lock if a migration's next statement would conflict with other writers."""
-        if log.schema.base is None or self.lock.has_database or self._session.is_read_only:
-            return
-        if migration.needs_lock(plan, log.schema.base):
-            yield from take()
-
-    def before_reload(self, take: Take) -> Flow[None]:
-        """Take the lock before a migration reads a whole table, which any write would change."""
-        if not self.lock.has_database:
-            yield from take()
 
     def before_rerun(self, conflicts: int) -> Flow[None]:
         """Take the lock if a transaction that the driver began has had too many `conflicts`."""

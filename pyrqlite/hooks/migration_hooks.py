@@ -17,8 +17,8 @@ from pyrqlite._plan.migrations.dependents import application_objects
 from pyrqlite._plan.migrations.in_place import Tolerance
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import SchemaObject
-from pyrqlite._transaction.local_reflection import may_copy_schema
-from pyrqlite._transaction.statements import reflection
+from pyrqlite._transaction.migrations import reflection
+from pyrqlite._transaction.migrations.local_reflection import may_copy_schema
 
 if TYPE_CHECKING:
     from pyrqlite.aio.connection import AsyncConnection

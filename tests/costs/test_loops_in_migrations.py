@@ -12,7 +12,7 @@ from sqlalchemy import NullPool, create_engine
 
 import pyrqlite
 from pyrqlite import Connection
-from pyrqlite._transaction.statements import table_reload
+from pyrqlite._transaction.migrations import table_reload
 from tests.support.meter import measure
 from tests.support.slow_cases import slow_except
 

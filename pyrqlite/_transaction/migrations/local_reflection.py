@@ -1,24 +1,16 @@
-"""Recognize queries about the schema, and run them on a copy in the client.
-
-There are two kinds of copy. A query on sqlite_master needs only that table's rows. A PRAGMA such
-as `table_info` needs a database in which its table has been created.
-"""
+"""Recognize queries about the schema, and run them on a copy in the client."""
 
 from __future__ import annotations
 
-import math
-from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from pyrqlite._database.prepare import Prepared
 from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._plan.binding.column_values import value_of
-from pyrqlite._plan.binding.schema_copy import empty_copy
 from pyrqlite._plan.replaced_builtins import operations_in
 from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, words
-from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, SchemaObject
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._transaction.log.statement_log import StatementLog
 
@@ -30,7 +22,6 @@ _PRAGMAS = words("foreign_key_list index_info index_list index_xinfo table_info 
 _PRAGMA_TABLES = frozenset(f"pragma_{name}" for name in _PRAGMAS)
 _FUNCTIONS = words("coalesce count ifnull instr length lower max min upper")
 
-_OBJECTS = "SELECT type, name, tbl_name, sql FROM main.sqlite_master"
 # Column types depend on the SQLite version for views, and on the module for virtual tables.
 _IS_DERIVED = "SELECT 1 FROM sqlite_master WHERE name = ? COLLATE NOCASE AND rootpage = 0"
 _ROOTPAGE = 3  # column index in sqlite_master
@@ -126,68 +117,6 @@ def _selects_whole_rows(core: tree.Select | tree.Values) -> bool:
 def _name_in(expression: tree.Expression, prepared: Prepared) -> str | None:
     value = value_of(expression, prepared.parameter_sets[0])
     return fold(value) if isinstance(value, str) else None
-
-
-def list_copy(objects: Iterable[SchemaObject], encoding: str) -> Sandbox:
-    """Return a database whose sqlite_master lists these objects. They do not really exist."""
-    from pyrqlite._sandbox.sandbox import Sandbox  # lazy, because it imports apsw
-
-    copy = empty_copy(encoding)
-    copy.connection.pragma("writable_schema", True)
-    with copy.connection:
-        insert = "INSERT INTO sqlite_master (type, name, tbl_name, sql) VALUES (?, ?, ?, ?)"
-        copy.connection.executemany(insert, _rows_of(objects))
-    return Sandbox(copy)
-
-
-def table_copy(objects: Iterable[SchemaObject], encoding: str) -> Sandbox | None:
-    """Return a database with only these objects, or None if the client cannot create them."""
-    from pyrqlite._sandbox.sandbox import Sandbox
-
-    copy = empty_copy(encoding)
-    copy.connection.pragma("writable_schema", True)  # for sqlite_sequence and sqlite_stat1
-
-    rows = _rows_of(objects)
-    for *_, sql in rows:
-        if sql is not None:
-            copy.accepts(sql)  # may fail if an earlier statement created the table implicitly
-
-    sandbox = Sandbox(copy)
-    _, created = sandbox.run(_OBJECTS)
-    return sandbox if set(created).issuperset(rows) else None
-
-
-def _rows_of(objects: Iterable[SchemaObject]) -> list[tuple[str, str, str, str | None]]:
-    return [(entry.kind, entry.name, entry.table, entry.sql) for entry in objects]
-
-
-def objects_of(tables: Iterable[str], schema: Schema) -> Iterator[SchemaObject]:
-    """Yield these tables with their indexes and triggers, but without the driver's triggers."""
-    for table in tables:
-        for entry in schema.objects.get(table, ()):
-            if not (entry.kind == "trigger" and entry.name.startswith(INTERNAL_PREFIX)):
-                yield entry
-
-
-class FullList:
-    """A transaction's `list_copy` of all tables, which is kept until the schema changes."""
-
-    def __init__(self) -> None:
-        self._latest: tuple[Schema, Sandbox] | None = None
-
-    def of(self, schema: Schema, committed: Schema | None, encoding: str) -> Sandbox:
-        """Return the copy for `schema`, which the transaction's DDL has made from `committed`."""
-        if self._latest is None or self._latest[0] is not schema:
-            objects = _oldest_first(schema, committed or Schema())
-            self._latest = schema, list_copy(objects, encoding)
-        return self._latest[1]
-
-
-def _oldest_first(schema: Schema, committed: Schema) -> list[SchemaObject]:
-    """Return all objects in the server's order, except for those that were renamed or recreated."""
-    places = {entry.name: entry.place for entry in objects_of(committed.objects, committed)}
-    objects = objects_of(schema.objects, schema)
-    return sorted(objects, key=lambda entry: (places.get(entry.name, math.inf), entry.place))
 
 
 def run_on_copy(sandbox: Sandbox, prepared: Prepared) -> CursorResult | None:

@@ -21,17 +21,15 @@ from typing import Any
 from pyrqlite._database.prepare import Prepared
 from pyrqlite._database.state.call_options import CallOptions
 from pyrqlite._database.state.cursor_result import CursorResult
+from pyrqlite._sandbox.catalog_copies import list_copy, objects_of, table_copy
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
-from pyrqlite._transaction.local_reflection import (
+from pyrqlite._transaction.migrations.local_reflection import (
     can_reflect,
     filtered_name,
-    list_copy,
-    objects_of,
     pragma_subject,
     run_on_copy,
-    table_copy,
 )
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow

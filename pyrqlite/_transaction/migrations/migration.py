@@ -1,4 +1,4 @@
-"""Decide when a migration must lock out other writers.
+"""Provide the copied rows, the lock and the tables that a migration's next statement needs.
 
 SQLite locks the database during a migration, so migration tools do not retry after a conflict. A
 table rebuild alone needs no lock (see `log/deferred_copies.py`). A migration that also reads or
@@ -12,8 +12,12 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.pragmas.pragma_statements import pragma_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import StatementKind
+from pyrqlite._transaction.log.deferred_copies import is_deferrable
 from pyrqlite._transaction.log.log_entries import Write
 from pyrqlite._transaction.log.statement_log import StatementLog
+from pyrqlite._transaction.migrations.table_reload import reload_table
+from pyrqlite._transaction.transaction import Reader, Transaction
+from pyrqlite._transport.sans_io import Flow
 
 
 class Migration:
@@ -29,7 +33,24 @@ class Migration:
             elif entry.rw_sets.has_known_tables:
                 self._used |= entry.rw_sets.tables
 
-    def needs_lock(self, plan: Plan, before: Schema) -> bool:
+    def follow(self, transaction: Transaction, planned: Plan, read: Reader) -> Flow[None]:
+        """Prepare the transaction for its next statement. `read` runs and logs a query."""
+        log = transaction.log
+        if is_deferrable(transaction.session, planned):
+            return
+        log.deferred.follow(planned)
+
+        before = log.schema.base
+        may_lock = not (transaction.lock.has_database or transaction.session.is_read_only)
+        if before is not None and may_lock and self._needs_lock(planned, before):
+            yield from transaction.lock_database()
+
+        uses_rows = planned.statement.is_dml or planned.statement.kind is StatementKind.READ
+        if log.changes_schema and uses_rows:
+            for name in transaction.dry_runs.take_tables_to_reload(planned.rw_sets.wide):
+                yield from reload_table(transaction, name, read)
+
+    def _needs_lock(self, plan: Plan, before: Schema) -> bool:
         """Record the next statement and return whether it requires the database lock.
 
         The lock is required if concurrent writes would cause a conflict or force a table to be

@@ -16,25 +16,23 @@ loop inserts rows.                                  the lock, would cause a conf
 
 from pyrqlite._database.prepare import prepare
 from pyrqlite._database.state.call_options import CallOptions
-from pyrqlite._database.state.session import Session
 from pyrqlite._plan.conflicts.predicate import TableLayout, layouts_of
 from pyrqlite._plan.fallback import NeedsServer, StalePart, StaleTable
 from pyrqlite._plan.plan import plan
 from pyrqlite._runtime.frames import warn
 from pyrqlite._sql.identifiers import quote_name, quote_string
 from pyrqlite._sql.statement import parse
-from pyrqlite._transaction.statements.transaction_read import read_in
-from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transaction.transaction import Reader, Transaction
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import DatabaseError, PerformanceWarning, SerializationError
 
 MAX_BYTES = 32_000_000  # each value counts as its length plus 8, because even NULL takes memory
 
 
-def reload_table(session: Session, transaction: Transaction, name: str) -> Flow[None]:
+def reload_table(transaction: Transaction, name: str, read: Reader) -> Flow[None]:
     """Read a table into the sandbox, or emit a PerformanceWarning if that is impossible."""
     try:
-        yield from _reload(session, transaction, name)
+        yield from _reload(transaction, name, read)
     except (NeedsServer, DatabaseError) as reason:
         if isinstance(reason, SerializationError) or not transaction.takes_statements:
             raise
@@ -45,7 +43,7 @@ def reload_table(session: Session, transaction: Transaction, name: str) -> Flow[
         )
 
 
-def _reload(session: Session, transaction: Transaction, name: str) -> Flow[None]:
+def _reload(transaction: Transaction, name: str, read: Reader) -> Flow[None]:
     log = transaction.log
     schema = yield from transaction.own_schema()
     layout = layouts_of(schema)[name]
@@ -57,9 +55,10 @@ def _reload(session: Session, transaction: Transaction, name: str) -> Flow[None]
     if not log.is_serializable or log.shows_volatile(query.rw_sets.wide):
         raise NeedsServer("its rows may be different at the commit")
 
-    yield from transaction.lock_policy.before_reload(transaction.lock_database)
-    prepared = prepare(session, query, [()], CallOptions())
-    result = yield from read_in(transaction, prepared, CallOptions())
+    if not transaction.lock.has_database:
+        yield from transaction.lock_database()
+    prepared = prepare(transaction.session, query, [()], CallOptions())
+    result = yield from read(transaction, prepared, CallOptions())
     if not result.rows:
         log.forget_reads(len(log.entries) - 1)
         raise NeedsServer(f"it is larger than {MAX_BYTES // 1_000_000} MB")
