@@ -11,7 +11,6 @@ import pytest
 from django import test
 from django.db import IntegrityError, transaction
 
-from pyrqlite._transaction.transaction import Transaction
 from tests.support.django_project.shop.models import Customer
 
 
@@ -61,7 +60,10 @@ def test_the_first_insert_does_not_replay_the_fixture(
 
         def runTest(self) -> None:
             with monkeypatch.context() as patch:
-                patch.setattr(Transaction, "run_after_writes", lambda *_: self.fail("a dry run"))
+                patch.setattr(
+                    "pyrqlite._transaction.after_writes.dry_run",
+                    lambda *_, **__: self.fail("a dry run"),
+                )
                 assert create("Bob") == 2
 
     run_three_times(Case)

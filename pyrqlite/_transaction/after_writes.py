@@ -1,0 +1,58 @@
+"""Run statements on the server after a transaction's buffered writes, and roll all of it back."""
+
+from collections.abc import Sequence
+
+from pyrqlite._database.delivery.dry_run import DryRun, dry_run
+from pyrqlite._database.delivery.request_builder import SqlRequest
+from pyrqlite._protocol.messages import WireStatement
+from pyrqlite._transaction.log.log_entries import Write
+from pyrqlite._transaction.log.version_probe import take_probe
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transport.sans_io import Flow
+from pyrqlite.errors import (
+    DatabaseError,
+)
+
+
+def run_after_writes(
+    transaction: Transaction,
+    wire_statements: Sequence[WireStatement],
+    writes: Sequence[Write] | None = None,
+    set_count: int = 1,
+) -> Flow[DryRun]:
+    """Run `wire_statements` in a dry run after `writes` (by default, all buffered writes).
+
+    `set_count` is the number of parameter sets in `wire_statements`. If a write now fails or returns
+    a different result, abort the transaction and raise.
+    """
+    session = transaction.session
+    log = transaction.log
+    earlier = log.writes if writes is None else writes
+    transaction.dry_runs.add(log, earlier, set_count)
+
+    request = SqlRequest()
+    probe = transaction.probe()
+    probe_place = None if probe is None else request.add(probe.wire_statement)
+    places = [(write, request.extend(log.for_dry_run(write))) for write in earlier]
+    asked = request.extend(wire_statements)
+
+    clock, results = yield from dry_run(
+        session,
+        request.wire_statements,
+        reason=transaction.dry_runs.reason,
+        pragmas=log.foreign_keys.pragmas,
+    )
+    probed = None if probe_place is None else results[probe_place]
+    time = take_probe(session, log, clock, probe, probed)
+    transaction.check_usable()
+
+    try:
+        for write, place in places:
+            write.check(results[place])
+    except DatabaseError as error:
+        yield from transaction.abort(error)
+        raise
+
+    if probe is not None and len(earlier) == len(log.writes):
+        log.read_set.mark_constraints_revalidated(time)
+    return DryRun(clock, results[asked])
