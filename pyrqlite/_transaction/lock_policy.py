@@ -14,8 +14,8 @@ lapse, as in Django and `sqlite+rqlite://`. On other connections, the lock is al
     at FOR UPDATE, in `sqlite3`'s modes           `before_statement`     kept
     briefly, in those modes, after a conflict     `before_statement`     gone after 2 s
     in a retry helper's fourth attempt            `request`              kept
-    when a migration works with data              `before_migrating`     kept
-    before a migration reloads a table            `before_reload`        kept
+    when a migration works with data              `migration.py`         kept
+    before a migration reloads a table            `table_reload.py`      kept
     after two conflicts of an autocommit call     `before_rerun`         (never idle)
     after ten rejected commits, or a large one    `before_attempt`       (never idle)
     after two, if the commit reruns a slow query  `before_attempt`       (never idle)
