@@ -28,7 +28,7 @@ def run_after_writes(
     session = transaction.session
     log = transaction.log
     earlier = log.writes if writes is None else writes
-    transaction.dry_runs.add(log, earlier, set_count)
+    transaction.dry_runs.record_run(log, earlier, set_count)
 
     request = SqlRequest()
     probe = transaction.probe()

@@ -21,7 +21,7 @@ class CommitSize:
         """Whether the parameters of earlier writes should be stored compactly."""
         return self._bytes > _COMPACT_ABOVE_BYTES
 
-    def add(self, write: Write, writes: Sequence[Write], limit: int) -> None:
+    def count(self, write: Write, writes: Sequence[Write], limit: int) -> None:
         """Count a new write. Warn once if the buffered `writes` exceed `max_request_bytes`."""
         self._bytes += write.request_bytes
         if self._bytes <= limit or self._has_warned:

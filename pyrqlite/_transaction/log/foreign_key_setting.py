@@ -12,6 +12,7 @@ also decides the connection's setting afterwards: see `pause_foreign_keys`.
 """
 
 import enum
+from collections.abc import Iterable
 
 from pyrqlite._database.state.connection_state import ConnectionState
 from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF, FOREIGN_KEYS_ON, NO_PRAGMAS, Pragmas
@@ -54,14 +55,38 @@ class ForeignKeySetting:
             return NO_PRAGMAS
         return _ON if self.state is Enforcement.ON else _OFF
 
+    def turn_on(self) -> None:
+        """Enforce foreign keys, as the first write was planned."""
+        self.state = Enforcement.ON
+
     def turn_off(self) -> None:
         """Turn enforcement off for all writes, including earlier ones."""
         if not self.is_off:
             self.state = Enforcement.OFF
 
+    def suspend(self) -> None:
+        """Turn enforcement off for a transaction whose writes do not use it."""
+        self.state = Enforcement.SUSPENDED
+
+    def forget(self) -> None:
+        """Let the next write choose the state. The log must have no writes."""
+        self.state = Enforcement.UNDECIDED
+
+    def check_at_commit(self) -> None:
+        """Make the commit fail if the writes violate a foreign key."""
+        self.is_checked = True
+
+    def add_removed_keys(self, tables: Iterable[str]) -> None:
+        """Record that these tables could generate a key to which an orphan refers."""
+        self.removed_keys = self.removed_keys.union(tables)
+
+    def clear_removed_keys(self, tables: Iterable[str]) -> None:
+        """Record that no orphan refers to a key that these tables could generate."""
+        self.removed_keys = self.removed_keys.difference(tables)
+
     def restart(self) -> None:
         """Forget the effect of the writes, which the transaction is about to run again."""
-        self.state = Enforcement.UNDECIDED
+        self.forget()
         self.removed_keys = frozenset()
 
     def record_pragma(self, *, is_on: bool, begins_pause: bool, savepoints: int) -> None:

@@ -80,7 +80,7 @@ def guard_reused_keys(
     for keys_at_risk in at_risk:
         yield from _refuse_reuse(keys_at_risk, select)
 
-    log.foreign_keys.removed_keys |= set(_tables_losing_keys(statement, schema))
+    log.foreign_keys.add_removed_keys(_tables_losing_keys(statement, schema))
     return cursor_result
 
 
@@ -215,7 +215,7 @@ def _find_keys_at_risk(
             at_risk.append(_KeysAtRisk(name, child, keys, query, old_rows))
 
     if not at_risk:
-        log.foreign_keys.removed_keys -= suspects
+        log.foreign_keys.clear_removed_keys(suspects)
     return at_risk
 
 

@@ -138,7 +138,7 @@ def choose_foreign_keys(
     if log.foreign_keys.state is Enforcement.UNDECIDED:
         planned = log.schema.base or (yield from schema_for_settings(session))
         if session.foreign_keys or (planned is not None and planned.enforces_foreign_keys):
-            log.foreign_keys.state = Enforcement.ON
+            log.foreign_keys.turn_on()
         elif planned is not None:
             log.foreign_keys.turn_off()
 
@@ -173,7 +173,7 @@ def _turn_off_if_needed(
     if bypass is Bypass.TRACKING:
         plans = (write.plan for write in log.writes)
         if not any(_relies_on_foreign_keys(earlier.statement, earlier.schema) for earlier in plans):
-            log.foreign_keys.state = Enforcement.SUSPENDED
+            log.foreign_keys.suspend()
         return
 
     are_off_by_choice = session.foreign_keys is False
@@ -195,7 +195,7 @@ def _turn_off_if_needed(
 
     log.foreign_keys.turn_off()
     if session.keeps_children or (session.is_migrating and not are_off_by_choice):
-        log.foreign_keys.is_checked = True
+        log.foreign_keys.check_at_commit()
 
 
 def _follow_suspension(log: StatementLog, statement: Statement, schema: Schema | None) -> None:
@@ -208,7 +208,7 @@ def _follow_suspension(log: StatementLog, statement: Statement, schema: Schema |
             "this write uses foreign keys, but the transaction has inserted into a tracked table "
             "whose parent key is not unique: commit first, or add a unique index on that key"
         )
-    log.foreign_keys.is_checked = True
+    log.foreign_keys.check_at_commit()
 
 
 def _adds_foreign_key(statement: Statement, schema: Schema | None) -> bool:
