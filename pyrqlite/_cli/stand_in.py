@@ -44,8 +44,8 @@ def fork_application(final_code: Callable[[int], int]) -> None:
     signals, writer = os.pipe()
     os.set_blocking(writer, False)
     signal.set_wakeup_fd(writer)
-    for number in _HANDLED:
-        signal.signal(number, lambda *_: None)
+    for handled in _HANDLED:
+        signal.signal(handled, lambda *_: None)
 
     channel, companion_channel = socket.socketpair()
     companion = os.fork()
