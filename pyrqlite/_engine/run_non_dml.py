@@ -11,7 +11,7 @@ from pyrqlite._database.state.call_options import CallOptions
 from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._database.writes.database_change import change_database
 from pyrqlite._database.writes.feature_gate import LOGGED_KINDS, admit_write
-from pyrqlite._database.writes.foreign_key_choice import setting_for
+from pyrqlite._database.writes.foreign_key_choice import with_setting
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.pragmas.deferred_foreign_keys import (
     DEFER_FOREIGN_KEYS,
@@ -31,7 +31,6 @@ from pyrqlite._engine.statement_steps import (
 from pyrqlite._engine.transaction_control import control
 from pyrqlite._plan.effects.change_counters import writes_internally
 from pyrqlite._plan.plan import plan
-from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import ParameterSets
 from pyrqlite._sql.pragmas.pragma_statements import pragma_kind, pragma_name
@@ -130,10 +129,10 @@ def _by_kind(
     if kind is StatementKind.DDL and may_change_rows(statement):
         settings = yield from schema_for_settings(session)
         if (yield from needs_foreign_keys_off(session, None, [statement])):
-            options = options.with_pragma(FOREIGN_KEYS_OFF)
+            options = options.with_foreign_keys(False)
             session.note_skipped_action()
-        elif setting := setting_for(session, [statement], settings):
-            options = options.with_pragma(setting)
+        else:
+            options = with_setting(session, [statement], settings, options)
 
     schema = None
     if kind is StatementKind.DDL and stores_rows(statement):

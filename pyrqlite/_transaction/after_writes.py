@@ -40,7 +40,7 @@ def run_after_writes(
         session,
         request.wire_statements,
         reason=transaction.dry_runs.reason,
-        pragmas=log.foreign_keys.pragmas,
+        foreign_keys=log.foreign_keys.requested,
     )
     probed = None if probe_place is None else results[probe_place]
     time = take_probe(session, log, clock, probe, probed)

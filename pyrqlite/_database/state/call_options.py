@@ -8,10 +8,8 @@ from typing import Any, TypedDict
 from pyrqlite._options.values import check_timeout, duration, seconds_of, suggest
 from pyrqlite._plan.keyset_pagination import PaginationPlan
 from pyrqlite._protocol.endpoints import (
-    NO_PRAGMAS,
     QUERY,
     Endpoint,
-    Pragmas,
 )
 from pyrqlite._transport.sans_io import RequestKind
 from pyrqlite.errors import InterfaceError
@@ -50,7 +48,8 @@ class CallOptions:
     batch_rows: int = 0
     # How to read a streamed query in pages, if that is possible.
     pages: PaginationPlan | None = field(default=None, compare=False)
-    pragmas: Pragmas = NO_PRAGMAS
+    # See `Endpoint.foreign_keys`.
+    foreign_keys: bool | None = None
     # The read has already waited for the replica, and need not see writes made during that wait.
     has_polled: bool = False
     # See `Endpoint.fallback_level`.
@@ -71,8 +70,8 @@ class CallOptions:
     allows_stale: bool = field(default=False, init=False)
     # `freshness` in seconds.
     max_age: float | None = field(default=None, init=False)
-    # The results of `with_pragma`, which every write calls.
-    _by_pragma: dict[str, CallOptions] = field(
+    # The results of `with_foreign_keys`, which every write calls.
+    _by_setting: dict[bool, CallOptions] = field(
         default_factory=dict, init=False, compare=False, repr=False
     )
 
@@ -93,11 +92,13 @@ class CallOptions:
         allows_replica = self.level is None or not kind.needs_leader
         object.__setattr__(self, "allows_replica", allows_replica and not self.batch_rows)
 
-    def with_pragma(self, pragma: str) -> CallOptions:
-        """Return these options with one more PRAGMA for the request."""
-        if pragma not in self._by_pragma:
-            self._by_pragma[pragma] = self.replace(pragmas=self.pragmas | {pragma})
-        return self._by_pragma[pragma]
+    def with_foreign_keys(self, is_on: bool) -> CallOptions:
+        """Return these options with a foreign key setting for the request. Once off, they stay off."""
+        if self.foreign_keys is False:
+            return self
+        if is_on not in self._by_setting:
+            self._by_setting[is_on] = self.replace(foreign_keys=is_on)
+        return self._by_setting[is_on]
 
     def at_leader(self, level: str, fallback_level: str = "strong") -> CallOptions:
         """Return these options with a level at which only the leader responds."""

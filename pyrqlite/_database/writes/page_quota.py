@@ -8,7 +8,6 @@ from collections.abc import Sequence
 
 from pyrqlite._database.delivery.dry_run import dry_run
 from pyrqlite._database.state.session import Session
-from pyrqlite._protocol.endpoints import Pragmas
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._protocol.messages import WireStatement, first_error
 from pyrqlite._transport.sans_io import Flow
@@ -17,12 +16,12 @@ _PAGES = "SELECT page_count FROM pragma_page_count"
 
 
 def check_quota(
-    session: Session, wire_statements: Sequence[WireStatement], pragmas: Pragmas
+    session: Session, wire_statements: Sequence[WireStatement], foreign_keys: bool | None
 ) -> Flow[None]:
     """Raise "database or disk is full" if the statements would grow the file beyond the quota."""
     reason = "PRAGMA max_page_count is set"
     trial = [_PAGES, *wire_statements, _PAGES]
-    run = yield from dry_run(session, trial, reason=reason, pragmas=pragmas)
+    run = yield from dry_run(session, trial, reason=reason, foreign_keys=foreign_keys)
     if first_error(run.results):
         return  # the write reports its own error
 

@@ -52,10 +52,6 @@ from pyrqlite._plan.effects.pragma_effects import (
     may_read_view,
 )
 from pyrqlite._plan.plan import plan
-from pyrqlite._protocol.endpoints import (
-    FOREIGN_KEYS_OFF,
-    NO_PRAGMAS,
-)
 from pyrqlite._protocol.error_mapping import RandomRowsError
 from pyrqlite._protocol.foreign_keys import check_foreign_keys, raise_violation
 from pyrqlite._sql import tree
@@ -371,8 +367,8 @@ def _send(
     yield from _check_logged(session, kept)
 
     has_foreign_keys_off = yield from needs_foreign_keys_off(session, session.transaction, kept)
-    pragmas = frozenset({FOREIGN_KEYS_OFF}) if has_foreign_keys_off else NO_PRAGMAS
-    options = replace(options, queue=False, wait=False, pragmas=pragmas)
+    foreign_keys = False if has_foreign_keys_off else None
+    options = replace(options, queue=False, wait=False, foreign_keys=foreign_keys)
     if has_foreign_keys_off:
         session.note_skipped_action()
 
@@ -434,13 +430,13 @@ def _run_in_transaction(
     session: EngineSession, statements: Sequence[Statement], options: CallOptions
 ) -> Flow[CursorResult]:
     """Run a request's statements in a transaction that other threads and tasks cannot join."""
-    statement_options = replace(options, pragmas=NO_PRAGMAS)
+    statement_options = replace(options, foreign_keys=None)
 
     def run(transaction: Transaction) -> Flow[CursorResult]:
         yield from transaction.lock_policy.before_script()
 
         # By itself, a transaction might turn them off only at DROP TABLE, after a cascade.
-        if FOREIGN_KEYS_OFF in options.pragmas:
+        if options.foreign_keys is False:
             transaction.log.foreign_keys.turn_off()
 
         for statement in statements:

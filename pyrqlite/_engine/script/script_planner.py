@@ -37,7 +37,7 @@ from pyrqlite._database.writes.database_change import needs_rehearsal, rehearse
 from pyrqlite._database.writes.foreign_key_choice import (
     check_foreign_key_choice,
     has_missed_foreign_key,
-    setting_for,
+    with_setting,
 )
 from pyrqlite._database.writes.key_reservation import with_next_key_in_text
 from pyrqlite._database.writes.node_differences import check_nodes
@@ -68,7 +68,6 @@ from pyrqlite._plan.effects.pragma_effects import (
 from pyrqlite._plan.migrations.legacy_rename import asserted_names, legacy_steps
 from pyrqlite._plan.plan import Plan, ReadPlan, WritePlan, plan
 from pyrqlite._plan.write_guards import NO_GUARDS
-from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF
 from pyrqlite._protocol.messages import WireStatement, wire_statement
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
@@ -109,8 +108,8 @@ def write_script(
 
         planned = with_recursion(stored) if has_recursion else stored
         check_foreign_key_choice(session, statements, planned)
-        if needs_schema and (setting := setting_for(session, statements, planned)):
-            options = options.with_pragma(setting)
+        if needs_schema:
+            options = with_setting(session, statements, planned, options)
 
         try:
             return (yield from _attempt(session, statements, settings, options, stored, on_failure))
@@ -223,7 +222,7 @@ class _ScriptRequest:
         if schema and self._definitions.defined:
             schema = self._after_ddl or (yield from self._load_after_ddl())
         are_on = bool(self._session.foreign_keys or (schema and schema.enforces_foreign_keys))
-        are_on = are_on and FOREIGN_KEYS_OFF not in self.options.pragmas
+        are_on = are_on and self.options.foreign_keys is not False
         self.used |= asserted_names(statement)
 
         steps = legacy_steps(statement, schema, has_foreign_keys=are_on)
@@ -242,15 +241,15 @@ class _ScriptRequest:
             capabilities = session.database.capabilities
             schema = predict_schema(self._last_loaded, self._since_load, capabilities)
         if schema is None:
-            pragmas = self.options.pragmas
-            schema = yield from schema_after(session, self.wire_statements, pragmas=pragmas)
+            setting = self.options.foreign_keys
+            schema = yield from schema_after(session, self.wire_statements, foreign_keys=setting)
 
         self._last_loaded = schema
         self._since_load = []
         return schema
 
     def _runs_stored_sql(self, statement: Statement) -> bool:
-        has_foreign_keys = FOREIGN_KEYS_OFF not in self.options.pragmas
+        has_foreign_keys = self.options.foreign_keys is not False
         return runs_stored_sql(statement, has_foreign_keys=has_foreign_keys)
 
     def _needs_schema_after_ddl(self, statement: Statement, *, checks_settings: bool) -> bool:

@@ -15,10 +15,6 @@ import enum
 from collections.abc import Iterable
 
 from pyrqlite._database.state.connection_state import ConnectionState
-from pyrqlite._protocol.endpoints import FOREIGN_KEYS_OFF, FOREIGN_KEYS_ON, NO_PRAGMAS, Pragmas
-
-_ON = frozenset({FOREIGN_KEYS_ON})
-_OFF = frozenset({FOREIGN_KEYS_OFF})
 
 
 class Enforcement(enum.Enum):
@@ -49,11 +45,11 @@ class ForeignKeySetting:
         return self.state in (Enforcement.OFF, Enforcement.SUSPENDED)
 
     @property
-    def pragmas(self) -> Pragmas:
-        """The PRAGMAs of the transaction's dry runs and of its commit."""
+    def requested(self) -> bool | None:
+        """The setting that the transaction's dry runs and its commit state, if any."""
         if self.state is Enforcement.UNDECIDED:
-            return NO_PRAGMAS
-        return _ON if self.state is Enforcement.ON else _OFF
+            return None
+        return self.state is Enforcement.ON
 
     def turn_on(self) -> None:
         """Enforce foreign keys, as the first write was planned."""

@@ -24,9 +24,6 @@ from pyrqlite._plan.effects.on_conflict import violation_of
 from pyrqlite._protocol.chained_transactions import CLEAR_FLAG, FLAGGED
 from pyrqlite._protocol.endpoints import (
     EXECUTE,
-    FOREIGN_KEYS_OFF,
-    FOREIGN_KEYS_ON,
-    NO_PRAGMAS,
     parameters_of,
 )
 from pyrqlite._protocol.error_mapping import request_error, statement_error
@@ -269,11 +266,8 @@ def _json_items(texts: Sequence[str]) -> bytes:
 
 def _before(session: Session, plan: LoadPlan) -> list[str]:
     """Return the wire statements that make all nodes run the file alike."""
-    setting = None
-    if session.foreign_keys is not None:
-        setting = FOREIGN_KEYS_ON if session.foreign_keys else FOREIGN_KEYS_OFF
     setup = with_statistics(
-        session, NodeSetup(setting, NO_PRAGMAS), StatisticsUse.CATALOG, may_be_chain=False
+        session, NodeSetup(session.foreign_keys), StatisticsUse.CATALOG, may_be_chain=False
     )
 
     # Each node saves its own `foreign_keys` setting, and restores it afterwards.
