@@ -42,14 +42,19 @@ class TurnPolicy:
         self._queues = session.database.row_queues
         self._earlier_commits = self._queues.commits
 
-    def join(self, names: frozenset[str], place: Place, *, may_lock: bool) -> Flow[None]:
-        """Queue for the rows of a write. Take a lock first if the write has recently met a rival."""
-        has_seen_rows = self.turn is not None and bool(self.turn.seen)
-        if may_lock and not has_seen_rows and self._queues.take_locked_run(place.sql):
-            if self._timeout() != 0:
-                yield from self._lock.acquire_optional(names)
-                self._has_waited_for_lock = True
+    @property
+    def has_rivals(self) -> bool:
+        """Whether any write of this process has recently met a rival."""
+        return bool(self._queues.locked_runs)
 
+    def lock_if_contended(self, names: frozenset[str], sql: str) -> Flow[None]:
+        """Lock the rows of a write before it queues for them, if it has recently met a rival."""
+        if not self.seen and self._queues.take_locked_run(sql) and self._timeout() != 0:
+            yield from self._lock.acquire_optional(names)
+            self._has_waited_for_lock = True
+
+    def join(self, names: Iterable[str], place: Place) -> None:
+        """Queue for the rows of a write, without waiting."""
         if self._has_ended:  # another task has rolled back
             return
         if self.turn is None:
@@ -93,12 +98,6 @@ class TurnPolicy:
         """The written rows that results have shown."""
         return frozenset() if self.turn is None else self.turn.seen
 
-    def after_statement(self, writes: Sequence[Write]) -> None:
-        """Give up the rows that a statement has not changed, and let the turn expire again."""
-        self.leave_unchanged(writes)
-        if (turn := self.turn) is not None:
-            turn.end_call()
-
     def leave_unchanged(self, writes: Sequence[Write]) -> None:
         """Leave the queues of the latest writes, if they are not in `writes` or changed no row."""
         turn = self.turn
@@ -106,8 +105,8 @@ class TurnPolicy:
             return
 
         unused = []
-        for name, place in reversed(turn.places.items()):
-            if place.position < len(writes) and writes[place.position].rowcount != 0:
+        for name, (_, index) in reversed(turn.places.items()):
+            if index < len(writes) and writes[index].rowcount != 0:
                 break
             unused.append(name)
 
@@ -126,9 +125,9 @@ class TurnPolicy:
         """Make the writes whose rows were seen lock them on the server from now on."""
         turn = self.turn
         if turn is not None:
-            for name, place in list(turn.places.items()):
+            for name, (sql, _) in list(turn.places.items()):
                 if name in turn.seen:
-                    self._queues.record_rival(place.sql)
+                    self._queues.record_rival(sql)
 
     def end(self) -> None:
         """Let the next transaction have the rows. This does no I/O."""

@@ -27,11 +27,12 @@ A queue is replaced rather than changed.            A finalizer may end a turn d
 
 import itertools
 import math
+import threading
 import weakref
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterable
 from time import monotonic
-from typing import Any, NamedTuple
+from typing import Any
 
 from pyrqlite._runtime.callers import current_caller
 from pyrqlite._runtime.fork_safety import with_lock
@@ -61,7 +62,7 @@ class RowQueues:
         self.commits = 0
         self._last_commits: OrderedDict[str, int] = OrderedDict()
         # By the hash of a write's SQL, how many of its next runs take a lock on the server.
-        self._locked_runs: OrderedDict[int, int] = OrderedDict()
+        self.locked_runs: OrderedDict[int, int] = OrderedDict()
         with_lock(self, lambda queues: queues.turns.clear())
 
     def has_commit_after(self, commits: int, names: Iterable[str]) -> bool:
@@ -79,17 +80,14 @@ class RowQueues:
     def record_rival(self, sql: str) -> None:
         """Make the next runs of this write take a lock on the server."""
         with self._lock:
-            _remember(self._locked_runs, hash(sql), _LOCKED_RUNS, _REMEMBERED_STATEMENTS)
+            _remember(self.locked_runs, hash(sql), _LOCKED_RUNS, _REMEMBERED_STATEMENTS)
 
     def take_locked_run(self, sql: str) -> bool:
         """Return whether this write has recently met a rival, and count one run."""
-        if not self._locked_runs:
-            return False
-
         with self._lock:
-            runs = self._locked_runs.pop(hash(sql), 0)
+            runs = self.locked_runs.pop(hash(sql), 0)
             if runs > 1:
-                self._locked_runs[hash(sql)] = runs - 1
+                self.locked_runs[hash(sql)] = runs - 1
             return runs > 0
 
 
@@ -100,11 +98,8 @@ def _remember[K](recent: OrderedDict[K, int], key: K, value: int, limit: int) ->
         recent.popitem(last=False)
 
 
-class Place(NamedTuple):
-    """The write with which a transaction joined a row's queue."""
-
-    sql: str
-    position: int  # among the transaction's writes
+# The write with which a transaction joined a queue: its SQL, and its index among the writes.
+type Place = tuple[str, int]
 
 
 class Turn:
@@ -125,9 +120,9 @@ class Turn:
         self._awaited: Turn | None = None
         self._left: Wakeup[None] | None = None
 
-        # The thread or task of the latest call, and when that call began or ended.
         self._caller = weakref.ref(current_caller())
-        self._is_in_call = True
+        # The thread that is running a call, and when the latest call began or ended.
+        self._calling_thread: int | None = threading.get_ident()
         self._since = monotonic()
         self._expires_at = self._since + _TURN_SECONDS
 
@@ -135,9 +130,8 @@ class Turn:
 
     def begin_call(self) -> None:
         """Keep the turn from expiring until `end_call`, unless it has expired already."""
-        self._caller = weakref.ref(current_caller())
         self._since = monotonic()
-        self._is_in_call = True
+        self._calling_thread = threading.get_ident()
 
     def end_call(self) -> None:
         """Record that the application has control again."""
@@ -145,7 +139,7 @@ class Turn:
         if now - self._since > _SLOW_CALL_SECONDS:
             self._expires_at = now + _TURN_SECONDS
         self._since = now
-        self._is_in_call = False
+        self._calling_thread = None
 
     def join(self, names: Iterable[str], place: Place) -> None:
         """Join the queues of these rows, without waiting."""
@@ -220,10 +214,11 @@ class Turn:
     def _next_sleep(self, names: Collection[str], seconds_left: float) -> Sleep | None:
         """Return the sleep for a turn that blocks this one. If there is none, take the rows."""
         for name in names:
-            if seconds_left <= 0 or name not in self.places:
+            queue = self._queues.turns.get(name, ())
+            if len(queue) < 2 or seconds_left <= 0 or name not in self.places:
                 continue
             # Sleep for the last of them, so that the end of a turn wakes only the next in line.
-            for other in reversed(self._queues.turns.get(name, ())):
+            for other in reversed(queue):
                 if other is self or not other._blocks(self, name):
                     continue
                 seconds = other._seconds_to_expiry()
@@ -263,9 +258,11 @@ class Turn:
             return 0.0
 
         is_own = self._caller() is current_caller()
-        if self._is_in_call and self._since < self._expires_at:
-            # An own call is running the code that waits, such as a generator of parameters.
-            return 0.0 if is_own else _TURN_SECONDS
+        thread = self._calling_thread
+        if thread is not None and self._since < self._expires_at:
+            # That call may itself be running the waiter's code, such as a logging handler.
+            is_nested = is_own and thread == threading.get_ident()
+            return 0.0 if is_nested else _TURN_SECONDS
         if is_own:
             return min(self._expires_at, self._since + _OWN_CALLER_SECONDS) - monotonic()
         return self._expires_at - monotonic()

@@ -14,13 +14,13 @@ known yet, so they are named by what the statement looks up:
 from collections.abc import Iterable, Sequence
 from functools import partial
 
-from pyrqlite._database.state.row_turns import Place, Turn
+from pyrqlite._database.state.row_turns import Turn
 from pyrqlite._plan.binding.where_terms import own_entries
 from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange, is_bucket, is_of_table
 from pyrqlite._plan.conflicts.predicate import Predicate, TableLayout, layouts_of
 from pyrqlite._plan.conflicts.predicate_ranges import match_of, ranges_of
 from pyrqlite._plan.plan import WritePlan
-from pyrqlite._plan.sandboxing.sandbox_plan import ResultScope
+from pyrqlite._plan.sandboxing.sandbox_plan import ResultScope, SandboxPlan
 from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import ParameterSets
 from pyrqlite._transaction.log.log_entries import BoundPlan, LoggedStatement, Write
@@ -33,31 +33,33 @@ _MAX_KEYS = 16
 
 
 def take_turn(
-    transaction: Transaction, workspace: Workspace, entry: LoggedStatement
+    transaction: Transaction, workspace: Workspace, entry: LoggedStatement, bound_plan: BoundPlan
 ) -> Flow[BeforeFetch | None]:
     """Wait for a statement's turn before it runs in the sandbox.
 
     If only the run can tell which rows a write looks up, return the step that waits for them.
     """
-    bound_plan = entry.bound_plan
-    assert bound_plan is not None
     plan = bound_plan.plan
-
-    if not isinstance(entry, Write):
+    if not plan.may_change_rows:
         turn = transaction.turn_policy.turn
-        if turn is not None:
+        if turn is not None and plan.target is None:
             yield from _see(transaction, workspace, _shown_by(entry, bound_plan, turn))
         return None
-    if not plan.may_change_rows:
-        return None
 
-    # An earlier statement may have fetched this row, so there may be no fetch to wait for.
-    if plan.changed is not None and len(bound_plan.parameter_sets) == 1:
-        row = plan.changed.only_predicate(bound_plan.parameter_sets[0])
-        if row is not None:
-            yield from _join(transaction, workspace, entry, [row])
-            return None
-    return partial(_join, transaction, workspace, entry)
+    # An earlier statement may have fetched the rows, so there may be no fetch to wait for.
+    # Most writes are by primary key, and their conflict ranges already name their rows.
+    rw_sets = entry.rw_sets
+    names = frozenset(filter(is_bucket, rw_sets.read_set & rw_sets.write_set))
+    if not names and plan.changed is not None and len(bound_plan.parameter_sets) == 1:
+        if row := plan.changed.only_predicate(bound_plan.parameter_sets[0]):
+            names = _buckets(plan.changed.layout, [row])
+
+    assert isinstance(entry, Write)
+    if not names:
+        return partial(_join_lookups, transaction, workspace, entry, plan)
+    if len(names) <= _MAX_KEYS:
+        yield from _join(transaction, workspace, entry, plan, names)
+    return None
 
 
 def take_turn_to_split(
@@ -82,39 +84,54 @@ def take_turn_to_split(
         return
 
     if len(names) <= _MAX_KEYS:
-        place = Place(planned.statement.text, len(transaction.log.writes))
-        yield from transaction.turn_policy.join(names, place, may_lock=True)
-        yield from transaction.turn_policy.see(names)
+        turn_policy = transaction.turn_policy
+        sql = planned.statement.text
+        yield from turn_policy.lock_if_contended(names, sql)
+        turn_policy.join(names, (sql, len(transaction.log.writes)))
+        yield from turn_policy.see(names)
 
 
-def _join(
-    transaction: Transaction, workspace: Workspace, write: Write, lookups: Sequence[Predicate]
+def _join_lookups(
+    transaction: Transaction,
+    workspace: Workspace,
+    write: Write,
+    plan: SandboxPlan,
+    lookups: Sequence[Predicate],
 ) -> Flow[None]:
-    """Queue for the rows that a write looks up, and wait if its result depends on them."""
-    assert write.bound_plan is not None
-    plan = write.bound_plan.plan
+    """Take a turn at the rows that a write is about to fetch from its own table."""
     target = plan.target
     assert target is not None
-
     own = [predicate for predicate in lookups if predicate.table == target.name]
     if not 0 < sum(len(predicate.keys) for predicate in own) <= _MAX_KEYS:
         return
 
-    statement = write.plan.statement
     names = _buckets(target, own)
     if not names:
+        statement = write.plan.statement
         node = statement.tree
         changes_all = isinstance(node, tree.Update | tree.Delete) and node.where is None
         if not (statement.has_returning or changes_all):
             return
         names = frozenset([ConflictRange.whole_table(target.name)])
+    yield from _join(transaction, workspace, write, plan, names)
 
-    # If the application has computed the write from a query, it is too late for a lock to help.
+
+def _join(
+    transaction: Transaction,
+    workspace: Workspace,
+    write: Write,
+    plan: SandboxPlan,
+    names: frozenset[ConflictRange],
+) -> Flow[None]:
+    """Queue for the rows of a write, and wait if its result depends on them."""
+    turn_policy = transaction.turn_policy
     log = transaction.log
-    may_lock = statement.has_returning or not log.read_set.observed_among(names)
-    yield from transaction.turn_policy.join(
-        names, Place(write.sql, len(log.writes)), may_lock=may_lock
-    )
+    if turn_policy.has_rivals:
+        # If the application has computed the write from a query, it is too late for a lock to help.
+        if write.plan.statement.has_returning or not log.read_set.observed_among(names):
+            yield from turn_policy.lock_if_contended(names, write.sql)
+
+    turn_policy.join(names, (write.sql, len(log.writes)))
     if plan.shows is ResultScope.ROWS:
         yield from _see(transaction, workspace, names)
 
@@ -129,6 +146,9 @@ def _see(transaction: Transaction, workspace: Workspace, names: Iterable[str]) -
 def _shown_by(query: LoggedStatement, bound_plan: BoundPlan, turn: Turn) -> set[str]:
     """Return the names of the rows that a query may show."""
     names = set[str](query.rw_sets.read_set)
+    if len(bound_plan.plan.scans) == 1 and not names.isdisjoint(turn.places):
+        return names  # a row is read back by its primary key
+
     for scan in bound_plan.plan.scans:
         if not scan.is_partial:
             names.update(name for name in list(turn.places) if is_of_table(name, scan.layout.name))
