@@ -46,7 +46,7 @@ class DriverCursor(pyrqlite.Cursor):
         self._convert_row, self._renamed = conversion_of(self.description or ())
         return self
 
-    def executemany(self, operation: str, seq_of_parameters: Iterable[Any], **options: Any) -> Self:
+    def executemany(self, operation: Any, seq_of_parameters: Iterable[Any], **options: Any) -> Self:
         """Run one statement for each set of parameters, and return this cursor."""
         self._convert_row = None
         self._renamed = None

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from pyrqlite._cluster.retry_policies import conflict_retry
     from pyrqlite._database.state.call_options import StatementOptions
     from pyrqlite._sql.identifiers import quote_name
-    from pyrqlite.connection import Connection, connect, run_transaction
+    from pyrqlite.connection import Connection, TransactionBlock, connect, run_transaction
     from pyrqlite.cursor import Cursor, Stream
     from pyrqlite.errors import (
         AccessDeniedError,
@@ -39,6 +39,7 @@ if TYPE_CHECKING:
         PerformanceWarning,
         PositionLostError,
         ProgrammingError,
+        Rollback,
         SerializationError,
         UncommittedWarning,
         UniqueConflictError,
@@ -107,6 +108,7 @@ __all__ = [
     "PositionLostError",
     "PrepareProtocol",
     "ProgrammingError",
+    "Rollback",
     "Row",
     "SerializationError",
     "StatementOptions",
@@ -115,6 +117,7 @@ __all__ = [
     "TimeFromTicks",
     "Timestamp",
     "TimestampFromTicks",
+    "TransactionBlock",
     "UncommittedWarning",
     "UniqueConflictError",
     "UnreachableError",

@@ -9,11 +9,11 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Callable, Mapping
+from string.templatelib import Template
 from typing import TYPE_CHECKING, Any, Generic
 
 from pyrqlite._engine.stream import Batches
 from pyrqlite._sql.parameters import Parameters
-from pyrqlite._sql.template import Template
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import ProgrammingError
 from pyrqlite.row import R

@@ -156,11 +156,8 @@ class PrivateWrite:
         session = self._session
         placement = yield from place(self._session, self._client, write)
         schema = yield from self._queries.schema_for(placement)
-        if (
-            len(parameter_sets) > 1
-            and schema is not None
-            and not placement.shared.isdisjoint(schema.objects)
-        ):
+        reads_cluster = schema is not None and not placement.shared.isdisjoint(schema.objects)
+        if len(parameter_sets) > 1 and (reads_cluster or write.has_returning):
             return (
                 yield from atomically(
                     session, lambda: self._write_each(write, parameter_sets, sandbox)

@@ -7,7 +7,7 @@ and row factories are shared with `pyrqlite`.
 from typing import TYPE_CHECKING
 
 from pyrqlite._runtime.fork_safety import fork_barrier as _fork_barrier
-from pyrqlite.aio.connection import AsyncConnection, connect, run_transaction
+from pyrqlite.aio.connection import AsyncConnection, AsyncTransactionBlock, connect, run_transaction
 from pyrqlite.aio.cursor import AsyncCursor, AsyncStream
 
 if TYPE_CHECKING:
@@ -18,6 +18,7 @@ __all__ = [
     "AsyncCursor",
     "AsyncFeed",
     "AsyncStream",
+    "AsyncTransactionBlock",
     "connect",
     "run_transaction",
 ]

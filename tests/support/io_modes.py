@@ -127,11 +127,11 @@ def _call_blocking(function: Callable[..., Any], *args: Any, **kwargs: Any) -> A
 
 
 @contextmanager
-def _block(inner: AbstractAsyncContextManager[None]) -> Iterator[None]:
+def _block(inner: AbstractAsyncContextManager[Any]) -> Iterator[Any]:
     """Adapt an asynchronous context manager for a plain `with` statement."""
-    wait_for(inner.__aenter__())
+    entered = wait_for(inner.__aenter__())
     try:
-        yield
+        yield entered
     except BaseException as error:
         if not wait_for(inner.__aexit__(type(error), error, error.__traceback__)):
             raise

@@ -15,7 +15,7 @@ DRIVER = Path(__file__).parents[2] / "pyrqlite"
 # layer and lower layers.
 CORE = {
     "basics": "_runtime errors types row node selectors events _options options",
-    "_sql": "_sql",
+    "_sql": "_sql sql",
     "_protocol": "_protocol",
     "_plan": "_plan",
     "_sandbox": "_sandbox",

@@ -34,7 +34,11 @@ def with_count_checks(write: Write) -> Sequence[WireStatement]:
     if len(counts) != len(statements):  # the sandbox has counted the sets that they pack
         starts = range(0, len(counts), CHUNK_ROWS)
         counts = [sum(counts[start : start + CHUNK_ROWS]) for start in starts]
-    return [_with_check(*pair) for pair in zip(statements, counts, strict=True)]
+
+    # With RETURNING, the write's guards and pins have a wire statement of their own.
+    first = max(len(statements) - write.set_count, 0)
+    checked = map(_with_check, statements[first:], counts[first:], strict=True)
+    return [*statements[:first], *checked]
 
 
 def _without_rows(statement: WireStatement) -> WireStatement:
