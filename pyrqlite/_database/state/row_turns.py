@@ -5,8 +5,9 @@ RETURNING does. Otherwise the write is *blind*, like an increment. An *older* tr
 first write earlier, so all queues agree on the order.
 
     before it             a transaction waits for those in the queue that
-    sees a row            are older, have seen the row, or are committing
     commits blind writes  have seen the row, or are older and wait to see it
+    sees a further row    do the same, or are committing
+    sees its first row    do the same, or are older
 
 A turn only spares a conflict, and the commit is validated in any case. So a hopeless wait ends
 without an error: at a deadlock, at the timeout, or when the other turn expires.
@@ -21,6 +22,9 @@ A turn does not expire during a call.               After an election, the waite
 
 A waiter gives its own thread or task only 0.2 s.   A program with two connections would stall. In a
                                                     thread pool, another thread may still commit.
+
+After its first row, a transaction overtakes        The older one might go on to wait for that row.
+older blind writes.
 
 A queue is replaced rather than changed.            A finalizer may end a turn during any other work.
 """
@@ -241,9 +245,11 @@ class Turn:
             return True
 
         is_older = self._number < waiter._number
-        if waiter._wanted:
-            return is_older or self._is_committing
-        return is_older and name in self._wanted
+        if is_older and name in self._wanted:
+            return True
+        if not waiter._wanted:  # blind writes can be committed together
+            return False
+        return self._is_committing or (is_older and not waiter.seen)
 
     def _waits_for(self, waiter: Turn) -> bool:
         """Return whether a wait for this turn would be a deadlock. There are no other cycles."""

@@ -225,6 +225,15 @@ class TestOrder:
         assert run(client, [SEATS, SEATS_B]) == [[(32,)], [(32,)]]
         client.commit()
 
+    def test_one_that_has_seen_a_row_overtakes_an_increment(self, holder, client, waits):
+        holder.execute(ADD)
+        run(client, [ADD, ADD_B, SEATS_B, SEATS])
+        assert waits.count == 0
+
+        waits.steps = [client.commit]
+        assert run(holder, [ADD_B, SEATS_B, SEATS]) == [1, [(32,)], [(32,)]]
+        holder.commit()
+
     @pytest.mark.parametrize("tail", ["", " RETURNING seats"])
     def test_select_then_update_loses_no_update(self, holder, client, other, waits, tail):
         [(seats,)] = query(client, SEATS)
