@@ -33,6 +33,7 @@ class ConnectionState(PragmaSettings):
     # Set if the last INSERT did not report its rowid.
     pending_rowid: PendingRowid | None = None
     _rowid: int | PendingRowid | None = 0  # the last rowid before the pending INSERT
+    writes_own_tables: bool = True  # even a read-only connection renews triggers and takes locks
     foreign_keys: bool | None = None  # None means the default
     defaults_to_foreign_keys: bool = False  # otherwise, the default is the leader's -fk flag
     warns_of_foreign_keys: bool = False  # they are off only because that is SQLite's default
