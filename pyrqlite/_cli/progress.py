@@ -1,5 +1,6 @@
 """Progress display on standard error for long-running commands."""
 
+import shutil
 import sys
 import threading
 from collections.abc import Callable, Iterator
@@ -14,8 +15,16 @@ def step(title: str, unit: str = "B") -> Iterator[Callable[[int, int | None], No
     """
     from tqdm import tqdm
 
+    # tqdm would draw nothing on a terminal that reports no size.
+    size = shutil.get_terminal_size()
     bar = tqdm(
-        desc=title, unit=unit, unit_scale=True, bar_format="{desc} [{elapsed}]", disable=None
+        desc=title,
+        unit=unit,
+        unit_scale=True,
+        bar_format="{desc} [{elapsed}]",
+        disable=None,
+        ncols=size.columns - 1,
+        nrows=size.lines,
     )
     if bar.disable:
         print(f"{title} ...", file=sys.stderr, flush=True)

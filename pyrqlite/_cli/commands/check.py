@@ -3,6 +3,7 @@
 import argparse
 
 from pyrqlite._cli.arguments import Commands, add_url_command, password_of
+from pyrqlite._cli.terminal_text import printable
 
 
 def add_commands(commands: Commands) -> None:
@@ -48,5 +49,5 @@ def _check(options: argparse.Namespace) -> int:
         read_only=options.read_only,
         wait=options.wait,
     )
-    print(diagnosis)
+    print(printable(str(diagnosis)))
     return 1 if diagnosis.errors else 0
