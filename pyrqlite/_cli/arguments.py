@@ -5,10 +5,12 @@ import contextlib
 import getpass
 import os
 import re
+import shlex
 import sys
 import warnings
 from collections.abc import Callable, Sequence
 from typing import Any
+from urllib.parse import quote
 
 import pyrqlite
 from pyrqlite._options.spellings import plain_target
@@ -62,12 +64,23 @@ def parse_url_command(parser: argparse.ArgumentParser, words: Sequence[str]) -> 
     # Every address contains a colon. If the first word has none, the URL was omitted and the word
     # is the next argument, as in `status store.raft`. SQL can have a colon after a space.
     if not re.match(r"\s*[^\s'\"]*:", options.url or ""):
+        if hasattr(options, "sql") and options.url:
+            _refuse_file_name(parser, options.url)
         options = parser.parse_intermixed_args([_default_url(options), *words])
 
     # With an application's URL, a command must not download a replica or install its triggers.
     url = with_scheme(options.url)
     options.url = re.sub(r"(?<=[?&])replica=[^&@]*(&|$)", "", url)
     return options
+
+
+def _refuse_file_name(parser: argparse.ArgumentParser, word: str) -> None:
+    """Exit if the shell's first argument is a file, as it would be for the `sqlite3` shell."""
+    if word.endswith(".sql") and os.path.isfile(word):
+        parser.exit(2, f"To run {word}, write: {parser.prog} URL --file {shlex.quote(word)}\n")
+    if os.path.isfile(word) or re.fullmatch(r"\S+\.(db|sqlite3?)", word):
+        url = shlex.quote(f"file:{quote(word)}")
+        parser.exit(2, f"{word} is not a URL. For a local file, write: {parser.prog} {url}\n")
 
 
 def _default_url(options: argparse.Namespace) -> str:

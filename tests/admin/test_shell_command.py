@@ -4,6 +4,7 @@ import csv
 import io
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -59,12 +60,90 @@ def test_unknown_pragma_prints_nothing(capsys: Output, server: RunningServer) ->
     ("mode", "row"),
     [
         ("table", "NULL | '' | X'FF' | 'NULL' | 'X''FF''' | 1.5"),
-        ("csv", ""","",X'FF',NULL,"X'FF'",1.5"""),
+        ("csv", ""","",X'FF',"NULL","X'FF'",1.5"""),
         ("list", "||X'FF'|NULL|X'FF'|1.5"),
     ],
 )
 def test_special_values(db: Connection, capsys: Output, mode: str, row: str) -> None:
     assert printed(capsys, f".mode {mode}", VALUES).splitlines()[-1] == row
+
+
+def test_formats_of_the_sqlite3_shell(db: Connection, capsys: Output) -> None:
+    sql = "SELECT 'a|b' AS a, NULL AS second UNION ALL SELECT 12345, 2"
+
+    assert (
+        printed(capsys, ".mode line", sql)
+        == "     a = a|b\nsecond = \n\n     a = 12345\nsecond = 2\n"
+    )
+    assert printed(capsys, "--mode=markdown", ".nullvalue -", sql).splitlines() == [
+        "|   a   | second |",
+        "|-------|--------|",
+        r"| a\|b  | -      |",
+        "| 12345 | 2      |",
+    ]
+    assert printed(capsys, ".mode tabs", ".header on", sql) == "a\tsecond\na|b\t\n12345\t2\n"
+    assert printed(capsys, "--csv", ".headers off", ".nullvalue N", sql) == '"a|b",N\n12345,2\n'
+    assert printed(capsys, ".mode box", ".mode insert t", ".mode", ".print a b") == "table\na b\n"
+
+
+def test_once_and_output(db: Connection, capsys: Output) -> None:
+    Path("all.txt").write_text("old")
+    once = [".once one.txt", "SELECT 1", "SELECT 2", ".once none.txt", "DELETE FROM star"]
+    output = ["SELECT 3", ".output all.txt", "SELECT 4", ".tables", ".output", "SELECT 5"]
+
+    assert printed(capsys, "--mode=list", *once, *output) == "2\n3\n5\n"
+
+    assert Path("one.txt").read_text() == "1\n"
+    assert Path("none.txt").read_text() == ""
+    assert Path("all.txt").read_text() == "4\nstar\n"
+
+
+def test_timer(db: Connection, capsys: Output) -> None:
+    commands = ["-c", ".timer on", "-c", "SELECT 1", "-c", ".timer off", "-c", "SELECT 2"]
+
+    output = printed(capsys, "--mode=list", *commands)
+
+    assert re.fullmatch(r"1\nRun Time: real [\d.]+ user [\d.]+ sys [\d.]+\n2\n", output)
+
+
+def test_query_plan(db: Connection, capsys: Output) -> None:
+    sql = "EXPLAIN QUERY PLAN SELECT * FROM star ORDER BY magnitude"
+
+    assert printed(capsys, sql) == "QUERY PLAN\n|--SCAN star\n`--USE TEMP B-TREE FOR ORDER BY\n"
+    assert json.loads(printed(capsys, "--json", sql))[0]["detail"] == "SCAN star"
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("command", "advice"),
+    [
+        (".dump", "pyrqlite backup URL FILE --format sql"),
+        (".nodes", "pyrqlite nodes URL"),
+        (".timer maybe", "usage: .timer on|off"),
+        (".once", "usage: .once FILE"),
+        (".once |less", "without a pipe"),
+        (".once missing/out.txt", "cannot write missing/out.txt"),
+        ("VACUUM INTO 'copy.db'", "use `pyrqlite backup URL FILE`"),
+        ("ATTACH 'other.db' AS other", "for each database"),
+        ("SELECT nope()", "no such function"),
+        ("SELECT :name", "the shell has no parameters"),
+    ],
+)
+def test_errors_fit_the_shell(db: Connection, capsys: Output, command: str, advice: str) -> None:
+    assert main(["shell", command]) == 1
+
+    message = capsys.readouterr().err
+    assert advice in message
+    assert not re.search(r"Python|pyrqlite\.|\w\(\)", message)
+
+
+@pytest.mark.parametrize(("name", "advice"), [("app.db", "file:app.db"), ("a.sql", "--file a.sql")])
+def test_file_in_place_of_the_url(db: Connection, capsys: Output, name: str, advice: str) -> None:
+    Path("a.sql").touch()
+
+    with pytest.raises(SystemExit, match="2"):
+        main(["shell", name])
+    assert advice in capsys.readouterr().err
 
 
 def test_json(db: Connection, capsys: Output) -> None:

@@ -8,16 +8,20 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 import pyrqlite
+from pyrqlite._base.lease_renewal import _warn_of_slow_holder
+from pyrqlite._cli import main
 from tests.support.clients import query
 from tests.support.servers import RunningServer
 
 pytest.importorskip("readline")
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs a pseudo-terminal")
 
+Output = pytest.CaptureFixture[str]
 UP = "\x1b[A"
 
 
@@ -50,7 +54,9 @@ def shell(url: str, home: Path, greeting: str = "") -> Iterator[Terminal]:
     )
     try:
         terminal = Terminal(ours, process)
-        assert greeting in terminal.type("")
+        screen = terminal.type("")
+        assert greeting in screen
+        assert "warning" not in screen
         yield terminal
     finally:
         process.kill()
@@ -79,7 +85,7 @@ def test_session(server: RunningServer, tmp_path: Path) -> None:
             assert "[2J" in screen
             assert "\x1b" not in screen
 
-        assert "not supported" in terminal.type(".dump\n")
+        assert "pyrqlite backup" in terminal.type(".dump\n")
         assert "42" in terminal.type("SELECT 6 * 7;\n")
         terminal.type("\x04", until="\n")
         assert terminal.process.wait(120) == 0
@@ -90,6 +96,69 @@ def test_session(server: RunningServer, tmp_path: Path) -> None:
 
         terminal.process.terminate()
         assert terminal.process.wait(120) == -signal.SIGTERM
+
+
+def test_row_counts_and_commands_of_psql(server: RunningServer, tmp_path: Path) -> None:
+    (tmp_path / "in.csv").write_text("name\nMira\n")
+    with shell(server.url, tmp_path) as terminal:
+        terminal.type("CREATE TABLE star (name);\n")
+        for typed, shown in [
+            ("UPDATE star SET name = 1;", "UPDATE 0"),
+            ("INSERT INTO star VALUES (1), (2) RETURNING name;", "INSERT 2"),
+            (".import ~/in.csv star", "Storing 1 rows"),
+            ("WITH n AS (SELECT 1) UPDATE star SET name = 1;", "UPDATE 3"),
+            ("DELETE FROM star;", "DELETE 3"),
+            (r"\dt", "\nstar"),
+            (r"\d", "\nstar"),
+            (r"\d star", "CREATE TABLE"),
+            (r"\?", ".import"),
+            ("help", ".import"),
+            (r"\timing", ".timer on"),
+        ]:
+            assert shown in terminal.type(f"{typed}\n")
+
+        terminal.type("SELECT 1 AS\n", until="...> ")
+        terminal.type("exit\n", until="unfinished statement")
+        terminal.type(";\n")
+        terminal.type("exit;\n", until="\n")
+        assert terminal.process.wait(120) == 0
+
+
+def test_completion_and_history(server: RunningServer, tmp_path: Path) -> None:
+    with shell(server.url, tmp_path) as terminal:
+        terminal.type("CREATE TABLE star (magnitude, stamp); INSERT INTO star VALUES (6, 0);\n")
+        terminal.type(".tab\t", until="les")
+        assert "star" in terminal.type("\n")
+
+        terminal.type("sel\t", until="ect")
+        terminal.type(" 7 * mag\t", until="nitude")
+        terminal.type("\n", until="...> ")
+        terminal.type("FROM s\t", until="tar")
+        assert "42" in terminal.type(";\n")
+        terminal.type("\\q\n", until="\n")
+        assert terminal.process.wait(120) == 0
+
+    with shell(server.url, tmp_path) as terminal:
+        assert "42" in terminal.type(f"{UP}\n")
+        assert "6D616709" in terminal.type("SELECT\thex('mag\t');\n")  # pasted
+
+
+def test_lock_warning_waits_for_the_next_prompt(
+    server: RunningServer, tmp_path: Path, capsys: Output, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def typed() -> Iterator[str]:
+        _warn_of_slow_holder(mock.Mock())
+        assert "lock" not in capsys.readouterr().err
+        yield ""
+        assert "warning: this session has held the database lock" in capsys.readouterr().err
+        yield "exit"
+
+    lines = typed()
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setattr("sys.stdin", mock.Mock(isatty=lambda: True))
+    monkeypatch.setattr("builtins.input", lambda _: next(lines))
+
+    assert main(["shell", server.url]) == 0
 
 
 def test_greeting_mentions_the_nodes_foreign_keys(fk_server: str, tmp_path: Path) -> None:
@@ -103,6 +172,8 @@ def test_ctrl_c_returns_to_the_prompt(server: RunningServer, tmp_path: Path) -> 
         # The result is larger than the terminal's buffer, so the shell is still printing.
         terminal.type(numbers, until=" 1\r\n")
         terminal.process.send_signal(signal.SIGINT)
-        assert "Interrupted" in terminal.type("")
+        screen = terminal.type("")
+        assert "Interrupted" in screen
+        assert "write" not in screen
 
         assert "42" in terminal.type("SELECT 6 * 7;\n")

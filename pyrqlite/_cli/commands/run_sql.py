@@ -20,6 +20,14 @@ def add_shell_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the arguments that `pyrqlite shell` and Django's `dbshell` share."""
     parser.add_argument("sql", nargs="*", help="statements or dot commands to run")
     parser.add_argument(
+        "-c",
+        "--command",
+        action="append",
+        default=[],
+        metavar="SQL",
+        help="the same, as in psql; can be repeated",
+    )
+    parser.add_argument(
         "-f", "--file", dest="script", metavar="FILE", help="run a file, or - for standard input"
     )
     parser.add_argument(
@@ -29,8 +37,11 @@ def add_shell_arguments(parser: argparse.ArgumentParser) -> None:
         help="apply all of the statements or none",
     )
     parser.add_argument(
+        "--readonly", "--read-only", action="store_true", help="write nothing to the database"
+    )
+    parser.add_argument(
         "--mode",
-        choices=("table", "csv", "json", "list"),
+        choices=("table", "csv", "json", "list", "tabs", "line", "markdown"),
         default="table",
         help="the format of results",
     )

@@ -1,8 +1,12 @@
 """`pyrqlite shell`, which is also Django's `dbshell`. `pyrqlite load` shares its script runner.
 
 shell_session       connect, and choose between arguments, a file, a pipe and the prompt
-prompt              read typed statements, with line editing and a history
+prompt              read typed statements
+line_editing        the history and completion
 shell_runner        run each command for the runner in `admin/_sql_files`, and print its result
 dot_commands        `.tables`, `.read` and the other commands that are not SQL
-result_formats      print rows as a table, CSV or JSON
+csv_reader          split a CSV file into rows
+csv_import          `.import`: match those rows to a table, and store them
+result_formats      print rows as a table, CSV, JSON or another format
+shell_messages      reword the driver's errors and warnings
 """

@@ -1,35 +1,63 @@
 """The shell's commands that are not SQL. The script reader handles `.quit`."""
 
+import argparse
 import os
 import shlex
+import sys
 from collections.abc import Iterable, Iterator, Sequence
 
+from pyrqlite._cli.shell.csv_import import import_csv
 from pyrqlite._cli.shell.result_formats import FORMATS, Printer
+from pyrqlite._cli.terminal_text import report
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement_text import with_semicolon
 from pyrqlite.admin._sql_files.script_reader import Command, read_commands
 from pyrqlite.connection import Connection
 from pyrqlite.errors import ProgrammingError
 
-_HELP = f"""\
-.tables [PATTERN]    list the tables and views; PATTERN is as for LIKE
-.schema [PATTERN]    show the definitions of tables, with their indexes and triggers
-.indexes [PATTERN]   list the indexes of tables
-.read FILE           run a file
-.mode [MODE]         show or set the format of results: {", ".join(FORMATS)}
-.help                show this text
-.quit                leave the shell, or stop reading a file"""
-_OBJECTS = f"""
+# The arguments of each command, and its line in `.help`.
+COMMANDS = {
+    ".tables": ("[PATTERN]", "list the tables and views; PATTERN is as for LIKE"),
+    ".schema": ("[PATTERN]", "show the definitions of tables, their indexes and triggers"),
+    ".indexes": ("[PATTERN]", "list the indexes of tables"),
+    ".read": ("FILE", "run a file"),
+    ".import": ("FILE TABLE", "store a CSV file; the options are --skip N and --encoding NAME"),
+    ".mode": ("[MODE]", f"show or set the format: {', '.join(FORMATS)}"),
+    ".headers": ("on|off", "show or hide the names of the columns"),
+    ".nullvalue": ("TEXT", "show NULL as TEXT"),
+    ".output": ("[FILE]", "write results to a file, or to the screen again"),
+    ".once": ("FILE", "write the next result to a file"),
+    ".timer": ("on|off", "show how long each statement takes"),
+    ".print": ("TEXT", "print text"),
+    ".help": ("", "show this text"),
+    ".quit": ("", "leave the shell, or stop reading a file"),
+}
+# Commands of the shells of SQLite and rqlite, and what replaces them.
+_ELSEWHERE = {
+    ".dump": "`pyrqlite backup URL FILE --format sql`",
+    ".backup": "`pyrqlite backup URL FILE`",
+    ".save": "`pyrqlite backup URL FILE`",
+    ".restore": "`pyrqlite load URL FILE`",
+    ".boot": "`pyrqlite boot URL FILE`",
+    ".nodes": "`pyrqlite nodes URL`",
+    ".status": "`pyrqlite status URL`",
+    ".open": "`pyrqlite shell URL`, with file:NAME as the URL of a local file",
+}
+_SWITCHES = {"on": True, "yes": True, "1": True, "off": False, "no": False, "0": False}
+# The other modes of the sqlite3 shell. They must not stop a file that was written for it.
+_TABLE_MODES = ("box", "column", "columns", "qbox")
+_MISSING_MODES = ("ascii", "html", "insert", "quote", "tcl")
+
+OBJECTS = f"""
     FROM sqlite_schema WHERE (tbl_name LIKE ?1 OR name LIKE ?1)
     AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '{INTERNAL_PREFIX}*'
     AND tbl_name NOT GLOB '{INTERNAL_PREFIX}*'
 """
 _LISTS = {
-    ".tables": f"SELECT name {_OBJECTS} AND type IN ('table', 'view') ORDER BY name",
-    ".indexes": f"SELECT name {_OBJECTS} AND type = 'index' ORDER BY name",
-    ".schema": f"SELECT sql {_OBJECTS} ORDER BY rowid",
+    ".tables": f"SELECT name {OBJECTS} AND type IN ('table', 'view') ORDER BY name",
+    ".indexes": f"SELECT name {OBJECTS} AND type = 'index' ORDER BY name",
+    ".schema": f"SELECT sql {OBJECTS} ORDER BY rowid",
 }
-_NAMES = (*_LISTS, ".read", ".mode", ".help")
 
 
 def expand(commands: Iterable[Command], reading: Sequence[str] = ()) -> Iterator[Command]:
@@ -42,26 +70,30 @@ def expand(commands: Iterable[Command], reading: Sequence[str] = ()) -> Iterator
             yield command
             continue
 
-        name, argument = _parse(command)
+        try:
+            name, arguments = parse_dot_command(command)
+        except ProgrammingError as error:
+            raise ProgrammingError(f"{command.place}: {error}") from None
         if name != ".read":
             yield command
             continue
 
-        path = os.path.realpath(os.path.expanduser(argument))
+        [file_name] = arguments
+        path = os.path.realpath(os.path.expanduser(file_name))
         if path in reading:
-            raise ProgrammingError(f"{command.place}: {argument} reads itself")
+            raise ProgrammingError(f"{command.place}: {file_name} reads itself")
         try:
             with open(path, "rb") as file:
-                included = list(read_commands(file, argument))
+                included = list(read_commands(file, file_name))
         except OSError as error:
             raise ProgrammingError(
-                f"{command.place}: cannot read {argument}: {error.strerror}"
+                f"{command.place}: cannot read {file_name}: {error.strerror}"
             ) from error
         yield from expand(included, [*reading, path])
 
 
-def _parse(command: Command) -> tuple[str, str]:
-    """Return a dot command's name and its argument, which may be empty."""
+def parse_dot_command(command: Command) -> tuple[str, list[str]]:
+    """Return a dot command's name and its arguments. Raise ProgrammingError if they are wrong."""
     words = shlex.shlex(command.text.decode(), posix=True)
     words.whitespace_split = True
     words.commenters = ""
@@ -69,31 +101,96 @@ def _parse(command: Command) -> tuple[str, str]:
     try:
         name, *arguments = words
     except ValueError as error:
-        raise ProgrammingError(f"{command.place}: {error}") from None
+        raise ProgrammingError(str(error)) from None
 
-    argument = " ".join(arguments)
-    if name not in _NAMES:
-        problem = f"{name} is not supported. The dot commands are {', '.join(_NAMES)} and .quit"
-    elif len(arguments) > 1:
-        problem = f"{name} takes one argument: put quotes around a name with spaces"
-    elif name == ".read" and not argument:
-        problem = ".read needs the name of a file"
-    elif name == ".mode" and argument and argument not in FORMATS:
-        problem = f"the mode {argument} is not one of {', '.join(FORMATS)}"
-    else:
-        return name, argument
-    raise ProgrammingError(f"{command.place}: {problem}")
+    if name == ".header":
+        name = ".headers"
+    if name in _ELSEWHERE:
+        raise ProgrammingError(f"{name} is not supported in the shell: run {_ELSEWHERE[name]}")
+    if name not in COMMANDS:
+        raise ProgrammingError(f"{name} is not supported. The commands are {', '.join(COMMANDS)}")
+
+    usage, _ = COMMANDS[name]
+    match name, arguments:
+        case ".import", _:
+            _import_options(arguments)
+        case ".mode", [mode, *_] if mode not in (*FORMATS, *_TABLE_MODES, *_MISSING_MODES):
+            raise ProgrammingError(f"the mode {mode} is not one of {', '.join(FORMATS)}")
+        case ".mode" | ".print" | ".help", _:
+            pass
+        case ".output" | ".once", [path, *_] if path.startswith(("|", "-")):
+            raise ProgrammingError(f"{name} takes only a file, without a pipe or options")
+        case _, [_, _, *_]:
+            raise ProgrammingError(f"{name} takes one argument: put quotes around text with spaces")
+        case _, [] if not usage.startswith("["):
+            raise ProgrammingError(f"usage: {name} {usage}")
+        case ".headers" | ".timer", [switch] if switch.lower() not in _SWITCHES:
+            raise ProgrammingError(f"usage: {name} {usage}")
+    return name, arguments
+
+
+def imported_table(command: Command) -> str | None:
+    """Return the table that an `.import` fills, or None for any other command."""
+    if not command.is_dot_command:
+        return None
+    name, arguments = parse_dot_command(command)
+    return _import_options(arguments).table if name == ".import" else None
+
+
+def _import_options(arguments: list[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(".import", add_help=False, exit_on_error=False)
+    parser.add_argument("file")
+    parser.add_argument("table")
+    parser.add_argument("--csv", "-csv", action="store_true")  # there is no other format
+    parser.add_argument("--skip", "-skip", type=int)
+    parser.add_argument("--encoding", default="utf-8")
+
+    usage = "usage: .import [--csv] [--skip N] [--encoding NAME] FILE TABLE"
+    try:
+        options = parser.parse_args(arguments)
+    except argparse.ArgumentError as error:
+        raise ProgrammingError(f"{error}; {usage}") from None
+    if not 0 <= (options.skip or 0) <= sys.maxsize:
+        raise ProgrammingError(f"--skip needs a number of rows; {usage}")
+    return options
 
 
 def run_dot_command(connection: Connection, printer: Printer, command: Command) -> None:
-    """Run a dot command that `expand` has yielded."""
-    name, argument = _parse(command)
-    if name == ".help":
-        printer.print_lines([_HELP])
-    elif name == ".mode" and argument:
-        printer.mode = argument
-    elif name == ".mode":
-        printer.print_lines([printer.mode])
-    else:
-        texts = [text for (text,) in connection.execute(_LISTS[name], (argument or "%",))]
-        printer.print_lines(map(with_semicolon, texts) if name == ".schema" else texts)
+    """Run a dot command other than `.read`."""
+    name, arguments = parse_dot_command(command)
+    match name, arguments:
+        case ".import", _:
+            options = _import_options(arguments)
+            count = import_csv(
+                connection,
+                options.file,
+                options.table,
+                encoding=options.encoding,
+                skip=options.skip,
+            )
+            printer.print_count("INSERT", count)
+        case ".mode", []:
+            printer.print_lines([printer.mode])
+        case ".mode", [mode, *_] if mode in _MISSING_MODES:
+            report(f"warning: the mode {mode} is not supported, so it stays {printer.mode}")
+        case ".mode", [mode, *_]:
+            printer.mode = "table" if mode in _TABLE_MODES else mode
+        case ".headers", [switch]:
+            printer.has_headers = _SWITCHES[switch.lower()]
+        case ".timer", [switch]:
+            printer.has_timer = _SWITCHES[switch.lower()]
+        case ".nullvalue", [text]:
+            printer.null_value = text
+        case ".output", [] | ["stdout"]:
+            printer.redirect(None)
+        case ".output" | ".once", [path]:
+            printer.redirect(path, is_once=name == ".once")
+        case ".print", _:
+            printer.print_lines([" ".join(arguments)])
+        case ".help", _:
+            printer.print_lines(
+                f"{f'{each} {usage}':20} {text}" for each, (usage, text) in COMMANDS.items()
+            )
+        case _:
+            texts = [text for (text,) in connection.execute(_LISTS[name], arguments or ["%"])]
+            printer.print_lines(map(with_semicolon, texts) if name == ".schema" else texts)

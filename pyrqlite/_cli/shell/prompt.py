@@ -1,22 +1,39 @@
 """The interactive prompt."""
 
-import os
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
+from contextlib import ExitStack
 
 from pyrqlite._cli.shell.result_formats import Printer
+from pyrqlite._cli.shell.shell_messages import for_shell
 from pyrqlite._cli.shell.shell_runner import ShellRunner
 from pyrqlite._cli.terminal_text import report
 from pyrqlite.admin._sql_files.script_reader import Command, ScriptReader
 from pyrqlite.connection import Connection
-from pyrqlite.errors import Error
+from pyrqlite.errors import Error, ProgrammingError
 
-_HISTORY = "~/.pyrqlite_history"
-_HISTORY_LINES = 1000
+# What users of psql type. No statement begins with these words.
+_ALIASES = {
+    "exit": ".quit",
+    "quit": ".quit",
+    "help": ".help",
+    r"\q": ".quit",
+    r"\?": ".help",
+    r"\h": ".help",
+    r"\d": ".schema",
+    r"\d+": ".schema",
+    r"\dt": ".tables",
+    r"\di": ".indexes",
+    r"\i": ".read",
+    r"\o": ".output",
+}
+_EQUIVALENTS = {r"\copy": ".import or .once", r"\timing": ".timer on", r"\x": ".mode line"}
 
 
-def interact(connection: Connection, printer: Printer) -> None:
-    """Prompt for statements and run them, until the user ends the input."""
+def interact(connection: Connection, printer: Printer, warnings: list[str]) -> None:
+    """Prompt for statements and run them, until the user ends the input.
+
+    Other threads append to `warnings`, which are printed only between statements.
+    """
     report(
         "End each statement with a semicolon. Type .help for help, and .quit or Ctrl-D to leave."
     )
@@ -27,19 +44,20 @@ def interact(connection: Connection, printer: Printer) -> None:
         report(f"Error: {error}")
 
     runner = ShellRunner(connection, printer)
-    with _history():
+    with ExitStack() as stack:
+        remember = _start_line_editing(connection, stack)
         while not printer.is_closed:
+            while warnings:
+                report(warnings.pop(0))
+
             try:
-                runner.run_typed(_read_commands(connection))
+                runner.run_typed(_read_commands(connection, remember))
             except EOFError:
                 break
             except Error as error:
-                report(f"Error: {error}")
+                report(f"Error: {for_shell(str(error))}")
             except KeyboardInterrupt as interrupt:
-                notes = getattr(
-                    interrupt, "__notes__", ["A write that was sent may still be applied."]
-                )
-                report("\n".join(["\nInterrupted.", *notes]))
+                report("\n".join(["\nInterrupted.", *getattr(interrupt, "__notes__", [])]))
                 if connection.in_transaction:
                     connection.rollback()  # an interrupted transaction cannot continue
                     report("The transaction was rolled back.")
@@ -50,19 +68,38 @@ def interact(connection: Connection, printer: Printer) -> None:
         report("The input ended without COMMIT, so the transaction was rolled back.")
 
 
-def _read_commands(connection: Connection) -> list[Command]:
+def _start_line_editing(connection: Connection, stack: ExitStack) -> Callable[[str], None]:
+    """Return the function that adds an entry to the history."""
+    try:
+        from pyrqlite._cli.shell.line_editing import line_editing
+    except ImportError:  # there is no readline on Windows, whose console edits lines itself
+        return lambda _: None
+
+    return stack.enter_context(line_editing(connection))
+
+
+def _read_commands(connection: Connection, remember: Callable[[str], None]) -> list[Command]:
     """Read lines until they end with a complete statement. Ctrl-C discards them.
 
     Raises EOFError if the user ends the session.
     """
     reader = ScriptReader("<typed>")
     prompt = "rqlite*> " if connection.in_transaction else "rqlite> "
+    typed = []
     commands = []
     try:
         while True:
-            line = input(prompt)
-            commands += reader.feed(f"{line}\n".encode(errors="surrogateescape"))
+            # An entry from the history can have several lines.
+            for line in input(prompt).split("\n"):
+                typed.append(line)
+                if reader.is_between_statements:
+                    line = _without_alias(line)
+                elif line.strip() in (".quit", *_ALIASES):
+                    report("This line is part of an unfinished statement. Ctrl-C discards that.")
+                commands += reader.feed(f"{line}\n".encode(errors="surrogateescape"))
+
             if reader.has_quit:
+                typed.clear()
                 raise EOFError
             if reader.is_between_statements:
                 return commands
@@ -73,31 +110,17 @@ def _read_commands(connection: Connection) -> list[Command]:
     except UnicodeDecodeError as error:
         report(f"Error: {error}")
         return []
-
-
-@contextmanager
-def _history() -> Iterator[None]:
-    """Give `input` line editing, and keep its history between sessions."""
-    try:
-        import readline
-    except ImportError:  # the console of Windows edits lines itself
-        yield
-        return
-
-    path = os.path.expanduser(_HISTORY)
-    try:
-        # Statements can hold secrets.
-        os.close(os.open(path, os.O_CREAT | os.O_RDONLY, 0o600))
-        readline.read_history_file(path)
-    except OSError as error:
-        report(f"warning: cannot read the history in {path}: {error.strerror}")
-
-    readline.set_history_length(_HISTORY_LINES)
-    readline.parse_and_bind("tab: self-insert")  # pasted SQL must not complete file names
-    try:
-        yield
     finally:
-        try:
-            readline.write_history_file(path)
-        except OSError as error:
-            report(f"warning: cannot save the history in {path}: {error.strerror}")
+        remember("\n".join(typed))
+
+
+def _without_alias(line: str) -> str:
+    """Return our command for one of psql's. Raise ProgrammingError if there is none."""
+    word, _, arguments = line.strip().rstrip(";").partition(" ")
+    if word == r"\d" and not arguments:
+        return ".tables"
+    if command := _ALIASES.get(word.lower()):
+        return f"{command} {arguments}"
+    if word.startswith("\\"):
+        raise ProgrammingError(f"{word} is not supported: try {_EQUIVALENTS.get(word, '.help')}")
+    return line

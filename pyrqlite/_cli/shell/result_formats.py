@@ -1,25 +1,31 @@
 r"""Print query results.
 
-| value     | table   | csv     | json               | list    |
-|-----------|---------|---------|--------------------|---------|
-| NULL      | `NULL`  | nothing | `null`             | nothing |
-| no text   | `''`    | `""`    | `""`               | nothing |
-| a blob    | `X'FF'` | `X'FF'` | `{"base64": "/w=="}` | `X'FF'` |
+| value   | table   | csv     | json                 | the others           |
+|---------|---------|---------|----------------------|----------------------|
+| NULL    | `NULL`  | nothing | `null`               | nothing              |
+| no text | `''`    | `""`    | `""`                 | nothing              |
+| a blob  | `X'FF'` | `X'FF'` | `{"base64": "/w=="}` | `X'FF'`              |
 
-A table and CSV quote any text that looks like one of those. `list` is the `sqlite3` shell's format.
+A table quotes any text that looks like one of those. CSV quotes all text, so that `.import` can read
+each value back. The others are as in the `sqlite3` shell.
 """
 
+import csv
+import io
 import os
 import re
 import sys
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from itertools import chain, islice
+from typing import Any
 
 from apsw.unicode import text_width
 
 from pyrqlite._cli.commands.changes import json_object, json_value
 from pyrqlite._cli.terminal_text import one_line, printable
 from pyrqlite._sql.identifiers import quote_string
+from pyrqlite.errors import OperationalError
 
 type Row = Sequence[object]
 
@@ -27,23 +33,83 @@ type Row = Sequence[object]
 _MEASURED_ROWS = 1000
 # One long value must not pad all the others.
 _MAX_PADDED_WIDTH = 200
+_HEADER_LINES = {"table": 2, "csv": 1}
 _AMBIGUOUS_CELL = re.compile(r"|NULL|X?'.*'| .*|.* ", re.DOTALL)
-_NEEDS_CSV_QUOTES = re.compile(r"""[",\r\n]|\A(?:X'|\Z)""")
+
+
+@dataclass
+class _Literal:
+    """A value that is printed as `text`, without the quotes that a string would get."""
+
+    text: str
+
+    def __str__(self) -> str:
+        return self.text
 
 
 class Printer:
-    """Writes to standard output in the format `mode`. `is_closed` is true once its reader has gone."""
+    """Writes results to standard output, or to the file of `.output` or `.once`.
 
-    def __init__(self, mode: str) -> None:
+    Attributes:
+        mode: A key of `FORMATS`.
+        null_value: The text for NULL, or None for the format's own.
+        has_headers: Whether results begin with their columns' names, or None for the format's rule.
+        has_counts: Whether each write is followed by its number of rows.
+        has_timer: Whether each statement is followed by its duration.
+        is_closed: Whether the reader of standard output has gone.
+    """
+
+    def __init__(self, mode: str, *, has_counts: bool = False) -> None:
         self.mode = mode
+        self.null_value: str | None = None
+        self.has_headers: bool | None = None
+        self.has_counts = has_counts
+        self.has_timer = False
         self.is_closed = False
+        self._path: str | None = None
+        self._is_once = False
+
+    def redirect(self, path: str | None, *, is_once: bool = False) -> None:
+        """Empty a file and send results to it. None selects standard output."""
+        if path is not None:
+            _write_file(path, "w", [])
+        self._path = path
+        self._is_once = is_once
+
+    def end_once(self) -> None:
+        """Return to standard output if the file was meant for one result."""
+        if self._is_once:
+            self.redirect(None)
 
     def print_rows(self, columns: Sequence[str], rows: Iterable[Row]) -> None:
         """Print a result."""
-        self.print_lines(FORMATS[self.mode](columns, iter(rows)))
+        if self.null_value is not None and self.mode != "json":
+            null = _Literal(self.null_value)
+            rows = ([null if value is None else value for value in row] for row in rows)
+        if self.has_headers and self.mode in ("list", "tabs"):
+            rows = chain([columns], rows)
+
+        lines = FORMATS[self.mode](columns, iter(rows))
+        if self.has_headers is False:
+            lines = islice(lines, _HEADER_LINES.get(self.mode, 0), None)
+        self.print_lines(lines)
+
+    def print_count(self, verb: str, count: int) -> None:
+        """Print how many rows a write has changed, if a person is watching."""
+        if self.has_counts:
+            self.print_status([f"{verb} {count}"])
 
     def print_lines(self, lines: Iterable[str]) -> None:
-        """Print text. A terminal gets no control characters, whereas a file gets the exact text."""
+        """Print text where results go."""
+        path = self._path
+        self.end_once()
+        if path is None:
+            self.print_status(lines)
+        else:
+            _write_file(path, "a", lines)
+
+    def print_status(self, lines: Iterable[str]) -> None:
+        """Print text to standard output. A terminal gets no control characters."""
         if sys.stdout.isatty():
             lines = map(printable, lines)
 
@@ -58,14 +124,48 @@ class Printer:
             self.is_closed = True
 
 
+def _write_file(path: str, mode: str, lines: Iterable[str]) -> None:
+    try:
+        with open(os.path.expanduser(path), mode, encoding="utf-8", newline="\n") as file:
+            file.writelines(f"{line}\n" for line in lines)
+    except OSError as error:
+        raise OperationalError(f"cannot write {path}: {error.strerror}") from error
+
+
+def query_plan(rows: Iterable[Sequence[Any]]) -> Iterator[str]:
+    """Yield the rows of EXPLAIN QUERY PLAN as a tree.
+
+    >>> for line in query_plan([(1, 0, 0, "MERGE"), (2, 1, 0, "LEFT"), (3, 0, 0, "SORT")]):
+    ...     print(line)
+    QUERY PLAN
+    |--MERGE
+    |  `--LEFT
+    `--SORT
+    """
+    rows = list(rows)
+    last_children = {parent: node for node, parent, _, _ in rows}
+    indents: dict[int, str] = {}
+
+    yield "QUERY PLAN"
+    for node, parent, _, detail in rows:
+        indent = indents.get(parent, "")
+        is_last = last_children[parent] == node
+        indents[node] = indent + ("   " if is_last else "|  ")
+        yield indent + ("`--" if is_last else "|--") + one_line(detail)
+
+
+def _widths(names: Sequence[str], rows: Iterable[Iterable[str]]) -> list[int]:
+    widths = [text_width(name) for name in names]
+    for cells in rows:
+        for place, cell in enumerate(cells):
+            widths[place] = max(widths[place], min(text_width(cell), _MAX_PADDED_WIDTH))
+    return widths
+
+
 def _table(columns: Sequence[str], rows: Iterator[Row]) -> Iterator[str]:
     names = [one_line(name) for name in columns]
     first_rows = list(islice(rows, _MEASURED_ROWS))
-    widths = [text_width(name) for name in names]
-    for row in first_rows:
-        for place, value in enumerate(row):
-            width = min(text_width(_table_cell(value)), _MAX_PADDED_WIDTH)
-            widths[place] = max(widths[place], width)
+    widths = _widths(names, (map(_table_cell, row) for row in first_rows))
 
     def line(cells: Iterable[str], values: Row) -> str:
         padded = []
@@ -84,7 +184,7 @@ def _table_cell(value: object) -> str:
     if value is None:
         return "NULL"
     if not isinstance(value, str):
-        return _plain(value)
+        return one_line(_plain(value))
 
     if _AMBIGUOUS_CELL.fullmatch(value):
         value = quote_string(value)
@@ -92,15 +192,12 @@ def _table_cell(value: object) -> str:
 
 
 def _csv(columns: Sequence[str], rows: Iterator[Row]) -> Iterator[str]:
-    # The csv module cannot write NULL and empty text differently before Python 3.12.
     for row in chain([columns], rows):
-        yield ",".join(map(_csv_field, row))
-
-
-def _csv_field(value: object) -> str:
-    if isinstance(value, str) and _NEEDS_CSV_QUOTES.search(value):
-        return '"' + value.replace('"', '""') + '"'
-    return _plain(value)
+        fields = [_Literal(_plain(value)) if isinstance(value, bytes) else value for value in row]
+        line = io.StringIO()
+        if fields not in ([None], [_Literal("")]):  # the csv module refuses to write an empty line
+            csv.writer(line, quoting=csv.QUOTE_STRINGS, lineterminator="").writerow(fields)
+        yield line.getvalue()
 
 
 def _json(columns: Sequence[str], rows: Iterator[Row]) -> Iterator[str]:
@@ -121,6 +218,40 @@ def _list(columns: Sequence[str], rows: Iterator[Row]) -> Iterator[str]:
         yield "|".join(map(_plain, row))
 
 
+def _tabs(columns: Sequence[str], rows: Iterator[Row]) -> Iterator[str]:
+    for row in rows:
+        yield "\t".join(map(_plain, row))
+
+
+def _line(columns: Sequence[str], rows: Iterator[Row]) -> Iterator[str]:
+    names = [one_line(name) for name in columns]
+    width = max(5, *map(text_width, names))
+    for number, row in enumerate(rows):
+        if number:
+            yield ""
+        for name, value in zip(names, row, strict=True):
+            yield f"{' ' * (width - text_width(name))}{name} = {_plain(value)}"
+
+
+def _markdown(columns: Sequence[str], rows: Iterator[Row]) -> Iterator[str]:
+    def cells_of(row: Row) -> list[str]:
+        return [one_line(_plain(value)).replace("|", r"\|") for value in row]
+
+    def line(cells: Iterable[str]) -> str:
+        pairs = zip(cells, widths, strict=True)
+        padded = (cell + " " * (width - text_width(cell)) for cell, width in pairs)
+        return f"| {' | '.join(padded)} |"
+
+    names = cells_of(columns)
+    first_rows = [cells_of(row) for row in islice(rows, _MEASURED_ROWS)]
+    widths = _widths(names, first_rows)
+
+    titles = zip(names, widths, strict=True)
+    yield line(" " * ((width - text_width(name)) // 2) + name for name, width in titles)
+    yield f"|{'|'.join('-' * (width + 2) for width in widths)}|"
+    yield from map(line, chain(first_rows, map(cells_of, rows)))
+
+
 def _plain(value: object) -> str:
     if value is None:
         return ""
@@ -129,4 +260,12 @@ def _plain(value: object) -> str:
     return str(value)
 
 
-FORMATS = {"table": _table, "csv": _csv, "json": _json, "list": _list}
+FORMATS = {
+    "table": _table,
+    "csv": _csv,
+    "json": _json,
+    "list": _list,
+    "tabs": _tabs,
+    "line": _line,
+    "markdown": _markdown,
+}

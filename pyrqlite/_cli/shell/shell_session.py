@@ -12,14 +12,16 @@ from typing import Any
 
 from pyrqlite._cli.shell.prompt import interact
 from pyrqlite._cli.shell.result_formats import Printer
+from pyrqlite._cli.shell.shell_messages import for_shell, redirect_warnings
 from pyrqlite._cli.shell.shell_runner import ShellRunner
+from pyrqlite._cli.terminal_text import report
 from pyrqlite._cli.termination import interrupt_on_termination
 from pyrqlite._runtime.frames import hides_locals
 from pyrqlite.admin._backup import raft_log
 from pyrqlite.admin._sql_files.pipe_input import file_parts, input_parts
 from pyrqlite.admin._sql_files.script_reader import Command, read_commands
 from pyrqlite.connection import Connection
-from pyrqlite.errors import PerformanceWarning
+from pyrqlite.errors import Error, PerformanceWarning
 from pyrqlite.hooks import sqlite3_hooks, transaction_hooks
 from pyrqlite.options import Options
 
@@ -60,29 +62,43 @@ def run_shell(options: Options[Any], arguments: argparse.Namespace) -> None:
         else:
             sys.stdout.reconfigure(encoding="utf-8", newline="\n")  # values stay exact on Windows
 
-    if arguments.sql and arguments.script:
+    if arguments.sql and arguments.command:
+        arguments.parser.error("give -c before each statement, or before none")
+    texts = arguments.sql or arguments.command
+    if texts and arguments.script:
         arguments.parser.error("give either SQL or a file. To combine them, use .read FILE as SQL")
 
     max_bytes = math.inf if options.resolved().is_embedded else raft_log.MAX_LOAD_BYTES
     with ExitStack() as stack:
         parts: Iterable[Iterable[Command]] | None = None
-        if arguments.sql:
-            parts = [_commands_in(arguments.sql)]
+        if texts:
+            parts = [_commands_in(texts)]
         elif arguments.script not in (None, "-"):
             file = stack.enter_context(open(arguments.script, "rb"))
             parts = file_parts(file, arguments.script, max_bytes)
         elif arguments.script or arguments.single_transaction or not sys.stdin.isatty():
             parts = input_parts(max_bytes)
 
-        printer = Printer(arguments.mode)
+        printer = Printer(arguments.mode, has_counts=sys.stdout.isatty())
         connection = stack.enter_context(shell_connection(options))
+        if arguments.readonly:
+            connection._session.state.make_read_only()
+            connection._session.state.writes_own_tables = False
+
         if parts is None:
-            interact(connection, printer)
+            held: list[str] = []
+            with redirect_warnings(held.append):
+                interact(connection, printer, held)
             return
 
-        with interrupt_on_termination():
-            runner = ShellRunner(connection, printer)
-            runner.run_file(parts, is_atomic=arguments.single_transaction)
+        try:
+            with interrupt_on_termination(), redirect_warnings(report):
+                runner = ShellRunner(connection, printer)
+                runner.run_file(parts, is_atomic=arguments.single_transaction)
+        except Error as error:
+            error.args = (for_shell(str(error)),)
+            error.__notes__ = [for_shell(note) for note in getattr(error, "__notes__", [])]
+            raise
 
 
 def _commands_in(texts: Sequence[str]) -> list[Command]:

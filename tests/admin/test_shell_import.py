@@ -1,0 +1,219 @@
+"""The shell's `.import`."""
+
+import io
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import pyrqlite
+from pyrqlite._cli import main
+from tests.support.clients import query
+
+STAR = "CREATE TABLE star (id INTEGER PRIMARY KEY, name TEXT UNIQUE, magnitude REAL)"
+CLEAN = 'id,name,magnitude\n1,"Vega, λ Lyr",0.03\n2,007,\n'
+ROWS = [(1, "Vega, λ Lyr", 0.03), (2, "007", None)]
+
+
+@pytest.fixture
+def db(server, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("RQLITE_URL", server.url)
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+        connection.execute(STAR)
+        yield connection
+
+
+def run_import(content, arguments="star"):
+    Path("in.csv").write_bytes(content.encode() if isinstance(content, str) else content)
+    return main(["shell", "-c", f".import in.csv {arguments}"])
+
+
+def tables(db):
+    return query(db, "SELECT name FROM sqlite_schema WHERE name IN ('star', 'new')")
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("content", "options"),
+    [
+        (CLEAN, "--csv"),
+        ("\ufeff" + CLEAN.replace("\n", "\r\n"), ""),
+        (CLEAN.replace("\n", "\r").rstrip(), ""),
+        (CLEAN.encode("utf-16"), "--encoding utf-16"),
+        ("id;name;magnitude\n1;Vega, λ Lyr;0.03\n;;\n\n2;007;\n", ""),
+        ("\n\t\t\nid\tname\tmagnitude\n1\tVega, λ Lyr\t0.03\n2\t007\t\n", ""),
+        ("sep=;\nid;name;magnitude\n1;Vega, λ Lyr;0.03\n2;007;\n", ""),
+        (CLEAN.replace("\n", ",\n"), ""),
+        ('id, name, magnitude\n1, "Vega, λ Lyr", 0.03\n2, 007, \n', ""),
+        ('Magnitude, NAME ,Id\n 3e-2,"Vega, λ Lyr",+1\n"",007,2.0\n', ""),
+        ('5" stars\n"a\nb";c;d\n1;Vega, λ Lyr;0.03\n2;007;\n', "--skip 2"),
+        (CLEAN.partition("\n")[2], "--skip 0"),
+    ],
+)
+def test_spellings_of_one_file(db, content, options):
+    assert run_import(content, f"star {options}") == 0
+    assert query(db, "SELECT * FROM star") == ROWS
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("content", "arguments", "message"),
+    [
+        (CLEAN + '3,"Mira,1\n4,Deneb,2\n', "star", "line 4: a quote is not closed"),
+        ('a,b\n"x\ny",1\n2\n', "new", "line 4: the number of fields is 1, but the header has 2"),
+        (CLEAN + "3,Mira,1,2\n", "star", "line 4: the number of fields is 4"),
+        ("Stars\n" + CLEAN, "star", "line 2: the number of fields is 3, but the header has 1"),
+        ("id,size\n1,2\n", "star", "line 1: star has no column 'size'"),
+        ("Stars\n\n" + CLEAN, "new", "title"),
+        ("Stars,,\n" + CLEAN, "new", "line 2: this row has a value for which the header has no"),
+        ("Stars\nToday\na;b\n1;2\n", "new", "line 3: the header has one column"),
+        ("a|b\n1|2\n", "new", "line 2: the header has one column"),
+        ("Stars\n" + CLEAN, "star --skip 1", "line 2: this is the header"),
+        ("a,b\n1,2\n", "star --skip 1", "line 2: the number of fields is 2, but the table has 3"),
+        ("id;magnitude\n1;1,2\n", "star", "line 2: '1,2' in the REAL column magnitude is not a"),
+        ("id\n1\nn/a\n", "star", "line 3: 'n/a' in the INTEGER column id is not a number"),
+        ("magnitude\nnan\n", "star", "is not a number"),
+        ("id\n1_0\n", "star", "is not a number"),
+        ("id\n1.000\n", "star", "ambiguous"),
+        ("id\n1.23457E+15\n", "star", "ambiguous"),
+        ("id\n9223372036854775808\n", "star", "too many digits"),
+        ("a;b,c\n1;2,5\n", "new", "could be commas or semicolons"),
+        ("a,A\n1,2\n", "new", "'A' twice"),
+        ('id," id"\n1,2\n', "star", "'id' twice"),
+        (",a\n1,2\n", "new", "column 1 has no name"),
+        ("a\nb\nä\n".encode("cp1252"), "new", "line 3: the text is not utf-8"),
+        (CLEAN.replace("λ", "a").encode("utf-16-le"), "new", "UTF-16"),
+        (CLEAN, "new --encoding klingon", "not a known text encoding"),
+        (CLEAN, "new --skip -1", "usage: .import"),
+        (CLEAN, "", "usage: .import"),
+        ("", "new", "no header"),
+        (CLEAN + "3,007,1\n", "star", "UNIQUE constraint failed: star.name"),
+    ],
+)
+def test_wrong_file_stores_nothing(db, capsys, content, arguments, message):
+    assert run_import(content, arguments) == 1
+
+    assert message in capsys.readouterr().err
+    assert query(db, "SELECT * FROM star") == []
+    assert tables(db) == [("star",)]
+
+
+def test_new_table_keeps_text(db, capsys):
+    note = "x" * 200_000
+
+    assert run_import(f'Title\nzip;"a ""b"", c"\n01234;{note}\n;\n1.50;\n', "new --skip 1") == 0
+
+    assert query(db, 'SELECT zip, "a ""b"", c" FROM new') == [("01234", note), ("1.50", None)]
+    assert query(db, "SELECT type FROM pragma_table_info('new')") == [("TEXT",), ("TEXT",)]
+    assert "left out: 1" in capsys.readouterr().err
+
+
+def test_one_column(db, capsys):
+    assert run_import('\nemail\n a\n\n  \n""\n"b;c"\n\n', "new") == 0
+
+    assert query(db, "SELECT email FROM new") == [(" a",), ("",), ("b;c",)]
+    assert 'line 2 has named the columns of new: "email"' in capsys.readouterr().err
+
+
+def test_regular_delimiter_wins(db):
+    assert run_import("name;price, net\nAsh;1\nElm;2,5\n", "new") == 0
+    assert query(db, 'SELECT "price, net" FROM new') == [("1",), ("2,5",)]
+
+
+def test_decimal_column_takes_only_numbers(db):
+    db.execute("CREATE TABLE sale (day DATE, price DECIMAL(5, 2))")
+
+    assert run_import("day;price\n1.2.2020;1,5\n", "sale") == 1
+    assert run_import("day;price\n1.2.2020;1.234\n", "sale") == 0
+    assert query(db, "SELECT * FROM sale") == [("1.2.2020", 1.234)]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("columns", ["a", "a, b"])
+@pytest.mark.parametrize("target", ["new", "copy", "copy --skip 1"])
+def test_export_is_read_back(db, columns, target):
+    values = [None, "", " ", "NULL", b"", b"\xff", "X'FF'", 'a;"b",\r\n\0\t', "7", 7, -(2**63)]
+    values += [0.1 + 0.2, 1e300, float("inf"), 2.0, None]
+    db.executescript(f"CREATE TABLE source (a, b); CREATE TABLE copy ({columns})")
+    db.executemany("INSERT INTO source VALUES (?, ?)", zip(values, values[::-1], strict=True))
+
+    export = [".mode csv", ".once out.csv", f"SELECT {columns} FROM source"]
+    assert main(["shell", *export, f".import out.csv {target}"]) == 0
+
+    copied = query(db, f"SELECT * FROM {target.split()[0]}")
+    assert repr(copied) == repr(query(db, f"SELECT {columns} FROM source"))
+
+
+def test_generated_and_omitted_columns(db):
+    db.execute("CREATE TABLE box (side INT, area INT AS (side * side), unit TEXT DEFAULT 'm')")
+
+    assert run_import("area,side\n?,2\n", "box") == 0
+    assert run_import("3,cm\n", "box --skip 0") == 0
+    assert query(db, "SELECT * FROM box") == [(2, 4, "m"), (3, 9, "cm")]
+
+
+@pytest.mark.parametrize("limit", ["MAX_BYTES", "MAX_LINES"])
+def test_large_file_is_refused(db, capsys, monkeypatch, limit):
+    monkeypatch.setattr(f"pyrqlite._cli.shell.csv_reader.{limit}", 2)
+
+    assert run_import(CLEAN) == 1
+    assert "Split it" in capsys.readouterr().err
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("conflict", ["ABORT", "FAIL", "ROLLBACK"])
+def test_error_in_the_last_row_stores_nothing(db, conflict):
+    names = "".join(f"{number}\n" for number in range(2500))
+    db.execute(f"CREATE TABLE tag (name UNIQUE ON CONFLICT {conflict})")
+
+    assert run_import(f"name\n{names}0\n", "tag") == 1
+    assert query(db, "SELECT * FROM tag") == []
+
+
+def test_failed_import_leaves_a_typed_transaction_open(db, capsys, monkeypatch, tmp_path):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    Path("good.csv").write_text(CLEAN, encoding="utf-8")
+    Path("bad.csv").write_text("name\nMira\n007\n")
+    keyboard = io.StringIO("BEGIN;\n.import good.csv star\n.import bad.csv star\nCOMMIT;\n")
+    keyboard.isatty = lambda: True
+    monkeypatch.setattr("sys.stdin", keyboard)
+
+    assert main(["shell"]) == 0
+
+    assert "Error: UNIQUE constraint failed: star.name\n" in capsys.readouterr().err
+    assert query(db, "SELECT * FROM star") == ROWS
+
+
+def test_script_counts_an_import_as_a_write(db, capsys):
+    Path("in.csv").write_text(CLEAN, encoding="utf-8")
+    script = [".import in.csv new", "SELECT nope"]
+
+    assert main(["shell", "--single-transaction", *script]) == 1
+    assert "nothing was applied" in capsys.readouterr().err
+    assert tables(db) == [("star",)]
+
+    assert main(["shell", *script]) == 1
+    assert "the statements before it were applied" in capsys.readouterr().err
+    assert len(query(db, "SELECT * FROM new")) == 2
+
+
+def test_foreign_keys(fk_server, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("RQLITE_URL", fk_server)
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as db:
+        db.executescript("""
+            CREATE TABLE staff (id INTEGER PRIMARY KEY, boss INTEGER REFERENCES Staff);
+            CREATE TABLE desk (owner INTEGER REFERENCES staff);
+        """)
+
+        assert run_import("id,boss\n1,2\n2,3\n", "staff") == 1
+        assert run_import("id,boss\n1,2\n2,\n", "staff") == 0
+        assert run_import("owner\n1\n3\n", "desk") == 1
+
+        # Dropping a parent turns the keys off, so the imported rows must be checked afterwards.
+        rebuild = "BEGIN; DROP TABLE staff; CREATE TABLE staff (id INTEGER PRIMARY KEY)"
+        assert main(["shell", rebuild, ".import in.csv desk", "COMMIT"]) == 1
+
+        assert query(db, "SELECT * FROM staff") == [(1, 2), (2, None)]
+        assert query(db, "SELECT * FROM desk") == []
