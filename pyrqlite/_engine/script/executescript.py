@@ -45,7 +45,7 @@ from pyrqlite._engine.script.script_inserts import run_next
 from pyrqlite._engine.script.script_planner import write_script
 from pyrqlite._engine.script_position import ScriptPosition
 from pyrqlite._engine.transaction_control import commit_open
-from pyrqlite._plan.effects.dump_order import filled_before_parents
+from pyrqlite._plan.effects.dump_order import filled_before_parents, filled_by_export
 from pyrqlite._plan.effects.pragma_effects import (
     RECURSION,
     depends_on_settings,
@@ -53,7 +53,7 @@ from pyrqlite._plan.effects.pragma_effects import (
 )
 from pyrqlite._plan.plan import plan
 from pyrqlite._protocol.error_mapping import RandomRowsError
-from pyrqlite._protocol.foreign_keys import check_foreign_keys, raise_violation
+from pyrqlite._protocol.foreign_keys import check_foreign_keys, check_related_keys, raise_violation
 from pyrqlite._sql import tree
 from pyrqlite._sql.dump_forms import split_dump
 from pyrqlite._sql.identifiers import quote_string
@@ -356,24 +356,31 @@ def _send(
     settings: Sequence[Set[str]],
     options: CallOptions,
     on_failure: Callable[[int], None],
+    export: Set[str] = frozenset(),
 ) -> Flow[CursorResult]:
     """Send statements in one request, disabling foreign keys if necessary.
 
     `settings` lists the PRAGMAs enabled for each statement. If the server reports which statement
-    has failed, `on_failure` is called with its index.
+    has failed, `on_failure` is called with its index. `export` has the tables of an export of rows
+    that has failed with foreign keys on, perhaps only because a child precedes its parent.
     """
     if (yield from can_skip(session, kept, options.timeout)):
         return CursorResult()
     yield from _check_logged(session, kept)
 
-    has_foreign_keys_off = yield from needs_foreign_keys_off(session, session.transaction, kept)
+    has_foreign_keys_off = bool(export) or (
+        yield from needs_foreign_keys_off(session, session.transaction, kept)
+    )
     foreign_keys = False if has_foreign_keys_off else None
     options = replace(options, queue=False, wait=False, foreign_keys=foreign_keys)
     if has_foreign_keys_off:
         session.note_skipped_action()
 
     checks = []
-    if (
+    if export:
+        names = [quote_string(table) for table in export]
+        checks = [parse(check_related_keys(names, names))]
+    elif (
         has_foreign_keys_off
         and session.state.foreign_keys is None
         and session.foreign_keys is not False
@@ -382,9 +389,8 @@ def _send(
         # The application did not disable foreign keys, so check them after loading the dump.
         tables = map(quote_string, filled_before_parents(kept))
         checks = [parse(check_foreign_keys(table)) for table in tables]
-        kept = [*kept, *checks]
 
-    flow = write_script(session, kept, options, settings, on_failure)
+    flow = write_script(session, [*kept, *checks], options, settings, on_failure)
     flow = classify_script_error(session, kept, flow)
     try:
         return (yield from flow)
@@ -393,6 +399,11 @@ def _send(
             raise
     except DatabaseError as error:
         raise_violation(str(error))
+        is_orphan = error.sqlite_errorname == "SQLITE_CONSTRAINT_FOREIGNKEY"
+        if is_orphan and not has_foreign_keys_off and session.state.foreign_keys is None:
+            schema = yield from current_schema(session)
+            if schema is not None and (export := filled_by_export(kept, schema)):
+                return (yield from _send(session, kept, settings, options, on_failure, export))
         raise
 
     # Nothing was applied. A transaction can read the rows, and give each its own random value.

@@ -7,7 +7,11 @@ the caller must turn them off for the script.
 
 from collections.abc import Sequence
 
+from pyrqlite._plan.binding.cascades import consequences, own_changes
+from pyrqlite._plan.effects.foreign_key_uses import may_change_children
 from pyrqlite._sql import tree
+from pyrqlite._sql.dump_forms import SCRATCH_TABLE
+from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 
 
@@ -57,3 +61,30 @@ def filled_before_parents(statements: Sequence[Statement]) -> list[str]:
     if not has_child_before_parent:
         return []
     return [name for name, referenced in parents.items() if referenced]
+
+
+def filled_by_export(statements: Sequence[Statement], schema: Schema) -> set[str]:
+    """Return the folded names of the tables that an export of rows fills, or none for other scripts.
+
+    Such an export only inserts rows, and so runs no ON DELETE or ON UPDATE action. The tables include
+    those that its triggers write.
+    """
+    inserts = {}
+    for statement in statements:
+        node = statement.tree
+        match node:
+            case tree.Insert() | tree.Delete() if node.target.name.folded.startswith("sqlite_"):
+                continue
+            case tree.CreateTable(name=name) | tree.Drop(name=name) if name.folded == SCRATCH_TABLE:
+                continue
+            case tree.Insert(target=tree.Target(name), resolution=resolution, upserts=upserts) if (
+                not upserts
+            ):
+                inserts[name.folded, resolution] = statement
+            case _ if statement.verb not in ("ANALYZE", "PRAGMA"):
+                return set()
+
+    if any(may_change_children(insert, schema) for insert in inserts.values()):
+        return set()
+    changes = [change for insert in inserts.values() for change in own_changes(insert, schema)]
+    return {change.table for change in consequences(schema, changes)}
