@@ -1,7 +1,44 @@
 """Examine and complete the text of a single statement, for SQL files and dumps."""
 
+import re
+from contextlib import closing
+
 from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite._sql.tokenizer import TokenKind
+
+_SYNTAX_ERRORS = ("near ", "unrecognized token", "incomplete input", "all VALUES must have")
+_MAY_TAKE_EFFECT = re.compile("PRAGMA|EXPLAIN", re.IGNORECASE)
+# SQLite looks a few tokens ahead, so an error this close to a cut may be due to the cut.
+_CUT_MARGIN = 100
+
+
+def syntax_error(sql: str, *, is_cut: bool = False) -> str | None:
+    """Return the syntax error that SQLite finds in a statement, which costs little memory.
+
+    If `is_cut`, `sql` is only the beginning of the statement.
+
+    >>> syntax_error("id,name"), syntax_error("DELETE FROM missing")
+    ('near "id": syntax error', None)
+    """
+    import apsw
+
+    if _MAY_TAKE_EFFECT.match(sql):  # SQLite applies a PRAGMA while it compiles it
+        return None
+
+    with closing(apsw.Connection(":memory:")) as empty:
+        try:
+            empty.execute(sql, explain=1).close()
+        except apsw.BindingsError:
+            return None
+        except apsw.SQLError as error:
+            message = str(error)
+            offset = getattr(error, "error_offset", -1)  # the stubs of apsw lack it
+        else:
+            return None
+
+    if is_cut and not 0 <= offset < len(sql.encode()) - len(message.encode()) - _CUT_MARGIN:
+        return None
+    return message.splitlines()[0][:200] if message.startswith(_SYNTAX_ERRORS) else None
 
 
 def is_complete(sql: str) -> bool:

@@ -2,35 +2,53 @@
 
 A file is one part. So is a pipe, unless its writer pauses: that writer may be waiting for a result,
 or may send statements for hours, so the commands that have arrived must run. A part also ends once it
-has more than `max_bytes`, so that a dump which is too large is refused before it fills the memory.
+has more than `max_bytes`. A dump cannot run in parts, so a larger one is refused, by its beginning.
 """
 
 import io
+import os
 import queue
 import sys
 import threading
 import time
 from collections.abc import Iterable, Iterator
 from itertools import chain
+from typing import BinaryIO
 
 from pyrqlite.admin._sql_files.script_digest import digest
+from pyrqlite.admin._sql_files.script_file import ScriptFile, parse_script
 from pyrqlite.admin._sql_files.script_progress import ScriptProgress
-from pyrqlite.admin._sql_files.script_reader import Command, ScriptReader, read_commands
-from pyrqlite.admin._sql_files.script_runner import has_output
+from pyrqlite.admin._sql_files.script_reader import Command, FileReader, lines_of, read_commands
+from pyrqlite.admin._sql_files.script_runner import has_output, is_dump
+from pyrqlite.errors import ProgrammingError
 
 _NAME = "<stdin>"
 # The seconds that a part waits for more input in total, and at most after a query.
 _WAIT = 0.5
 _WAIT_AFTER_QUERY = 0.02
+# So much of a file shows whether it is a dump.
+_HEAD_BYTES = 1_000_000
 
 
-def file_parts(
-    lines: Iterable[bytes], source: str, max_bytes: float
-) -> Iterator[Iterator[Command]]:
-    """Yield the commands of a file, up to its `.quit`. Read each part before the next."""
-    commands = read_commands(lines, source)
-    for first in commands:
-        yield _up_to(max_bytes, chain([first], commands))
+def file_parts(file: BinaryIO, source: str, max_bytes: float) -> Iterator[Iterator[Command]]:
+    """Return the commands of a file, up to its `.quit`. Read each part before the next."""
+    commands = read_commands(file, source)
+    size = os.fstat(file.fileno()).st_size
+    if size > max_bytes:
+        head = list(_up_to(min(_HEAD_BYTES, max_bytes), commands))
+        _refuse_dump(head, f"{source} has {size:,} bytes", max_bytes)
+        commands = chain(head, commands)
+    return (_up_to(max_bytes, chain([first], commands)) for first in commands)
+
+
+def _refuse_dump(head: Iterable[Command], size: str, max_bytes: float) -> None:
+    steps = [step for step in parse_script(head).steps if not step.command.is_dot_command]
+    if is_dump(ScriptFile(steps)):
+        raise ProgrammingError(
+            f"{size}, and loading more than {max_bytes:,} can stop the cluster. Nothing was sent. "
+            "Split the script, or build a SQLite file from it and restore that file. `pyrqlite "
+            "load` lists the commands for that, and sends the script anyway with --force"
+        )
 
 
 def _up_to(max_bytes: float, commands: Iterable[Command]) -> Iterator[Command]:
@@ -43,13 +61,12 @@ def _up_to(max_bytes: float, commands: Iterable[Command]) -> Iterator[Command]:
 
 
 def input_parts(max_bytes: float) -> Iterator[Iterable[Command]]:
-    """Yield the commands on standard input, which is read as UTF-8 whatever the locale is."""
+    """Return the commands on standard input, which is read as UTF-8 whatever the locale is."""
     if not isinstance(sys.stdin, io.TextIOWrapper):  # a caller of `dbshell` has replaced it
-        yield from file_parts((line.encode() for line in sys.stdin), _NAME, max_bytes)
-    elif sys.stdin.seekable():
-        yield from file_parts(sys.stdin.buffer, _NAME, max_bytes)
-    else:
-        yield from _pipe_parts(sys.stdin.fileno(), max_bytes)
+        return iter([read_commands((line.encode() for line in sys.stdin), _NAME)])
+    if sys.stdin.seekable():
+        return file_parts(sys.stdin.buffer, _NAME, max_bytes)
+    return _pipe_parts(sys.stdin.fileno(), max_bytes)
 
 
 def _pipe_parts(descriptor: int, max_bytes: float) -> Iterator[list[Command]]:
@@ -57,8 +74,9 @@ def _pipe_parts(descriptor: int, max_bytes: float) -> Iterator[list[Command]]:
     lines: queue.Queue[bytes | OSError] = queue.Queue(10_000)
     threading.Thread(target=_read_lines, args=(descriptor, lines), daemon=True).start()
 
-    reader = ScriptReader(_NAME)
+    reader = FileReader(_NAME)
     part = _Part()
+    is_first = True
     while not reader.has_quit:
         try:
             line: bytes | OSError | None = lines.get_nowait()
@@ -72,8 +90,12 @@ def _pipe_parts(descriptor: int, max_bytes: float) -> Iterator[list[Command]]:
 
         if line is not None:
             part.add(reader.feed(line))
+        if is_first and part.size > max_bytes:
+            head = _up_to(min(_HEAD_BYTES, max_bytes), part.commands)
+            _refuse_dump(head, f"{_NAME} is too long", max_bytes)
         if line is None or part.size > max_bytes:
             yield part.commands
+            is_first = False
             part = _Part()
 
     yield part.commands + reader.finish()
@@ -83,7 +105,7 @@ def _read_lines(descriptor: int, lines: queue.Queue[bytes | OSError]) -> None:
     try:
         # Python could not exit while a thread holds the lock of `sys.stdin`.
         with open(descriptor, "rb", closefd=False) as pipe:
-            for line in pipe:
+            for line in lines_of(pipe):
                 lines.put(line)
     except OSError as error:
         lines.put(error)

@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from pyrqlite._sql.statement import Statement, parse, parse_once
+from pyrqlite.admin._sql_files.early_refusal import LONG_BYTES, refuse_invalid
 from pyrqlite.admin._sql_files.script_reader import Command
 from pyrqlite.admin._sql_files.script_repeats import Repeats
 from pyrqlite.errors import Error
@@ -174,6 +175,9 @@ def _find_models(
             yield command, number, head.end()
             continue
 
+        if len(sql) > LONG_BYTES and not command.is_dot_command:
+            refuse_invalid(command.place, sql)
+
         number = len(models)
         if (head or _CHANGE.match(sql)) and _LARGE_DIGITS not in sql:
             if head:
@@ -187,25 +191,33 @@ def _find_models(
 
 
 def _without_values(sql: bytes, start: int) -> bytes:
-    """Put 1 for each literal that is a whole value in the rows after `start`.
+    """Put 1 for each literal that is a whole value in the rows after `start`, and drop equal rows.
 
-    >>> _without_values(b"(7, date('now')), ('a', 2 + 3) RETURNING abs(5)", 0)
-    b"(1, date('now')), (1, 2 + 3) RETURNING abs(5)"
+    >>> _without_values(b"(7, date('now')), ('a', 2 + 3), (8, 2 + 3) RETURNING abs(5)", 0)
+    b"(1, date('now')),(1, 2 + 3) RETURNING abs(5)"
     """
-    parts: list[bytes] = []
-    copied = 0
+    rows: dict[bytes, None] = {}
+    parts: list[bytes] = []  # of the current row
+    copied = start
+    end = start
     depth = 0
     for item in _ITEM.finditer(sql, start):
         if item[0] == b"(":
+            if depth == 0:
+                copied = item.start()
             depth += 1
         elif depth == 0:
             break
         elif item[0] == b")":
             depth -= 1
+            if depth == 0:
+                end = item.end()
+                rows[b"".join([*parts, sql[copied:end]])] = None
+                parts = []
         elif depth == 1 and item["literal"]:
             parts += (sql[copied : item.start()], b"1")
             copied = item.end()
-    return b"".join([*parts, sql[copied:]])
+    return sql[:start] + b",".join(rows) + sql[end:]
 
 
 def _copy_nulls(rows: set[bytes], model: list[bytes]) -> None:

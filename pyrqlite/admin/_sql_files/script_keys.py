@@ -10,25 +10,33 @@ action. Until the file sets the PRAGMA itself, the first matching row applies to
 | drops a table that others refer to        | off and checked | DROP TABLE deletes child rows  |
 | may run an ON DELETE or ON UPDATE action  | on              | a DELETE does not cascade      |
 | fills no child table before its parent    | on              |                                |
-| is short, and creates no parent table     | deferred        | older orphans fail the check   |
+| is short, and creates no parent table     | deferred        | the check reads whole tables   |
+| creates none, and meets older orphans     | deferred        | those orphans fail the check   |
 | does anything else                        | off and checked | a sound export is refused      |
 
-A checked group runs as one transaction, which fails if the tables that it has changed have orphans.
-Deferring the keys of a long group would make SQLite scan the child table for each parent row.
+A deferred or checked group runs as one transaction. The latter fails
+if the tables that it has changed have orphans. Deferring the keys of a long group would make SQLite
+scan the child table for each parent row.
 """
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
+from pyrqlite._database.delivery.send import send_statements
+from pyrqlite._database.state.session import Session
+from pyrqlite._protocol.endpoints import QUERY
 from pyrqlite._protocol.foreign_keys import check_related_keys, raise_violation
 from pyrqlite._sql import tree
+from pyrqlite._sql.dump_forms import SCRATCH_TABLE
 from pyrqlite._sql.identifiers import quote_string
 from pyrqlite._sql.pragmas.pragma_statements import pragma_kind, pragma_name, requested_setting
 from pyrqlite._sql.pragmas.pragma_table import PragmaKind
 from pyrqlite._sql.schema import Schema, reachable
 from pyrqlite._sql.statement import Statement, StatementKind
+from pyrqlite._transport.sans_io import Flow, RequestKind
 from pyrqlite.admin._sql_files.script_digest import Step, added_step, byte_size
+from pyrqlite.admin._sql_files.script_file import subject_of
 from pyrqlite.admin._sql_files.script_progress import (
     ScriptProgress,
     is_write,
@@ -55,6 +63,15 @@ class _Group:
     emptied: set[str] = field(default_factory=set)  # dropped parents that are new and empty
     has_action: bool = False
     has_child_first: bool = False
+    is_export: bool = True  # it only adds rows
+    awaited: set[str] = field(default_factory=set)  # parents that have no rows of their own so far
+    has_awaited_rows: bool = False
+
+    @property
+    def is_out_of_order(self) -> bool:
+        """Whether it fills a child table before its parent, and may do so without foreign keys."""
+        is_unsorted_export = self.is_export and self.has_awaited_rows
+        return (self.has_child_first or is_unsorted_export) and not self.has_action
 
 
 class _Tables:
@@ -91,6 +108,10 @@ class _Tables:
         """Note the effects of the group's next statement."""
         if statement.kind is StatementKind.DDL:
             self._define(statement.tree, group)
+        if isinstance(statement.tree, tree.Insert):
+            self._follow_export(statement.tree.target.name.folded, group)
+        elif subject := subject_of(statement):
+            group.is_export &= subject in ("sqlite_sequence", SCRATCH_TABLE)
 
         for write in self._writes_of(statement):
             name = write.target.name.folded
@@ -101,11 +122,18 @@ class _Tables:
                 continue
 
             group.emptied.discard(name)
-            # A row for an existing table that is committed by itself is not part of an export.
             if group.is_transaction or name in group.created:
                 group.needed |= self._parents[name].keys()
             if name in group.needed:
                 group.has_child_first = True
+
+    def _follow_export(self, name: str, group: _Group) -> None:
+        """Note an INSERT. A script that goes back and forth between tables has chosen its order."""
+        if name in group.awaited:
+            group.has_awaited_rows = True
+        group.awaited |= {
+            key for key in self._parents[name] if key == name or key not in group.written
+        }
 
     def _define(self, node: tree.AstNode, group: _Group) -> None:
         match node:
@@ -143,20 +171,28 @@ class _Tables:
                 self._add_key(node.name.folded, key.parent.folded, has_action=has_action)
 
     def _writes_of(self, statement: Statement) -> list[tree.Write]:
-        """Return a write, and the writes in all triggers of the tables that it may reach."""
+        """Return a write, and the writes in all triggers that it may fire."""
         if not isinstance(statement.tree, tree.Write):
             return []
 
-        def targets(name: str) -> list[str]:
-            return [write.target.name.folded for write in self._trigger_writes(name)]
+        def change(write: tree.Write) -> tuple[str, bool]:
+            return write.target.name.folded, self._may_remove_rows(write)
 
-        names = reachable([statement.tree.target.name.folded], targets)
-        return [statement.tree, *(write for name in names for write in self._trigger_writes(name))]
+        changes = reachable(
+            [change(statement.tree)], lambda each: map(change, self._trigger_writes(*each))
+        )
+        return [
+            statement.tree,
+            *(write for each in changes for write in self._trigger_writes(*each)),
+        ]
 
-    def _trigger_writes(self, name: str) -> Iterator[tree.Write]:
+    def _trigger_writes(self, name: str, may_remove_rows: bool) -> Iterator[tree.Write]:
         stored = [trigger.definition for trigger in self._schema.triggers_on(name)]
         for trigger in (*stored, *self._new_triggers[name]):
-            yield from (part for part in trigger.children() if isinstance(part, tree.Write))
+            if isinstance(trigger, tree.CreateTrigger) and (
+                may_remove_rows or trigger.event == "INSERT"
+            ):
+                yield from (part for part in trigger.children() if isinstance(part, tree.Write))
 
     def _may_remove_rows(self, write: tree.Write) -> bool:
         if not isinstance(write, tree.Insert) or write.resolution == "REPLACE" or write.upserts:
@@ -168,12 +204,13 @@ class _Tables:
 
 
 def with_key_switches(
-    steps: Sequence[Step], schema: Schema | None, is_enforced: bool | None
-) -> list[Step]:
+    session: Session, steps: Sequence[Step], schema: Schema | None
+) -> Flow[list[Step]]:
     """Add the steps that turn foreign keys off, check them, and turn them on again.
 
-    `is_enforced` is the connection's setting. If it is unknown, the keys stay off once they are off.
+    If the connection's setting is unknown, the keys stay off once they are off.
     """
+    is_enforced = session.foreign_keys
     tables = _Tables(schema)
     has_chosen = is_enforced is False
     result: list[Step] = []
@@ -193,21 +230,21 @@ def with_key_switches(
         if group.is_transaction:
             body = [step for step in body if key_choice(step) is None]
         must_be_off = bool(group.dropped_parents) or False in choices
-        is_out_of_order = group.has_child_first and not group.has_action
-        if has_chosen or not (must_be_off or is_out_of_order):
+        if has_chosen or not (must_be_off or group.is_out_of_order):
             result += body
-            continue
-
-        may_defer = group.is_transaction and group.created.isdisjoint(group.needed)
-        if may_defer and not must_be_off and byte_size(body) <= _MAX_DEFERRED_BYTES:
-            result += [first, added_step("PRAGMA defer_foreign_keys = ON", first), *body[1:]]
             continue
 
         if not group.is_transaction:
             body = [added_step("BEGIN", first), *body, added_step("COMMIT", last)]
+        children = map(quote_string, group.written)
+        check = check_related_keys(children, map(quote_string, group.may_lack_rows))
+
+        if not must_be_off and group.created.isdisjoint(group.needed):
+            if byte_size(body) <= _MAX_DEFERRED_BYTES or (yield from _fails(session, check)):
+                result += [body[0], added_step("PRAGMA defer_foreign_keys = ON", first), *body[1:]]
+                continue
+
         if is_enforced and last.statement.verb != "ROLLBACK" and not _begins_with_off(group):
-            children = map(quote_string, group.written)
-            check = check_related_keys(children, map(quote_string, group.may_lack_rows))
             body = [*body[:-1], added_step(check, last), body[-1]]
 
         result += [added_step(KEYS_OFF, first), *body]
@@ -217,6 +254,13 @@ def with_key_switches(
             result.append(added_step(KEYS_ON, last))
 
     return result
+
+
+def _fails(session: Session, check: str) -> Flow[bool]:
+    """Return whether a check of foreign keys fails even before the file runs."""
+    timeout = session.options.timeout
+    batch_result = yield from send_statements(session, QUERY, [check], timeout, RequestKind.READ)
+    return batch_result.results[0].error is not None
 
 
 def explain_check(error: DatabaseError, step: Step) -> DatabaseError:

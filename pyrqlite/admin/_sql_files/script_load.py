@@ -97,7 +97,7 @@ def plan_load(session: Session, script: ScriptFile) -> Flow[LoadPlan]:
     if not session.options.is_embedded:
         yield from list_versions(session.database, session.options.deadline, must_wait=True)
 
-    steps = with_key_switches(steps, schema, session.foreign_keys)
+    steps = yield from with_key_switches(session, steps, schema)
     guards = yield from check_statements(session, steps, schema)
     return LoadPlan(steps, guards, _may_merge_rows(session, steps, schema))
 

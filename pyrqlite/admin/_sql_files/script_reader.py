@@ -9,12 +9,19 @@ when it saved the file. It counts as a line end if this statement or an earlier 
 """
 
 import codecs
+import io
 import re
 from collections.abc import Iterable, Iterator
+from functools import partial
 from typing import NamedTuple
 
-from pyrqlite._sql.statement import split
 from pyrqlite._sql.statement_text import is_complete
+from pyrqlite.admin._sql_files.early_refusal import (
+    LONG_BYTES,
+    MAX_STATEMENT_BYTES,
+    SyntaxWatch,
+    refuse_other_format,
+)
 from pyrqlite.errors import ProgrammingError
 
 _QUOTED = rb"""'[^']*+'|"[^"]*+"|`[^`]*+`|\[[^\]]*+\]"""
@@ -29,7 +36,17 @@ _UP_TO_BARE_CR = re.compile(rb"""(?:[^'"`\[\r-]++|%s|--[^\r]*+|-)*+\r""" % _QUOT
 _MAY_HAVE_BODY = re.compile(rb"CREATE|EXPLAIN", re.IGNORECASE)
 # A dot command, or what the sqlite3 shell skips: a comment, or SQL Server's or Oracle's separator.
 _SHELL_LINE = re.compile(rb"(?is)(?:%s)?\s*+(?:(\..*)|#.*|go\s*|/\s*)" % codecs.BOM_UTF8)
-_QUIT_COMMANDS = (b".q", b".quit", b".exit")
+_END = re.compile(rb"%sEND\b" % _GAP.pattern, re.DOTALL | re.IGNORECASE)
+_MAX_TRIGGER_BYTES = 1_000_000
+_QUIT_COMMANDS = (b".q", b".quit", b".exit", b".exit 0")
+# Commands of the sqlite3 shell that only concern its own output, or what the driver does anyway.
+_WITHOUT_EFFECT = re.compile(
+    rb"\.(?:bail|binary|changes|crlf|crnl|databases|dbinfo|echo|eqp|explain|fullschema|lint|log"
+    rb"|progress|prompt|scanstats|separator|show|stats|timeout|trace|version|width"
+    rb"|dbconfig\s+(?:defensive|enable_qpsg|no_ckpt_on_close|stmt_scanstatus|trigger_eqp))(?!\S)"
+)
+# `.import` finds these separators by itself.
+_OTHER_SEPARATOR = re.compile(rb"""\.separator\s+(?!(["']?)(?:[,;\t]|\\t)\1(?:\Z|\s))""")
 
 
 class Command(NamedTuple):
@@ -59,7 +76,8 @@ class ScriptReader:
         self._count = 0
         self._has_crlf = False  # in the latest line that ends outside a string
         self._had_crlf = False  # between any two statements
-        self._parts: list[bytes] = []  # of the unfinished statement
+        self._text = io.BytesIO()  # of the unfinished statement
+        self._semicolon = 0  # the offset of its latest semicolon, if it is a trigger
         self._first_line = 0  # of the unfinished statement; 0 if there is none
         self._closer = b""  # what ends the unfinished string or comment
 
@@ -74,8 +92,6 @@ class ScriptReader:
             return self._feed_old_mac_file(line)
 
         self._count += 1
-        if line.startswith(b"SQLite format 3\0"):
-            raise ProgrammingError(f"{self._source} is a SQLite file, not SQL: use `pyrqlite load`")
         if b"\0" in line:
             raise self._not_text(self._count)
 
@@ -94,10 +110,11 @@ class ScriptReader:
             return []
 
         # An unfinished comment would swallow whatever is sent after the statement.
-        rest = b"".join(self._parts).rstrip().removesuffix(_CTRL_Z)
-        self._check_encoding(rest, self._first_line)
-        texts = split(f"{rest.decode()}\n")
-        return [self._command(self._first_line, text.encode()) for text in texts]
+        if self._closer == b"*/":
+            self._text.write(b" */")
+        text = self._text.getvalue().rstrip().removesuffix(_CTRL_Z)
+        self._check_encoding(text, self._first_line)
+        return [self._command(self._first_line, text)]
 
     def _dot_command(self, line: bytes) -> list[Command]:
         text = line.rstrip(b"; \t\r\n" + _CTRL_Z)
@@ -130,7 +147,7 @@ class ScriptReader:
             f"{self._source} is neither a SQLite file nor SQL in UTF-8: line {line} has a null "
             "character or an invalid byte. Only those forms are accepted, and `load` also takes "
             "them gzipped. The usual causes are UTF-16, which Windows PowerShell writes, a Windows "
-            "code page, a zip archive, and a damaged or encrypted database"
+            "code page, and a damaged or encrypted database"
         )
 
     def _scan(self, line: bytes) -> list[tuple[int, bytes]]:
@@ -156,26 +173,92 @@ class ScriptReader:
 
             character = line[position : position + 1]
             if character == b";":
-                self._parts.append(line[start:position])
+                self._append(line, start, position)
                 start = position
-                text = b"".join(self._parts)
-                self._check_encoding(text, self._first_line)
-                if not _MAY_HAVE_BODY.match(text) or is_complete(f"{text.decode()};"):
+                if text := self._end_statement():
                     statements.append((self._first_line, text))
-                    self._parts = []
                     self._first_line = 0
             elif character:
                 self._closer = _CLOSERS[character]
             position += len(self._closer) or 1
 
         if self._first_line:
-            self._parts.append(line[start:])
+            self._append(line, start, len(line))
         return statements
+
+    def _append(self, line: bytes, start: int, stop: int) -> None:
+        self._text.write(memoryview(line)[start:stop])
+
+    def _end_statement(self) -> bytes | None:
+        """Return the statement that a semicolon ends, or None in the body of a trigger."""
+        # Examining the whole body at each semicolon would take quadratic time.
+        if not self._semicolon or _END.match(self._text.getbuffer(), self._semicolon):
+            text = self._text.getvalue()
+            self._check_encoding(text, self._first_line)
+            if not _MAY_HAVE_BODY.match(text) or is_complete(f"{text.decode()};"):
+                self._text = io.BytesIO()
+                self._semicolon = 0
+                return text
+
+        self._semicolon = self._text.tell()
+        return None
 
     def _command(self, line: int, text: bytes) -> Command:
         if self._has_crlf or self._had_crlf:
             text = text.replace(b"\r\n", b"\n")
         return Command(self._source, line, text)
+
+
+class FileReader(ScriptReader):
+    """Reads what nobody types: skips commands that have no effect, and refuses other formats."""
+
+    def __init__(self, source: str) -> None:
+        super().__init__(source)
+        self._watch = SyntaxWatch(source)
+        self._has_other_separator = False
+
+    def feed(self, line: bytes) -> list[Command]:
+        if not self._count:
+            refuse_other_format(self._source, line)
+        if self._text.tell() + len(line) > MAX_STATEMENT_BYTES:
+            raise self._refusal(
+                f"a statement or line of more than {MAX_STATEMENT_BYTES:,} bytes. Unless a quote is "
+                "missing, build a SQLite file and load that"
+            )
+        return super().feed(line)
+
+    def finish(self) -> list[Command]:
+        if self._text.tell() > LONG_BYTES and self._closer not in (b"", b"*/"):
+            raise self._refusal("a statement with a quote that the file never closes")
+        return super().finish()
+
+    def _dot_command(self, line: bytes) -> list[Command]:
+        text = line.strip()
+        if text.startswith(b".separator"):
+            self._has_other_separator = bool(_OTHER_SEPARATOR.match(text))
+        if text.startswith(b".import") and self._has_other_separator:
+            raise ProgrammingError(
+                f"{self._source}, line {self._count}: .import reads only commas, semicolons and "
+                "tabs, so it cannot follow this file's .separator"
+            )
+        return [] if _WITHOUT_EFFECT.match(text.rstrip(b";")) else super()._dot_command(line)
+
+    def _append(self, line: bytes, start: int, stop: int) -> None:
+        size = self._text.tell()
+        super()._append(line, start, stop)
+        if size <= LONG_BYTES < self._text.tell():
+            self._watch.add_long(self._first_line, self._text.getvalue())
+        if self._semicolon > _MAX_TRIGGER_BYTES:
+            raise self._refusal(f"a trigger with no END within {_MAX_TRIGGER_BYTES:,} bytes")
+
+    def _end_statement(self) -> bytes | None:
+        if text := super()._end_statement():
+            self._watch.add(self._first_line, text)
+        return text
+
+    def _refusal(self, what: str) -> ProgrammingError:
+        line = self._first_line or self._count + 1
+        return ProgrammingError(f"{self._source}, line {line} begins {what}")
 
 
 def _end_of(pattern: re.Pattern[bytes], line: bytes, position: int) -> int:
@@ -184,10 +267,15 @@ def _end_of(pattern: re.Pattern[bytes], line: bytes, position: int) -> int:
     return match.end()
 
 
+def lines_of(file: io.IOBase) -> Iterator[bytes]:
+    """Yield the lines of a binary file, and no more of a line than is needed to refuse it."""
+    return iter(partial(file.readline, MAX_STATEMENT_BYTES + 1), b"")
+
+
 def read_commands(lines: Iterable[bytes], source: str) -> Iterator[Command]:
     """Yield the commands of a whole file, up to its `.quit`. `source` is its name in messages."""
-    reader = ScriptReader(source)
-    for line in lines:
+    reader = FileReader(source)
+    for line in lines_of(lines) if isinstance(lines, io.IOBase) else lines:
         yield from reader.feed(line)
         if reader.has_quit:
             break

@@ -19,7 +19,13 @@ from pyrqlite._sql.pragmas.pragma_statements import pragma_kind
 from pyrqlite._sql.pragmas.pragma_table import PragmaKind
 from pyrqlite._sql.statement import StatementKind
 from pyrqlite._sql.statement_text import with_abort_for_fail
-from pyrqlite.admin._sql_files.script_digest import Step, added_step, command_count, unfold
+from pyrqlite.admin._sql_files.script_digest import (
+    Step,
+    added_step,
+    byte_size,
+    command_count,
+    unfold,
+)
 from pyrqlite.admin._sql_files.script_file import (
     ScriptFile,
     check_ending,
@@ -44,6 +50,8 @@ from pyrqlite.errors import (
 
 # A shorter dump is quick enough through the driver.
 _MIN_DUMP_STATEMENTS = 100
+# The driver needs about 60 times the size of a statement in memory.
+_BULK_BYTES = 1_000_000
 
 
 class ScriptRunner(ABC):
@@ -58,6 +66,7 @@ class ScriptRunner(ABC):
         self._progress = ScriptProgress()
         self._running: Step | None = None
         self._is_loading = False  # the error of a load already says what was applied
+        self._reads_counters = False  # the script calls `last_insert_rowid()` or the like
         self._owns_transactions = False  # an error ends the script, and rolls back its transaction
 
     @abstractmethod
@@ -156,6 +165,7 @@ class ScriptRunner(ABC):
             self._check_source(script)
 
         refuse_unsupported(self._connection, script.steps)
+        self._reads_counters = any(step.statement.calls_state for step in distinct(script.steps))
 
         # Finish an open transaction, and set aside the queries around a dump.
         start = 0
@@ -173,11 +183,26 @@ class ScriptRunner(ABC):
         may_continue = len(body.steps) < len(script.steps) and ScriptProgress(body.steps).begin
         # The message of a failed load knows nothing of earlier writes.
         is_whole = not (may_continue or self._progress.has_applied)
-        if is_whole and _is_dump(body) and self._may_load(body):
+        if is_whole and (self._may_load(body) if is_dump(body) else self._may_load_bulk(body)):
             self._load(body)
             self._execute_all(script.steps[stop:])
         else:
             self._execute_all(script.steps[start:])
+
+    def _may_load_bulk(self, script: ScriptFile) -> bool:
+        """Return whether to load a file that is no dump, because the driver would be too costly."""
+        # The nodes lack the connection's TEMP objects, settings and counters.
+        session = self._connection._session
+        if session.client or session.state.settings or self._reads_counters or not _is_bulk(script):
+            return False
+        if ScriptProgress(script.steps).begin is not None:
+            return False  # it continues in later input
+
+        try:
+            self._check_size(script)
+        except ProgrammingError:
+            return False
+        return self._may_load(script)
 
     def _load(self, script: ScriptFile) -> None:
         """Send a dump in one request."""
@@ -198,6 +223,7 @@ class ScriptRunner(ABC):
         finally:
             self._connection.rollback()
         self._is_loading = False
+        self._connection._session.state.forget()
 
         # The file's setting also applies to later input.
         for step in script.steps:
@@ -213,7 +239,7 @@ class ScriptRunner(ABC):
         if session.state.foreign_keys is None and any(is_write(step.statement) for step in steps):
             session.database.expire_schema()  # another client may have added a foreign key
             schema = connection._run(current_schema(session))
-            steps = with_key_switches(steps, schema, session.foreign_keys)
+            steps = connection._run(with_key_switches(session, steps, schema))
 
         before_switch = None
         try:
@@ -235,6 +261,12 @@ class ScriptRunner(ABC):
 
     def _execute(self, step: Step) -> None:
         self._running = step
+        if len(step.command.text) >= _BULK_BYTES and not self._connection.in_transaction:
+            if self._may_load_bulk(ScriptFile([step])):
+                self._load_alone(ScriptFile([step]))
+                self._running = None
+                return
+
         sql = step.command.text.decode()
         node = step.statement.tree
         if self._owns_transactions and self._progress.begin is not None:
@@ -270,13 +302,18 @@ class ScriptRunner(ABC):
         if not self._may_load(script):
             return False
 
+        self._load_alone(script)
+        return True
+
+    def _load_alone(self, script: ScriptFile) -> None:
+        """Load a single statement, whose error knows nothing of the earlier ones."""
         try:
             self._load(script)
-        except Error as load_error:
-            if self._progress.has_applied and not isinstance(load_error, IntegrityError):
-                load_error.add_note(f"The statements before {step.command.place} were applied.")
+        except Error as error:
+            if self._progress.has_applied:
+                place = script.steps[-1].command.place
+                error.add_note(f"Apart from that, the statements before {place} were applied.")
             raise
-        return True
 
 
 def can_load(connection: Connection, script: ScriptFile) -> bool:
@@ -300,7 +337,7 @@ def has_output(step: Step) -> bool:
     return is_query or step.command.is_dot_command
 
 
-def _is_dump(script: ScriptFile) -> bool:
+def is_dump(script: ScriptFile) -> bool:
     """Return whether a file only defines and fills its own tables, and is better sent whole.
 
     Other files may change rows that another client has locked, which a load does not wait for.
@@ -322,4 +359,17 @@ def _is_dump(script: ScriptFile) -> bool:
     # The driver does not let a statement write to its own tables.
     if script.own_tables:
         return True
-    return bool(created) and command_count(script.steps) >= _MIN_DUMP_STATEMENTS
+    is_long = command_count(script.steps) >= _MIN_DUMP_STATEMENTS
+    return bool(created) and (is_long or byte_size(script.steps) >= _BULK_BYTES)
+
+
+def _is_bulk(script: ScriptFile) -> bool:
+    """Return whether a file is a large export of rows, or has a statement that is large by itself."""
+    steps = distinct(script.steps)
+    if byte_size(script.steps) < _BULK_BYTES or any(map(has_output, steps)):
+        return False
+
+    changes = [step for step in steps if isinstance(step.statement.tree, tree.Update | tree.Delete)]
+    if all(subject_of(step.statement) == "sqlite_sequence" for step in changes):
+        return True
+    return any(len(step.command.text) >= _BULK_BYTES for step in unfold(script.steps))

@@ -89,7 +89,7 @@ def test_unterminated_quotes(tmp_path: Path, text: str) -> None:
         check(tmp_path, text)
 
 
-@pytest.mark.parametrize("text", [b"SELECT 1;\0", b"SELECT '\xff';", b"\x1f\x8b\x08 and so on"])
+@pytest.mark.parametrize("text", [b"SELECT 1;\0", b"SELECT '\xff';"])
 def test_binary_input(tmp_path: Path, text: bytes) -> None:
     with pytest.raises(ProgrammingError, match="neither a SQLite file nor SQL"):
         check(tmp_path, text)
