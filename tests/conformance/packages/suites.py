@@ -42,13 +42,13 @@ SUITES = {
         environment={"DB_BACKEND": "sqlite3", "DB_NAME": ":memory:"},
     ),
     "django-filter": Suite("26.2", "django", "runtests.py"),
-    "django-guardian": Suite("3.5.4", "django", "pytest guardian"),
+    "django-guardian": Suite("3.5.6", "django", "pytest guardian"),
     "django-import-export": Suite(
         "4.4.8", "django", "manage.py test core --settings=settings", directory="tests"
     ),
     "django-model-utils": Suite("5.0.0", "django", "pytest tests", environment={"SQLITE": "1"}),
     "django-reversion": Suite(
-        "6.5.2",
+        "6.6.3",
         "django",
         "django test --settings=only_sqlite",
         directory="tests",
@@ -60,7 +60,7 @@ SUITES = {
     "django-simple-history": Suite("3.13.0", "django", "runtests.py"),
     # Each test is repeated for many models.
     "django-treebeard": Suite(
-        "7.0.3",
+        "7.1.0",
         "django",
         "pytest tests --ds=tests.settings --ignore=tests/test_benchmarks.py --every=5",
     ),
