@@ -14,6 +14,7 @@ hashes, so these require server extensions. On a server that has `tan()`, `COT(a
 import math
 import re
 from collections.abc import Container
+from itertools import batched
 from typing import NamedTuple
 
 from django.db.utils import NotSupportedError
@@ -187,8 +188,7 @@ def _reversed(text: str, longest: int) -> str:
     """Return SQL that reverses a `text` of at most `longest` characters."""
     parts = [f"substr({text},-{place},1)" for place in range(1, longest + 1)]
     while len(parts) > 1:  # SQLite limits the depth of an expression
-        groups = ["||".join(parts[start : start + 16]) for start in range(0, len(parts), 16)]
-        parts = [f"({group})" for group in groups]
+        parts = [f"({'||'.join(group)})" for group in batched(parts, 16)]
     return parts[0]
 
 

@@ -7,6 +7,7 @@ error that suggests an alternative.
 import sqlite3
 import sys
 from collections.abc import Callable
+from sqlite3 import LEGACY_TRANSACTION_CONTROL as LEGACY_TRANSACTION_CONTROL
 from sqlite3 import Row as Row
 from sqlite3 import adapters as adapters
 from sqlite3 import converters as converters
@@ -15,7 +16,6 @@ from sqlite3 import register_converter as register_converter
 from typing import Any
 
 import pyrqlite
-from pyrqlite import options as _options
 from pyrqlite._facade import proxy_classes as _proxy_classes
 from pyrqlite._facade import proxy_connection as _proxy_connection
 from pyrqlite._facade.database_paths import DatabaseName
@@ -26,7 +26,6 @@ from pyrqlite._facade.sqlite3_cursor import Cursor as Cursor
 from pyrqlite._protocol.capabilities import OLDEST_SQLITE
 from pyrqlite._runtime import frames as _frames
 
-LEGACY_TRANSACTION_CONTROL = _options.LEGACY_TRANSACTION_CONTROL
 sqlite_version_info = OLDEST_SQLITE
 sqlite_version = ".".join(map(str, OLDEST_SQLITE))
 dbapi2 = sys.modules[__name__]  # the standard `sqlite3.dbapi2` would open a local file

@@ -21,7 +21,6 @@ from typing import Any
 
 from pyrqlite import types
 from pyrqlite._engine.parameter_source import AdaptedSets
-from pyrqlite._sql.numeric_placeholders import by_appearance, may_differ
 from pyrqlite.types import Adapter, Converter
 
 _LIBRARIES = ("sqlite3.dbapi2", "django.db.backends.sqlite3.base", "pandas.io.sql", "peewee")
@@ -85,19 +84,15 @@ application_adapters = _Selection(_select_adapters, sqlite3.adapters, types.adap
 application_converters = _Selection(_select_converters, sqlite3.converters, types.converters).get
 
 
-def sqlite3_parameters(sql: object, parameters: Any) -> Any:
-    """Apply the application's `sqlite3` adapters, and bind `:1` and `:2` as `sqlite3` does."""
-    return by_appearance(sql, _adapted(parameters))
-
-
 def sqlite3_parameter_sets(sql: object, parameter_sets: Iterable[Any]) -> Iterable[Any]:
     """Apply `sqlite3_parameters` to each parameter set of `executemany`, as it is read."""
-    if not (application_adapters() or may_differ(sql)):
+    if not application_adapters():
         return parameter_sets
     return AdaptedSets(partial(sqlite3_parameters, sql), parameter_sets)
 
 
-def _adapted(parameters: Any) -> Any:
+def sqlite3_parameters(sql: object, parameters: Any) -> Any:
+    """Apply the application's `sqlite3` adapters."""
     adapters = application_adapters()
     if not adapters:
         return parameters

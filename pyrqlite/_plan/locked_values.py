@@ -17,6 +17,7 @@ SELECT sold + 1 , "stock"."id" AS _pyrqlite_value0, "stock"."sold" AS _pyrqlite_
 """
 
 from collections.abc import Collection, Iterator, Sequence
+from itertools import batched
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import names_in
@@ -113,8 +114,7 @@ class LockedValues:
             locked = [row for row in distinct if self._is_stored(table, row)]
 
             count = _VALUES_PER_STATEMENT // len(table.expressions)
-            for first in range(0, len(locked), count):
-                statements.append(_assertion(table, locked[first : first + count]))
+            statements += [_assertion(table, part) for part in batched(locked, count)]
             start = stop
         return statements
 

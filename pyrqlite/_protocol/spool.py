@@ -11,11 +11,12 @@ import weakref
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import cached_property
 from itertools import islice
 from typing import Any
 
 from pyrqlite._protocol.messages import WireResult, WireStatement, loads
-from pyrqlite._runtime.fork_safety import cached_property, fork_barrier, with_lock
+from pyrqlite._runtime.fork_safety import fork_barrier, with_lock
 from pyrqlite.errors import OperationalError
 
 # Thresholds in bytes. Smaller responses and shorter strings stay in memory.

@@ -9,32 +9,15 @@ A child process inherits its parent's locks, sockets and transactions, but only 
 | `notice_fork`  | detects forks that bypass Python's hooks   | no reset in servers written in C |
 """
 
-from __future__ import annotations
-
-import functools
 import logging  # noqa: F401  (its fork hook must run after ours, which waits for threads that log)
 import os
-import sys
 import threading
 import weakref
 from _thread import RLock as NativeRLock
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING, Any, Protocol
-
-if TYPE_CHECKING or sys.version_info >= (3, 12):
-    from functools import cached_property as cached_property
-else:
-
-    def cached_property(function):
-        """Like `functools.cached_property`, but without locking.
-
-        In Python 3.11, each property has one lock for all instances, which a forked child could
-        inherit in the locked state.
-        """
-        descriptor = functools.cached_property(function)
-        descriptor.lock = nullcontext()
-        return descriptor
+from contextlib import AbstractContextManager
+from functools import cached_property as cached_property
+from typing import Any, Protocol
 
 
 class HasLock(Protocol):

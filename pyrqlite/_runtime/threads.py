@@ -14,7 +14,7 @@ _greenlets: weakref.WeakSet[Any] = weakref.WeakSet()
 
 def start_thread(name: str, function: Callable[..., object], *arguments: object) -> bool:
     """Start a daemon thread. Return False if the process is exiting or at its thread limit."""
-    if sys.is_finalizing():  # in a `__del__`; Python 3.11 would wait for the thread forever
+    if sys.is_finalizing():  # in a `__del__`, where a greenlet would never run
         return False
 
     if uses_gevent():
@@ -28,7 +28,7 @@ def start_thread(name: str, function: Callable[..., object], *arguments: object)
 
     try:
         threading.Thread(target=function, args=arguments, name=name, daemon=True).start()
-    except RuntimeError:  # Python 3.12 also refuses new threads in `atexit` callbacks
+    except RuntimeError:
         return False
     return True
 

@@ -5,6 +5,7 @@ SQLite parses `a AND b AND c` into a tree with one level for each term, and limi
 """
 
 from collections.abc import Iterable
+from itertools import batched
 
 # Far below the limit, because SQLite adds up the depths of nested subqueries.
 _MAX_TERMS = 50
@@ -14,7 +15,5 @@ def join_terms(operator: str, terms: Iterable[str]) -> str:
     """Return `operator.join(terms)`, with long chains grouped in parentheses. The operator must be associative."""
     parts = list(terms)
     while len(parts) > _MAX_TERMS:
-        starts = range(0, len(parts), _MAX_TERMS)
-        groups = [parts[start : start + _MAX_TERMS] for start in starts]
-        parts = [f"({operator.join(group)})" for group in groups]
+        parts = [f"({operator.join(group)})" for group in batched(parts, _MAX_TERMS)]
     return operator.join(parts)

@@ -16,6 +16,7 @@ dry run includes every batch, so that the server computes the result.
 
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import batched
 
 from pyrqlite._plan.binding.column_values import (
     NULL,
@@ -101,9 +102,8 @@ class IndependentBatches:
                 self._copies[ddl].connection.execute(f"PRAGMA foreign_keys = 0; BEGIN; {ddl}")
 
             sqlite = self._copies[ddl].connection
-            for start in range(0, len(parameter_sets), _ROWS_BEFORE_YIELD):
+            for part in batched(parameter_sets, _ROWS_BEFORE_YIELD):
                 yield Sleep(0)
-                part = parameter_sets[start : start + _ROWS_BEFORE_YIELD]
                 sqlite.executemany(write.bound_plan.plan.text, part)
         except apsw.Error:
             return False

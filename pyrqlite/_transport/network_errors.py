@@ -31,7 +31,7 @@ def connect_error(error: BaseException, seconds: float | None = None) -> NotSent
 
     message = reason(error, "connection", seconds)
 
-    # Some Python builds, such as Debian's 3.11.2, report an early EOF as SSLZeroReturnError.
+    # SSLZeroReturnError means that the peer has announced its close.
     closed_by_peer = (ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError)
     if isinstance(innermost(error), closed_by_peer):
         return HandshakeAborted(message)

@@ -1,4 +1,4 @@
-"""An `atexit` handler can write, even though Python 3.12 cannot start threads at shutdown."""
+"""A process that cannot start threads, as at its shutdown or its limit, can still write."""
 
 import threading
 

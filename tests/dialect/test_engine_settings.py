@@ -2,7 +2,6 @@
 
 import asyncio
 import sqlite3
-import sys
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -143,8 +142,6 @@ def check(url: str, rival: Any, settings: Settings, is_async: bool) -> None:
 @pytest.mark.parametrize("name", SETTINGS)
 def test_expectations_hold_on_sqlite(name: str, is_async: bool, tmp_path: Path) -> None:
     settings = SETTINGS[name]
-    if "autocommit" in settings.arguments and sys.version_info < (3, 12):
-        pytest.skip("needs Python 3.12")
     if is_async and settings.hook is pragma_in_autocommit:
         pytest.skip("aiosqlite has no autocommit attribute")
 

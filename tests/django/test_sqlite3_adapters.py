@@ -3,7 +3,6 @@
 import datetime
 import json
 import sqlite3
-import sys
 import uuid
 from collections import defaultdict
 from collections.abc import Iterator
@@ -119,15 +118,6 @@ def test_raw_connection_as_on_sqlite(shop: Any) -> None:
     expected = use_raw_connection(oracle)
     oracle.connection.close()
     assert use_raw_connection(shop) == expected
-
-
-@pytest.mark.skipif(sys.version_info >= (3, 14), reason="sqlite3 refuses these placeholders")
-def test_numbered_placeholders_bind_in_order_of_appearance(shop: Any) -> None:
-    cursor = shop.cursor()
-    cursor.execute("CREATE TABLE pair (a, b)")
-    cursor.execute("INSERT INTO pair VALUES (:2, :1)", [1, 2])
-    cursor.executemany("INSERT INTO pair VALUES (:2, :1)", [[3, 4]])
-    assert cursor.execute("SELECT * FROM pair ORDER BY a").fetchall() == [(1, 2), (3, 4)]
 
 
 def test_default_converters(shop: Any) -> None:

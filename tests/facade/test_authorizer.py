@@ -216,7 +216,6 @@ def test_a_read_only_connection_cannot_be_made_writable(
 
 
 def test_setconfig(connection: Any) -> None:
-    assert hasattr(connection, "setconfig") == hasattr(standard.Connection, "setconfig")
     connection.setconfig(standard.SQLITE_DBCONFIG_DEFENSIVE)
     assert connection.getconfig(standard.SQLITE_DBCONFIG_DEFENSIVE)
     assert connection.execute('SELECT "no column"').fetchall() == [("no column",)]

@@ -1,7 +1,6 @@
 """`setlimit` and defensive mode restrict a connection as they do on a file."""
 
 import sqlite3 as standard
-import sys
 from operator import methodcaller
 from typing import Any
 
@@ -99,7 +98,6 @@ def test_a_limit_of_the_server_is_refused(connection: sqlite3.Connection) -> Non
             connection.setlimit(category, 5)
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="setconfig needs Python 3.12")
 def test_defensive_mode(compare: Compare) -> None:
     defensive = 1010
     compare(methodcaller("setconfig", defensive, True))

@@ -9,7 +9,6 @@ import pytest
 
 import pyrqlite
 import pyrqlite.sqlite3
-from pyrqlite._sql.statement import split
 from pyrqlite.hooks import sqlite3_hooks, transaction_hooks
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL
 from tests.support.generators import failing_calls
@@ -34,17 +33,9 @@ BINDING_ERRORS = (sqlite3.ProgrammingError, OverflowError)
 PRAGMAS = ("foreign_keys", "user_version", "recursive_triggers", "busy_timeout")
 
 
-class WithoutLegacyControl(sqlite3.Connection):
-    """Runs scripts as a connection with `autocommit` does, which Python 3.11 lacks."""
-
-    def executescript(self, script: str, /) -> Any:
-        for statement in split(script):
-            self.execute(statement).fetchall()
-
-
 def open_file(mode: str) -> sqlite3.Connection:
-    if "autocommit" in MODES[mode]:
-        return sqlite3.connect(":memory:", isolation_level=None, factory=WithoutLegacyControl)
+    if mode == "always_open":  # `compare` begins its transactions
+        return sqlite3.connect(":memory:", autocommit=True)
     return sqlite3.connect(":memory:", **MODES[mode])
 
 

@@ -15,8 +15,7 @@ smoke = pytest.importorskip("aiosqlite.tests.smoke")
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.slow,
-    # Some tests close without committing. Others leak a connection, which `sqlite3` also warns
-    # about since Python 3.13.
+    # Some tests close without committing. Others leak a connection, as `sqlite3` warns too.
     pytest.mark.filterwarnings("ignore::pyrqlite.UncommittedWarning"),
     pytest.mark.filterwarnings("ignore:unclosed database:ResourceWarning"),
 ]

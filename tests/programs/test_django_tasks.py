@@ -1,7 +1,6 @@
 """Several workers share a Django project's task queue."""
 
 import re
-import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -18,12 +17,8 @@ from tests.programs.faults import (
 from tests.programs.running import TIMEOUT, Program, ScenarioSite
 from tests.support.rqlited import RqlitedCluster, wait_until
 
-# If the whole module were skipped, pytest would find no tests and `make programs` would fail.
-IS_OLD = sys.version_info < (3, 12)
-pytestmark = pytest.mark.skipif(IS_OLD, reason="Django 6, which has tasks, needs Python 3.12")
-if not IS_OLD:
-    pytest.importorskip("django.tasks", reason="Django has tasks since version 6")
-    pytest.importorskip("django_tasks_db")
+pytest.importorskip("django.tasks", reason="Django has tasks since version 6")
+pytest.importorskip("django_tasks_db")
 PROGRAM = "Django's tasks"
 ADD = """python manage.py shell --command "
 from mysite.tasks import greet

@@ -1,7 +1,7 @@
 """No loop can leave a mutex locked when a signal handler raises.
 
-CPython runs signal handlers at a loop's backward jump. Versions 3.12 to 3.14 compile some of these
-jumps outside the enclosing `with` block's exception handler. On 3.13.16 and 3.14.8, an exception
+CPython runs signal handlers at a loop's backward jump. Version 3.14 compiles some of these
+jumps outside the enclosing `with` block's exception handler. On 3.14.8, an exception
 there skips `__exit__`.
 """
 
@@ -19,7 +19,7 @@ import pyrqlite
 import rqlite_embedded
 
 pytestmark = pytest.mark.skipif(
-    not (3, 12) <= sys.version_info < (3, 15), reason="this Python protects every loop"
+    sys.version_info >= (3, 15), reason="this Python protects every loop"
 )
 
 

@@ -2,12 +2,12 @@
 
 import marshal
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
 from itertools import chain, islice, zip_longest
 from typing import Any
 
 from pyrqlite._protocol.messages import Rows
 from pyrqlite._protocol.spool import LazyRows, ScratchFile
-from pyrqlite._runtime.fork_safety import cached_property
 
 # The default row limit and the approximate byte limit for a batch or page.
 BATCH_ROWS = 10_000

@@ -11,11 +11,13 @@ Here e() stands for an encoding expression from `_plan/binding/result_columns.py
 The leading DELETE changes nothing. rqlite returns a write's rows only if its own parser finds
 RETURNING, and that parser supports only part of SQLite's syntax. However, rqlite parses only the
 first statement in a string and returns the last statement's rows. The DELETE therefore keeps rqlite
+from itertools import batched
 from misreading or rewriting the application's statement.
 """
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import batched
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.result_columns import MAX_ARGUMENTS
@@ -70,10 +72,7 @@ def _arrays(values: tuple[str, ...], width: int, packing: str) -> Sequence[str]:
     packed = [packing.format(value) for value in values[:width]]
     packed += values[width:]  # the rowid needs no packing
 
-    return [
-        f"json_array({','.join(packed[start : start + MAX_ARGUMENTS])})"
-        for start in range(0, len(packed), MAX_ARGUMENTS)
-    ]
+    return [f"json_array({','.join(group)})" for group in batched(packed, MAX_ARGUMENTS)]
 
 
 def pack_returning(statement: Statement, schema: Schema | None) -> PackedReturning:

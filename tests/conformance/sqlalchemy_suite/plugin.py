@@ -45,8 +45,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def pytest_collection_finish() -> None:
     """Ignore the standard library's connections that SQLAlchemy's own tests leave open.
 
-    Collection imports one of its examples, which turns every warning into an error. Since Python
-    3.13, the garbage collector would therefore fail whichever test is running.
+    Collection imports one of its examples, which turns every warning into an error. The
+    garbage collector would therefore fail whichever test is running.
     """
     warnings.filterwarnings("ignore", "unclosed database in <sqlite3.Connection", ResourceWarning)
 

@@ -102,7 +102,7 @@ def test_statements(text: str, kind: str, name: str) -> None:
     error = statement_error(text)
     assert type(error) is getattr(errors, kind)
     assert error.sqlite_errorname == name
-    # The `sqlite3` module has exposed SQLite's error names since Python 3.11.
+    # The `sqlite3` module lacks the names that are newer than its SQLite.
     expected = getattr(sqlite3, name, error.sqlite_errorcode)
     assert error.sqlite_errorcode == expected
     assert text in str(error)

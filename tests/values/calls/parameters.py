@@ -3,7 +3,6 @@
 import datetime
 import decimal
 import sqlite3
-import sys
 import warnings
 from typing import Any
 
@@ -66,27 +65,14 @@ def texts_as_parameters(module: Any, connection: Any) -> Observed:
     )
 )
 def numeric_style(module: Any, connection: Any) -> Observed:
-    if module is sqlite3 and sys.version_info >= (3, 14):
+    if module is sqlite3:
         return [error_of(lambda: connection.execute("SELECT :2, :1", ("a", "b")))]
-
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore")
-        return [connection.execute("SELECT :2, :1", ("a", "b")).fetchall()]
+    return [connection.execute("SELECT :2, :1", ("a", "b")).fetchall()]
 
 
-@call(
-    differs(
-        "named placeholders need a mapping; sqlite3 binds them by position, which is deprecated",
-        _0="ProgrammingError",
-    )
-    if sys.version_info < (3, 14)
-    else None
-)
+@call()
 def names_with_a_sequence(module: Any, connection: Any) -> Observed:
-
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore")
-        return [error_of(lambda: connection.execute("SELECT :a", (1,)))]
+    return [error_of(lambda: connection.execute("SELECT :a", (1,)))]
 
 
 @call(differs("SQLite has no NaN: an error is better than a NULL", _0="DataError"))

@@ -8,11 +8,11 @@ WITH "today"("day") AS NOT MATERIALIZED (SELECT date(?2) AS day) SELECT * FROM t
 """
 
 from collections.abc import Sequence
+from functools import cached_property
 
 from pyrqlite._plan.binding.used_tables import views_in
 from pyrqlite._plan.determinism.freezing.computed_times import unindexed_times
 from pyrqlite._plan.determinism.freezing.views import with_copies
-from pyrqlite._runtime.fork_safety import cached_property
 from pyrqlite._sql import tree
 from pyrqlite._sql.column_names import keep_names, unnamed_results
 from pyrqlite._sql.identifiers import fold

@@ -11,9 +11,9 @@ are the same row.
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import NamedTuple
 
-from pyrqlite._runtime.fork_safety import cached_property
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import AGGREGATES
 from pyrqlite._sql.identifiers import fold
