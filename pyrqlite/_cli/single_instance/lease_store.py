@@ -1,6 +1,6 @@
 """Read and write the lease's two tables, which have one row each. `instance_lease.py` has the rules.
 
-The term has its own table, so commands of a version without terms can share the lease.
+A database of format 1 lacks the term's table.
 Every write may be delayed or applied twice.
 """
 
