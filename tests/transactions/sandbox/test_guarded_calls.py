@@ -9,7 +9,7 @@ import apsw
 import pytest
 
 from pyrqlite import Connection, DatabaseError
-from pyrqlite._sandbox import transaction_sandbox
+from pyrqlite._sandbox import callbacks
 from pyrqlite._transaction.statements import transaction_write
 from pyrqlite.events import Call
 from tests.support.clients import query
@@ -154,13 +154,11 @@ def test_only_an_unsupported_call_needs_the_server_each_time(
 @pytest.fixture
 def sandbox_clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[FrozenClock]:
     """The clock that the sandbox's date functions read. It starts one second after 1970 began."""
-    evaluate = transaction_sandbox._call
+    evaluate = callbacks._call
     monkeypatch.setattr(CLOCK, "milliseconds", 1000)
 
     with closing(apsw.Connection(":memory:", vfs=CLOCK.NAME)) as frozen:
-        monkeypatch.setattr(
-            transaction_sandbox, "_call", lambda _, *call: evaluate(frozen.cursor(), *call)
-        )
+        monkeypatch.setattr(callbacks, "_call", lambda _, *call: evaluate(frozen.cursor(), *call))
         yield CLOCK
 
 
