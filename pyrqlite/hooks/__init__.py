@@ -26,7 +26,7 @@ from pyrqlite._database.leases import running_migration
 from pyrqlite._database.state.session import Revision
 from pyrqlite._database.state.transaction_mode import check_sqlite3_settings
 from pyrqlite._options.schemes import is_url
-from pyrqlite._options.spellings import plain_target
+from pyrqlite._options.spellings import plain_target, read_url_path
 from pyrqlite._options.sqlite3_arguments import allow_foreign_keys, sqlite3_timeouts
 from pyrqlite._options.values import Secret, is_database_name, suggest
 from pyrqlite._plan.migrations.in_place import Tolerance
@@ -55,6 +55,7 @@ __all__ = [
     "is_url",
     "parse_clauses",
     "plain_target",
+    "read_url_path",
     "running_migration",
     "set_temporarily",
     "sqlite3_converter",
