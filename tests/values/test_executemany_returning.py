@@ -234,3 +234,9 @@ def test_refusals_write_nothing():
         pytest.raises(pyrqlite.NotSupportedError, match="sqlite3 interface"),
     ):
         connection.cursor().executemany(INSERT, [("a",)], returning=True)
+
+
+def test_results_includes_a_query_without_a_row_count():
+    with closing(pyrqlite.sqlite3.connect(":memory:")) as connection:
+        cursor = connection.execute("SELECT 1")
+        assert [(each.rowcount, each.fetchall()) for each in cursor.results()] == [(-1, [(1,)])]
