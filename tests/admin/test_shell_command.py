@@ -146,6 +146,16 @@ def test_file_in_place_of_the_url(db: Connection, capsys: Output, name: str, adv
     assert advice in capsys.readouterr().err
 
 
+def test_check_escapes_table_names(db: Connection, capsys: Output) -> None:
+    db.execute('CREATE TABLE "a\x1b[2J" (day CHECK (day < CURRENT_DATE))')
+
+    main(["check", "--read-only"])
+
+    output = capsys.readouterr().out
+    assert r"a\x1b[2J" in output
+    assert "\x1b" not in output
+
+
 def test_json(db: Connection, capsys: Output) -> None:
     row = {"a": None, "b": "", "c": {"base64": "/w=="}, "d": "NULL", "e": "X'FF'", "f": 1.5}
 

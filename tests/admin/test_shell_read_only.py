@@ -57,6 +57,13 @@ def test_write_is_refused(db, capsys, script):
     assert contents(db) == before
 
 
+def test_missing_file_is_not_created(tmp_path, capsys):
+    assert main(["shell", f"file:{tmp_path / 'typo.db'}", "--readonly", "SELECT 1"]) == 1
+
+    assert "does not exist" in capsys.readouterr().err
+    assert list(tmp_path.iterdir()) == []
+
+
 def test_triggers_of_tracked_tables_are_not_renewed(db, server, capsys):
     db.admin.track("star")
     post(server.url, "/db/execute", ["ALTER TABLE star ADD COLUMN magnitude"])

@@ -3,6 +3,7 @@
 import argparse
 import io
 import math
+import os
 import sys
 import warnings
 from collections.abc import Iterable, Iterator, Sequence
@@ -21,7 +22,7 @@ from pyrqlite.admin._backup import raft_log
 from pyrqlite.admin._sql_files.pipe_input import file_parts, input_parts
 from pyrqlite.admin._sql_files.script_reader import Command, read_commands
 from pyrqlite.connection import Connection
-from pyrqlite.errors import Error, PerformanceWarning
+from pyrqlite.errors import Error, OperationalError, PerformanceWarning
 from pyrqlite.hooks import sqlite3_hooks, transaction_hooks
 from pyrqlite.options import Options
 
@@ -67,6 +68,10 @@ def run_shell(options: Options[Any], arguments: argparse.Namespace) -> None:
     texts = arguments.sql or arguments.command
     if texts and arguments.script:
         arguments.parser.error("give either SQL or a file. To combine them, use .read FILE as SQL")
+
+    path = options.resolved().embedded_path
+    if arguments.readonly and path is not None and not os.path.exists(path):
+        raise OperationalError(f"{path} does not exist, and --readonly cannot create it")
 
     max_bytes = math.inf if options.resolved().is_embedded else raft_log.MAX_LOAD_BYTES
     with ExitStack() as stack:
