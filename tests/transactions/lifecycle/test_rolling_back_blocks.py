@@ -114,20 +114,22 @@ def test_block_can_decide_later_to_roll_back(connection):
 
 
 @pytest.mark.parametrize(
-    "commit",
+    "end",
     [
         lambda connection: connection.commit(),
         lambda connection: connection.execute("COMMIT"),
         lambda connection: connection.executescript("INSERT INTO star VALUES ('b')"),
+        lambda connection: connection.rollback(),
+        lambda connection: connection.execute("ROLLBACK"),
     ],
-    ids=["commit", "COMMIT", "executescript"],
+    ids=["commit", "COMMIT", "executescript", "rollback", "ROLLBACK"],
 )
-def test_nothing_commits_inside_a_forced_rollback(connection, commit):
+def test_only_the_block_ends_a_forced_rollback(connection, end):
     with connection.transaction(force_rollback=True):
         with connection.transaction():
             add(connection, "a")
         with pytest.raises(pyrqlite.ProgrammingError, match="force_rollback"):
-            commit(connection)
+            end(connection)
         assert names(connection) == "a"
     assert stored(connection) == ""
 
