@@ -42,7 +42,7 @@ class DriverCursor(pyrqlite.Cursor):
     def execute(self, operation: Any, parameters: Any = None, **options: Any) -> Self:
         """Run one statement, and return this cursor."""
         self._renamed = None
-        super().execute(operation, hooks.sqlite3_parameters(operation, parameters), **options)
+        super().execute(operation, hooks.sqlite3_parameters(parameters), **options)
         self._convert_row, self._renamed = conversion_of(self.description or ())
         return self
 
@@ -50,14 +50,14 @@ class DriverCursor(pyrqlite.Cursor):
         """Run one statement for each set of parameters, and return this cursor."""
         self._convert_row = None
         self._renamed = None
-        adapted = hooks.sqlite3_parameter_sets(operation, seq_of_parameters)
+        adapted = hooks.sqlite3_parameter_sets(seq_of_parameters)
         return super().executemany(operation, adapted, **options)
 
     def stream(self, operation: Any, parameters: Any = None, **options: Any) -> Any:
         """Return an iterator over a query's rows, whose values are not converted."""
         self._convert_row = None
         self._renamed = None
-        return super().stream(operation, hooks.sqlite3_parameters(operation, parameters), **options)
+        return super().stream(operation, hooks.sqlite3_parameters(parameters), **options)
 
     def fetchone(self) -> Any:
         """Return the next row; None after the last one, or if the statement returns no rows."""

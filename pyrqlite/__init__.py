@@ -5,14 +5,9 @@ Start with `connect`. This package also exports the exceptions, row factories an
 `sqlite3` module. Modules whose names start with an underscore are private.
 """
 
-import sys
 from typing import TYPE_CHECKING
 
 from pyrqlite._runtime.fork_safety import fork_barrier as _fork_barrier
-
-# Earlier versions of `re` match possessive groups wrongly, so a comment could run as SQL.
-if sys.hexversion < 0x030B0500:
-    raise ImportError("pyrqlite needs Python 3.11.5 or later, because older versions misread SQL")
 
 # Names are imported lazily, because every pytest run imports this package to load its plugin.
 if TYPE_CHECKING:

@@ -20,8 +20,8 @@ jobs:
         include:
           - {select: -e latest, python: "3.14"}
           - {select: -e test-cluster, python: "3.14"}
-          - {select: -m programs, python: "3.13"}
-          - {select: -e sqlite3-all, python: "3.13"}
+          - {select: -m programs, python: "3.14"}
+          - {select: -e sqlite3-all, python: "3.14"}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5

@@ -84,14 +84,14 @@ application_adapters = _Selection(_select_adapters, sqlite3.adapters, types.adap
 application_converters = _Selection(_select_converters, sqlite3.converters, types.converters).get
 
 
-def sqlite3_parameter_sets(sql: object, parameter_sets: Iterable[Any]) -> Iterable[Any]:
+def sqlite3_parameter_sets(parameter_sets: Iterable[Any]) -> Iterable[Any]:
     """Apply `sqlite3_parameters` to each parameter set of `executemany`, as it is read."""
     if not application_adapters():
         return parameter_sets
-    return AdaptedSets(partial(sqlite3_parameters, sql), parameter_sets)
+    return AdaptedSets(sqlite3_parameters, parameter_sets)
 
 
-def sqlite3_parameters(sql: object, parameters: Any) -> Any:
+def sqlite3_parameters(parameters: Any) -> Any:
     """Apply the application's `sqlite3` adapters."""
     adapters = application_adapters()
     if not adapters:

@@ -16,7 +16,6 @@ import weakref
 from _thread import RLock as NativeRLock
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from functools import cached_property as cached_property
 from typing import Any, Protocol
 
 

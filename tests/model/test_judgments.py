@@ -6,7 +6,7 @@ from unittest import mock
 import pytest
 
 from pyrqlite import OutcomeUnknownError
-from pyrqlite._database.delivery.exactly_once import IdempotentWrite
+from pyrqlite._database.delivery.idempotent_write import IdempotentWrite
 from tests.model.mutations import FILL, GET, MINE, MUTATIONS, RAISE, WORD, history, on_replica
 from tests.model.program import READ_PRIVATE, Mode
 from tests.model.search import Checker

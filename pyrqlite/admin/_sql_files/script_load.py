@@ -12,10 +12,10 @@ from typing import IO, NamedTuple, Protocol
 
 from pyrqlite._cluster.failover import send_request
 from pyrqlite._cluster.failover_errors import unknown_outcome
-from pyrqlite._database.delivery.exactly_once import share_statistics
 from pyrqlite._database.delivery.request_head import NodeSetup, load_head, with_statistics
 from pyrqlite._database.delivery.send import send_statements
 from pyrqlite._database.delivery.server_versions import list_versions
+from pyrqlite._database.delivery.table_creation import share_statistics
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.session import Session
 from pyrqlite._plan.binding.system_table_names import CREATE, create
