@@ -19,13 +19,8 @@ Special cases, which an ordinary transaction does not use:
 | module                | purpose                                                        |
 |-----------------------|----------------------------------------------------------------|
 | implicit_transaction  | transactions that the driver begins for a statement or script  |
-| script                | `executescript`                                                |
-| script_planner        | planning a script's statements for one request                 |
+| script/               | `executescript`                                                |
 | script_position       | how much of a script has taken effect                          |
-| script_inserts        | merging a script's INSERTs in an open transaction              |
-| script_queries        | running a script's query to its end                            |
-| script_counters       | `last_insert_rowid()` and `changes()` inside a script          |
-| script_schema         | the schema after a script's DDL, without a dry run             |
 | failed_calls          | the rules for batches and scripts that fail as on a file       |
 | partial_script        | `executescript` that keeps the statements before an error      |
 | partial_batch         | `executemany` that keeps the rows before an error              |
