@@ -35,8 +35,8 @@ __all__ = ["AsyncAdmin"]
 class AsyncAdmin:
     """Cluster administration for asyncio, available as `connection.admin`.
 
-    The methods are coroutine versions of the `pyrqlite.admin.Admin` methods. See that class for the
-    exceptions that any method can raise. File I/O and `progress` callbacks run in worker threads.
+    The methods are coroutine versions of the `pyrqlite.admin.Admin` methods. See that class for their
+    arguments and exceptions. File I/O and `progress` callbacks run in worker threads.
     """
 
     def __init__(self, connection: AsyncConnection) -> None:
@@ -44,50 +44,17 @@ class AsyncAdmin:
         self._session = connection._session
 
     async def nodes(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> list[NodeInfo]:
-        """Return all cluster members, including read-only (non-voting) nodes.
-
-        See rqlite's `monitoring guide <https://rqlite.io/docs/guides/monitoring-rqlite/>`__.
-
-        Args:
-            wait: Seconds that the server waits for each member before reporting it as unreachable.
-            timeout: The request timeout in seconds. Defaults to the connection's timeout.
-
-        Raises:
-            ~pyrqlite.OperationalError: No node responded.
-        """
+        """Return all cluster members, including read-only (non-voting) nodes. See `.Admin.nodes`."""
         return await self._run(_node_operations.nodes(self._session, wait, timeout))
 
     async def leader(self, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> NodeInfo:
-        """Return the current leader.
-
-        Args:
-            wait: Seconds that the contacted node waits for the leader to respond.
-            timeout: The request timeout in seconds. Defaults to the connection's timeout.
-
-        Raises:
-            ~pyrqlite.NoLeaderError: The cluster has no leader.
-        """
+        """Return the current leader. See `.Admin.leader`."""
         return await self._run(_node_operations.leader(self._session, wait, timeout))
 
     async def status(
         self, key: str | None = None, *, node: NodeChoice = None, timeout: float | None = DEFAULT
     ) -> Any:
-        """Return a node's diagnostic information from the `/status` endpoint.
-
-        See rqlite's `monitoring guide <https://rqlite.io/docs/guides/monitoring-rqlite/>`__.
-
-        Args:
-            key: A dotted path, such as `store.raft.state`, that selects part of the status.
-            node: The node to contact, as a URL or a `~pyrqlite.admin.NodeInfo`. Defaults to any
-                node.
-            timeout: The request timeout in seconds. Defaults to the connection's timeout.
-
-        Returns:
-            The decoded JSON value, or an empty dictionary if `key` does not exist.
-
-        Raises:
-            ~pyrqlite.OperationalError: The node did not respond.
-        """
+        """Return a node's diagnostic information from the `/status` endpoint. See `.Admin.status`."""
         return await self._run(_node_operations.status(self._session, node, key, timeout))
 
     async def ready(
@@ -98,143 +65,42 @@ class AsyncAdmin:
         wait: float = 5.0,
         timeout: float | None = DEFAULT,
     ) -> Readiness:
-        """Check whether a node is ready to serve requests, using the `/readyz` endpoint.
-
-        See rqlite's `monitoring guide <https://rqlite.io/docs/guides/monitoring-rqlite/>`__.
-
-        Args:
-            sync: Also require the node to have applied everything the leader had committed.
-            node: The node to contact, as a URL or a `~pyrqlite.admin.NodeInfo`. Defaults to any
-                node.
-            wait: Seconds that the node may wait for the leader or to catch up.
-            timeout: The request timeout in seconds. Defaults to the connection's timeout.
-
-        Returns:
-            A result that is truthy if the node is ready. Its `checks` attribute has the details.
-
-        Raises:
-            ~pyrqlite.OperationalError: The node did not respond.
-        """
+        """Check whether a node is ready to serve requests, using the `/readyz` endpoint. See `.Admin.ready`."""
         return await self._run(_node_operations.ready(self._session, node, sync, wait, timeout))
 
     async def step_down(
         self, to: str | None = None, *, wait: bool = True, timeout: float | None = DEFAULT
     ) -> None:
-        """Transfer leadership to another node.
-
-        Args:
-            to: The ID of the new leader. Defaults to any other voter.
-            wait: Whether to wait until the transfer completes.
-            timeout: The request timeout in seconds. Defaults to the connection's timeout.
-
-        Raises:
-            ~pyrqlite.ProgrammingError: The node `to` is unknown, is already the leader, or is a
-                read-only node.
-            ~pyrqlite.OperationalError: There is no other voter.
-            ~pyrqlite.OutcomeUnknownError: The response was lost. Call :meth:`leader` before
-                retrying.
-        """
+        """Transfer leadership to another node. See `.Admin.step_down`."""
         await self._run(_node_operations.step_down(self._session, to, wait, timeout))
 
     async def remove_node(
         self, id: str, *, wait: float = 5.0, timeout: float | None = DEFAULT
     ) -> None:
-        """Remove a node from the cluster.
-
-        The removed node keeps running and can serve stale reads until you stop it.
-
-        Args:
-            id: The node ID, as reported by :meth:`nodes`.
-            wait: Seconds to wait for each member while looking up the ID.
-            timeout: The request timeout in seconds. Defaults to the connection's timeout.
-
-        Raises:
-            ~pyrqlite.ProgrammingError: No node has this ID, or the cluster would lose its quorum
-                because other voters are down.
-        """
+        """Remove a node from the cluster. See `.Admin.remove_node`."""
         await self._run(_node_operations.remove_node(self._session, id, wait, timeout))
 
     async def promote(self, id: str, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> None:
-        """Turn a read-only node into a voter. Do nothing if the node is a voter already.
-
-        Args:
-            id: The node ID, as reported by :meth:`nodes`.
-            wait: Seconds to wait for each member while checking the quorum.
-            timeout: The request timeout in seconds. Defaults to the connection's timeout.
-
-        Raises:
-            ~pyrqlite.ProgrammingError: No node has this ID, or the cluster would lose its quorum
-                because nodes are down.
-            ~pyrqlite.NotSupportedError: The leader is older than rqlite 10.6, or the database is
-                embedded.
-        """
+        """Turn a read-only node into a voter. Do nothing if the node is a voter already. See `.Admin.promote`."""
         await self._run(_node_operations.set_voter(self._session, id, True, wait, timeout))
 
     async def demote(self, id: str, *, wait: float = 5.0, timeout: float | None = DEFAULT) -> None:
-        """Turn a voter into a read-only node. Do nothing if the node is read-only already.
-
-        If the node is the leader, the other voters then elect a new leader.
-
-        Args:
-            id: The node ID, as reported by :meth:`nodes`.
-            wait: Seconds to wait for each member while checking the quorum.
-            timeout: The request timeout in seconds. Defaults to the connection's timeout.
-
-        Raises:
-            ~pyrqlite.ProgrammingError: No node has this ID, the node is the only voter, or the
-                cluster would lose its quorum because other voters are down.
-            ~pyrqlite.NotSupportedError: The leader is older than rqlite 10.6, or the database is
-                embedded.
-        """
+        """Turn a voter into a read-only node. Do nothing if the node is read-only already. See `.Admin.demote`."""
         await self._run(_node_operations.set_voter(self._session, id, False, wait, timeout))
 
     async def snapshot(
         self, *, trailing_logs: int = 0, node: NodeChoice = None, timeout: float | None = DEFAULT
     ) -> bool:
-        """Trigger a Raft snapshot on a node.
-
-        Args:
-            trailing_logs: The number of Raft log entries to keep. 0 uses the server's default.
-            node: The node to contact, as a URL or a `~pyrqlite.admin.NodeInfo`. Defaults to any
-                node.
-            timeout: The request timeout in seconds. Defaults to the connection's timeout.
-
-        Returns:
-            True if a snapshot was taken, or False if there was nothing new to snapshot. In that
-            case the log is not shortened, even if the last snapshot kept it.
-
-        Raises:
-            ~pyrqlite.InterfaceError: `trailing_logs` is negative.
-            ~pyrqlite.OperationalError: The node did not respond.
-        """
+        """Trigger a Raft snapshot on a node. See `.Admin.snapshot`."""
         flow = _node_operations.snapshot(self._session, node, trailing_logs, timeout)
         return await self._run(flow)
 
     async def track(self, table: str | None = None) -> None:
-        """Install triggers that log changes to a table.
-
-        With tracking, transactions also detect conflicting writes from programs that do not use
-        this driver. Change feeds and local replicas require tracking.
-
-        Args:
-            table: The table name. Defaults to all current and future tables.
-
-        Raises:
-            ~pyrqlite.ProgrammingError: The table does not exist or is a view or virtual table, or a
-                transaction is open.
-            ~pyrqlite.AccessDeniedError: The user lacks the `query` or `execute` permission.
-        """
+        """Install triggers that log changes to a table. See `.Admin.track`."""
         await self._run(_node_operations.track(self._session, table))
 
     async def untrack(self, table: str | None = None) -> None:
-        """Remove the triggers installed by :meth:`track`.
-
-        Args:
-            table: The table name. Defaults to all tables.
-
-        Raises:
-            ~pyrqlite.ProgrammingError: A transaction is open.
-        """
+        """Remove the triggers installed by :meth:`track`. See `.Admin.untrack`."""
         await self._run(_node_operations.track(self._session, table, stop=True))
 
     async def backup(
@@ -248,34 +114,7 @@ class AsyncAdmin:
         node: NodeChoice = None,
         timeout: float | None = DEFAULT,
     ) -> int:
-        """Back up the database to a file.
-
-        See rqlite's `backup guide <https://rqlite.io/docs/guides/backup/>`__.
-
-        Args:
-            file: A path or a binary file object. An existing file at the path is replaced only once
-                the backup is complete, and its `-wal`, `-shm` and `-journal` files are removed.
-            fmt: `binary` for a SQLite file, `delete` for a SQLite file that is not in WAL mode, or
-                `sql` for a SQL dump.
-            compress: Whether to compress the backup with gzip.
-            tables: The names of the tables to dump. Requires `fmt="sql"`. Defaults to all tables.
-            progress: Called as `progress(bytes_written, total_bytes)`. The total is None if
-                unknown.
-            node: Back up this node instead of the leader. Its data may be stale. A warning is
-                logged if the node may not have replayed its Raft log after a restart.
-            timeout: The request timeout in seconds. The node is silent while it copies the
-                database, so the default is the connection's timeout, but at least ten minutes.
-
-        Returns:
-            The number of bytes written.
-
-        Raises:
-            ~pyrqlite.OperationalError: The backup is incomplete.
-            ~pyrqlite.ProgrammingError: A table in `tables` does not exist, or another program is
-                using the destination file.
-            ~pyrqlite.NotSupportedError: A SQL dump could not restore this database. Use a binary
-                backup.
-        """
+        """Back up the database to a file. See `.Admin.backup`."""
         form = backup_and_load.BackupFormat(fmt, compress, tables)
         async with _in_thread(open_target(file)) as target:
             if fmt != "sql":
@@ -302,35 +141,7 @@ class AsyncAdmin:
         progress: Progress | None = None,
         timeout: float | None = DEFAULT,
     ) -> None:
-        """Replace the entire database with a SQLite file, or run a SQL script.
-
-        The file becomes one Raft log entry, so it is limited to 100 MB, uncompressed. For a larger
-        one, see :doc:`/guides/backup-and-restore`. An in-process database has no limit.
-
-        Afterwards, each voter takes a snapshot, so that new nodes need not replay the file. If that
-        fails, for example without the `status`, `ready` and `snapshot` permissions, a warning is
-        logged.
-
-        Args:
-            file: A path or a binary file object, optionally gzip-compressed.
-            check: Whether to check a SQLite file for corruption first. A corrupt file would
-                destroy your data.
-            force: Whether to send a file of more than 100 MB, which can stop the cluster.
-            progress: Called as `progress(bytes_sent, total_bytes)`.
-            timeout: The request timeout in seconds. Defaults to the connection's timeout plus two
-                seconds per megabyte.
-
-        Raises:
-            ~pyrqlite.ProgrammingError: A transaction is open, or the file is too large, is a copy
-                of a local replica, or is not a complete SQLite database or SQL script. Nothing was
-                sent.
-            ~pyrqlite.NotSupportedError: The script would permanently change the server's connection
-                state. Nothing was sent.
-            ~pyrqlite.DatabaseError: The file was loaded, but an index that depends on a collation
-                or function cannot be rebuilt.
-            ~pyrqlite.OutcomeUnknownError: The response was lost. The message describes the possible
-                outcomes.
-        """
+        """Replace the entire database with a SQLite file, or run a SQL script. See `.Admin.load`."""
         _node_operations.check_no_transaction(self._session, "the database is replaced")
 
         check_size = raft_log.size_check(self._session, force=force)
@@ -349,29 +160,7 @@ class AsyncAdmin:
         node: NodeChoice = None,
         timeout: float | None = DEFAULT,
     ) -> None:
-        """Replace a single-node cluster's database with a SQLite file of any size.
-
-        Unlike :meth:`load`, this bypasses the Raft log. Nodes that join later receive a copy of the
-        data. To restore a cluster of several nodes, see :doc:`/guides/backup-and-restore`.
-
-        Args:
-            file: A path or a binary file object, optionally gzip-compressed.
-            check: Whether to check a SQLite file for corruption first. A corrupt file would
-                destroy your data.
-            progress: Called as `progress(bytes_sent, total_bytes)`.
-            node: The node to boot. Required if the connection URL lists several nodes.
-            timeout: The request timeout in seconds. Defaults to the connection's timeout plus two
-                seconds per megabyte.
-
-        Raises:
-            ~pyrqlite.ProgrammingError: A transaction is open, or the file is a copy of a local
-                replica or is not a complete SQLite database. Nothing was sent.
-            ~pyrqlite.OperationalError: The node is not the leader of a single-node cluster.
-            ~pyrqlite.DatabaseError: The file was loaded, but an index that depends on a collation
-                or function cannot be rebuilt.
-            ~pyrqlite.OutcomeUnknownError: The node may have either the old or the new data. Boot it
-                again before another node joins, even if it shows the new data.
-        """
+        """Replace a single-node cluster's database with a SQLite file of any size. See `.Admin.boot`."""
         _node_operations.check_no_transaction(self._session, "the database is replaced")
 
         async with _in_thread(open_source(file, check=check)) as source:
