@@ -16,7 +16,7 @@ import pyrqlite
 import pyrqlite.aio
 from pyrqlite._cli import main
 from pyrqlite._sql.schema import REPLICA_ID
-from pyrqlite.admin._backup import backup_files, raft_log
+from pyrqlite.admin._backup import raft_log, source_checks
 from tests.support.clients import count_requests
 from tests.support.connections import ConnectTo
 from tests.support.servers import RunningServer
@@ -166,7 +166,7 @@ def test_backup_of_a_cluster_that_another_tool_restored_from_a_replica(
     blog: pyrqlite.Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as another_tool:
-        another_tool.setattr(backup_files, "refuse_replica", lambda *_: None)
+        another_tool.setattr(source_checks, "refuse_replica", lambda *_: None)
         blog.admin.load("pages.db")
 
     blog.execute("INSERT INTO post VALUES (3, 'third')")

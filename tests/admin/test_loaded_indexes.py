@@ -11,7 +11,7 @@ import pytest
 import pyrqlite
 import pyrqlite.aio
 from pyrqlite._cli import main
-from pyrqlite.admin._backup.backup_files import open_source
+from pyrqlite.admin._backup.load_source import open_source
 from tests.support.connections import ConnectTo
 from tests.support.rqlited import NodeOptions, User
 from tests.support.servers import NodeFactory, RunningServer

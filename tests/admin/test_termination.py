@@ -18,7 +18,7 @@ pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX sig
 PROGRAM = """
 import signal, sys
 from pyrqlite._cli import main
-from pyrqlite.admin._backup.backup_files import FileDownload
+from pyrqlite.admin._backup.backup_target import FileDownload
 
 name, action, *words = sys.argv[1:]
 signal.signal(signal.Signals[name], signal.Handlers[action])

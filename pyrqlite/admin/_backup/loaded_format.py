@@ -15,7 +15,7 @@ from pyrqlite._protocol.messages import WireResult
 from pyrqlite._runtime.logging import logger
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._transport.sans_io import Flow, RequestKind
-from pyrqlite.admin._backup.backup_files import SourceFile
+from pyrqlite.admin._backup.load_source import SourceFile
 from pyrqlite.errors import DatabaseError
 
 OWN_TABLES = f"SELECT name FROM sqlite_schema WHERE name GLOB '{INTERNAL_PREFIX}*'"

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from pyrqlite.admin._backup.backup_files import temporary_file
+from pyrqlite.admin._backup.file_access import temporary_file
 from pyrqlite.admin._backup.full_text import examine_indexes, full_text_indexes
 from pyrqlite.admin._diagnosis.findings import Finding, abbreviate
 from pyrqlite.admin._diagnosis.survey import Survey

@@ -8,7 +8,7 @@ import apsw
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.operator_chains import join_terms
 from pyrqlite._sql.schema import ROWID_NAMES
-from pyrqlite.admin._backup.backup_files import immutable_uri, open_database
+from pyrqlite.admin._backup.file_access import immutable_uri, open_database
 
 # The rowids that differ, by table name. None means that any row of the table may differ.
 type ChangedRows = dict[str, frozenset[int] | None]

@@ -21,7 +21,7 @@ import apsw
 import tenacity
 
 from pyrqlite._database.delivery.backup_request import may_repeat_backup
-from pyrqlite.admin._backup.backup_files import open_database, temporary_file
+from pyrqlite.admin._backup.file_access import open_database, temporary_file
 from pyrqlite.admin._import.changed_rows import (
     ChangedRows,
     count_rows,

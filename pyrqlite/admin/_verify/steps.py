@@ -3,7 +3,7 @@
 from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol
 
-from pyrqlite.admin._backup.backup_files import Progress
+from pyrqlite.admin._backup.file_access import Progress
 
 
 class Step(Protocol):

@@ -11,7 +11,7 @@ from pyrqlite._database.state.call_options import DEFAULT
 from pyrqlite._transport.sans_io import Request, ResponseLost
 from pyrqlite.admin._backup import backup_and_load
 from pyrqlite.admin._backup.backup_and_load import BackupFormat, backup
-from pyrqlite.admin._backup.backup_files import FileDownload
+from pyrqlite.admin._backup.backup_target import FileDownload
 from pyrqlite.node import Node
 from tests.support.canned_nodes import Nodes, Reply, session
 from tests.unit.admin.downloads import HEALTHY, PAGE, download_responder

@@ -13,8 +13,9 @@ import apsw
 import pytest
 
 from pyrqlite._transport.sans_io import LocalFailure
-from pyrqlite.admin._backup import backup_files, integrity
-from pyrqlite.admin._backup.backup_files import FileDownload, FileUpload, open_source, open_target
+from pyrqlite.admin._backup import integrity, load_source, source_checks
+from pyrqlite.admin._backup.backup_target import FileDownload, open_target
+from pyrqlite.admin._backup.load_source import FileUpload, open_source
 from pyrqlite.errors import ProgrammingError
 from tests.support.guard_inputs import file_that_fails_quick_check
 
@@ -197,7 +198,7 @@ class TestSources:
     def test_file_must_have_its_declared_size(
         self, database: Path, monkeypatch: pytest.MonkeyPatch, declared: int | None, detail: str
     ) -> None:
-        monkeypatch.setattr(backup_files, "database_size", lambda _: declared)
+        monkeypatch.setattr(load_source, "database_size", lambda _: declared)
         with (
             pytest.raises(ProgrammingError, match=f"not a complete SQLite file.*{detail}"),
             open_source(database, check=False),
@@ -228,7 +229,7 @@ class TestSources:
     def test_error_during_the_integrity_check(
         self, database: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        monkeypatch.setattr(backup_files, "open_database", Mock(side_effect=apsw.CorruptError))
+        monkeypatch.setattr(source_checks, "open_database", Mock(side_effect=apsw.CorruptError))
         with pytest.raises(ProgrammingError, match="damaged"), open_source(database):
             pass
 

@@ -111,7 +111,7 @@ def test_rows_are_read_if_backups_are_unusable(
         if node.name != "n2":
             return None
         if fault == "disk fills":
-            monkeypatch.setattr("pyrqlite.admin._backup.backup_files._write", fail)
+            monkeypatch.setattr("pyrqlite.admin._backup.backup_target._write", fail)
         return 401 if fault == "denied" else stale
 
     cluster.before_backup = before_backup
