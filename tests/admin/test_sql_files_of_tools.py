@@ -180,7 +180,7 @@ def test_other_script_keeps_the_statements_before_an_error(
 
 @pytest.mark.parametrize("way", ["shell", "load"])
 def test_commands_without_effect(run: Run, db: Connection) -> None:
-    head = ".dbconfig defensive off\n.bail on\n.mode csv\n.width 10 20\n"
+    head = ".dbconfig defensive off\n.bail on\n.headers on\n.mode column\n.width 10 20\n"
 
     assert run(f"{head}{TEAMS}.echo off\n{PLAYERS}.exit 0\nDELETE FROM team;")
 
@@ -268,3 +268,21 @@ def test_load_escapes_control_characters(db: Connection, fk_server: str, capsys:
     printed = "".join(capsys.readouterr())
     assert "\x1b" not in printed
     assert printed.count(r"\x1b[1mbold") >= 2
+
+
+def test_compare_after_restoring_two_sequences(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    with closing(pyrqlite.connect("file:old.db", autocommit=True)) as old:
+        old.executescript("""
+            CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT);
+            CREATE TABLE b (id INTEGER PRIMARY KEY AUTOINCREMENT);
+            INSERT INTO b VALUES (2); INSERT INTO a VALUES (3);
+        """)
+    assert main(["backup", "file:old.db", "copy.db"]) == 0
+    assert main(["backup", "file:old.db", "copy.sql", "--format", "sql"]) == 0
+    assert main(["load", "file:new.db", "copy.sql"]) == 0
+
+    assert main(["compare", "file:new.db", "copy.db"]) == 0
+
+    assert command("shell", "file:new.db", "UPDATE sqlite_sequence SET seq = 5 - seq") == 0
+    assert main(["compare", "file:new.db", "copy.db"]) == 1
