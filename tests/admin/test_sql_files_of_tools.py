@@ -1,5 +1,6 @@
 """Exports and scripts, as the `sqlite3` shell and its users write them, load in every way."""
 
+import os
 import sqlite3
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -256,6 +257,21 @@ def test_shell_states_the_size_of_a_large_dump(
     # Rows for existing tables can run in parts.
     assert command("shell", fk_server, TEAMS + LARGE * 5) == 0
     assert contents(db) == in_sqlite(TEAMS + LARGE * 5)
+
+
+def test_shell_states_no_size_for_a_pipe(
+    db: Connection, fk_server: str, loads: list[int], capsys: Output, monkeypatch
+) -> None:
+    monkeypatch.setattr("pyrqlite.admin._backup.raft_log.MAX_LOAD_BYTES", 1000)
+    reading, writing = os.pipe()
+    os.write(writing, b"CREATE TABLE note (a);\n" + b"INSERT INTO note VALUES (1);\n" * 50)
+    os.close(writing)
+
+    with open(reading) as pipe:
+        monkeypatch.setattr("sys.stdin", pipe)
+        assert main(["shell", fk_server]) == 1
+
+    assert "<stdin> is too long" in capsys.readouterr().err
 
 
 def test_load_escapes_control_characters(db: Connection, fk_server: str, capsys: Output) -> None:

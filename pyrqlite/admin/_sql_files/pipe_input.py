@@ -30,7 +30,7 @@ _WAIT_AFTER_QUERY = 0.02
 _HEAD_BYTES = 1_000_000
 
 
-def file_parts(file: BinaryIO, source: str, max_bytes: float) -> Iterator[Iterator[Command]]:
+def file_parts(file: BinaryIO, source: str, max_bytes: float) -> Iterator[Iterable[Command]]:
     """Return the commands of a file, up to its `.quit`. Read each part before the next."""
     commands = read_commands(file, source)
     size = os.fstat(file.fileno()).st_size
@@ -38,7 +38,29 @@ def file_parts(file: BinaryIO, source: str, max_bytes: float) -> Iterator[Iterat
         head = list(_up_to(min(_HEAD_BYTES, max_bytes), commands))
         _refuse_dump(head, f"{source} has {size:,} bytes", max_bytes)
         commands = chain(head, commands)
-    return (_up_to(max_bytes, chain([first], commands)) for first in commands)
+
+    parts = (_up_to(max_bytes, chain([first], commands)) for first in commands)
+    return parts if file.seekable() else _refusing_dump(parts, source, max_bytes)
+
+
+def _refusing_dump(
+    parts: Iterator[Iterable[Command]], source: str, max_bytes: float
+) -> Iterator[Iterable[Command]]:
+    """Yield the parts of a file of unknown size, but refuse a dump that outgrows the first."""
+
+    def first_part() -> Iterator[Command]:
+        head = []
+        size = 0
+        for command in next(parts, ()):
+            if size <= _HEAD_BYTES:
+                head.append(command)
+            size += len(command.text)
+            yield command
+        if size > max_bytes:
+            _refuse_dump(head, f"{source} is too long", max_bytes)
+
+    yield first_part()
+    yield from parts
 
 
 def _refuse_dump(head: Iterable[Command], size: str, max_bytes: float) -> None:
@@ -66,7 +88,7 @@ def input_parts(max_bytes: float) -> Iterator[Iterable[Command]]:
         return iter([read_commands((line.encode() for line in sys.stdin), _NAME)])
     if sys.stdin.seekable():
         return file_parts(sys.stdin.buffer, _NAME, max_bytes)
-    return _pipe_parts(sys.stdin.fileno(), max_bytes)
+    return _refusing_dump(_pipe_parts(sys.stdin.fileno(), max_bytes), _NAME, max_bytes)
 
 
 def _pipe_parts(descriptor: int, max_bytes: float) -> Iterator[list[Command]]:
@@ -76,7 +98,6 @@ def _pipe_parts(descriptor: int, max_bytes: float) -> Iterator[list[Command]]:
 
     reader = FileReader(_NAME)
     part = _Part()
-    is_first = True
     while not reader.has_quit:
         try:
             line: bytes | OSError | None = lines.get_nowait()
@@ -90,12 +111,8 @@ def _pipe_parts(descriptor: int, max_bytes: float) -> Iterator[list[Command]]:
 
         if line is not None:
             part.add(reader.feed(line))
-        if is_first and part.size > max_bytes:
-            head = _up_to(min(_HEAD_BYTES, max_bytes), part.commands)
-            _refuse_dump(head, f"{_NAME} is too long", max_bytes)
         if line is None or part.size > max_bytes:
             yield part.commands
-            is_first = False
             part = _Part()
 
     yield part.commands + reader.finish()
