@@ -6,7 +6,7 @@ from contextlib import closing
 from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite._sql.tokenizer import TokenKind
 
-_SYNTAX_ERRORS = ("near ", "unrecognized token", "incomplete input", "all VALUES must have")
+SYNTAX_ERRORS = ("near ", "unrecognized token", "incomplete input", "all VALUES must have")
 _MAY_TAKE_EFFECT = re.compile("PRAGMA|EXPLAIN", re.IGNORECASE)
 # SQLite looks a few tokens ahead, so an error this close to a cut may be due to the cut.
 _CUT_MARGIN = 100
@@ -38,7 +38,7 @@ def syntax_error(sql: str, *, is_cut: bool = False) -> str | None:
 
     if is_cut and not 0 <= offset < len(sql.encode()) - len(message.encode()) - _CUT_MARGIN:
         return None
-    return message.splitlines()[0][:200] if message.startswith(_SYNTAX_ERRORS) else None
+    return message.splitlines()[0][:200] if message.startswith(SYNTAX_ERRORS) else None
 
 
 def is_complete(sql: str) -> bool:

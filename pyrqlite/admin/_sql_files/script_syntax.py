@@ -6,11 +6,10 @@ import apsw
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import StatementKind
+from pyrqlite._sql.statement_text import SYNTAX_ERRORS
 from pyrqlite.admin._sql_files.script_digest import Step, unfold
 from pyrqlite.admin._sql_files.script_file import ScriptFile
 from pyrqlite.errors import InvalidStatementError
-
-_SYNTAX_ERRORS = ("near ", "unrecognized token", "incomplete input", "all VALUES must have")
 
 
 def check_syntax(script: ScriptFile) -> None:
@@ -36,7 +35,7 @@ def _problem(empty: apsw.Connection, step: Step) -> str | None:
     try:
         empty.execute(step.command.text.decode(), explain=1).close()
     except apsw.SQLError as error:
-        if str(error).startswith(_SYNTAX_ERRORS):
+        if str(error).startswith(SYNTAX_ERRORS):
             return str(error)
     except apsw.BindingsError:
         return "a file has no values for placeholders"
