@@ -15,6 +15,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
+from pyrqlite._database.lock_waits import change_queue
+from pyrqlite._transport.sans_io import Request
 from tests.determinism.workload import DONE, connect_to_cluster, stored_transactions
 from tests.support.clients import count_requests
 from tests.support.node_contents import differing_tables, execute, wait_for_replication
@@ -42,6 +44,28 @@ def executions(node: RqlitedNode) -> int:
     return found
 
 
+def replay_on_locked_file(request: Request, path: Path) -> None:
+    """Run a request on a locked file, and assert that SQLite waits for the lock, which then ends."""
+    with closing(apsw.Connection(str(path))) as other, closing(apsw.Connection(str(path))) as node:
+        other.execute("BEGIN IMMEDIATE")
+
+        def release(_: int) -> bool:
+            other.execute("ROLLBACK")
+            return True
+
+        node.set_busy_handler(release)
+        if "transaction" in request.parameters:
+            node.execute("BEGIN")
+        for statement in json.loads(request.body or b""):
+            sql, *values = [statement] if isinstance(statement, str) else statement
+            with suppress(apsw.SQLError):  # a chain has optional statements; BusyError is raised
+                node.execute(sql, values).fetchall()
+
+        assert not other.in_transaction
+        if node.in_transaction:
+            node.execute("COMMIT")
+
+
 def read_and_write(connection: Connection, number: int) -> None:
     with connection:
         (n,) = connection.execute("SELECT n FROM t WHERE id = 1").fetchone()
@@ -63,7 +87,6 @@ def test_request_waits_on_a_copy(
     write: Callable[[Connection, int], None],
     exactly_once: bool,
 ) -> None:
-    """Replay a commit on a locked copy of the file, whose lock ends when SQLite waits for it."""
     path = tmp_path / "copy.db"
     with closing(pyrqlite.connect(server.url, exactly_once=exactly_once)) as connection:
         connection.executescript(";".join(SCHEMA))
@@ -76,23 +99,24 @@ def test_request_waits_on_a_copy(
         connection.commit()
     [commit] = [request for request in sent.requests if b"INTO done" in (request.body or b"")]
 
-    with closing(apsw.Connection(str(path))) as other, closing(apsw.Connection(str(path))) as node:
-        other.execute("BEGIN IMMEDIATE")
+    replay_on_locked_file(commit, path)
 
-        def release(_: int) -> bool:
-            other.execute("ROLLBACK")
-            return True
-
-        node.set_busy_handler(release)
-        if "transaction" in commit.parameters:
-            node.execute("BEGIN")
-        for statement in json.loads(commit.body or b""):
-            sql, *values = [statement] if isinstance(statement, str) else statement
-            with suppress(apsw.SQLError):  # a chain has optional statements; BusyError is raised
-                node.execute(sql, values).fetchall()
-
-        assert not other.in_transaction
+    with closing(apsw.Connection(str(path))) as node:
         assert node.execute("SELECT n, (SELECT count(*) FROM done) FROM t").get == (2, 2)
+
+
+def test_lock_request_that_begins_with_a_query_waits(server: RunningServer, tmp_path: Path) -> None:
+    path = tmp_path / "copy.db"
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+        connection.execute("BEGIN IMMEDIATE")
+        connection.admin.backup(path)
+
+        sent = count_requests(connection)
+        connection._run(change_queue(connection._session, (), "SELECT 1"))
+        [request] = sent.requests
+        connection.rollback()
+
+    replay_on_locked_file(request, path)
 
 
 @pytest.mark.cluster

@@ -7,8 +7,11 @@ import sqlite3
 from typing import Any
 from unittest import mock
 
+import pytest
 from sqlalchemy import Engine, create_engine
+from sqlalchemy.ext.asyncio import create_async_engine
 
+import pyrqlite
 from tests.support.engines import both_engines, with_engine
 from tests.support.servers import RunningServer
 
@@ -45,3 +48,49 @@ def test_as_on_sqlite(server: RunningServer, create: Any) -> None:
         seen: list[Any] = []
         with_engine(create, server.url, lambda engine: seen.extend(tokens(engine)), **OPTIONS)
     assert seen == expected
+
+
+def value_of(url: str, declared: str, stored: Any) -> Any:
+    """Store a value in a column of a declared type, and read it back with asyncio."""
+    found = []
+
+    def work(engine: Engine) -> None:
+        with engine.begin() as connection:
+            connection.exec_driver_sql(f"CREATE TABLE setting (value {declared})")
+            connection.exec_driver_sql("INSERT INTO setting VALUES (?)", (stored,))
+            found.append(connection.exec_driver_sql("SELECT value FROM setting").scalar())
+
+    with_engine(create_async_engine, url, work, **OPTIONS)
+    return found[0]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("name", ["DATE", "BOOL"])
+def test_own_converter_for_a_name_that_libraries_use(server: RunningServer, name: str) -> None:
+    with mock.patch.dict(sqlite3.converters):
+        sqlite3.register_converter(name, bytes.upper)
+
+        assert value_of(server.url, name, "soon") == b"SOON"
+
+
+def test_drivers_converter_precedes_the_standard_modules(server: RunningServer) -> None:
+    with mock.patch.dict(sqlite3.converters):
+        sqlite3.register_converter("json", bytes.upper)
+        pyrqlite.register_converter("json", bytes.decode)
+
+        assert value_of(server.url, "json", '["a"]') == '["a"]'
+
+
+def test_adapter_for_another_protocol_is_ignored(server: RunningServer) -> None:
+    adapters: dict[Any, Any] = sqlite3.adapters
+    with mock.patch.dict(adapters, {(str, object): str.upper}):
+        assert value_of(server.url, "TEXT", "kept") == "kept"
+
+
+def test_only_nan_becomes_null(server: RunningServer) -> None:
+    def work(engine: Engine) -> None:
+        with engine.connect() as connection:
+            row = connection.exec_driver_sql("SELECT ?, ?", (math.nan, 1.5)).one()
+        assert tuple(row) == (None, 1.5)
+
+    with_engine(create_async_engine, server.url, work)

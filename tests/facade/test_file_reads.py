@@ -166,3 +166,22 @@ def test_warnings_of_open_name_the_caller() -> None:
 
     assert "<string>:1: RuntimeWarning: line buffering" in warnings
     assert "<string>:1: EncodingWarning" in warnings
+
+
+@pytest.mark.parametrize("buffering", [-1, 0])
+def test_nothing_follows_the_end(buffering: int) -> None:
+    with FILE.open("rb", buffering) as file:
+        file.seek(0, os.SEEK_END)
+
+        assert file.read(16) == b""
+        assert os.read(file.fileno(), 16) == b""
+
+
+def test_file_from_an_opener_is_not_given_more_than_its_size() -> None:
+    with open(FILE, "rb", opener=os.open) as file, pytest.raises(OSError, match="would miss"):
+        file.read()
+
+
+def test_header_can_be_mapped() -> None:
+    with FILE.open("rb") as file, mmap.mmap(file.fileno(), 16, access=mmap.ACCESS_READ) as header:
+        assert header[:] == HEADER

@@ -142,6 +142,19 @@ def test_load_examines_the_result_of_a_script(
     assert (REBUILD in capsys.readouterr().out) == (not ending)
 
 
+def test_load_examines_the_result_of_a_script_that_runs_singly(
+    server: RunningServer, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    path = tmp_path / "blog.sql"
+    path.write_text(f"{POSTS} INSERT INTO post VALUES (3, datetime()); {EMPTY_INDEX}")
+
+    assert main(["load", server.url, str(path)]) == 0
+
+    output = capsys.readouterr().out
+    assert "one statement at a time" in output
+    assert REBUILD in output
+
+
 def test_contentless_index_is_not_rebuilt() -> None:
     repair = _describe(FullTextIndex("bare", is_fts5=True, is_contentless=True)).repair
     assert "'delete-all'" in repair

@@ -4,6 +4,7 @@ import apsw
 import pytest
 
 from pyrqlite._plan.sandboxing.costly_operands import costly_to_repeat
+from pyrqlite._plan.sandboxing.operand_checks import with_operand_checks
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import parse
 from tests.support.sqlite_oracle import schema_of
@@ -47,3 +48,13 @@ def test_operand(sql: str, is_costly: bool) -> None:
     costly = costly_to_repeat(operands, root, schema_of(database))
 
     assert bool(costly) is is_costly
+
+
+def test_view_in_an_update_is_not_evaluated_twice() -> None:
+    database = apsw.Connection(":memory:")
+    database.execute(f"CREATE TABLE tag (name); CREATE VIEW last AS {COMPUTED}")
+    statement = parse("UPDATE tag SET name = substr(last.name, 2) FROM last")
+
+    checked = with_operand_checks(statement, schema_of(database))
+
+    assert checked.count("last.name") == 1

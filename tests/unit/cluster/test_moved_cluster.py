@@ -1,0 +1,24 @@
+"""After a host name has moved to another cluster, no search of the old cluster is shared."""
+
+from contextlib import closing
+
+import pytest
+
+from pyrqlite._transport.sans_io import Flow, Sleep
+from tests.support.fake_cluster import make_cluster
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("name", ["search", "watch", "successor"])
+def test_running_search_is_forgotten(name: str) -> None:
+    def slow_search() -> Flow[None]:
+        yield Sleep(1)
+
+    cluster = make_cluster()
+    with closing(getattr(cluster, name).run(slow_search)) as flow:
+        next(flow)
+        assert getattr(cluster, name).is_running
+
+        cluster.move(cluster.names, {})
+
+        assert not getattr(cluster, name).is_running
