@@ -198,7 +198,7 @@ def _limit(position: int) -> int:
 
 
 def _check_range(path: str, position: int, length: int) -> None:
-    if length > 0 and position <= _LAST_BYTE and position + length > _limit(position):
+    if position <= _LAST_BYTE and position + length > _limit(position):
         raise incomplete_read(path)
 
 

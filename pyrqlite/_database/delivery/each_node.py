@@ -34,7 +34,7 @@ def row_from_each_node(session: Session, sql: str, seconds: float) -> Flow[dict[
 
     rows = {}
     for node, outcome, _ in results:
-        if isinstance(outcome, Response) and outcome.status == 200:
+        if isinstance(outcome, Response):
             with suppress(DatabaseError):  # the node counts as silent
                 for result in parse_batch_result(outcome.body).results:  # none while it starts
                     rows[node] = list(result.check().values[0])

@@ -19,7 +19,7 @@ _SEARCH = re.compile(r"search (?:main\.)?(.+) using automatic (?:partial )?cover
 def used_columns(resolved: ResolvedQuery) -> list[str]:
     """Return the columns of a query's only table that an automatic index would contain."""
     table = resolved.relations[0].table if len(resolved.relations) == 1 else None
-    if table is None or table.kind != "table":
+    if table is None:
         return []
 
     query = resolved.query
