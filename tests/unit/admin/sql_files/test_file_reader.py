@@ -55,6 +55,7 @@ def test_packed_format_is_named(name: str, content: bytes) -> None:
         (b"id,name\n", b"1,Vega\n", 'line 1: near "id"'),
         (b"id;name\n", b"1;Vega\n", 'line 1: near "id"'),
         (b"begin,end\n", b"1,2\n", 'line 1: near ","'),
+        (SQL, b"1;Vega\n", 'line 2: near "1"'),
         (b"CREATE DATABASE sky;\n", ROW, 'line 1: near "DATABASE"'),
         (SQL + b"COPY star FROM stdin;\n", b"Vega\n", 'line 2: near "COPY"'),
         (SQL + b"INSERT INTO star VALUES ('Deneb);\n", ROW, 'line 2: near "Vega"'),
@@ -67,6 +68,16 @@ def test_wrong_file_is_not_read_to_its_end(start: bytes, line: bytes, message: s
         list(read_commands(chain(start.splitlines(keepends=True), rest), "file"))
 
     assert list(rest)
+
+
+def test_database_is_named() -> None:
+    with pytest.raises(ProgrammingError, match="file is a SQLite file"):
+        texts(b"SQLite format 3\0")
+
+
+def test_later_statement_is_left_to_the_server() -> None:
+    # The server may know syntax that the client does not.
+    assert len(texts(SQL + b"CREATE DATABASE sky;\n" + ROW * 2000)) == 2002
 
 
 def test_small_file_is_read_past_an_error() -> None:
