@@ -116,6 +116,13 @@ def test_one_column(db, capsys):
     assert 'line 2 has named the columns of new: "email"' in capsys.readouterr().err
 
 
+def test_names_that_differ_in_the_case_of_an_accent(db):
+    db.execute("CREATE TABLE letter (É TEXT, é TEXT)")
+
+    assert run_import("é,É\nsmall,capital\n", "letter") == 0
+    assert query(db, "SELECT * FROM letter") == [("capital", "small")]
+
+
 def test_regular_delimiter_wins(db):
     assert run_import("name;price, net\nAsh;1\nElm;2,5\n", "new") == 0
     assert query(db, 'SELECT "price, net" FROM new') == [("1",), ("2,5",)]

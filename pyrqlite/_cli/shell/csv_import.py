@@ -210,7 +210,7 @@ def _numbers(
     with suppress(ValueError):  # the loop below names the line
         if parse is _real and _PLAIN_REALS.fullmatch(characters):
             return [float(field) if field else None for field in fields]
-        if parse is not _real and _PLAIN_INTEGERS.fullmatch(characters):
+        if _PLAIN_INTEGERS.fullmatch(characters):
             if max(map(len, filter(None, fields)), default=0) < len(str(2**63)):
                 return [int(field) if field else None for field in fields]
 
