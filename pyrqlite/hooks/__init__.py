@@ -32,6 +32,7 @@ from pyrqlite._options.values import Secret, is_database_name, suggest
 from pyrqlite._plan.migrations.in_place import Tolerance
 from pyrqlite._plan.migrations.type_changes import conversion_sql
 from pyrqlite._runtime.context import set_temporarily
+from pyrqlite._runtime.frames import hides_locals, warn
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import INTERNAL_PREFIX, SchemaObject, affinity_of
 from pyrqlite._sql.table_clauses import TableClauses, has_custom_order, parse_clauses
@@ -51,6 +52,7 @@ __all__ = [
     "conversion_sql",
     "fold",
     "has_custom_order",
+    "hides_locals",
     "is_database_name",
     "is_url",
     "parse_clauses",
@@ -63,4 +65,5 @@ __all__ = [
     "sqlite3_parameters",
     "sqlite3_timeouts",
     "suggest",
+    "warn",
 ]
