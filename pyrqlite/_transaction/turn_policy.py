@@ -18,7 +18,8 @@ A write that failed, changed nothing or was         Others would wait for rows t
 rolled back leaves its queues.                      not write.
 """
 
-from collections.abc import Collection, Iterable, Sequence, Set
+from collections.abc import Collection, Iterable, Mapping, Sequence, Set
+from types import MappingProxyType
 
 from pyrqlite._database.leases import Lock
 from pyrqlite._database.state.row_turns import Place, Turn
@@ -33,6 +34,8 @@ class TurnPolicy:
 
     # Set from the first write that joins a queue until the transaction ends or fails.
     turn: Turn | None = None
+    # By table, the latest write that has changed rows without queuing for them.
+    unnamed: Mapping[str, Place] = MappingProxyType({})
     _has_ended = False
     _has_waited_for_lock = False
 
@@ -60,6 +63,10 @@ class TurnPolicy:
         if self.turn is None:
             self.turn = Turn(self._queues, self, self._session.is_alive)
         self.turn.join(names, place)
+
+    def record_unnamed(self, table: str, place: Place) -> None:
+        """Record that a write may change rows of this table whose names are unknown."""
+        self.unnamed = {**self.unnamed, table: place}
 
     def see(self, names: Iterable[str]) -> Flow[bool]:
         """Wait before a result shows these rows, as far as the transaction has queued for them.

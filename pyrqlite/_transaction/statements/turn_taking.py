@@ -9,14 +9,21 @@ known yet, so they are named by what the statement looks up:
     UPDATE or DELETE without WHERE                  the table
     another search, such as a clean-up              none, because its rows are mostly its own
     INSERT, also with DO NOTHING                    none
+
+The rows of such a search, and the rows that a trigger changes, get their name from the next query
+of their table, if there is one: the buckets that it looks up, or else the table.
 """
 
 from collections.abc import Iterable, Sequence
 from functools import partial
 
-from pyrqlite._database.state.row_turns import Turn
 from pyrqlite._plan.binding.where_terms import own_entries
-from pyrqlite._plan.conflicts.conflict_ranges import ConflictRange, is_bucket, is_of_table
+from pyrqlite._plan.conflicts.conflict_ranges import (
+    ConflictRange,
+    is_bucket,
+    is_of_table,
+    partition_range,
+)
 from pyrqlite._plan.conflicts.predicate import Predicate, TableLayout, layouts_of
 from pyrqlite._plan.conflicts.predicate_ranges import match_of, ranges_of
 from pyrqlite._plan.plan import WritePlan
@@ -25,6 +32,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.parameters import ParameterSets
 from pyrqlite._transaction.log.log_entries import BoundPlan, LoggedStatement, Write
 from pyrqlite._transaction.transaction import Transaction
+from pyrqlite._transaction.turn_policy import TurnPolicy
 from pyrqlite._transaction.workspace.workspace import BeforeFetch, Workspace
 from pyrqlite._transport.sans_io import Flow
 
@@ -40,10 +48,17 @@ def take_turn(
     If only the run can tell which rows a write looks up, return the step that waits for them.
     """
     plan = bound_plan.plan
+    turn_policy = transaction.turn_policy
+    if plan.target is None:
+        if turn_policy.turn is not None or turn_policy.unnamed:
+            yield from _see(transaction, workspace, _shown_by(entry, bound_plan, turn_policy))
+        return None
+
+    if not (plan.is_direct or plan.only_inserts):
+        for table in plan.written:
+            if table.name != plan.target.name:
+                turn_policy.record_unnamed(table.name, (entry.sql, len(transaction.log.writes)))
     if not plan.may_change_rows:
-        turn = transaction.turn_policy.turn
-        if turn is not None and plan.target is None:
-            yield from _see(transaction, workspace, _shown_by(entry, bound_plan, turn))
         return None
 
     # An earlier statement may have fetched the rows, so there may be no fetch to wait for.
@@ -60,6 +75,14 @@ def take_turn(
     if len(names) <= _MAX_KEYS:
         yield from _join(transaction, workspace, entry, plan, names)
     return None
+
+
+def see_new_row(transaction: Transaction, workspace: Workspace) -> Flow[None]:
+    """Wait after an upsert has inserted, because its `lastrowid` shows that the row was missing."""
+    if (turn := transaction.turn_policy.turn) is not None:
+        position = len(transaction.log.writes)
+        names = [name for name, (_, index) in list(turn.places.items()) if index == position]
+        yield from _see(transaction, workspace, names)
 
 
 def take_turn_to_split(
@@ -111,6 +134,8 @@ def _join_lookups(
         node = statement.tree
         changes_all = isinstance(node, tree.Update | tree.Delete) and node.where is None
         if not (statement.has_returning or changes_all):
+            place = (write.sql, len(transaction.log.writes))
+            transaction.turn_policy.record_unnamed(target.name, place)
             return
         names = frozenset([ConflictRange.whole_table(target.name)])
     yield from _join(transaction, workspace, write, plan, names)
@@ -143,17 +168,27 @@ def _see(transaction: Transaction, workspace: Workspace, names: Iterable[str]) -
         workspace.predicates.has_stale_cached_read = True
 
 
-def _shown_by(query: LoggedStatement, bound_plan: BoundPlan, turn: Turn) -> set[str]:
-    """Return the names of the rows that a query may show."""
+def _shown_by(query: LoggedStatement, bound_plan: BoundPlan, turn_policy: TurnPolicy) -> set[str]:
+    """Return the names of the rows that a query may show. Queue for those that had no name."""
     names = set[str](query.rw_sets.read_set)
-    if len(bound_plan.plan.scans) == 1 and not names.isdisjoint(turn.places):
+    places = [] if turn_policy.turn is None else list(turn_policy.turn.places)
+    if len(bound_plan.plan.scans) == 1 and not names.isdisjoint(places):
         return names  # a row is read back by its primary key
 
     for scan in bound_plan.plan.scans:
-        if not scan.is_partial:
-            names.update(name for name in list(turn.places) if is_of_table(name, scan.layout.name))
-        elif row := scan.only_predicate(bound_plan.parameter_sets[0]):
-            names |= _buckets(scan.layout, [row])
+        table = scan.layout.name
+        row = scan.only_predicate(bound_plan.parameter_sets[0]) if scan.is_partial else None
+        looked_up = _buckets(scan.layout, [row]) if row else frozenset()
+        if place := turn_policy.unnamed.get(table):
+            looked_up = looked_up or frozenset([ConflictRange.whole_table(table)])
+            turn_policy.join(looked_up, place)
+        names |= looked_up
+
+        # Only another bucket of the same index is sure to hold other rows.
+        indexes = set(map(partition_range, looked_up))
+        for name in places:
+            if is_of_table(name, table) and partition_range(name) not in indexes:
+                names.add(name)
     return names
 
 

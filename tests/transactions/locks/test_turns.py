@@ -32,6 +32,10 @@ SCHEMA = """
     CREATE TABLE visitor (id INTEGER PRIMARY KEY, email TEXT UNIQUE, n INT);
     CREATE TABLE job (id INTEGER PRIMARY KEY, owner);
     CREATE TABLE counter (n INT);
+    CREATE TABLE refund (event);
+    CREATE TRIGGER refunded AFTER INSERT ON refund BEGIN
+        UPDATE event SET seats = seats + 1 WHERE id = new.event;
+    END;
     INSERT INTO event VALUES ('0a', 'A', 30, NULL), ('0b', 'B', 30, NULL);
     INSERT INTO job (id) VALUES (1), (2), (3), (4), (5), (6), (7), (8), (9);
     INSERT INTO counter VALUES (0);
@@ -62,6 +66,18 @@ HOT = {
     "read back by a unique column": [
         "UPDATE event SET seats = seats + 1 WHERE code = 'A'",
         "SELECT seats FROM event WHERE code = 'A'",
+    ],
+    "upsert of a missing row": [VISIT.removesuffix(" RETURNING n")],
+    "read back by another column": [ADD, "SELECT seats FROM event WHERE code = 'A'"],
+    "read back by a computed key": [ADD, "SELECT seats FROM event WHERE id = lower('0A')"],
+    "read back in a join": [
+        ADD,
+        "SELECT seats FROM booking JOIN event ON event.id = booking.event WHERE booking.id = 1",
+    ],
+    "read back after a trigger": ["INSERT INTO refund VALUES ('0a')", SEATS],
+    "read back after a search": [
+        "UPDATE event SET seats = seats + 1 WHERE upper(id) = '0A'",
+        "SELECT seats FROM event WHERE upper(id) = '0A'",
     ],
     "read back in a sum": [ADD, "SELECT sum(seats) FROM event"],
     "read back two rows": [ADD, ADD_B, SEATS_B, SEATS],
