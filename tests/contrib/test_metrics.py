@@ -15,7 +15,7 @@ from pyrqlite.local_cluster import LocalCluster
 from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer
 
-PAGE = Path(__file__).parents[2] / "docs" / "logs-and-traces.md"
+PAGE = Path(__file__).parents[2] / "docs" / "errors.md"
 Scrape = Callable[..., float]
 
 

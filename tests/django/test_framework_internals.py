@@ -1,4 +1,4 @@
-"""Check the assumptions about Django's `migrate` command that docs/internals.md lists."""
+"""Check the assumptions about Django's `migrate` command that tests/FRAMEWORKS.md lists."""
 
 from contextlib import closing
 from functools import partial

@@ -1,4 +1,4 @@
-"""The diagram and the file names in the architecture and internals pages match the code."""
+"""The diagram and the file names in the architecture page match the code."""
 
 import re
 
@@ -7,8 +7,7 @@ import pytest
 from docs.draw_architecture import PICTURE, draw
 from tests.support.layers import DRIVER
 
-PAGES = ("architecture.md", "internals.md")
-TEXT = "\n".join(PICTURE.with_name(page).read_text() for page in PAGES)
+TEXT = PICTURE.with_name("architecture.md").read_text()
 
 
 def test_diagram_matches_the_imports() -> None:

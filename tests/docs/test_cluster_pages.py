@@ -1,4 +1,4 @@
-"""The guides' configuration files parse, use valid rqlited flags, and form a cluster."""
+"""The manual's configuration files parse, use valid rqlited flags, and form a cluster."""
 
 import ast
 import json
@@ -15,7 +15,13 @@ import yaml
 import pyrqlite
 from pyrqlite.local_cluster import _QUEUE_RETRY
 from tests.support.download_rqlited import TESTED_VERSION
-from tests.support.guides import GUIDES, encrypted_nodes, files, for_this_rqlited, systemd_nodes
+from tests.support.guides import (
+    DEPLOYMENT_FILES,
+    DOCS,
+    encrypted_nodes,
+    for_this_rqlited,
+    systemd_nodes,
+)
 from tests.support.pages import steps
 from tests.support.rqlited import free_port, wait_until
 
@@ -26,10 +32,13 @@ NOT_SERVER_FLAGS = {
     *("-addext", "-days", "-keyout", "-newkey", "-nodes", "-out", "-pkeyopt", "-subj"),  # openssl
     *("-journal", "-pyrqlite-download", "-pyrqlite-lock", "-shm", "-wal"),  # files
 }
+NODE_FILES = [
+    DEPLOYMENT_FILES / name for name in ("rqlited.service", "compose.yaml", "kubernetes.yaml")
+]
 
 
 def compose_nodes() -> list[str]:
-    [text] = files("docker-compose.md", "yaml")
+    text = (DEPLOYMENT_FILES / "compose.yaml").read_text()
     services = yaml.safe_load(text)["services"]
     # The arguments that the Docker image adds.
     return [
@@ -80,31 +89,27 @@ def test_nodes_find_each_other(
 
 
 def test_guides_leave_automatic_vacuum_off() -> None:
-    for page in ("three-nodes", "docker-compose", "kubernetes", "read-near-the-user"):
-        text = "".join(step.text for step in steps(GUIDES / f"{page}.md"))
-        assert "-auto-vacuum-int" not in text, page
+    texts = [file.read_text() for file in NODE_FILES]
+    texts += [step.text for page in ("deploy.md", "cluster.md") for step in steps(DOCS / page)]
+    assert "-auto-vacuum-int" not in "".join(texts)
 
 
 def test_deployment_files_retry_queued_writes() -> None:
-    for page, language in (
-        ("three-nodes", "ini"),
-        ("docker-compose", "yaml"),
-        ("kubernetes", "yaml"),
-    ):
-        [text] = files(f"{page}.md", language)
-        assert re.findall(r"(-write-queue-retry)[ =](\d+)", text) == [_QUEUE_RETRY], page
+    for file in NODE_FILES:
+        retries = re.findall(r"(-write-queue-retry)[ =](\d+)", file.read_text())
+        assert retries == [_QUEUE_RETRY], file
 
 
 def test_pages_install_the_release_of_make_rqlited() -> None:
-    root = GUIDES.parents[1]
+    root = DOCS.parent
     installs = re.compile(r"(?:VERSION=|rqlite/rqlite:|/releases/download/|:4001  )v?(\d[\d.]+)")
     releases = {
         page.stem: set(found)
-        for page in [root / "README.md", *root.glob("docs/**/*.md")]
+        for page in [root / "README.md", *DOCS.glob("*.md"), *NODE_FILES]
         if (found := installs.findall(page.read_text(encoding="utf-8")))
     }
 
-    pages = ("first-steps", "three-nodes", "docker-compose", "kubernetes")
+    pages = ("first-steps", "deploy", "compose", "kubernetes")
     assert releases == {page: {TESTED_VERSION.removeprefix("v")} for page in pages}
 
 
@@ -116,8 +121,9 @@ def test_mentioned_flags_exist(rqlited_binary: Path) -> None:
     help_text = subprocess.run([rqlited_binary, "-h"], capture_output=True, text=True).stderr
     known = {*re.findall(r"^  (-[\w-]+)", help_text, re.MULTILINE), *NOT_SERVER_FLAGS}
 
-    root = GUIDES.parents[1]
-    texts = {page: page.read_text() for page in [root / "README.md", *root.glob("docs/**/*.md")]}
+    root = DOCS.parent
+    pages = [root / "README.md", *DOCS.glob("*.md"), *DEPLOYMENT_FILES.iterdir()]
+    texts = {page: page.read_text() for page in pages}
     del texts[root / "docs" / "embedded.md"]  # the embedded server has its own flags
     for package in ("pyrqlite", "django_rqlite", "sqlalchemy_rqlite"):
         for file in root.glob(f"{package}/**/*.py"):
@@ -132,7 +138,7 @@ def test_mentioned_flags_exist(rqlited_binary: Path) -> None:
 
 
 def test_kubernetes(rqlited_binary: Path) -> None:
-    [text] = files("kubernetes.md", "yaml")
+    text = (DEPLOYMENT_FILES / "kubernetes.yaml").read_text()
     kinds = {document["kind"]: document for document in yaml.safe_load_all(text)}
     assert set(kinds) == {"Service", "StatefulSet", "PodDisruptionBudget"}
     [container] = kinds["StatefulSet"]["spec"]["template"]["spec"]["containers"]

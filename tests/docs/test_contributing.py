@@ -44,8 +44,7 @@ def test_every_environment_has_a_make_target() -> None:
 
 
 def test_framework_patches_are_listed_with_existing_tests() -> None:
-    page = (ROOT / "docs" / "internals.md").read_text()
-    section = page.split("### Framework internals")[1].split("\n#")[0]
+    section = (ROOT / "tests" / "FRAMEWORKS.md").read_text()
     patch = re.compile(r"\n *[A-Z]\w+\.\w+ = ")
     modules = [file for file in ROOT.glob("*_rqlite/*.py") if patch.search(file.read_text())]
     assert modules

@@ -79,7 +79,7 @@ def test_restore(
 
         if source == "guide":
             order = [leader, *followers]
-            text = here("".join(files("backup-and-restore.md", "bash")))
+            text = here("".join(files("backups.md", "bash")))
             text = re.sub(r"127\.0\.0\.(\d)", lambda found: order[int(found[1]) - 1], text)
             lines = text.splitlines()
         else:

@@ -12,7 +12,7 @@ import pytest
 import pyrqlite
 from pyrqlite._cli import main
 from pyrqlite.admin import check
-from tests.support.guides import GUIDES, files
+from tests.support.guides import DOCS, files
 from tests.support.rqlited import RqlitedNode, User, wait_until
 from tests.support.secured import SecuredCluster, running_secured_cluster
 
@@ -112,7 +112,7 @@ def test_long_statement(
         wait_for_sales(cluster, 50)
 
     # The tools lead to the guide.
-    assert f"## {TITLE}\n" in (GUIDES / "recover.md").read_text()
+    assert f"## {TITLE}\n" in (DOCS / "recover.md").read_text()
     diagnosis = check(admin_url, probes=case == "strong read")
     assert TITLE in " ".join(str(diagnosis).split())
     for command in ("backup", "export"):

@@ -15,8 +15,8 @@ import pytest
 import pyrqlite
 from pyrqlite._plan.binding.system_table_names import VERSIONS, create
 from pyrqlite.admin import check
+from tests.recipes.following import blocks, section
 from tests.support.flag_changes import assert_succeeds, run_in_shell
-from tests.support.guides import files
 from tests.support.node_contents import execute, rows, wait_for_replication
 from tests.support.rqlited import RqlitedNode, version_of
 from tests.support.secured import SecuredCluster, running_secured_cluster
@@ -76,7 +76,8 @@ def application(url: str) -> Iterator[list[str]]:
 
 
 def guide_commands(containing: str, cluster: SecuredCluster, program: Path) -> list[str]:
-    block = next(text for text in files("upgrade.md", "bash") if containing in text)
+    steps = blocks(section("recover.md", "Upgrade rqlite"), "bash")
+    block = next(text for text in steps if containing in text)
     block = block.replace("http://10.0.0.1:4001", shlex.quote(cluster.url("follower", "admin")))
     block = block.replace("before.db", shlex.quote(str(cluster.directory / "before.db")))
     block = block.replace(

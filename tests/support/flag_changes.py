@@ -1,11 +1,11 @@
-"""Follow the upgrade guide's procedure for changing the nodes' flags."""
+"""Follow the manual's procedure for changing the nodes' flags."""
 
 import os
 import shlex
 import subprocess
 import sys
 
-from tests.support.guides import GUIDES
+from tests.support.guides import DOCS
 from tests.support.rqlited import NodeOptions, RqlitedCluster
 
 
@@ -22,7 +22,7 @@ def restart_nodes(cluster: RqlitedCluster, options: NodeOptions, *, kill: bool) 
 
 
 def procedure() -> str:
-    page = (GUIDES / "upgrade.md").read_text()
+    page = (DOCS / "recover.md").read_text()
     return page.split("## Change the nodes' flags")[1].split("\n## ")[0]
 
 

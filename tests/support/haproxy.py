@@ -1,4 +1,4 @@
-"""Run HAProxy with the configuration from the load balancer guide."""
+"""Run HAProxy with the configuration in examples/deploy."""
 
 import shutil
 import socket
@@ -9,10 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.pages import steps
+from tests.support.guides import DEPLOYMENT_FILES
 from tests.support.rqlited import RqlitedNode, free_port, wait_until
 
-GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "load-balancers.md"
 HAPROXY = shutil.which("haproxy") or shutil.which("/usr/sbin/haproxy")
 needs_haproxy = pytest.mark.skipif(HAPROXY is None, reason="haproxy is not installed")
 
@@ -20,8 +19,8 @@ needs_haproxy = pytest.mark.skipif(HAPROXY is None, reason="haproxy is not insta
 def configuration(
     address: str, nodes: Sequence[str], ca: Path | None = None, client_cert: Path | None = None
 ) -> str:
-    """Adapt the guide's configuration to these `host:port` addresses, with TLS if `ca` is given."""
-    [text] = [step.text for step in steps(GUIDE) if step.language == "cfg"]
+    """Adapt the example's configuration to these `host:port` addresses, with TLS if `ca` is given."""
+    text = (DEPLOYMENT_FILES / "haproxy.cfg").read_text()
     for number, own in zip((10, 1, 2, 3), (address, *nodes), strict=True):
         text = text.replace(f"10.0.0.{number}:4001", own)
     if ca is not None:

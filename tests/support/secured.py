@@ -1,6 +1,6 @@
 """The cluster that the guides prescribe: three nodes with TLS and users, optionally behind HAProxy.
 
-The certificate, the users and the security flags are read from `docs/guides/tls-and-users.md`. Each
+The certificate, the users and the security flags are read from `docs/deploy.md`. Each
 node has its own loopback address, which needs Linux, so that all nodes can use the same port.
 
 A route is the way in which an application's URL names the cluster:
@@ -42,7 +42,7 @@ from tests.support.rqlited import (
 )
 from tests.support.servers import empty_database
 
-GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "tls-and-users.md"
+GUIDE = Path(__file__).parents[2] / "docs" / "deploy.md"
 DNS_NAME = "db.test"
 DIRECT_ROUTES = ("all", "follower", "dns")
 HAPROXY_ROUTES = ("haproxy", "haproxy-only")
@@ -68,7 +68,7 @@ def guide_users() -> tuple[User, ...]:
 def _guide_flags(folder: Path) -> list[str]:
     """Return the guide's flags for traffic between nodes. `NodeOptions` supplies the HTTP flags."""
     flags = []
-    for flag, value in pairwise(guide_block("rqlited ").split()):
+    for flag, value in pairwise(guide_block("-auth ").split()):
         if flag == "-join-as":
             flags += [flag, value]
         elif flag.startswith("-node-"):
