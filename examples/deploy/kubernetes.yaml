@@ -1,11 +1,3 @@
-# Use Kubernetes
-
-This manifest runs three rqlite nodes on separate machines, each with a persistent volume. Run `pyrqlite check` once the
-cluster is up.
-
-Save the manifest as `rqlite.yaml`:
-
-```yaml
 apiVersion: v1
 kind: Service
 metadata:
@@ -70,35 +62,3 @@ spec:
   maxUnavailable: 1                # maintenance stops one node at a time
   selector:
     matchLabels: {app: rqlite}
-```
-
-```bash
-kubectl apply -f rqlite.yaml
-kubectl rollout status statefulset/rqlite
-```
-
-In an application in the same namespace, list all three nodes in the URL:
-
-```python
-import pyrqlite
-
-connection = pyrqlite.connect(
-    "http://rqlite-0.rqlite:4001,rqlite-1.rqlite:4001,rqlite-2.rqlite:4001"
-)
-```
-
-Each node requests [the minimum CPU](production.md#the-cluster). Request more for a busy site, and do not set a lower limit.
-
-To try the manifest on a single machine with kind or minikube, remove the `affinity` block.
-
-## Replace or add a node
-
-A pod with a new volume is empty until it has [received the data](recover.md#replace-a-node) from the leader. The manifest's
-readiness probe fails until then, because it has the `sync` parameter; plain `/readyz` would pass. Wait until the pod is
-ready before you delete or restart another pod.
-
-## Scale down
-
-Remove one node at a time. For example, to go from five nodes to four, run `kubectl scale statefulset/rqlite --replicas=4`,
-then call `connection.admin.remove_node("rqlite-4")`. Until you call `remove_node`, the cluster counts the stopped node as
-a failed member.
