@@ -29,7 +29,8 @@ from pyrqlite._database.schema_loader import (
     expire_after_ddl,
     schema_after,
 )
-from pyrqlite._database.state.session import CallOptions, CursorResult
+from pyrqlite._database.state.call_options import CallOptions
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._database.system_tables.tracked_tables import with_tracking
 from pyrqlite._database.writes.autocommit import send_with_versions
 from pyrqlite._database.writes.database_change import needs_rehearsal, rehearse
@@ -41,9 +42,9 @@ from pyrqlite._database.writes.foreign_key_choice import (
 from pyrqlite._database.writes.key_reservation import with_next_key_in_text
 from pyrqlite._database.writes.node_differences import check_nodes
 from pyrqlite._engine.engine_session import EngineSession
-from pyrqlite._engine.script_counters import ScriptCounters
-from pyrqlite._engine.script_queries import in_one_step
-from pyrqlite._engine.script_schema import predict_schema
+from pyrqlite._engine.script.script_counters import ScriptCounters
+from pyrqlite._engine.script.script_queries import in_one_step
+from pyrqlite._engine.script.script_schema import predict_schema
 from pyrqlite._plan.binding.statement_shape import may_insert_into, runs_stored_sql
 from pyrqlite._plan.binding.system_table_names import ROW_KEYS
 from pyrqlite._plan.binding.used_tables import relations_in

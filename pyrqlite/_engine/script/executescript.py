@@ -26,7 +26,8 @@ from pyrqlite._database.prepare import (
 from pyrqlite._database.schema_loader import (
     current_schema,
 )
-from pyrqlite._database.state.session import CallOptions, CursorResult
+from pyrqlite._database.state.call_options import CallOptions
+from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._database.writes.database_change import change_database
 from pyrqlite._database.writes.exclusive_mode import hold_exclusive_lock
 from pyrqlite._database.writes.feature_gate import admit_write
@@ -42,8 +43,8 @@ from pyrqlite._engine.pragma_emulation import (
     pause_foreign_keys,
 )
 from pyrqlite._engine.pragma_tables import with_pragma_rows
-from pyrqlite._engine.script_inserts import run_next
-from pyrqlite._engine.script_planner import write_script
+from pyrqlite._engine.script.script_inserts import run_next
+from pyrqlite._engine.script.script_planner import write_script
 from pyrqlite._engine.script_position import ScriptPosition
 from pyrqlite._engine.transaction_control import commit_open
 from pyrqlite._plan.effects.dump_order import filled_before_parents
