@@ -3,8 +3,14 @@
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-NEEDS_NODES = ROOT / "docs" / "local-reads.md"
-PROGRAMS = ROOT / "docs" / "programs.md"  # covered by tests/programs
-PAGES = sorted({ROOT / "README.md", *(ROOT / "docs").glob("*.md")} - {NEEDS_NODES, PROGRAMS})
-TASKS = sorted([NEEDS_NODES, *(ROOT / "docs").glob("*/*.md")])
-CLUSTER_TASKS = [page for page in TASKS if "localhost:4001" in page.read_text()]
+DOCS = ROOT / "docs"
+PROGRAMS = ROOT / "examples" / "programs" / "README.md"  # covered by tests/programs
+
+# A simulated reader follows these pages step by step.
+TASKS = [
+    DOCS / f"{name}.md"
+    for name in ("backups", "command", "deploy", "local-reads", "recipes", "recover", "tutorial")
+]
+CLUSTER_TASKS = [page for page in TASKS if "localhost:4001" in page.read_text(encoding="utf-8")]
+# The Python examples of the others run without a server.
+PAGES = sorted({ROOT / "README.md", *DOCS.glob("*.md")} - set(TASKS))

@@ -1,10 +1,12 @@
 """Run the documentation's examples, and check its options table against the driver."""
 
 import dataclasses
+import re
 import subprocess
 import sys
 from itertools import takewhile
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -12,7 +14,8 @@ from pyrqlite.local_cluster import find_rqlited
 from pyrqlite.options import Options
 from tests.docs.examples import blocks, run
 from tests.docs.page_lists import CLUSTER_TASKS, PAGES, ROOT, TASKS
-from tests.support.pages import reader, steps
+from tests.support.pages import Step, reader, steps
+from tests.support.tutorial import TUTORIAL, track, tracks
 
 
 @pytest.mark.parametrize(
@@ -24,57 +27,53 @@ def test_examples_run(page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     run(page)
 
 
-@pytest.mark.parametrize(
-    "page",
-    [
-        pytest.param(
-            "first-steps.md",
-            marks=pytest.mark.skipif(sys.version_info < (3, 14), reason="template strings"),
-        ),
-        pytest.param("cluster.md", marks=[pytest.mark.slow, pytest.mark.cluster]),
-    ],
-)
-def test_examples_with_extra_requirements(
-    page: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.slow
+@pytest.mark.cluster
+def test_examples_with_extra_requirements(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Blocks marked `py` have extra requirements, so the ordinary run skips them."""
     monkeypatch.chdir(tmp_path)
+    page = Path("cluster.md")
     text = (ROOT / "docs" / page).read_text(encoding="utf-8")
-    Path(page).write_text(text.replace("```py\n", "```python\n"), encoding="utf-8")
-    run(Path(page))
+    page.write_text(text.replace("```py\n", "```python\n"), encoding="utf-8")
+    run(page)
+
+
+def procedures(pages: list[Path]) -> list[Any]:
+    """Return the steps of each page, and of each of the tutorial's tracks, as test parameters."""
+    found = [pytest.param(steps(page), id=page.stem) for page in pages if page != TUTORIAL]
+    if TUTORIAL in pages:
+        for heading in tracks():
+            name = "-".join(re.findall(r"\w+", f"tutorial {heading.lower()}"))
+            found.append(pytest.param(track(heading), id=name))
+    return found
 
 
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="the pages' commands are for a POSIX shell")
 @pytest.mark.parametrize(
-    "page",
+    "procedure",
     # If rqlited is installed, test_all_steps covers the cluster pages.
-    [page for page in TASKS if page not in CLUSTER_TASKS or find_rqlited() is None],
-    ids=lambda page: f"{page.parent.name}-{page.stem}",
+    procedures([page for page in TASKS if page not in CLUSTER_TASKS or find_rqlited() is None]),
 )
 def test_steps_that_need_no_rqlited(
-    page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    procedure: list[Step], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     with reader(tmp_path) as follower:
-        for step in takewhile(lambda step: not step.needs_rqlited, steps(page)):
+        for step in takewhile(lambda step: not step.needs_rqlited, procedure):
             follower.follow(step)
 
 
 @pytest.mark.slow
 @pytest.mark.cluster
-@pytest.mark.parametrize(
-    "page",
-    CLUSTER_TASKS,
-    ids=lambda page: f"{page.parent.name}-{page.stem}",
-)
-def test_all_steps(page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("procedure", procedures(CLUSTER_TASKS))
+def test_all_steps(procedure: list[Step], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     with reader(tmp_path) as follower:
-        blocks_of_page = steps(page)
-        if not any(step.starts_rqlited for step in blocks_of_page):  # it assumes a cluster
-            follower.start_cluster(3 if "localhost:4003" in page.read_text() else 1)
-        for step in blocks_of_page:
+        if not any(step.starts_rqlited for step in procedure):  # it assumes a cluster
+            needs_three = any("localhost:4003" in step.text for step in procedure)
+            follower.start_cluster(3 if needs_three else 1)
+        for step in procedure:
             follower.follow(step)
 
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 import pyrqlite
-from tests.docs.page_lists import ROOT
-from tests.support.pages import reader, steps
+from tests.support.pages import reader
+from tests.support.tutorial import track
 
 pytestmark = [
     pytest.mark.slow,
@@ -34,9 +34,9 @@ SQLALCHEMY = {
 }
 
 
-def follow(page: str, edits: dict[str, str], folder: Path, query: str) -> int:
-    """Follow a tutorial, and run `query` on its cluster."""
-    original, *others = steps(ROOT / "docs" / "tutorials" / page)
+def follow(heading: str, edits: dict[str, str], folder: Path, query: str) -> int:
+    """Follow a track of the tutorial, and run `query` on its cluster."""
+    original, *others = track(heading)
     program = original.text
     for old, new in edits.items():
         assert old in program
@@ -53,8 +53,9 @@ def follow(page: str, edits: dict[str, str], folder: Path, query: str) -> int:
 
 
 def test_sqlite3(tmp_path: Path) -> None:
-    assert follow("sqlite3.md", SQLITE3, tmp_path, "SELECT count(*) FROM sale") == 5
+    assert follow("Move a `sqlite3` script", SQLITE3, tmp_path, "SELECT count(*) FROM sale") == 4
 
 
 def test_sqlalchemy(tmp_path: Path) -> None:
-    assert follow("sqlalchemy.md", SQLALCHEMY, tmp_path, "SELECT count(*) FROM orders") == 4
+    query = "SELECT count(*) FROM orders"
+    assert follow("Move a SQLAlchemy application", SQLALCHEMY, tmp_path, query) == 4

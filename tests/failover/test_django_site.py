@@ -14,8 +14,9 @@ import pytest
 
 import pyrqlite
 from pyrqlite.local_cluster import LocalCluster
-from tests.support.pages import Reader, reader, steps
+from tests.support.pages import Reader, reader
 from tests.support.rqlited import wait_until
+from tests.support.tutorial import track
 
 pytestmark = [
     pytest.mark.slow,
@@ -23,7 +24,6 @@ pytestmark = [
     pytest.mark.skipif(sys.platform == "win32", reason="the page's commands are for a POSIX shell"),
 ]
 
-TUTORIAL = Path(__file__).parents[2] / "docs" / "tutorials" / "django.md"
 CLIENTS = 4
 KILLS = 5
 
@@ -33,8 +33,8 @@ def site(tmp_path: Path) -> Iterator[Reader]:
     """Follow the tutorial up to the step that kills the leader."""
     pytest.importorskip("django")
     with reader(tmp_path) as follower:
-        for step in steps(TUTORIAL):
-            if "kill the leader" in step.before:
+        for step in track("Start a Django site"):
+            if "kill the leader" in step.before.lower():
                 break
             follower.follow(step)
         yield follower

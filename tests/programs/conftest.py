@@ -1,4 +1,4 @@
-"""Fixtures that run the third-party programs in docs/programs.md as subprocesses.
+"""Fixtures that run the third-party programs in examples/programs/README.md as subprocesses.
 
 A test module is skipped if its program is not installed. The `program` fixture follows the section
 of that page named by the module's `PROGRAM` constant. The `compare` fixture runs an unmodified

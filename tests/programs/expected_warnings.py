@@ -4,7 +4,7 @@ import re
 
 from pyrqlite import errors
 
-# The start of each warning, by test module. docs/programs.md explains them.
+# The start of each warning, by test module. examples/programs/README.md explains them.
 EXPECTED: dict[str, tuple[str, ...]] = {
     "test_dbt": ("DeterminismWarning: a write uses the rowid of history,",),
     "test_dlt": (

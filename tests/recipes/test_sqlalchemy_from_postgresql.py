@@ -1,4 +1,4 @@
-"""Move a SQLAlchemy application from a real PostgreSQL server, as the tutorial describes."""
+"""Move a SQLAlchemy application from a real PostgreSQL server, with the example script."""
 
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -13,11 +13,13 @@ from sqlalchemy.sql import functions
 
 import pyrqlite
 from pyrqlite.admin import verify
-from tests.recipes.following import blocks, paste, section
+from tests.recipes.following import blocks, paste
+from tests.support.example_programs import EXAMPLES
 
 pytestmark = [pytest.mark.slow, pytest.mark.every_case]
 
-PAGE = section("tutorials/sqlalchemy.md", "From PostgreSQL")
+FOLDER = EXAMPLES / "from_postgresql" / "sqlalchemy"
+PAGE = (FOLDER / "README.md").read_text(encoding="utf-8")
 HEAD = """
 from datetime import datetime
 from sqlalchemy import *
@@ -147,7 +149,7 @@ class Move:
             self.metadata.create_all(connection)
             connection.exec_driver_sql(setup)
 
-        [script] = blocks(PAGE, "python")
+        script = (FOLDER / "copy_data.py").read_text(encoding="utf-8")
         script = script.replace("postgresql+psycopg://ann:secret@localhost/shop", old_url)
         self.script = script.replace("localhost:4001", address)
 

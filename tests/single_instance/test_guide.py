@@ -34,7 +34,7 @@ def app(environ, start_response):
 
 
 def unit_command(addresses: str, port: int) -> list[str]:
-    [text] = files("keep-running.md", "ini")
+    [text] = files("run.md", "ini")
     unit = RawConfigParser()
     unit.read_string(text.replace("\\\n", ""))
 
