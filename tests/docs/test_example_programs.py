@@ -4,6 +4,7 @@ import http.client
 import json
 import socket
 import threading
+import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -13,9 +14,11 @@ from typing import Any, Literal
 
 import pytest
 import uvicorn
+from sqlalchemy import create_engine
 from starlette.applications import Starlette
 
 import pyrqlite
+from pyrqlite.local_cluster import LocalCluster
 from tests.support.example_programs import load
 from tests.support.servers import RunningServer
 
@@ -89,6 +92,7 @@ class Served(uvicorn.Server):
         port = self.socket.getsockname()[1]
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", data, method=method)
+        request.add_header("Content-Type", "application/json")
         with urllib.request.urlopen(request, timeout=60) as response:
             return json.load(response)
 
@@ -121,6 +125,52 @@ def test_todo_service(server: RunningServer, loop: Literal["asyncio", "uvloop"])
     places = connection.execute("SELECT place FROM todo ORDER BY place").fetchall()
     connection.close()
     assert places == [(number,) for number in range(1, 17)]
+
+
+def test_fastapi_notes(server: RunningServer) -> None:
+    note = {"id": 1, "text": "Buy Ann's tea"}
+    with Served(load("fastapi_notes").make_app(server.url), "asyncio") as service:
+        assert service.call("POST", "/notes", {"text": note["text"]}) == note
+        assert service.call("GET", "/notes/1") == note
+        with pytest.raises(urllib.error.HTTPError, match="404") as raised:
+            service.call("GET", "/notes/2")
+        raised.value.close()
+
+
+@pytest.mark.slow
+@pytest.mark.cluster
+def test_fastapi_notes_survive_the_leader() -> None:
+    with (
+        LocalCluster(3) as cluster,
+        Served(load("fastapi_notes").make_app(cluster.url), "asyncio") as service,
+    ):
+        note = service.call("POST", "/notes", {"text": "Buy tea"})
+        cluster.leader.kill()
+        assert service.call("GET", "/notes/1") == note
+
+
+def test_job_queue(server: RunningServer, capsys: pytest.CaptureFixture[str]) -> None:
+    queue = load("job_queue")
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+        connection.executescript(queue.SCHEMA)
+        connection.execute("INSERT INTO job (address) VALUES ('nobody'), ('ann@example.com')")
+        found = [pyrqlite.run_transaction(connection, queue.try_next_job) for _ in range(3)]
+        assert found == [True, True, False]
+        postponed = connection.execute("DELETE FROM job RETURNING address, attempt")
+        assert postponed.fetchall() == [("nobody", 1)]
+
+        connection.execute("INSERT INTO job (address) VALUES ('bob@example.com')")
+        engine = create_engine(server.url.replace("http", "rqlite", 1))
+        queue.run_ten_jobs(engine)
+        engine.dispose()
+        assert connection.execute("SELECT * FROM job").fetchall() == []
+
+    assert capsys.readouterr().out == "mail to ann@example.com\nmail to bob@example.com\n"
+
+
+def test_rebuild_table() -> None:
+    """tests/recipes/test_table_changes.py adapts the script to other tables."""
+    assert load("rebuild_table").kept == ["name"]
 
 
 def test_live_table(server: RunningServer) -> None:

@@ -203,7 +203,7 @@ def read(connection, columns):
     flags = [column.is_(None) for column in columns]
     query = sa.select(*columns, *flags).execution_options(yield_per=10_000)
     for row in connection.execute(query):
-        yield zip(columns, row[: len(columns)], row[len(columns) :])
+        yield zip(columns, row[: len(columns)], row[len(columns) :], strict=True)
 
 
 def copy_rows(source, target, table):
