@@ -109,7 +109,7 @@ def test_pages_install_the_release_of_make_rqlited() -> None:
         if (found := installs.findall(page.read_text(encoding="utf-8")))
     }
 
-    pages = ("first-steps", "deploy", "compose", "kubernetes")
+    pages = ("deploy", "compose", "kubernetes")
     assert releases == {page: {TESTED_VERSION.removeprefix("v")} for page in pages}
 
 
