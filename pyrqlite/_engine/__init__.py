@@ -7,9 +7,12 @@ functions return flows, which are generators that yield requests for the sync or
 | module                | purpose                                                        |
 |-----------------------|----------------------------------------------------------------|
 | execute               | the entry point, which routes a statement by its kind          |
+| shared_forms          | the form in which similar statements share a plan              |
+| run_dml               | INSERT, REPLACE, UPDATE and DELETE                             |
+| run_non_dml           | every other statement that is more than a plain query          |
+| statement_steps       | the steps that those two share, such as finding a transaction  |
 | engine_session        | a connection's open transaction and client objects             |
 | transaction_control   | BEGIN, COMMIT, savepoints and `with` blocks                    |
-| deferred_foreign_keys | `PRAGMA defer_foreign_keys` set before a transaction begins    |
 
 Special cases, which an ordinary transaction does not use:
 
@@ -26,12 +29,11 @@ Special cases, which an ordinary transaction does not use:
 | failed_calls          | the rules for batches and scripts that fail as on a file       |
 | partial_script        | `executescript` that keeps the statements before an error      |
 | partial_batch         | `executemany` that keeps the rows before an error              |
+| result_sets           | `executemany` with one result set for each parameter set       |
 | parameter_source      | the rows that a failed batch leaves to a retry                 |
 | batch_lookups         | whether a batch's generator queries the batch's rows           |
 | stream                | reading large results in batches                               |
-| pragma_emulation      | per-connection PRAGMAs                                         |
-| pragma_tables         | the `pragma_*` tables of those PRAGMAs                         |
+| pragmas               | per-connection PRAGMAs                                         |
 | table_change          | changing a table in place, for the frameworks' migrations      |
-| legacy_alter          | RENAME TO under `PRAGMA legacy_alter_table`                    |
 | cluster_switch        | aborting open work when the DNS name moves to another cluster  |
 """

@@ -14,8 +14,8 @@ lapse, as in Django and `sqlite+rqlite://`. On other connections, the lock is al
     at FOR UPDATE, in `sqlite3`'s modes           `before_statement`     kept
     briefly, in those modes, after a conflict     `before_statement`     gone after 2 s
     in a retry helper's fourth attempt            `request`              kept
-    when a migration works with data              `before_migrating`     kept
-    before a migration reloads a table            `before_reload`        kept
+    when a migration works with data              `migration.py`         kept
+    before a migration reloads a table            `table_reload.py`      kept
     after two conflicts of an autocommit call     `before_rerun`         (never idle)
     after ten rejected commits, or a large one    `before_attempt`       (never idle)
     after two, if the commit reruns a slow query  `before_attempt`       (never idle)
@@ -40,11 +40,9 @@ from pyrqlite._database.lock_waits import has_rows
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE
-from pyrqlite._plan.plan import Plan
 from pyrqlite._runtime import monotonic
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._transaction.log.statement_log import StatementLog
-from pyrqlite._transaction.migration_lock import Migration
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import AccessDeniedError
 
@@ -200,20 +198,6 @@ class LockPolicy:
             yield from lock.yield_to_rows(names, may_yield=True)
         else:
             yield from self.lock.acquire_rows(names)
-
-    def before_migrating(
-        self, migration: Migration, plan: Plan, log: StatementLog, take: Take
-    ) -> Flow[None]:
-        """Take the lock if a migration's next statement would conflict with other writers."""
-        if log.schema.base is None or self.lock.has_database or self._session.is_read_only:
-            return
-        if migration.needs_lock(plan, log.schema.base):
-            yield from take()
-
-    def before_reload(self, take: Take) -> Flow[None]:
-        """Take the lock before a migration reads a whole table, which any write would change."""
-        if not self.lock.has_database:
-            yield from take()
 
     def before_rerun(self, conflicts: int) -> Flow[None]:
         """Take the lock if a transaction that the driver began has had too many `conflicts`."""

@@ -2,11 +2,13 @@
 
 - `commit`: sends the writes, guarded by an assertion that the read set is unchanged.
 - `validate`: reruns statements and compares their results to rule out false conflicts.
+- `rerun_order`: which of those statements must follow the buffered writes.
 - `row_counts`: makes the commit check each write's `rowcount`.
 - `deferred_rowids`: resolves rowids that SQLite generates only at commit.
 
 Special cases, which an ordinary transaction does not use:
 
 - `reader_snapshot`: keeps a transaction that has only read at its snapshot after a result changes.
+- `two_databases`: also commits the connection's TEMP tables and attached files.
 - `related_keys`: finds the foreign keys that the commit of a migration must check.
 """
