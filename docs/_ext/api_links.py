@@ -23,6 +23,9 @@ _STANDARD_NAMES = {
     for module, names in {
         "collections.abc": "AsyncIterator Awaitable Callable Iterable Iterator Mapping Sequence",
         "contextlib": "AbstractAsyncContextManager AbstractContextManager",
+        "sqlalchemy.ext.asyncio": "async_sessionmaker",
+        "sqlalchemy.orm": "scoped_session sessionmaker",
+        "string.templatelib": "Template",
         "typing": "Any Literal Self Unpack",
     }.items()
     for name in names.split()
