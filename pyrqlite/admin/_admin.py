@@ -32,7 +32,7 @@ class Admin:
     - `timeout` overrides the connection's request timeout, in seconds.
     - `node` selects the node to contact, as a URL or a :class:`NodeInfo`.
 
-    Any method can raise the errors below. See :doc:`/administration` for a guide.
+    Any method can raise the errors below. See :doc:`/command` for a guide.
 
     Raises:
         ~pyrqlite.AccessDeniedError: The user lacks the permission named in the error's `permission`
@@ -147,6 +147,8 @@ class Admin:
 
         The removed node keeps running and can serve stale reads until you stop it.
 
+        Without the `status` permission, the quorum is not checked, and an unknown ID is ignored.
+
         Args:
             id: The node ID, as reported by :meth:`nodes`.
             wait: Seconds to wait for each member while looking up the ID.
@@ -254,6 +256,14 @@ class Admin:
 
         See rqlite's `backup guide <https://rqlite.io/docs/guides/backup/>`__.
 
+        The backup is streamed to a temporary file beside the target, synced and renamed, and only
+        its owner can read it. Its size is checked against its header. A file object must be
+        seekable for a failed download to start again.
+
+        rqlite's own SQL dumps cannot always be restored, so the driver makes its dump from a
+        temporary binary backup. The dump keeps exact values, rowids, virtual tables,
+        `AUTOINCREMENT` counters and `user_version`.
+
         Args:
             file: A path or a binary file object. An existing file at the path is replaced only once
                 the backup is complete, and its `-wal`, `-shm` and `-journal` files are removed.
@@ -312,11 +322,22 @@ class Admin:
         """Replace the entire database with a SQLite file, or run a SQL script.
 
         The file becomes one Raft log entry, so it is limited to 100 MB, uncompressed. For a larger
-        one, see :doc:`/guides/backup-and-restore`. An in-process database has no limit.
+        one, see :doc:`/backups`. An in-process database has no limit.
 
         Afterwards, each voter takes a snapshot, so that new nodes need not replay the file. If that
         fails, for example without the `status`, `ready` and `snapshot` permissions, a warning is
         logged.
+
+        A SQLite file is refused if it has pending changes in a `-wal` or `-journal` file, or
+        changes during the load. Unless `check` is false, it is also refused if a table copier has
+        redefined the driver's tables, because a write could then be applied twice. Give such tools
+        an export instead of a backup.
+
+        A script runs against the existing data in one request, which ignores locks, and is atomic
+        if it has its own transaction. It is refused if that transaction does not end, or if it
+        needs `pyrqlite load`: for `TEMP` objects, the clock, random values, `legacy_alter_table`,
+        `recursive_triggers` or `case_sensitive_like`. Its foreign key setting lasts only for the
+        load, and PRAGMAs that do not affect data are skipped.
 
         Args:
             file: A path or a binary file object, optionally gzip-compressed.
@@ -359,7 +380,7 @@ class Admin:
         """Replace a single-node cluster's database with a SQLite file of any size.
 
         Unlike :meth:`load`, this bypasses the Raft log. Nodes that join later receive a copy of the
-        data. To restore a cluster of several nodes, see :doc:`/guides/backup-and-restore`.
+        data. To restore a cluster of several nodes, see :doc:`/backups`.
 
         Args:
             file: A path or a binary file object, optionally gzip-compressed.

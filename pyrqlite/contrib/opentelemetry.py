@@ -24,11 +24,25 @@ _SYSTEM = {"db.system.name": "rqlite"}
 
 
 class PyrqliteInstrumentor(BaseInstrumentor):
-    """Records an OpenTelemetry span and metrics for each call. See :doc:`logs-and-traces`.
+    """Records an OpenTelemetry span and metrics for each call. See :doc:`errors`.
 
     Call `instrument()` to enable it. The optional `tracer_provider` and `meter_provider` arguments
     default to the global providers. Pass `sql=True` to include SQL text in spans, but note that SQL
     literals may contain sensitive data.
+
+    Besides the standard attributes, a span has `rqlite.conflicts`, `rqlite.lock.wait_time` and
+    `rqlite.dry_runs`, which lists their reasons. The metrics never contain SQL:
+
+    - `db.client.operation.duration`: each call, including retries and waiting.
+    - `rqlite.client.lock.wait_time`: a call's wait for locks, even if it fails.
+    - `rqlite.client.conflicts`: conflicts, even if the transaction then commits.
+    - `rqlite.client.retries`: resent requests, and pauses while waiting for a leader or a restart.
+    - `rqlite.client.leader_changes`: changes of the leader's address, which a balancer can hide.
+    - `rqlite.client.replica.age`: each replica's age, by `file.path`. It also grows in an idle
+      process, which stops polling after a minute.
+
+    The first two are histograms by `db.operation.name`, `server.address`, `server.port` and
+    `error.type`. Prometheus replaces dots with underscores, and appends `_seconds` or `_total`.
     """
 
     def instrumentation_dependencies(self) -> Collection[str]:

@@ -9,6 +9,9 @@ As a write, such DDL would make every client reload the schema and revalidate it
 | the database name must already be stored   | the name would be neither claimed nor checked     |
 | a confirmation counts as a write           | a replica could miss another client's same change |
 | unconfirmed statements are sent as a write | users without `query` could not run them          |
+
+The read is not tried in a migration, under a lock, or for the next eight such calls in the minute
+after one that did change the schema.
 """
 
 from collections.abc import Sequence

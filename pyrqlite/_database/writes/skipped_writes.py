@@ -8,6 +8,8 @@ regularly copies the write count to another row, next to a token, and compares t
 | Only copies with the same token are compared | a node that lags or restarts would seem to have skipped writes |
 | The token depends on the previous token | a request that is sent twice would give two counts the same token |
 | The row is negative | it would be mistaken for the version of a changed range |
+
+This adds one Raft entry every five seconds for each process that writes.
 """
 
 import secrets

@@ -26,4 +26,8 @@ fingerprints use the stored text, so a write fails if its triggers are no longer
 
 Two releases that pinned differently would keep replacing each other's triggers. A change to the
 inserted SQL therefore needs a new stored format.
+
+If another program changes a column whose DEFAULT a pinned trigger has copied, the copy is outdated
+until this driver next fires the trigger. Streamed queries and expressions such as `length(sql)` see
+the stored text.
 """

@@ -13,6 +13,10 @@ DELETE FROM job WHERE id = (SELECT id FROM job ORDER BY priority, "job"."id" LIM
 The write then takes the rows that the same query returns, and needs no additional sort. Some plans,
 such as a multi-index OR, have no such order. Their queries stay as they are, and only the nodes run
 them, which all have the same statistics.
+
+A query can still find tied rows in another order: on a follower or replica with other statistics,
+after ANALYZE or a rebuild in the same transaction, or after a write if an index serves its LIKE. A
+node's open read connections also keep old statistics until the schema changes.
 """
 
 from collections.abc import Iterator, Sequence
