@@ -12,6 +12,10 @@ WITH _pyrqlite_temp0 AS MATERIALIZED
 SELECT name FROM users JOIN _pyrqlite_temp0 AS "ids" USING (id)
 >>> values
 [7, 9]
+
+The inlined rows have no indexes, so unsorted results may come in another order. A query stays on the
+client if it uses a TEMP table's rowid or generated columns, has a UNION in a subquery, or joins an
+indexed TEMP table of more than 50 rows with OR or a range.
 """
 
 from __future__ import annotations

@@ -13,12 +13,12 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from pathlib import Path
 from random import Random
 
 import pytest
 
 from pyrqlite._database.state import key_ranges
+from pyrqlite._plan import sandboxing
 from pyrqlite._sandbox import loaded_predicates
 from pyrqlite._transaction import dry_run_cost
 from pyrqlite._transaction.log import next_keys
@@ -221,10 +221,9 @@ def test_orm_workarounds(recorder: Recorder, index: str, analyze: bool) -> None:
 
 
 def test_cliffs_are_documented() -> None:
-    page = (Path(__file__).parents[2] / "docs/transaction-costs.md").read_text(encoding="utf-8")
-    section = page.partition("\n## What a transaction fetches")[2].partition("\n#")[0]
-    documented = dict(re.findall(r"^\| (.+) \| .+ \| (.+) \|$", section, re.MULTILINE))
-    del documented["construct"]  # the heading
+    lines = sandboxing.__doc__.replace("\n  ", " ")
+    item = r"^- (.+): (?:fetches|the server scans) .+ Workaround: (.+)$"
+    documented = dict(re.findall(item, lines, re.MULTILINE))
 
     assert documented.keys() == CLIFFS.keys()
     for construct, examples in CLIFFS.items():

@@ -1,4 +1,10 @@
-"""Recognize queries about the schema, and run them on a copy in the client."""
+"""Recognize queries about the schema, and run them on a copy in the client.
+
+Outside a migration, a transaction with DDL uses a copy only after ten dry runs. Unsorted rows may then
+come in another order, and a query about all tables conflicts with any concurrent DDL. Dry runs continue
+for `SELECT *` on sqlite_master, for joins with `pragma_` functions, after ANALYZE or creating an
+extension's virtual table, and at READ COMMITTED.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,10 @@
 Every node runs a dry run to its end, while all writes wait. An ordinary read delays no write, and
 the node stops it at a time limit. It cannot see the transaction's writes, so only its duration
 counts.
+
+If the query left the sandbox only to avoid fetching many rows, its trial gets one second. After that,
+the driver fetches the rows after all. The commit downloads them again, up to three times if other
+clients keep writing, and finally under the database lock.
 """
 
 from pyrqlite._database.delivery.send import send_statements
