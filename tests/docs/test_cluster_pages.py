@@ -27,6 +27,7 @@ from tests.support.rqlited import free_port, wait_until
 
 NOT_SERVER_FLAGS = {
     "-bail",  # the sqlite3 shell
+    "-dc",  # xz
     "-dcf",  # gzip
     *("-delete", "-mmin", "-name"),  # find
     *("-addext", "-days", "-keyout", "-newkey", "-nodes", "-out", "-pkeyopt", "-subj"),  # openssl
