@@ -53,7 +53,6 @@ def test_framework_patches_are_listed_with_existing_tests() -> None:
     for module in ROOT.glob("*_rqlite/*.py"):
         source = module.read_text()
         assert not re.search(r"_getframe|currentframe|walk_stack|inspect\.stack", source)
-        source = re.sub(r"(?m)^from pyrqlite\b.*", "", source)  # the driver is no framework
         private_names = set(re.findall(r"(?<!self)(?<!dialect)\.(_[A-Za-z]\w*)", source))
         for name in private_names - {"_meta"}:  # a public API of Django
             assert f"{name}`" in section, module
