@@ -9,6 +9,12 @@ hashes, so these require server extensions. On a server that has `tan()`, `COT(a
 
 >>> template_of("COT", {"tan"}) % {"expressions": "angle"}
 '(1.0/tan(angle))'
+
+`Reverse`, `LPad` and `RPad` refuse bytes and text with a NUL, and `Repeat` anything but text. In the
+schema, and around a window or `Count("*")`, `Reverse` needs a `max_length`, and a write fails if a
+value is out of the SQL's range: a string much longer than that, a quotient above 4e15 for a non-integer
+`Mod`, or a magnitude outside 1e-290 to 1e290 for `Mod` and `Sqrt`. Such SQL takes up to 15 kB for a
+time zone, and 18 kB for `Sqrt` without the extension.
 """
 
 import math

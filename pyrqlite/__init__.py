@@ -68,7 +68,7 @@ if TYPE_CHECKING:
 apilevel = "2.0"
 threadsafety = 2
 paramstyle = "qmark"
-__version__ = "3.0.0"
+__version__ = "3.2.0"
 
 __all__ = [
     "BINARY",

@@ -13,6 +13,7 @@ functions return flows, which are generators that yield requests for the sync or
 | statement_steps       | the steps that those two share, such as finding a transaction  |
 | engine_session        | a connection's open transaction and client objects             |
 | transaction_control   | BEGIN, COMMIT, savepoints and `with` blocks                    |
+| pragmas/              | per-connection PRAGMAs; BEGIN asks it about deferred keys      |
 
 Special cases, which an ordinary transaction does not use:
 
@@ -28,7 +29,6 @@ Special cases, which an ordinary transaction does not use:
 | parameter_source      | the rows that a failed batch leaves to a retry                 |
 | batch_lookups         | whether a batch's generator queries the batch's rows           |
 | stream                | reading large results in batches                               |
-| pragmas               | per-connection PRAGMAs                                         |
 | table_change          | changing a table in place, for the frameworks' migrations      |
 | cluster_switch        | aborting open work when the DNS name moves to another cluster  |
 """

@@ -7,6 +7,14 @@ A child process inherits its parent's locks, sockets and transactions, but only 
 | `with_lock`    | resets an object and its lock in the child | deadlocks, or shared sockets     |
 | `fork_barrier` | delays forks during imports or SQLite work | the child inherits held locks    |
 | `notice_fork`  | detects forks that bypass Python's hooks   | no reset in servers written in C |
+
+A fork waits up to ten seconds for each thread that is running the driver's code, but not for
+network requests. A daemon may close all file descriptors: connections then open new sockets, and
+leave the reused numbers alone.
+
+Copies of a memory snapshot, as with Lambda SnapStart, can write and lock if no transaction was open
+and they start at least 15 seconds after the last request. They inherit the same reserved keys, so
+their first transactions can conflict.
 """
 
 import logging  # noqa: F401  (its fork hook must run after ours, which waits for threads that log)

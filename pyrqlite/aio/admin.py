@@ -15,15 +15,9 @@ from pyrqlite._cluster.node_info import NodeInfo, Readiness
 from pyrqlite._database.state.call_options import DEFAULT
 from pyrqlite.admin import _node_operations
 from pyrqlite.admin._backup import backup_and_load, raft_log
-from pyrqlite.admin._backup.backup_files import (
-    File,
-    FileUpload,
-    Progress,
-    open_source,
-    open_target,
-    temporary_file,
-    write_dump,
-)
+from pyrqlite.admin._backup.backup_target import open_target, write_dump
+from pyrqlite.admin._backup.file_access import File, Progress, temporary_file
+from pyrqlite.admin._backup.load_source import FileUpload, open_source
 from pyrqlite.admin._node_operations import NodeChoice
 
 if TYPE_CHECKING:

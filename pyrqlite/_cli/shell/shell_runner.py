@@ -20,7 +20,8 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.statement import StatementKind, parse
 from pyrqlite.admin._backup import backup_and_load, raft_log
-from pyrqlite.admin._backup.backup_files import FileUpload, SourceFile, refuse_replica
+from pyrqlite.admin._backup.load_source import FileUpload, SourceFile
+from pyrqlite.admin._backup.source_checks import refuse_replica
 from pyrqlite.admin._sql_files.script_digest import Step, byte_size
 from pyrqlite.admin._sql_files.script_file import ScriptFile
 from pyrqlite.admin._sql_files.script_progress import is_write

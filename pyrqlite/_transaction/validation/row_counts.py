@@ -7,6 +7,10 @@ keeps its result.
 >>> print(_with_check("DELETE FROM job -- done", 2)[0])
 DELETE FROM job -- done
 /**/;SELECT json_extract('{}', 'other row count') WHERE changes() != 2
+
+For an untracked table, the commit also compares the values that FOR UPDATE has returned, in up to
+10,000 rows of a query. It cannot trace them through a view, WITH, UNION or a subquery in FROM. If
+the query combines rows, it sends only the size of a value of more than 256 bytes.
 """
 
 from collections.abc import Sequence
