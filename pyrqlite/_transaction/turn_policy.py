@@ -45,15 +45,11 @@ class TurnPolicy:
         self._queues = session.database.row_queues
         self._earlier_commits = self._queues.commits
 
-    @property
-    def has_rivals(self) -> bool:
-        """Whether any write of this process has recently met a rival."""
-        return bool(self._queues.locked_runs)
-
     def lock_if_contended(self, names: frozenset[str], sql: str) -> Flow[None]:
         """Lock the rows of a write before it queues for them, if it has recently met a rival."""
         if not self.seen and self._queues.take_locked_run(sql) and self._timeout() != 0:
-            yield from self._lock.acquire_optional(names)
+            flow = self._lock.acquire_optional(names)
+            yield from flow if self.turn is None else self.turn.stand_back(flow)
             self._has_waited_for_lock = True
 
     def join(self, names: Iterable[str], place: Place) -> None:
@@ -125,7 +121,7 @@ class TurnPolicy:
 
     def before_commit(self) -> Flow[None]:
         """Wait for the transactions that have seen a row which this one has changed blindly."""
-        if self.turn is not None:
+        if self.turn is not None and not self.turn.commit_if_alone():
             yield from self.turn.commit(self._timeout())
 
     def record_rival(self) -> None:

@@ -64,27 +64,36 @@ class RowQueues:
         self.turns: dict[str, tuple[Turn, ...]] = {}
         # The number of turns that have ended in a commit, and its value after each row's latest.
         self.commits = 0
-        self._last_commits: OrderedDict[str, int] = OrderedDict()
+        self._last_commits: dict[str, int] = {}
+        self._forgotten_commits = 0
         # By the hash of a write's SQL, how many of its next runs take a lock on the server.
         self.locked_runs: OrderedDict[int, int] = OrderedDict()
         with_lock(self, lambda queues: queues.turns.clear())
 
     def has_commit_after(self, commits: int, names: Iterable[str]) -> bool:
-        """Return whether any of these rows was written after the first `commits` commits."""
+        """Return whether any of these rows may have been written after the first `commits` commits."""
         if commits == self.commits:
             return False
-        return any(self._last_commits.get(name, 0) > commits for name in names)
+        return any(
+            self._last_commits.get(name, self._forgotten_commits) > commits for name in names
+        )
 
     def record_commit(self, names: Iterable[str]) -> None:
         """Record that a commit may have written these rows. The caller holds the mutex."""
+        if len(self._last_commits) > _REMEMBERED_ROWS:
+            self._forgotten_commits = self.commits
+            self._last_commits = {}
+
         self.commits += 1
         for name in names:
-            _remember(self._last_commits, name, self.commits, _REMEMBERED_ROWS)
+            self._last_commits[name] = self.commits
 
     def record_rival(self, sql: str) -> None:
         """Make the next runs of this write take a lock on the server."""
         with self._lock:
-            _remember(self.locked_runs, hash(sql), _LOCKED_RUNS, _REMEMBERED_STATEMENTS)
+            self.locked_runs[hash(sql)] = _LOCKED_RUNS
+            if len(self.locked_runs) > _REMEMBERED_STATEMENTS:
+                self.locked_runs.popitem(last=False)
 
     def take_locked_run(self, sql: str) -> bool:
         """Return whether this write has recently met a rival, and count one run."""
@@ -93,13 +102,6 @@ class RowQueues:
             if runs > 1:
                 self.locked_runs[hash(sql)] = runs - 1
             return runs > 0
-
-
-def _remember[K](recent: OrderedDict[K, int], key: K, value: int, limit: int) -> None:
-    recent[key] = value
-    recent.move_to_end(key)
-    if len(recent) > limit:
-        recent.popitem(last=False)
 
 
 # The write with which a transaction joined a queue: its SQL, and its index among the writes.
@@ -121,6 +123,7 @@ class Turn:
         self.seen: set[str] = set()
         self._wanted: Collection[str] = ()  # the rows that it is waiting to see
         self._is_committing = False
+        self._stands_back = False
         self._awaited: Turn | None = None
         self._left: Wakeup[None] | None = None
 
@@ -147,46 +150,62 @@ class Turn:
 
     def join(self, names: Iterable[str], place: Place) -> None:
         """Join the queues of these rows, without waiting."""
-        with self._queues._lock:
-            self._enter(names, place)
-
-    def _enter(self, names: Iterable[str], place: Place) -> None:
         turns = self._queues.turns
-        for name in names:
-            if name not in self.places:
-                self.places[name] = place
-                turns[name] = (*turns.get(name, ()), self)
-
-    def leave(self, names: Iterable[str]) -> None:
-        """Leave the queues of these rows, and wake the waiters."""
         with self._queues._lock:
-            self._remove(names)
+            for name in names:
+                if name not in self.places:
+                    self.places[name] = place
+                    turns[name] = (*turns.get(name, ()), self)
+
+    def leave(self, names: Collection[str]) -> None:
+        """Leave the queues of these rows, and wake the waiters."""
+        turns = self._queues.turns
+        with self._queues._lock:
+            if self._is_committing:
+                self._queues.record_commit(names)
+            for name in names:
+                others = [turn for turn in turns.get(name, ()) if turn is not self and turn.places]
+                if others:
+                    turns[name] = tuple(others)
+                else:
+                    turns.pop(name, None)
+                self.seen.discard(name)
+                self.places.pop(name, None)  # last, so that an interrupted call can be repeated
+
             left = self._left
             self._left = None
         if left is not None:
             left.set_result(None)
 
-    def _remove(self, names: Iterable[str]) -> None:
-        turns = self._queues.turns
-        for name in names:
-            others = [turn for turn in turns.get(name, ()) if turn is not self and turn.places]
-            if others:
-                turns[name] = tuple(others)
-            else:
-                turns.pop(name, None)
-            self.seen.discard(name)
-            self.places.pop(name, None)  # last, so that an interrupted call can be repeated
-
     def end(self) -> None:
         """Leave all queues."""
-        names = list(self.places)
-        if self._is_committing:
-            with self._queues._lock:
-                self._queues.record_commit(names)
-        self.leave(names)
+        self.leave(list(self.places))
         self._owner = None
 
     # Waiting
+
+    def commit_if_alone(self) -> bool:
+        """Begin the commit and return True, unless another turn has joined one of the queues."""
+        turns = self._queues.turns
+        with self._queues._lock:
+            for name in self.places:
+                if len(turns.get(name, ())) > 1:
+                    return False
+            self._is_committing = True
+
+        self._since = monotonic()
+        self._expires_at = self._since + _TURN_SECONDS
+        self._calling_thread = threading.get_ident()
+        return True
+
+    def stand_back(self, flow: Flow[None]) -> Flow[None]:
+        """Run a wait for a lock, whose holder may be younger and need this turn's unseen rows."""
+        try:
+            self._stands_back = True
+            self.leave(())
+            yield from flow
+        finally:
+            self._stands_back = False
 
     def see(self, names: Collection[str], timeout: float | None) -> Flow[None]:
         """Wait until a result may show these rows, whose queues the turn has joined."""
@@ -249,7 +268,7 @@ class Turn:
             return True
         if not waiter._wanted:  # blind writes can be committed together
             return False
-        return self._is_committing or (is_older and not waiter.seen)
+        return self._is_committing or (is_older and not (waiter.seen or self._stands_back))
 
     def _waits_for(self, waiter: Turn) -> bool:
         """Return whether a wait for this turn would be a deadlock. There are no other cycles."""

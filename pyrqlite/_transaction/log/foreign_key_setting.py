@@ -30,6 +30,9 @@ class ForeignKeySetting:
     """The setting of a transaction's writes, and the PRAGMAs that the transaction has run."""
 
     state = Enforcement.UNDECIDED
+    # The setting that the transaction's dry runs and its commit state, if any.
+    requested: bool | None = None
+    is_off = False
     # The commit runs a foreign key check, because the transaction has turned enforcement off.
     is_checked = False
     # The tables in which a revision may have removed keys that still have children.
@@ -39,34 +42,27 @@ class ForeignKeySetting:
     _has_pending_on = False
     _savepoints_before_pause = 0
 
-    @property
-    def is_off(self) -> bool:
-        """Whether the writes run without enforcement."""
-        return self.state in (Enforcement.OFF, Enforcement.SUSPENDED)
-
-    @property
-    def requested(self) -> bool | None:
-        """The setting that the transaction's dry runs and its commit state, if any."""
-        if self.state is Enforcement.UNDECIDED:
-            return None
-        return self.state is Enforcement.ON
+    def _enter(self, state: Enforcement, requested: bool | None) -> None:
+        self.state = state
+        self.requested = requested
+        self.is_off = requested is False
 
     def turn_on(self) -> None:
         """Enforce foreign keys, as the first write was planned."""
-        self.state = Enforcement.ON
+        self._enter(Enforcement.ON, True)
 
     def turn_off(self) -> None:
         """Turn enforcement off for all writes, including earlier ones."""
         if not self.is_off:
-            self.state = Enforcement.OFF
+            self._enter(Enforcement.OFF, False)
 
     def suspend(self) -> None:
         """Turn enforcement off for a transaction whose writes do not use it."""
-        self.state = Enforcement.SUSPENDED
+        self._enter(Enforcement.SUSPENDED, False)
 
     def forget(self) -> None:
         """Let the next write choose the state. The log must have no writes."""
-        self.state = Enforcement.UNDECIDED
+        self._enter(Enforcement.UNDECIDED, None)
 
     def check_at_commit(self) -> None:
         """Make the commit fail if the writes violate a foreign key."""

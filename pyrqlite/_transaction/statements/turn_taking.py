@@ -151,7 +151,7 @@ def _join(
     """Queue for the rows of a write, and wait if its result depends on them."""
     turn_policy = transaction.turn_policy
     log = transaction.log
-    if turn_policy.has_rivals:
+    if transaction.session.database.row_queues.locked_runs:
         # If the application has computed the write from a query, it is too late for a lock to help.
         if write.plan.statement.has_returning or not log.read_set.observed_among(names):
             yield from turn_policy.lock_if_contended(names, write.sql)

@@ -307,6 +307,27 @@ class TestHopelessWaits:
         assert query(connect(lock_timeout=timeout), BOOK) == [(29,)]
         assert waits.now == timeout
 
+    def test_increment_that_waits_for_a_lock_does_not_stop_its_holder(self, holder, client, waits):
+        holder.execute(ADD)
+        client.execute(ADD)
+
+        def wait_for_lock():
+            assert query(client, SEATS) == [(31,)]
+            yield from ()
+
+        list(holder._session.transaction.turn_policy.turn.stand_back(wait_for_lock()))
+        assert waits.count == 0
+
+    def test_forgotten_commit_counts_as_a_change(self, holder, client, waits, monkeypatch):
+        monkeypatch.setattr(row_turns, "_REMEMBERED_ROWS", 0)
+        client.execute(EXISTS)
+        for sql in BOOK, BOOK_B:
+            holder.execute(sql)
+            holder.commit()
+
+        assert query(client, BOOK) == [(28,)]
+        client.commit()
+
     def test_deadlock_ends_at_once(self, holder, client, waits):
         holder.execute(BOOK)
         client.execute(BOOK_B)
