@@ -223,3 +223,17 @@ def test_a_dump_keeps_text_that_is_not_utf8(
     local_api("POST", "/db/load", remote_api("GET", "/db/backup?fmt=sql").body)
     query = 'SELECT typeof("{a}"), hex("{a}") FROM t'
     assert local_api.query(query).values == remote_api.query(query).values
+
+
+def test_dump_of_one_table_has_only_its_own_shadow_tables(local_api: ApiClient) -> None:
+    local_api.execute(
+        "CREATE VIRTUAL TABLE note USING fts5(body)",
+        "CREATE TABLE note_author (name)",
+        "CREATE VIRTUAL TABLE other USING fts5(body)",
+    )
+
+    dump = local_api("GET", "/db/backup?fmt=sql&tables=note").body.decode()
+
+    assert "note_config" in dump
+    assert "note_author" not in dump
+    assert "other" not in dump

@@ -4,6 +4,7 @@ import errno
 
 import pytest
 
+from rqlite_embedded import DatabaseInUse
 from rqlite_embedded.local import _describe
 
 
@@ -17,3 +18,15 @@ from rqlite_embedded.local import _describe
 )
 def test_reason(failure: Exception, reason: str) -> None:
     assert _describe(failure) == reason
+
+
+@pytest.mark.parametrize(
+    ("url", "password", "advice"),
+    [
+        ("", "", "is not responding"),
+        ("http://localhost:4001", "", "connect to http://localhost:4001"),
+        ("http://localhost:4001", "secret", "use pyrqlite.connect('file:app.db') to share it"),
+    ],
+)
+def test_advice_for_a_file_in_use(url: str, password: str, advice: str) -> None:
+    assert str(DatabaseInUse("app.db", url, password)).endswith(advice)

@@ -80,3 +80,9 @@ def test_python_functions_are_listed(compare: Compare) -> None:
     listed = "SELECT * FROM pragma_function_list WHERE name IN ('words', 'gather') ORDER BY 1"
     compare(methodcaller("execute", listed))
     compare(lambda db: [row for row in db.execute("PRAGMA function_list") if row[0] == "words"])
+
+
+def test_view_shows_a_setting_that_is_text(compare: Compare) -> None:
+    compare(methodcaller("execute", "CREATE VIEW shown AS SELECT * FROM pragma_locking_mode"))
+
+    assert compare(methodcaller("execute", "SELECT * FROM shown"))[1] == [("normal",)]

@@ -73,3 +73,48 @@ def test_trigger_whose_second_run_matters_is_refused(parts: tuple[str, str, str]
 @pytest.mark.parametrize("where", ["new.id = old.id", "note.id = id", "title = new.title", "1"])
 def test_update_of_other_rows_is_refused(where: str) -> None:
     assert refused_trigger(script_for("new.n = old.n", f"n = 7 WHERE {where}", "")) == "stamp"
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "when", ["new.n", "new.title IN ('A', 'C')", "new.n = old.n OR EXISTS (SELECT 1 FROM log)"]
+)
+def test_condition_that_is_no_comparison(when: str) -> None:
+    expected = "stamp" if "SELECT" in when else None
+
+    assert refused_trigger(script_for(when, f"n = 7 {OWN}", AUDIT)) == expected
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("when", ["new.title <> old.slug", "new.title <> new.title"])
+def test_comparison_that_requires_no_change_is_refused(when: str) -> None:
+    assert refused_trigger(script_for(when, f"n = n + 1 {OWN}", "")) == "stamp"
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "update",
+    [
+        "n = 7 WHERE id = new.n",
+        f"n = 7, id = 9 {OWN}",
+        f"n = (SELECT count(*) FROM log) {OWN}",
+        f"n = what FROM log {OWN}",
+    ],
+)
+def test_update_that_is_no_stamp_is_refused(update: str) -> None:
+    assert refused_trigger(script_for("new.n = old.n", update, "")) == "stamp"
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "other",
+    [
+        "CREATE TRIGGER echo AFTER UPDATE OF n ON note BEGIN UPDATE note SET n = 1; END",
+        """CREATE UNIQUE INDEX by_n ON note (n, id);
+           CREATE TABLE link (n, id, FOREIGN KEY (n, id) REFERENCES note (n, id) ON UPDATE CASCADE);
+           PRAGMA foreign_keys = ON""",
+    ],
+    ids=["trigger", "foreign key"],
+)
+def test_stamp_with_further_effects_is_refused(other: str) -> None:
+    assert refused_trigger(script_for("new.n = old.n", f"n = 7 {OWN}", other)) == "stamp"
