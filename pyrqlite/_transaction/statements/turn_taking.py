@@ -187,7 +187,7 @@ def _shown_by(query: LoggedStatement, bound_plan: BoundPlan, turn_policy: TurnPo
         # Only another bucket of the same index is sure to hold other rows.
         indexes = set(map(partition_range, looked_up))
         for name in places:
-            if is_of_table(name, table) and partition_range(name) not in indexes:
+            if is_of_table(name, table) and partition_range(ConflictRange(name)) not in indexes:
                 names.add(name)
     return names
 
