@@ -1,11 +1,11 @@
 """A script's error does not bring back the OFF of a transaction that has turned foreign keys on."""
 
 from contextlib import closing
-from dataclasses import replace
 
 import pytest
 
 import pyrqlite
+from pyrqlite.hooks import sqlite3_hooks
 from tests.support.clients import query
 
 TABLES = """
@@ -25,9 +25,7 @@ def test_orphan_after_the_transaction_is_refused(fk_server: str) -> None:
         INSERT INTO book VALUES (2);
     """
     with closing(pyrqlite.connect(fk_server, autocommit=True)) as connection:
-        # Django keeps earlier statements, and also leaves foreign keys on by default.
-        session = connection._session
-        session.compatibility = replace(session.compatibility, keeps_earlier_work=True)
+        sqlite3_hooks.keep_earlier_work(connection)
         connection.executescript(TABLES)
 
         with pytest.raises(pyrqlite.IntegrityError, match="FOREIGN KEY"):
