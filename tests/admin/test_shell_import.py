@@ -1,5 +1,6 @@
 """The shell's `.import`."""
 
+import gzip
 import io
 from contextlib import closing
 from pathlib import Path
@@ -48,6 +49,7 @@ def tables(db):
         ('id, name, magnitude\n1, "Vega, λ Lyr", 0.03\n2, 007, \n', ""),
         ('Magnitude, NAME ,Id\n 3e-2,"Vega, λ Lyr",+1\n"",007,2.0\n', ""),
         ('5" stars\n"a\nb";c;d\n1;Vega, λ Lyr;0.03\n2;007;\n', "--skip 2"),
+        ('"id","name","magnitude"\n1,"Vega, λ Lyr",0.03\n,,\n2,"007",\n,,\n', ""),
         (CLEAN.partition("\n")[2], "--skip 0"),
     ],
 )
@@ -82,6 +84,8 @@ def test_spellings_of_one_file(db, content, options):
         ("a,A\n1,2\n", "new", "'A' twice"),
         ('id," id"\n1,2\n', "star", "'id' twice"),
         (",a\n1,2\n", "new", "column 1 has no name"),
+        ("Sales, March\nname,count\nbolt,3\n", "new", "line 2: this row looks like a header"),
+        (gzip.compress(CLEAN.encode(), mtime=0), "new", "in the gzip format"),
         ("a\nb\nä\n".encode("cp1252"), "new", "line 3: the text is not utf-8"),
         (CLEAN.replace("λ", "a").encode("utf-16-le"), "new", "UTF-16"),
         (CLEAN, "new --encoding klingon", "not a known text encoding"),
@@ -150,6 +154,34 @@ def test_export_is_read_back(db, columns, target):
 
     copied = query(db, f"SELECT * FROM {target.split()[0]}")
     assert repr(copied) == repr(query(db, f"SELECT {columns} FROM source"))
+
+
+def test_export_without_a_header_keeps_its_null_rows(db, capsys):
+    db.execute("CREATE TABLE tag (name)")
+
+    assert run_import('"a"\n\n7\n', "tag --skip 0") == 0
+    assert query(db, "SELECT * FROM tag") == [("a",), (None,), (7,)]
+    assert "stored as rows of NULLs: 1" in capsys.readouterr().err
+
+
+def test_one_bare_text_makes_a_column_text(db):
+    assert run_import('"zip code","unit price"\n01234,1\n12345,2.5\n', "new") == 0
+    assert query(db, "SELECT * FROM new") == [("01234", 1), ("12345", 2.5)]
+
+
+def test_first_row_of_words_can_be_confirmed(db, capsys):
+    assert run_import("name,count\nnut,unknown\nbolt,3\n", "new --skip 0") == 0
+    assert "line 1 has named the columns" in capsys.readouterr().err
+
+
+def test_separator_is_followed_or_refused(db, capsys):
+    Path("in.csv").write_text("Doe, J;3\n")
+    db.execute("CREATE TABLE person (name TEXT, age INT)")
+    load = ".import --skip 0 in.csv person"
+
+    assert main(["shell", ".separator |", load]) == 1
+    assert main(["shell", ".mode csv", ".separator ;", load, "SELECT * FROM person"]) == 0
+    assert capsys.readouterr().out == '"name";"age"\n"Doe, J";3\n'
 
 
 def test_generated_and_omitted_columns(db):

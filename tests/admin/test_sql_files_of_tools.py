@@ -12,7 +12,7 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._cli import main
-from pyrqlite.admin._sql_files import script_keys, script_runner
+from pyrqlite.admin._sql_files import pipe_input, script_keys, script_runner
 from tests.support.clients import query
 
 Output = pytest.CaptureFixture[str]
@@ -272,6 +272,20 @@ def test_shell_states_no_size_for_a_pipe(
         assert main(["shell", fk_server]) == 1
 
     assert "<stdin> is too long" in capsys.readouterr().err
+
+
+def test_large_dump_in_a_pipe_is_refused_by_its_beginning(monkeypatch) -> None:
+    monkeypatch.setattr(pipe_input, "_HEAD_BYTES", 100)
+    fed = []
+    add = pipe_input._Part.add
+    monkeypatch.setattr(pipe_input._Part, "add", lambda *args: fed.append(add(*args)))
+    reading, writing = os.pipe()
+    os.write(writing, b"CREATE TABLE note (a);\n" + b"INSERT INTO note VALUES (1);\n" * 50)
+    os.close(writing)
+
+    with open(reading) as pipe, pytest.raises(pyrqlite.ProgrammingError, match="too long"):
+        list(pipe_input._pipe_parts(pipe.fileno(), 1000))
+    assert len(fed) == 4
 
 
 def test_load_escapes_control_characters(db: Connection, fk_server: str, capsys: Output) -> None:

@@ -28,6 +28,7 @@ from pyrqlite._sql.schema import affinity_of
 from pyrqlite.connection import Connection
 from pyrqlite.types import Value
 
+_SAMPLED_ROWS = 1000
 _BLOB = re.compile(r"X'((?:[0-9A-F]{2})*+)'")
 _PLAIN_INTEGERS = re.compile(r"[0-9-]*")
 _PLAIN_REALS = re.compile(r"[0-9.eE+-]*")
@@ -41,10 +42,17 @@ class _Column(NamedTuple):
     name: str
     type: str  # as declared
     is_generated: bool = False
+    takes_null: bool = True
 
 
 def import_csv(
-    connection: Connection, name: str, table: str, *, encoding: str, skip: int | None
+    connection: Connection,
+    name: str,
+    table: str,
+    *,
+    encoding: str,
+    skip: int | None,
+    delimiter: str | None = None,
 ) -> int:
     """Store the rows of the file `name`, and return their number.
 
@@ -54,17 +62,24 @@ def import_csv(
     text = read_text(name, encoding)
     columns = _columns_of(connection, table)
     is_new = not columns
+    stored = {column for column in columns if not column.is_generated}
 
     with _progress(f"Reading {name}"):
         if is_new or skip is None:
-            file = CsvFile(name, text, skip or 0)
+            file = CsvFile(name, text, skip or 0, delimiter=delimiter)
             columns = _match_header(file, columns, table)
         else:
             columns = [column for column in columns if not column.is_generated]
-            file = CsvFile(name, text, skip, width=len(columns))
+            file = CsvFile(name, text, skip, width=len(columns), delimiter=delimiter)
+
+        # No export of this table can have a row of NULLs, so a spreadsheet has left it.
+        if file.null_rows and not all(column.takes_null and column in columns for column in stored):
+            file.leave_out_null_rows()
 
         fields = file.columns()
         _check_layout(file, fields, columns, is_new=is_new)
+        if is_new and skip is None:
+            _refuse_second_header(file, fields)
         values = _convert(file, fields, columns)
         rows = list(zip(*values.values(), strict=True))
 
@@ -83,8 +98,10 @@ def import_csv(
         connection.executemany(insert, rows)
 
     # Nothing shows whether such a file's first row is really its header.
-    if is_new and not file.quotes_text and (skip or len(values) == 1):
+    if is_new and (skip is not None or not file.quotes_text):
         report(f"{name}: line {file.header_line} has named the columns of {table}: {names}")
+    if file.null_rows:
+        report(f"{name}: empty rows that were stored as rows of NULLs: {len(file.null_rows)}")
     if file.empty_rows:
         report(f"{name}: empty rows that were left out: {file.empty_rows}")
     return len(rows)
@@ -97,7 +114,11 @@ def _progress(title: str) -> AbstractContextManager[object]:
 def _columns_of(connection: Connection, table: str) -> list[_Column]:
     rows = connection.execute(f"PRAGMA table_xinfo({quote_string(table)})")
     # `hidden` is 1 for a virtual table's hidden column, and 2 or 3 for a generated column.
-    return [_Column(name, type, hidden > 1) for _, name, type, *_, hidden in rows if hidden != 1]
+    return [
+        _Column(name, type, is_generated=hidden > 1, takes_null=not (not_null or key))
+        for _, name, type, not_null, _, key, hidden in rows
+        if hidden != 1
+    ]
 
 
 def _refers_to_itself(connection: Connection, table: str) -> bool:
@@ -112,6 +133,8 @@ def _match_header(file: CsvFile, columns: list[_Column], table: str) -> list[_Co
         names.pop()
     if "" in names:
         problem = f"column {names.index('') + 1} has no name. {TITLE_ADVICE}"
+        if not names[0]:
+            problem += ". With pandas, write the file with index=False"
         raise file.error(file.header_line, problem)
 
     by_name = {column.name.casefold(): column for column in columns}
@@ -134,6 +157,20 @@ def _match_header(file: CsvFile, columns: list[_Column], table: str) -> list[_Co
             raise file.error(file.header_line, f"the header has the name {name!r} twice")
         matched[fold(column.name)] = column
     return list(matched.values())
+
+
+def _refuse_second_header(file: CsvFile, fields: list[Fields]) -> None:
+    """Raise DataError if the first row has only words, and one of them stands above only numbers."""
+    if file.quotes_text or len(fields[0]) < 2:
+        return
+    if any(not column[0] or _REAL.fullmatch(column[0].strip()) for column in fields):
+        return
+
+    for column in fields:
+        below = [field for field in column[1:_SAMPLED_ROWS] if field]
+        if below and all(_REAL.fullmatch(field.strip().replace(",", ".")) for field in below):
+            problem = f"this row looks like a header. {TITLE_ADVICE}. If not, give --skip 0"
+            raise file.error(file.line_of(0), problem)
 
 
 def _check_layout(
@@ -176,6 +213,9 @@ def _convert(
             continue
 
         takes_numbers = file.quotes_text and column.type.upper() in ("", "ANY", "BLOB")
+        if takes_numbers:  # one bare text, such as 007, shows that the others are text too
+            takes_numbers = all(map(_is_literal, filter(None, bare_columns()[place])))
+
         if parse := _parser_of(column):
             values[column.name] = _numbers(file, fields[place], column, parse)
         elif takes_numbers or may_have_blobs:
@@ -187,6 +227,10 @@ def _convert(
         else:
             values[column.name] = fields[place]
     return values
+
+
+def _is_literal(text: str) -> bool:
+    return not isinstance(_literal(text, takes_numbers=True), str)
 
 
 def _literal(text: str, *, takes_numbers: bool) -> Value:

@@ -5,7 +5,7 @@ r"""Read a CSV file as columns of equal length, or say at which line that is imp
 (['name', 'note'], [['Mira', 'Vega'], [None, '']], 4)
 
 A row without values is ambiguous: spreadsheets write it for an empty row, and the shell for a row of
-NULLs. It is kept only if all names in the header have quotes, as in the shell's exports.
+NULLs. It is kept only if the file puts quotes around its text, as the shell's exports do.
 """
 
 import csv
@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Any
 
+from pyrqlite.admin._sql_files.early_refusal import packed_format
 from pyrqlite.errors import DataError, ProgrammingError
 
 type Fields = list[str | None]  # an empty field without quotes is None
@@ -34,6 +35,7 @@ _IN_QUOTES = r'"(?:[^"]++|"")*+"'
 _QUOTED = re.compile(rf"(?<![^,;\t\r\n]) *+{_IN_QUOTES}")
 _ROW = re.compile(rf"(?:{_QUOTED.pattern}|[^\r\n])*+(?:\r\n?|\n|\Z)")
 _QUOTED_ROW = re.compile(rf"(?:{_QUOTED.pattern}[,;\t]?)++[\r\n]*")
+_EXPORTED_ROW = re.compile(rf"(?:{_IN_QUOTES}|X'[0-9A-F]*+'|inf|[0-9.e+,-])*+[\r\n]*")
 _EXCEL_HINT = re.compile(r"sep=([,;\t])[\r\n]")
 
 
@@ -46,10 +48,19 @@ class CsvFile:
     Attributes:
         header: The names in the header, or none if there is a `width`.
         quotes_text: Whether the header's names have quotes, so that text probably has them too.
+            Without a header, the first rows decide.
+        null_rows: The positions in the file of the rows without values that are kept.
         empty_rows: The number of rows without values that were left out.
     """
 
-    def __init__(self, name: str, text: str, skip: int = 0, width: int | None = None) -> None:
+    def __init__(
+        self,
+        name: str,
+        text: str,
+        skip: int = 0,
+        width: int | None = None,
+        delimiter: str | None = None,
+    ) -> None:
         self._name = name
         hint = _EXCEL_HINT.match(text)
         if hint:
@@ -60,13 +71,18 @@ class CsvFile:
         sample = list(islice((row for row in rows if row.strip(",; \t\r\n")), _SAMPLED_ROWS))
         header = sample[:1] if width is None else skipped[-1:]
         self.quotes_text = any(map(_QUOTED_ROW.fullmatch, header))
+        if not header:
+            self.quotes_text = all(map(_EXPORTED_ROW.fullmatch, sample)) and '"' in "".join(sample)
 
         self.text = text.removeprefix("".join(skipped))
         self._first_line = _line_ends("".join(skipped)) + 1
         if sample and "\0" in sample[0] and not self.quotes_text:
             problem = "the text has null characters. For UTF-16, add --encoding utf-16-le"
             raise self.error(self._first_line, problem)
-        self._delimiter = hint[1] if hint else self._find_delimiter(sample)
+        if delimiter not in (None, *_DELIMITERS):
+            problem = f"only commas, semicolons and tabs are read, but .separator is {delimiter!r}"
+            raise self.error(self._first_line, problem)
+        self._delimiter = hint[1] if hint else delimiter or self._find_delimiter(sample)
 
         # Spaces are part of a value, unless the header too has one after each delimiter.
         _, *names = re.sub(_IN_QUOTES, "", "".join(header)).split(self._delimiter)
@@ -82,6 +98,7 @@ class CsvFile:
             self._read_header()
         self._width = width or len(self.header)
 
+        self.null_rows: set[int] = set()
         self._kept = [
             index
             for index, row in islice(enumerate(self._rows), self._header_index + 1, None)
@@ -101,6 +118,12 @@ class CsvFile:
     def error(self, line: int, problem: str) -> DataError:
         """Return the error for a problem at a line."""
         return DataError(f"{self._name}, line {line}: {problem}")
+
+    def leave_out_null_rows(self) -> None:
+        """Treat the `null_rows` as empty rows."""
+        self._kept = [index for index in self._kept if index not in self.null_rows]
+        self.empty_rows += len(self.null_rows)
+        self.null_rows = set()
 
     def columns(self) -> list[Fields]:
         """Return the fields below the header."""
@@ -147,6 +170,8 @@ class CsvFile:
     def _keeps(self, index: int) -> bool:
         """Return whether a row counts. Raise DataError if it has values, but another length."""
         row = self._rows[index] or [None]
+        if len(row) == self._width and self.quotes_text and set(row) == {None}:
+            self.null_rows.add(index)
         if len(row) == self._width and (self.quotes_text or "" in row or not _is_blank(row)):
             return True
         if _is_blank(row):
@@ -187,6 +212,8 @@ def read_text(name: str, encoding: str) -> str:
     except OSError as error:
         raise ProgrammingError(f"cannot read {name}: {error.strerror}") from error
 
+    if packed := packed_format(data[:1000]):
+        raise DataError(f"{name} is in the {packed} format: unpack it, or save it as CSV")
     if len(data) > MAX_BYTES or max(data.count(b"\n"), data.count(b"\r")) > MAX_LINES:
         raise DataError(
             f"{name} has more than {MAX_BYTES:,} bytes or {MAX_LINES:,} lines, which is too much "

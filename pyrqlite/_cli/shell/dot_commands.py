@@ -21,10 +21,14 @@ COMMANDS = {
     ".schema": ("[PATTERN]", "show the definitions of tables, their indexes and triggers"),
     ".indexes": ("[PATTERN]", "list the indexes of tables"),
     ".read": ("FILE", "run a file"),
-    ".import": ("FILE TABLE", "store a CSV file; the options are --skip N and --encoding NAME"),
+    ".import": (
+        "FILE TABLE",
+        "store a CSV file; the options are --csv, --skip N and --encoding NAME",
+    ),
     ".mode": ("[MODE]", f"show or set the format: {', '.join(FORMATS)}"),
     ".headers": ("on|off", "show or hide the names of the columns"),
     ".nullvalue": ("TEXT", "show NULL as TEXT"),
+    ".separator": ("TEXT", "separate values with TEXT, until the next .mode"),
     ".output": ("[FILE]", "write results to a file, or to the screen again"),
     ".once": ("FILE", "write the next result to a file"),
     ".timer": ("on|off", "show how long each statement takes"),
@@ -118,6 +122,8 @@ def parse_dot_command(command: Command) -> tuple[str, list[str]]:
             raise ProgrammingError(f"the mode {mode} is not one of {', '.join(FORMATS)}")
         case ".mode" | ".print" | ".help", _:
             pass
+        case ".separator", [_, _]:  # the second argument would end the rows
+            pass
         case ".output" | ".once", [path, *_] if path.startswith(("|", "-")):
             raise ProgrammingError(f"{name} takes only a file, without a pipe or options")
         case _, [_, _, *_]:
@@ -167,6 +173,7 @@ def run_dot_command(connection: Connection, printer: Printer, command: Command) 
                 options.table,
                 encoding=options.encoding,
                 skip=options.skip,
+                delimiter=printer.separator,
             )
             printer.print_count("INSERT", count)
         case ".mode", []:
@@ -175,6 +182,9 @@ def run_dot_command(connection: Connection, printer: Printer, command: Command) 
             report(f"warning: the mode {mode} is not supported, so it stays {printer.mode}")
         case ".mode", [mode, *_]:
             printer.mode = "table" if mode in _TABLE_MODES else mode
+            printer.separator = None
+        case ".separator", [text, *_]:
+            printer.separator = text.replace("\\t", "\t")
         case ".headers", [switch]:
             printer.has_headers = _SWITCHES[switch.lower()]
         case ".timer", [switch]:

@@ -15,8 +15,9 @@ import io
 import os
 import re
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import chain, islice
 from typing import Any
 
@@ -25,7 +26,7 @@ from apsw.unicode import text_width
 from pyrqlite._cli.commands.changes import json_object, json_value
 from pyrqlite._cli.terminal_text import one_line, printable
 from pyrqlite._sql.identifiers import quote_string
-from pyrqlite.errors import OperationalError
+from pyrqlite.errors import OperationalError, ProgrammingError
 
 type Row = Sequence[object]
 
@@ -53,6 +54,7 @@ class Printer:
     Attributes:
         mode: A key of `FORMATS`.
         null_value: The text for NULL, or None for the format's own.
+        separator: The text between the values of `csv`, `list` and `tabs`, or None for their own.
         has_headers: Whether results begin with their columns' names, or None for the format's rule.
         has_counts: Whether each write is followed by its number of rows.
         has_timer: Whether each statement is followed by its duration.
@@ -62,6 +64,7 @@ class Printer:
     def __init__(self, mode: str, *, has_counts: bool = False) -> None:
         self.mode = mode
         self.null_value: str | None = None
+        self.separator: str | None = None
         self.has_headers: bool | None = None
         self.has_counts = has_counts
         self.has_timer = False
@@ -90,6 +93,9 @@ class Printer:
             rows = chain([columns], rows)
 
         lines = FORMATS[self.mode](columns, iter(rows))
+        if self.separator is not None and self.mode in ("csv", "list", "tabs"):
+            write = _csv if self.mode == "csv" else _list
+            lines = write(columns, iter(rows), self.separator)
         if self.has_headers is False:
             lines = islice(lines, _HEADER_LINES.get(self.mode, 0), None)
         self.print_lines(lines)
@@ -191,12 +197,18 @@ def _table_cell(value: object) -> str:
     return one_line(value)
 
 
-def _csv(columns: Sequence[str], rows: Iterator[Row]) -> Iterator[str]:
+def _csv(columns: Sequence[str], rows: Iterator[Row], separator: str = ",") -> Iterator[str]:
+    if len(separator) != 1 or separator in '"\r\n':
+        raise ProgrammingError(f"CSV cannot have the separator {separator!r}: choose one character")
+
     for row in chain([columns], rows):
         fields = [_Literal(_plain(value)) if isinstance(value, bytes) else value for value in row]
         line = io.StringIO()
         if fields not in ([None], [_Literal("")]):  # the csv module refuses to write an empty line
-            csv.writer(line, quoting=csv.QUOTE_STRINGS, lineterminator="").writerow(fields)
+            writer = csv.writer(
+                line, delimiter=separator, quoting=csv.QUOTE_STRINGS, lineterminator=""
+            )
+            writer.writerow(fields)
         yield line.getvalue()
 
 
@@ -213,14 +225,9 @@ def _json(columns: Sequence[str], rows: Iterator[Row]) -> Iterator[str]:
     yield f"{line or '['}]"
 
 
-def _list(columns: Sequence[str], rows: Iterator[Row]) -> Iterator[str]:
+def _list(columns: Sequence[str], rows: Iterator[Row], separator: str = "|") -> Iterator[str]:
     for row in rows:
-        yield "|".join(map(_plain, row))
-
-
-def _tabs(columns: Sequence[str], rows: Iterator[Row]) -> Iterator[str]:
-    for row in rows:
-        yield "\t".join(map(_plain, row))
+        yield separator.join(map(_plain, row))
 
 
 def _line(columns: Sequence[str], rows: Iterator[Row]) -> Iterator[str]:
@@ -260,12 +267,12 @@ def _plain(value: object) -> str:
     return str(value)
 
 
-FORMATS = {
+FORMATS: dict[str, Callable[[Sequence[str], Iterator[Row]], Iterator[str]]] = {
     "table": _table,
     "csv": _csv,
     "json": _json,
     "list": _list,
-    "tabs": _tabs,
+    "tabs": partial(_list, separator="\t"),
     "line": _line,
     "markdown": _markdown,
 }

@@ -42,12 +42,19 @@ def refuse_other_format(source: str, head: bytes) -> None:
     if head.startswith(b"SQLite format 3\0"):
         raise ProgrammingError(f"{source} is a SQLite file, not SQL: use `pyrqlite load`")
 
+    if name := packed_format(head):
+        raise ProgrammingError(
+            f"{source} is in the {name} format: unpack it first. Only gzip is unpacked, and "
+            "only by `pyrqlite load`"
+        )
+
+
+def packed_format(head: bytes) -> str | None:
+    """Return the name of the archive or compression format with which a file begins."""
     for name, signature in _PACKED_FORMATS.items():
         if re.match(signature, head):
-            raise ProgrammingError(
-                f"{source} is in the {name} format: unpack it first. Only gzip is unpacked, and "
-                "only by `pyrqlite load`"
-            )
+            return name
+    return None
 
 
 def refuse_invalid(place: str, sql: bytes) -> None:

@@ -6,14 +6,16 @@ has more than `max_bytes`. A dump cannot run in parts, so a larger one is refuse
 """
 
 import io
+import math
 import os
 import queue
 import sys
 import threading
 import time
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from itertools import chain
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 from pyrqlite.admin._sql_files.script_digest import digest
 from pyrqlite.admin._sql_files.script_file import ScriptFile, parse_script
@@ -28,6 +30,7 @@ _WAIT = 0.5
 _WAIT_AFTER_QUERY = 0.02
 # So much of a file shows whether it is a dump.
 _HEAD_BYTES = 1_000_000
+_CHUNK_BYTES = 65_536
 
 
 def file_parts(file: BinaryIO, source: str, max_bytes: float) -> Iterator[Iterable[Command]]:
@@ -94,10 +97,12 @@ def input_parts(max_bytes: float) -> Iterator[Iterable[Command]]:
 def _pipe_parts(descriptor: int, max_bytes: float) -> Iterator[list[Command]]:
     # Windows cannot wait for a pipe with a timeout, so a thread reads it.
     lines: queue.Queue[bytes | OSError] = queue.Queue(10_000)
-    threading.Thread(target=_read_lines, args=(descriptor, lines), daemon=True).start()
+    pipe = _ReadAhead(descriptor, max_bytes if max_bytes < math.inf else 0)
+    threading.Thread(target=_read_lines, args=(pipe, lines), daemon=True).start()
 
     reader = FileReader(_NAME)
     part = _Part()
+    may_be_large_dump = max_bytes < math.inf
     while not reader.has_quit:
         try:
             line: bytes | OSError | None = lines.get_nowait()
@@ -111,19 +116,58 @@ def _pipe_parts(descriptor: int, max_bytes: float) -> Iterator[list[Command]]:
 
         if line is not None:
             part.add(reader.feed(line))
+        if may_be_large_dump and part.size > _HEAD_BYTES and pipe.size > max_bytes:
+            _refuse_dump(_up_to(_HEAD_BYTES, part.commands), f"{_NAME} is too long", max_bytes)
+            may_be_large_dump = False
         if line is None or part.size > max_bytes:
+            may_be_large_dump = False
             yield part.commands
             part = _Part()
 
     yield part.commands + reader.finish()
 
 
-def _read_lines(descriptor: int, lines: queue.Queue[bytes | OSError]) -> None:
+class _ReadAhead(io.RawIOBase):
+    """A pipe whose first `limit` bytes are fetched at once, so that its `size` is known early.
+
+    It reads the descriptor, because Python could not exit while a thread holds `sys.stdin`'s lock.
+    """
+
+    def __init__(self, descriptor: int, limit: float) -> None:
+        self.size = 0
+        self._descriptor = descriptor
+        self._rest = b""
+        self._chunks: queue.SimpleQueue[bytes] | None = queue.SimpleQueue()
+        threading.Thread(target=self._fetch, args=(self._chunks, limit), daemon=True).start()
+
+    def _fetch(self, chunks: queue.SimpleQueue[bytes], limit: float) -> None:
+        with suppress(OSError):  # `readinto` meets the error again
+            while self.size <= limit and (chunk := os.read(self._descriptor, _CHUNK_BYTES)):
+                self.size += len(chunk)
+                chunks.put(chunk)
+        chunks.put(b"")
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        if not self._rest and self._chunks is not None:
+            self._rest = self._chunks.get()
+            if not self._rest:
+                self._chunks = None
+        if not self._rest:
+            return os.readinto(self._descriptor, buffer)
+
+        count = min(len(buffer), len(self._rest))
+        buffer[:count] = self._rest[:count]
+        self._rest = self._rest[count:]
+        return count
+
+
+def _read_lines(pipe: _ReadAhead, lines: queue.Queue[bytes | OSError]) -> None:
     try:
-        # Python could not exit while a thread holds the lock of `sys.stdin`.
-        with open(descriptor, "rb", closefd=False) as pipe:
-            for line in lines_of(pipe):
-                lines.put(line)
+        for line in lines_of(io.BufferedReader(pipe, _CHUNK_BYTES)):
+            lines.put(line)
     except OSError as error:
         lines.put(error)
     lines.put(b"")

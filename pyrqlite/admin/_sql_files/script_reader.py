@@ -42,11 +42,9 @@ _QUIT_COMMANDS = (b".q", b".quit", b".exit", b".exit 0")
 # Commands of the sqlite3 shell that only concern its own output, or what the driver does anyway.
 _WITHOUT_EFFECT = re.compile(
     rb"\.(?:bail|binary|changes|crlf|crnl|databases|dbinfo|echo|eqp|explain|fullschema|lint|log"
-    rb"|progress|prompt|scanstats|separator|show|stats|timeout|trace|version|width"
+    rb"|progress|prompt|scanstats|show|stats|timeout|trace|version|width"
     rb"|dbconfig\s+(?:defensive|enable_qpsg|no_ckpt_on_close|stmt_scanstatus|trigger_eqp))(?!\S)"
 )
-# `.import` finds these separators by itself.
-_OTHER_SEPARATOR = re.compile(rb"""\.separator\s+(?!(["']?)(?:[,;\t]|\\t)\1(?:\Z|\s))""")
 
 
 class Command(NamedTuple):
@@ -118,6 +116,8 @@ class ScriptReader:
 
     def _dot_command(self, line: bytes) -> list[Command]:
         text = line.rstrip(b"; \t\r\n" + _CTRL_Z)
+        if text == b".separator":  # its semicolon is the argument
+            text = line.rstrip()
         self._check_encoding(text, self._count)
         self.has_quit = text in _QUIT_COMMANDS
         return [] if self.has_quit else [Command(self._source, self._count, text)]
@@ -215,7 +215,6 @@ class FileReader(ScriptReader):
     def __init__(self, source: str) -> None:
         super().__init__(source)
         self._watch = SyntaxWatch(source)
-        self._has_other_separator = False
 
     def feed(self, line: bytes) -> list[Command]:
         if not self._count:
@@ -234,13 +233,6 @@ class FileReader(ScriptReader):
 
     def _dot_command(self, line: bytes) -> list[Command]:
         text = line.strip()
-        if text.startswith(b".separator"):
-            self._has_other_separator = bool(_OTHER_SEPARATOR.match(text))
-        if text.startswith(b".import") and self._has_other_separator:
-            raise ProgrammingError(
-                f"{self._source}, line {self._count}: .import reads only commas, semicolons and "
-                "tabs, so it cannot follow this file's .separator"
-            )
         return [] if _WITHOUT_EFFECT.match(text.rstrip(b";")) else super()._dot_command(line)
 
     def _append(self, line: bytes, start: int, stop: int) -> None:

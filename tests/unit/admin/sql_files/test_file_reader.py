@@ -134,11 +134,6 @@ def test_trigger_without_end(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_only_commands_without_effect_are_skipped() -> None:
     kept = [b".dbconfig enable_fkey off", b".timer on", b".bailout", b".import a.csv star"]
-    skipped = b".bail on\r\n.dbconfig  defensive off\n.show;\n.separator |\n.separator '\\t'\n"
+    skipped = b".bail on\r\n.dbconfig  defensive off\n.show;\n"
 
     assert texts(skipped + b"\n".join(kept)) == kept
-
-
-def test_import_does_not_ignore_a_separator() -> None:
-    with pytest.raises(ProgrammingError, match=r"line 2: \.import reads only commas"):
-        texts(b'.separator "|"\n.import a.txt star\n')
