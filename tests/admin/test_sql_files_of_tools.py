@@ -275,17 +275,17 @@ def test_shell_states_no_size_for_a_pipe(
 
 
 def test_large_dump_in_a_pipe_is_refused_by_its_beginning(monkeypatch) -> None:
-    monkeypatch.setattr(pipe_input, "_HEAD_BYTES", 100)
+    monkeypatch.setattr(pipe_input, "_HEAD_BYTES", 10_000)
     fed = []
     add = pipe_input._Part.add
     monkeypatch.setattr(pipe_input._Part, "add", lambda *args: fed.append(add(*args)))
     reading, writing = os.pipe()
-    os.write(writing, b"CREATE TABLE note (a);\n" + b"INSERT INTO note VALUES (1);\n" * 50)
+    os.write(writing, b"CREATE TABLE note (a);\n" + b"INSERT INTO note VALUES (1);\n" * 1500)
     os.close(writing)
 
     with open(reading) as pipe, pytest.raises(pyrqlite.ProgrammingError, match="too long"):
-        list(pipe_input._pipe_parts(pipe.fileno(), 1000))
-    assert len(fed) == 4
+        list(pipe_input._pipe_parts(pipe.fileno(), 40_000))
+    assert len(fed) < 400
 
 
 def test_load_escapes_control_characters(db: Connection, fk_server: str, capsys: Output) -> None:

@@ -148,7 +148,7 @@ def test_versions(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
         text_of_it = connection.scalar(text("SELECT sqlite_version()"))
     assert ".".join(map(str, engine.dialect.server_version_info or ())) == text_of_it
     if sqlalchemy.__version__ >= "2.1":
-        assert engine.dialect.dbapi_version[:3] == (3, 0, 0)
+        assert ".".join(map(str, engine.dialect.dbapi_version)) == pyrqlite.__version__
     engine.dispose()
     monkeypatch.setattr("sqlalchemy_rqlite.base.OLDEST_SQLITE", (99, 0, 0))
     with pytest.raises(InvalidRequestError, match=r"older than 99\.0\.0"):
