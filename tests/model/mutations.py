@@ -127,7 +127,7 @@ MINE, FILL = "0 CREATE TEMP TABLE mine (k, v)", "0 INSERT INTO mine SELECT id, n
 TRANSACTION = "_transaction.transaction.Transaction"
 MUTATIONS = {
     "unknown is unknown": Mutation(
-        "_database.state.cursor_result.ConnectionState.defer_rowid",
+        "_database.state.connection_state.ConnectionState.defer_rowid",
         returns(None),
         history("serializable", "0 add", f"0 {WORD}", f"0 {ROWID}"),
     ),
@@ -286,7 +286,7 @@ MUTATIONS = {
         ),
     ),
     "known is known": Mutation(
-        "_database.state.cursor_result.ConnectionState.record",
+        "_database.state.connection_state.ConnectionState.record",
         lambda state, _: state.forget(),
         history("serializable", "0 add", f"0 {ROWID}"),
     ),

@@ -60,7 +60,7 @@ def test_report_is_a_small_program_that_fails(checker: Checker) -> None:
         ("autocommit",),
     )
     with Mutation(
-        "_database.state.cursor_result.ConnectionState.record", returns(None), program
+        "_database.state.connection_state.ConnectionState.record", returns(None), program
     ).applied():
         difference = checker.difference(program)
         assert difference

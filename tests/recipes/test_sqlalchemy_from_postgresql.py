@@ -13,8 +13,8 @@ from sqlalchemy.sql import functions
 
 import pyrqlite
 from pyrqlite.admin import verify
-from tests.recipes.following import blocks, paste
 from tests.support.example_programs import EXAMPLES
+from tests.support.following import blocks, paste
 
 pytestmark = [pytest.mark.slow, pytest.mark.every_case]
 

@@ -150,32 +150,38 @@ class Turn:
 
     def join(self, names: Iterable[str], place: Place) -> None:
         """Join the queues of these rows, without waiting."""
-        turns = self._queues.turns
         with self._queues._lock:
-            for name in names:
-                if name not in self.places:
-                    self.places[name] = place
-                    turns[name] = (*turns.get(name, ()), self)
+            self._enter(names, place)
+
+    # The loops are in methods of their own, because an interrupt in a loop can skip `__exit__`.
+    def _enter(self, names: Iterable[str], place: Place) -> None:
+        turns = self._queues.turns
+        for name in names:
+            if name not in self.places:
+                self.places[name] = place
+                turns[name] = (*turns.get(name, ()), self)
 
     def leave(self, names: Collection[str]) -> None:
         """Leave the queues of these rows, and wake the waiters."""
-        turns = self._queues.turns
         with self._queues._lock:
             if self._is_committing:
                 self._queues.record_commit(names)
-            for name in names:
-                others = [turn for turn in turns.get(name, ()) if turn is not self and turn.places]
-                if others:
-                    turns[name] = tuple(others)
-                else:
-                    turns.pop(name, None)
-                self.seen.discard(name)
-                self.places.pop(name, None)  # last, so that an interrupted call can be repeated
-
+            self._remove(names)
             left = self._left
             self._left = None
         if left is not None:
             left.set_result(None)
+
+    def _remove(self, names: Iterable[str]) -> None:
+        turns = self._queues.turns
+        for name in names:
+            others = [turn for turn in turns.get(name, ()) if turn is not self and turn.places]
+            if others:
+                turns[name] = tuple(others)
+            else:
+                turns.pop(name, None)
+            self.seen.discard(name)
+            self.places.pop(name, None)  # last, so that an interrupted call can be repeated
 
     def end(self) -> None:
         """Leave all queues."""
@@ -186,12 +192,13 @@ class Turn:
 
     def commit_if_alone(self) -> bool:
         """Begin the commit and return True, unless another turn has joined one of the queues."""
+        # No mutex is needed: a turn that joins after the check finds this flag.
+        self._is_committing = True
         turns = self._queues.turns
-        with self._queues._lock:
-            for name in self.places:
-                if len(turns.get(name, ())) > 1:
-                    return False
-            self._is_committing = True
+        for name in list(self.places):
+            if len(turns.get(name, ())) > 1:
+                self._is_committing = False
+                return False
 
         self._since = monotonic()
         self._expires_at = self._since + _TURN_SECONDS

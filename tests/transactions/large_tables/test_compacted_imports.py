@@ -10,7 +10,7 @@ import pytest
 from pyrqlite import Connection, SerializationError
 from pyrqlite._runtime.compact_tuples import CompactTuples
 from pyrqlite._sandbox import loaded_predicates
-from pyrqlite._transaction import transaction
+from pyrqlite._transaction.log import commit_size
 from tests.support.mirrored import Mirrored, fill
 
 TABLE = """
@@ -31,7 +31,7 @@ class Size(enum.IntEnum):
 
 @pytest.fixture
 def compacts_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(transaction, "_COMPACT_ABOVE_BYTES", 0)
+    monkeypatch.setattr(commit_size, "_COMPACT_ABOVE_BYTES", 0)
     monkeypatch.setattr(loaded_predicates, "_MAX_PLAIN_KEYS", 0)
 
 
