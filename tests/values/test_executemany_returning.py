@@ -210,7 +210,7 @@ def test_results_in_asyncio():
 def test_fetch_without_the_option_names_it(connection):
     cursor = connection.executemany(INSERT, [("a",), ("b",)])
     assert cursor.rowcount == 2
-    with pytest.raises(pyrqlite.ProgrammingError, match="pass returning=True"):
+    with pytest.raises(pyrqlite.ProgrammingError, match="needs returning=True"):
         cursor.fetchall()
 
 
