@@ -13,10 +13,11 @@ The whole file is checked before the first write, so a wrong file never makes ot
 A call for each field would take longer than the INSERT, so this module converts whole columns.
 """
 
+import gc
 import re
 import sys
-from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, nullcontext, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import cache
 from typing import NamedTuple
 
@@ -64,7 +65,7 @@ def import_csv(
     is_new = not columns
     stored = {column for column in columns if not column.is_generated}
 
-    with _progress(f"Reading {name}"):
+    with _progress(f"Reading {name}"), _without_collections():
         if is_new or skip is None:
             file = CsvFile(name, text, skip or 0, delimiter=delimiter)
             columns = _match_header(file, columns, table)
@@ -105,6 +106,18 @@ def import_csv(
     if file.empty_rows:
         report(f"{name}: empty rows that were left out: {file.empty_rows}")
     return len(rows)
+
+
+@contextmanager
+def _without_collections() -> Iterator[None]:
+    """Pause the garbage collector, which would visit the rows again and again, and free nothing."""
+    was_enabled = gc.isenabled()
+    try:
+        gc.disable()
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 def _progress(title: str) -> AbstractContextManager[object]:
@@ -250,13 +263,21 @@ def _literal(text: str, *, takes_numbers: bool) -> Value:
 def _numbers(
     file: CsvFile, fields: Fields, column: _Column, parse: Callable[[str], Value]
 ) -> Sequence[Value]:
-    characters = "".join(filter(None, fields))
+    texts = list(filter(None, fields))
+    characters = "".join(texts)
+    convert: Callable[[str], Value] | None = None
+    if parse is _real and _PLAIN_REALS.fullmatch(characters):
+        convert = float
+    elif _PLAIN_INTEGERS.fullmatch(characters) and max(map(len, texts), default=0) < len(
+        str(2**63)
+    ):
+        convert = int
+
     with suppress(ValueError):  # the loop below names the line
-        if parse is _real and _PLAIN_REALS.fullmatch(characters):
-            return [float(field) if field else None for field in fields]
-        if _PLAIN_INTEGERS.fullmatch(characters):
-            if max(map(len, filter(None, fields)), default=0) < len(str(2**63)):
-                return [int(field) if field else None for field in fields]
+        if convert is not None and len(texts) == len(fields):
+            return list(map(convert, texts))
+        if convert is not None:
+            return [convert(field) if field else None for field in fields]
 
     numbers = []
     for position, field in enumerate(fields):

@@ -12,8 +12,10 @@ import csv
 import io
 import os
 import re
+from collections import deque
 from collections.abc import Sequence
 from itertools import islice
+from operator import itemgetter
 from typing import Any
 
 from pyrqlite.admin._sql_files.early_refusal import packed_format
@@ -88,9 +90,7 @@ class CsvFile:
         _, *names = re.sub(_IN_QUOTES, "", "".join(header)).split(self._delimiter)
         self._skips_spaces = bool(names) and all(name.startswith(" ") for name in names)
 
-        self._starts = [0]  # the number of lines in `text` before each row
-        self._rows: list[_Row] = []
-        self._read_rows()
+        self._rows = self._read_rows()
 
         self.header: list[str] = []
         self._header_index = -1
@@ -109,11 +109,11 @@ class CsvFile:
     @property
     def header_line(self) -> int:
         """The line at which the header begins."""
-        return self._first_line + self._starts[self._header_index]
+        return self._line_of_row(self._header_index)
 
     def line_of(self, position: int) -> int:
         """Return the line at which a row begins, given its position in the columns."""
-        return self._first_line + self._starts[self._kept[position]]
+        return self._line_of_row(self._kept[position])
 
     def error(self, line: int, problem: str) -> DataError:
         """Return the error for a problem at a line."""
@@ -137,7 +137,7 @@ class CsvFile:
 
     def _transpose(self, rows: list[_Row]) -> list[Fields]:
         kept = [rows[index] or [None] for index in self._kept]
-        return [[row[place] for row in kept] for place in range(self._width)]
+        return [list(map(itemgetter(place), kept)) for place in range(self._width)]
 
     def _reader(self, text: str) -> Any:  # the stubs do not know that a field can be None
         csv.field_size_limit(MAX_BYTES)
@@ -149,15 +149,20 @@ class CsvFile:
             strict=True,
         )
 
-    def _read_rows(self) -> None:
-        reader = self._reader(self.text)
+    def _read_rows(self) -> list[_Row]:
+        rows: list[_Row] = []
         try:
-            for row in reader:
-                self._rows.append(tuple(row))  # the garbage collector soon stops visiting tuples
-                self._starts.append(reader.line_num)
+            rows += map(tuple, self._reader(self.text))  # the garbage collector soon skips tuples
         except csv.Error as error:
             problem = f"a quote is not closed, or a quote inside a field is not doubled ({error})"
-            raise self.error(self._first_line + self._starts[-1], problem) from None
+            raise self.error(self._line_of_row(len(rows)), problem) from None
+        return rows
+
+    def _line_of_row(self, index: int) -> int:
+        """Read the text again to find a row's first line, which only messages need."""
+        reader = self._reader(self.text)
+        deque(islice(reader, index), maxlen=0)
+        return self._first_line + int(reader.line_num)
 
     def _read_header(self) -> None:
         for index, row in enumerate(self._rows):
@@ -181,7 +186,7 @@ class CsvFile:
         problem = f"the number of fields is {len(row)}, but {model} has {self._width}"
         if len(row) > self._width:
             problem += f". Put quotes around a field that contains the delimiter. {TITLE_ADVICE}"
-        raise self.error(self._first_line + self._starts[index], problem)
+        raise self.error(self._line_of_row(index), problem)
 
     def _find_delimiter(self, sample: list[str]) -> str:
         bare_rows = [_QUOTED.sub("", row) for row in sample]
