@@ -18,7 +18,7 @@ A write that failed, changed nothing or was         Others would wait for rows t
 rolled back leaves its queues.                      not write.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence, Set
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from types import MappingProxyType
 
 from pyrqlite._database.leases import Lock
@@ -47,7 +47,8 @@ class TurnPolicy:
 
     def lock_if_contended(self, names: frozenset[str], sql: str) -> Flow[None]:
         """Lock the rows of a write before it queues for them, if it has recently met a rival."""
-        if not self.seen and self._queues.take_locked_run(sql) and self._timeout() != 0:
+        has_seen_rows = self.turn is not None and bool(self.turn.seen)
+        if not has_seen_rows and self._queues.take_locked_run(sql) and self._timeout() != 0:
             flow = self._lock.acquire_optional(names)
             yield from flow if self.turn is None else self.turn.stand_back(flow)
             self._has_waited_for_lock = True
@@ -96,11 +97,6 @@ class TurnPolicy:
             return 0
         return session.lock_timeout
 
-    @property
-    def seen(self) -> Set[str]:
-        """The written rows that results have shown."""
-        return frozenset() if self.turn is None else self.turn.seen
-
     def leave_unchanged(self, writes: Sequence[Write]) -> None:
         """Leave the queues of the latest writes, if they are not in `writes` or changed no row."""
         turn = self.turn
@@ -121,8 +117,8 @@ class TurnPolicy:
 
     def before_commit(self) -> Flow[None]:
         """Wait for the transactions that have seen a row which this one has changed blindly."""
-        if self.turn is not None and not self.turn.commit_if_alone():
-            yield from self.turn.commit(self._timeout())
+        if self.turn is not None and not self.turn.begin_commit():
+            yield from self.turn.wait_to_commit(self._timeout())
 
     def record_rival(self) -> None:
         """Make the writes whose rows were seen lock them on the server from now on."""

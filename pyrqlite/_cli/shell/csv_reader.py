@@ -190,15 +190,20 @@ class CsvFile:
 
     def _find_delimiter(self, sample: list[str]) -> str:
         bare_rows = [_QUOTED.sub("", row) for row in sample]
-        found = [each for each in _DELIMITERS if bare_rows and each in bare_rows[0]]
+        found = [delimiter for delimiter in _DELIMITERS if bare_rows and delimiter in bare_rows[0]]
         if len(found) <= 1:
             return found[0] if found else ","
 
-        regular = [each for each in found if len({row.count(each) for row in bare_rows}) == 1]
+        regular = [
+            delimiter
+            for delimiter in found
+            if len({row.count(delimiter) for row in bare_rows}) == 1
+        ]
         if len(regular) != 1:
+            names = " or ".join(_DELIMITERS[delimiter] for delimiter in found)
             raise self.error(
                 self._first_line,
-                f"the delimiter could be {' or '.join(_DELIMITERS[each] for each in found)}. Put "
+                f"the delimiter could be {names}. Put "
                 f"quotes around the fields that contain one, or begin the file with a line such as "
                 f"sep=;. {TITLE_ADVICE}",
             )

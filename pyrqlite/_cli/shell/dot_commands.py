@@ -199,7 +199,7 @@ def run_dot_command(connection: Connection, printer: Printer, command: Command) 
             printer.print_lines([" ".join(arguments)])
         case ".help", _:
             printer.print_lines(
-                f"{f'{each} {usage}':20} {text}" for each, (usage, text) in COMMANDS.items()
+                f"{f'{name} {usage}':20} {text}" for name, (usage, text) in COMMANDS.items()
             )
         case _:
             texts = [text for (text,) in connection.execute(_LISTS[name], arguments or ["%"])]

@@ -190,8 +190,11 @@ class Turn:
 
     # Waiting
 
-    def commit_if_alone(self) -> bool:
-        """Begin the commit and return True, unless another turn has joined one of the queues."""
+    def begin_commit(self) -> bool:
+        """Renew the turn for its commit. Return False if `wait_to_commit` must follow."""
+        self.begin_call()
+        self._expires_at = self._since + _TURN_SECONDS
+
         # No mutex is needed: a turn that joins after the check finds this flag.
         self._is_committing = True
         turns = self._queues.turns
@@ -199,10 +202,6 @@ class Turn:
             if len(turns.get(name, ())) > 1:
                 self._is_committing = False
                 return False
-
-        self._since = monotonic()
-        self._expires_at = self._since + _TURN_SECONDS
-        self._calling_thread = threading.get_ident()
         return True
 
     def stand_back(self, flow: Flow[None]) -> Flow[None]:
@@ -222,10 +221,8 @@ class Turn:
         finally:
             self._wanted = ()
 
-    def commit(self, timeout: float | None) -> Flow[None]:
+    def wait_to_commit(self, timeout: float | None) -> Flow[None]:
         """Wait until the blind writes may be committed."""
-        self.begin_call()
-        self._expires_at = self._since + _TURN_SECONDS
         yield from self._wait(self.places.keys() - self.seen, timeout)
 
     def _wait(self, names: Collection[str], timeout: float | None) -> Flow[None]:

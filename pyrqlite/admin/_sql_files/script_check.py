@@ -178,4 +178,4 @@ class _ScriptCheck:
 
 def _has_large_number(statement: Statement) -> bool:
     literals = statement.tree.walk(tree.Literal)
-    return any(is_near_last(each.value) for each in literals)
+    return any(is_near_last(literal.value) for literal in literals)

@@ -179,11 +179,11 @@ class _Tables:
             return write.target.name.folded, self._may_remove_rows(write)
 
         changes = reachable(
-            [change(statement.tree)], lambda each: map(change, self._trigger_writes(*each))
+            [change(statement.tree)], lambda cause: map(change, self._trigger_writes(*cause))
         )
         return [
             statement.tree,
-            *(write for each in changes for write in self._trigger_writes(*each)),
+            *(write for cause in changes for write in self._trigger_writes(*cause)),
         ]
 
     def _trigger_writes(self, name: str, may_remove_rows: bool) -> Iterator[tree.Write]:
