@@ -50,18 +50,7 @@ class AsyncFeed(BaseFeed):
     async def poll(self, timeout: float | None) -> Change | None:
         """Wait for the next change.
 
-        Args:
-            timeout: The maximum wait in seconds. Pass 0 to check the leader without waiting, or
-                None to wait indefinitely. The connection's `timeout` still applies to each request.
-
-        Returns:
-            The next change, or None if the wait timed out or the feed is closed. When None is
-            returned, `position` is up to date and safe to save.
-
-        Raises:
-            ~pyrqlite.PositionLostError: The feed cannot continue without missing changes.
-            ~pyrqlite.ProgrammingError: `timeout` is negative.
-            ~pyrqlite.OperationalError: The cluster did not respond. You can poll again.
+        See `pyrqlite.Feed.poll` for the argument, result and exceptions.
         """
         for delay in self._delays(timeout):
             session = self._connection._session

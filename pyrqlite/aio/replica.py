@@ -20,15 +20,6 @@ class AsyncReplicaStatus(BaseReplicaStatus):
     async def wait(self, timeout: float | None = None) -> bool:
         """Wait until the replica is up to date and can serve reads. See :doc:`local-reads`.
 
-        Args:
-            timeout: The maximum wait in seconds, or None for no limit.
-
-        Returns:
-            True if the replica is ready, or False if the wait timed out.
-
-        Raises:
-            AccessDeniedError: The user lacks a permission that the replica needs.
-            InterfaceError: The replica cannot be used as configured.
-            OperationalError: The connection's `deadline` expired.
+        See `pyrqlite.replica.ReplicaStatus.wait` for the argument, result and exceptions.
         """
         return await self._connection._run(wait_until_ready(self._connection._session, timeout))
