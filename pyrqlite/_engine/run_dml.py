@@ -5,9 +5,7 @@ all clients share its SQLite connection.
 """
 
 from pyrqlite._cluster.credentials import has_credentials
-from pyrqlite._database.prepare import (
-    drop_returning,
-)
+from pyrqlite._database.prepare import drop_returning
 from pyrqlite._database.state.call_options import CallOptions
 from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._database.writes.autocommit import (
@@ -34,10 +32,7 @@ from pyrqlite._sql.parameters import ParameterSets
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transaction.statements.constraint_violations import resolve_violation
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite.errors import (
-    DatabaseError,
-    NotSupportedError,
-)
+from pyrqlite.errors import DatabaseError, NotSupportedError
 
 
 def run_dml(

@@ -1,10 +1,6 @@
 """Run transaction control, PRAGMAs, DDL, maintenance, and queries that use the connection's state."""
 
-from pyrqlite._database.prepare import (
-    Prepared,
-    prepare,
-    stores_rows,
-)
+from pyrqlite._database.prepare import Prepared, prepare, stores_rows
 from pyrqlite._database.reads.query import read, read_plain, writing_query_error
 from pyrqlite._database.schema_loader import current_schema, schema_for_settings
 from pyrqlite._database.state.call_options import CallOptions
@@ -42,9 +38,7 @@ from pyrqlite._transaction.statements.foreign_key_switch import (
     needs_foreign_keys_off,
 )
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite.errors import (
-    ProgrammingError,
-)
+from pyrqlite.errors import ProgrammingError
 
 
 def run_non_dml(

@@ -56,8 +56,7 @@ def rename_in(
     schema = yield from schema_to_change(transaction)
     committed = transaction.log.schema.base
     yield from choose_foreign_keys(session, transaction, rename, schema)
-    log = transaction.log
-    has_foreign_keys = log.foreign_keys.state is not Enforcement.OFF
+    has_foreign_keys = transaction.log.foreign_keys.state is not Enforcement.OFF
 
     with transaction.all_or_nothing():
         for step in legacy_steps(rename, schema, has_foreign_keys=has_foreign_keys):

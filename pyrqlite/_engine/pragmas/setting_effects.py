@@ -19,9 +19,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.analyze import analyzes
 from pyrqlite._sql.pragmas.like_to_glob import with_case_sensitive_like
 from pyrqlite._sql.pragmas.pragma_settings import UNTRUSTED
-from pyrqlite._sql.pragmas.pragma_statements import (
-    pragma_kind,
-)
+from pyrqlite._sql.pragmas.pragma_statements import pragma_kind
 from pyrqlite._sql.pragmas.pragma_table import PragmaKind
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse

@@ -19,13 +19,8 @@ from contextlib import contextmanager
 from dataclasses import replace
 from itertools import groupby, repeat
 
-from pyrqlite._database.prepare import (
-    drop_returning,
-    prepare,
-)
-from pyrqlite._database.schema_loader import (
-    current_schema,
-)
+from pyrqlite._database.prepare import drop_returning, prepare
+from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.call_options import CallOptions
 from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._database.writes.database_change import change_database
@@ -46,11 +41,7 @@ from pyrqlite._engine.script.script_planner import write_script
 from pyrqlite._engine.script_position import ScriptPosition
 from pyrqlite._engine.transaction_control import commit_open
 from pyrqlite._plan.effects.dump_order import filled_before_parents, filled_by_export
-from pyrqlite._plan.effects.pragma_effects import (
-    RECURSION,
-    depends_on_settings,
-    may_read_view,
-)
+from pyrqlite._plan.effects.pragma_effects import RECURSION, depends_on_settings, may_read_view
 from pyrqlite._plan.plan import plan
 from pyrqlite._protocol.error_mapping import RandomRowsError
 from pyrqlite._protocol.foreign_keys import check_foreign_keys, check_related_keys, raise_violation
@@ -75,17 +66,12 @@ from pyrqlite._transaction.statements.dispatch import execute_in
 from pyrqlite._transaction.statements.foreign_key_switch import needs_foreign_keys_off
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite.errors import (
-    DatabaseError,
-    NotSupportedError,
-    OperationalError,
-    ProgrammingError,
-)
+from pyrqlite.errors import DatabaseError, NotSupportedError, OperationalError, ProgrammingError
 
 _OF_TRANSACTIONS = (StatementKind.READ, StatementKind.WRITE, StatementKind.DDL, StatementKind.EMPTY)
 
 
-def execute_script(session: EngineSession, script: str, options: CallOptions) -> Flow[CursorResult]:
+def execute_script(session: EngineSession, script: str, options: CallOptions) -> Flow[None]:
     """Run a script atomically. As in `sqlite3`, any open transaction is committed first.
 
     Matching BEGIN and COMMIT statements are ignored. A BEGIN without a COMMIT opens a transaction
@@ -101,7 +87,6 @@ def execute_script(session: EngineSession, script: str, options: CallOptions) ->
     progress = ScriptPosition(session, statements)
     with progress.preventing_retry():
         yield from run_statements(session, statements, options, progress)
-    return CursorResult()
 
 
 def run_statements(
@@ -357,7 +342,7 @@ def _send(
     options: CallOptions,
     on_failure: Callable[[int], None],
     export: Set[str] = frozenset(),
-) -> Flow[CursorResult]:
+) -> Flow[None]:
     """Send statements in one request, disabling foreign keys if necessary.
 
     `settings` lists the PRAGMAs enabled for each statement. If the server reports which statement
@@ -365,7 +350,7 @@ def _send(
     that has failed with foreign keys on, perhaps only because a child precedes its parent.
     """
     if (yield from can_skip(session, kept, options.timeout)):
-        return CursorResult()
+        return
     yield from _check_logged(session, kept)
 
     has_foreign_keys_off = bool(export) or (
@@ -391,9 +376,9 @@ def _send(
         checks = [parse(check_foreign_keys(table)) for table in tables]
 
     flow = write_script(session, [*kept, *checks], options, settings, on_failure)
-    flow = classify_script_error(session, kept, flow)
     try:
-        return (yield from flow)
+        yield from classify_script_error(session, kept, flow)
+        return
     except RandomRowsError:
         if checks or not all(map(_is_same_in_transaction, repeat(session), kept, settings)):
             raise
@@ -407,7 +392,7 @@ def _send(
         raise
 
     # Nothing was applied. A transaction can read the rows, and give each its own random value.
-    return (yield from _run_in_transaction(session, kept, options))
+    yield from _run_in_transaction(session, kept, options)
 
 
 def _check_logged(session: EngineSession, statements: Sequence[Statement]) -> Flow[None]:
@@ -439,11 +424,11 @@ def _is_same_in_transaction(
 
 def _run_in_transaction(
     session: EngineSession, statements: Sequence[Statement], options: CallOptions
-) -> Flow[CursorResult]:
+) -> Flow[None]:
     """Run a request's statements in a transaction that other threads and tasks cannot join."""
     statement_options = replace(options, foreign_keys=None)
 
-    def run(transaction: Transaction) -> Flow[CursorResult]:
+    def run(transaction: Transaction) -> Flow[None]:
         yield from transaction.lock_policy.before_script()
 
         # By itself, a transaction might turn them off only at DROP TABLE, after a cascade.
@@ -455,10 +440,9 @@ def _run_in_transaction(
                 yield from rename_in(transaction, statement, statement_options)
             elif statement.kind is not StatementKind.EMPTY:
                 yield from execute_in(session, transaction, statement, [()], statement_options)
-        return CursorResult()
 
     try:
-        return (yield from in_own_transaction(session, run, is_hidden=True))
+        yield from in_own_transaction(session, run, is_hidden=True)
     finally:
         session.state.forget()
 

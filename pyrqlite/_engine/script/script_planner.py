@@ -17,12 +17,7 @@ from pyrqlite._database.delivery.exactly_once import (
     schema_keeps_changing,
 )
 from pyrqlite._database.delivery.write_request import WriteForm, renew_triggers
-from pyrqlite._database.prepare import (
-    check_unplanned,
-    guards_for,
-    prepare,
-    stores_rows,
-)
+from pyrqlite._database.prepare import check_unplanned, guards_for, prepare, stores_rows
 from pyrqlite._database.schema_loader import (
     current_schema,
     expected_definitions,
@@ -53,9 +48,7 @@ from pyrqlite._plan.conflicts.schema_fingerprint import used_names, with_childre
 from pyrqlite._plan.determinism.evaluated_parts import all_changes
 from pyrqlite._plan.determinism.pinning.trigger_inputs import NO_INPUTS, inputs_of
 from pyrqlite._plan.determinism.pinning.write_pins import NO_PINS
-from pyrqlite._plan.determinism.row_order.tied_queries import (
-    may_choose_rows,
-)
+from pyrqlite._plan.determinism.row_order.tied_queries import may_choose_rows
 from pyrqlite._plan.determinism.script_definitions import ScriptDefinitions
 from pyrqlite._plan.determinism.unknown_sources import only_sets_up_connection
 from pyrqlite._plan.effects.pragma_effects import (
@@ -74,9 +67,7 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import Statement, StatementKind, parse
 from pyrqlite._transaction.statements.foreign_key_switch import may_change_rows
 from pyrqlite._transport.sans_io import Flow, Sleep
-from pyrqlite.errors import (
-    DatabaseError,
-)
+from pyrqlite.errors import DatabaseError
 
 # These statement kinds leave the schema unchanged, so key reservations remain valid.
 _ROW_KINDS = (StatementKind.READ, StatementKind.WRITE)
