@@ -49,10 +49,7 @@ class ReplicaSnapshot(ReplicaReader):
     """
 
     def __init__(self, shared: ReplicaReader) -> None:
-        """Open a dedicated connection to the same replica as the reader `shared`.
-
-        `shared` must be open, and the caller must hold its lock.
-        """
+        """`shared` must be open, and the caller must hold its lock."""
         super().__init__(shared.path)
         self._shared = shared
         self._is_closing = False
@@ -150,10 +147,7 @@ class ReplicaSnapshot(ReplicaReader):
     def _run[T](
         self, work: Callable[..., T | None], *arguments: object, opens: bool = False
     ) -> T | None:
-        """Return `work(connection, *arguments)`, or None on failure.
-
-        A failed query does not end the snapshot.
-        """
+        """Run `work` as the base class does. A failed query does not end the snapshot."""
         with self._lock:
             if self._connection is None:
                 return None

@@ -66,11 +66,6 @@ class SourceFile:
         return self.script is None
 
     @property
-    def is_one_transaction(self) -> bool:
-        """Whether the load is atomic."""
-        return self.script is None or self.script.is_one_transaction
-
-    @property
     def tables(self) -> set[str] | None:
         """The tables that a script changes, or None if the file replaces the database."""
         return None if self.script is None else self.script.tables

@@ -26,16 +26,12 @@ def replay_problem(session: Session, at: NodeChoice, timeout: float | None) -> F
 
     try:
         document = yield from status(session, at, None, timeout)
+        return _status_problem(document)
     except UnreachableError:
         return f"the node did not report its status, and may be busy with a write. {_IF_RESTARTED}"
-    except DatabaseError:
-        # The user lacks the `status` permission, or a proxy hides the endpoint.
-        return (yield from _readiness_problem(session, at, timeout))
-
-    try:
-        return _status_problem(document)
-    except KeyError, TypeError, ValueError:
-        # rqlite does not guarantee these fields.
+    except DatabaseError, KeyError, TypeError, ValueError:
+        # The user lacks the `status` permission, a proxy hides the endpoint, or the status has
+        # other fields, which rqlite does not guarantee.
         return (yield from _readiness_problem(session, at, timeout))
 
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from pyrqlite._database.system_tables.lock_tickets import HOLDER, Holder
 from pyrqlite.admin._diagnosis.findings import Finding
-from pyrqlite.admin._diagnosis.survey import OWN_DATA, Survey, results_of, sql_request
+from pyrqlite.admin._diagnosis.survey import Survey
 
 _ADVICE_SECONDS = 10
 _ERROR_SECONDS = 60
@@ -64,11 +64,7 @@ def _held_seconds(holder: Holder) -> float:
 
 
 def _read_holder(survey: Survey) -> Holder | None:
-    if survey.gateway is None:
-        return None
-
-    [reply] = survey.ask([(survey.gateway.address, sql_request(OWN_DATA, [HOLDER]))])
-    results = results_of(reply)
+    results = survey.query(HOLDER)
     if not results or not results[0].values:
         return None
     return Holder._make(results[0].values[0])

@@ -10,7 +10,7 @@ from pyrqlite._protocol.capabilities import parse_version
 from pyrqlite.admin._backup.log_reset import OLD_LOG
 from pyrqlite.admin._diagnosis.findings import Finding
 from pyrqlite.admin._diagnosis.rules import node_versions
-from pyrqlite.admin._diagnosis.survey import OWN_DATA, Survey, results_of, sql_request
+from pyrqlite.admin._diagnosis.survey import Survey
 
 _FIRST_THAT_SKIPS = (10, 11, 2)
 
@@ -47,6 +47,5 @@ def _may_have_old_log(survey: Survey) -> bool:
     if 0 < format_of(survey.schema.tables) < FORMAT:
         return True
 
-    [reply] = survey.ask([(survey.gateway.address, sql_request(OWN_DATA, [OLD_LOG]))])
-    results = results_of(reply)
+    results = survey.query(OLD_LOG)
     return bool(results and results[0].values)

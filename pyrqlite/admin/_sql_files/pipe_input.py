@@ -186,7 +186,6 @@ class _Part:
         self._has_output = False
 
     def add(self, commands: list[Command]) -> None:
-        """Append commands."""
         for command in commands:
             self.commands.append(command)
             self.size += len(command.text)

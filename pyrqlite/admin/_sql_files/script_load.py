@@ -18,6 +18,7 @@ from pyrqlite._database.delivery.server_versions import list_versions
 from pyrqlite._database.delivery.table_creation import share_statistics
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._database.state.session import Session
+from pyrqlite._database.writes.autocommit import check_all
 from pyrqlite._plan.binding.system_table_names import CREATE, create
 from pyrqlite._plan.determinism.row_order.statistics_use import StatisticsUse
 from pyrqlite._plan.effects.on_conflict import violation_of
@@ -28,7 +29,7 @@ from pyrqlite._protocol.endpoints import (
 )
 from pyrqlite._protocol.error_mapping import request_error, statement_error
 from pyrqlite._protocol.foreign_keys import AS_WRITE, RECORD_SETTING, RESTORE_SETTING, is_expected
-from pyrqlite._protocol.messages import WireResult, WireStatement, mark_denials, parse_batch_result
+from pyrqlite._protocol.messages import WireResult, mark_denials, parse_batch_result
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse_once
@@ -125,7 +126,17 @@ def send_script(
     """Run a file in `request`, whose body is `upload`. Return its failure, if it stops early."""
     plan = yield from plan_load(session, script)
     yield from share_statistics(session, StatisticsUse.CATALOG)
-    yield from _create_own_tables(session, sorted(script.own_tables & set(CREATE)), request.timeout)
+
+    # A dump's triggers need these tables, and its own DDL for them is skipped.
+    if tables := sorted(script.own_tables & set(CREATE)):
+        batch_result = yield from send_statements(
+            session,
+            EXECUTE,
+            list(map(create, tables)),
+            request.timeout,
+            RequestKind.REPEATABLE_WRITE,
+        )
+        check_all(batch_result.results)
 
     is_fixed = session.database.capabilities.fixes_time_and_seed
     parameters = parameters_of(EXECUTE, fixes_time_and_seed=is_fixed)
@@ -282,22 +293,6 @@ def _after(plan: LoadPlan) -> list[str]:
     for name in sorted(changed_settings(plan.steps) - {"foreign_keys"}):
         wire_statements.append(f"PRAGMA {name}=OFF")
     return [*wire_statements, RESTORE_SETTING]
-
-
-def _create_own_tables(
-    session: Session, tables: Sequence[str], timeout: float | None
-) -> Flow[None]:
-    """Create the internal tables that a dump's triggers need. The dump's own DDL is skipped."""
-    if not tables:
-        return
-
-    wire_statements: list[WireStatement] = list(map(create, tables))
-    batch_result = yield from send_statements(
-        session, EXECUTE, wire_statements, timeout, RequestKind.REPEATABLE_WRITE
-    )
-
-    for result in batch_result.results:
-        result.check()
 
 
 def load_results(response: Response) -> list[WireResult]:

@@ -268,7 +268,7 @@ def test_an_interrupt_leaves_no_transaction(
 
     assert rows(file, BY_KEY, 1)
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):  # noqa: PT012
-        patch.setattr(file, "_read_state", interrupt)
+        patch.setattr(file, "_reload_state", interrupt)
         file.read_together([], *KNOWN)
     assert rows(file, BY_KEY, 1)
     assert file._connection is not None
