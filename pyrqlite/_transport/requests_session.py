@@ -11,29 +11,16 @@ from collections.abc import Iterator
 
 import requests
 from requests.adapters import HTTPAdapter
-from urllib3.exceptions import (
-    ConnectTimeoutError,
-    LocationParseError,
-    NameResolutionError,
-    NewConnectionError,
-)
+from urllib3.exceptions import ConnectTimeoutError, LocationParseError, NewConnectionError
 
 from pyrqlite._runtime.frames import hides_locals
 from pyrqlite._transport.network_errors import innermost, reason
-from pyrqlite._transport.sans_io import (
-    CHUNK_SIZE,
-    NotSent,
-    Request,
-    Response,
-    ResponseLost,
-    Upload,
-    sending_error,
-)
+from pyrqlite._transport.sans_io import CHUNK_SIZE, NotSent, Request, Response, ResponseLost, Upload
 from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite.errors import InterfaceError
 from pyrqlite.node import Node
 
-_CONNECT_ERRORS = (NewConnectionError, NameResolutionError, ConnectTimeoutError)
+_CONNECT_ERRORS = (NewConnectionError, ConnectTimeoutError)  # the first includes DNS errors
 
 
 class RequestsTransport:
@@ -91,7 +78,9 @@ class RequestsTransport:
             cause = innermost(error)
             timed_out = isinstance(error, requests.Timeout) or isinstance(cause, TimeoutError)
             text = reason(error, "response", request.timeout)
-            raise sending_error(request, text, timed_out=timed_out) from error
+            if request.upload is not None and request.upload.left:
+                raise NotSent(text) from error
+            raise ResponseLost(text, timed_out=timed_out) from error
         except LocationParseError as error:
             raise NotSent(str(error)) from error
         except OSError as error:

@@ -7,7 +7,6 @@ from rqlite_embedded._wire.durations import parse_duration
 from rqlite_embedded._wire.results import ResultFormat
 
 _DURATIONS = ("timeout", "freshness", "db_timeout", "linearizable_timeout")
-_LEVELS = frozenset(("none", "weak", "linearizable", "strong", "auto"))
 _CACHEABLE = 256
 
 
@@ -33,9 +32,8 @@ class Params:
         self.shape = ResultFormat("associative" in values, "blob_array" in values, errors)
         self.raft_index = "raft_index" in values
 
-        level = values.get("level", "").lower()
-        self.level = level if level in _LEVELS else "weak"
-        self.db_timeout = self.duration("db_timeout", 0.0)
+        self.level = values.get("level", "").lower()
+        self.db_timeout = parse_duration(values.get("db_timeout", "0"))
 
     def __contains__(self, name: str) -> bool:
         return name in self.values
@@ -43,13 +41,6 @@ class Params:
     def get(self, name: str) -> str:
         """Return the value of `name`, or "" if it is absent."""
         return self.values.get(name, "")
-
-    def duration(self, name: str, default: float) -> float:
-        """Return the duration parameter `name` in seconds, or `default` if it is absent."""
-        text = self.values.get(name)
-        if text is None:
-            return default
-        return parse_duration(text)
 
     def tables(self) -> list[str]:
         """Return the `tables` parameter as a list of names."""
