@@ -175,8 +175,7 @@ class Placement:
             return TEMP
 
         schema = self._schema
-        is_shared = schema is None or name in schema.objects or name in schema.owners
-        if is_shared or not self.objects.files:
+        if schema is None or name in schema.objects or name in schema.owners:
             return None
         return self.objects.file_with(name)
 

@@ -4,20 +4,17 @@ Applications write these callbacks for `sqlite3`, whose conventions differ from 
 in this module reproduce the value conversions, aggregate protocol and error messages of `sqlite3`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
+
+import apsw
 
 from pyrqlite._engine.engine_session import FunctionKind
 from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._sql.identifiers import fold
 from pyrqlite.errors import NotSupportedError, ProgrammingError
 from pyrqlite.types import Value
-
-if TYPE_CHECKING:
-    import apsw
 
 type Authorizer = Callable[[int, str | None, str | None, str | None, str | None], int]
 
@@ -167,8 +164,4 @@ def _compare(callback: Callable[[str, str], Any], left: str, right: str) -> int:
     order = callback(left, right)
     if not isinstance(order, int):
         return 0
-    if order > 0:
-        return 1
-    if order < 0:
-        return -1
-    return 0
+    return max(-1, min(order, 1))  # SQLite takes a C int

@@ -6,9 +6,10 @@ function fails. But if it lacks a replacement for a built-in function, results w
 
 from contextlib import closing
 
+import apsw
+
 from pyrqlite._database.delivery.send import send_query
 from pyrqlite._database.state.session import Session
-from pyrqlite._runtime.fork_safety import fork_barrier
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import NotSupportedError
 
@@ -33,9 +34,6 @@ def check_extension(session: Session, path: str, entrypoint: str | None) -> Flow
 
 def _functions_of(path: str, entrypoint: str | None) -> set[str]:
     """Return the functions that an extension defines, by loading it into a scratch database."""
-    with fork_barrier():
-        import apsw
-
     with closing(apsw.Connection(":memory:")) as scratch:
         before = set(scratch.execute(_ADDED))
         scratch.enable_load_extension(True)
