@@ -33,17 +33,15 @@ class RequestState:
 
         # Each stream is paired with its position.
         self._bodies: list[tuple[Any, int]] = []
+        self._files: list[tuple[UploadedFile, int]] = []
+        self._has_saved_session = False
+
         for request in self._requests:
             if body := _recorded_body(request):
                 self._bodies.append((body, body.tell()))
-
-        self._files: list[tuple[UploadedFile, int]] = []
-        for request in self._requests:
             for file in _files(request):
                 self._files.append((file, file.tell()))
 
-        self._has_saved_session = False
-        for request in self._requests:
             messages = getattr(request, "_messages", None)
             if hasattr(messages, "__dict__"):
                 holders += [messages, *getattr(messages, "storages", ())]

@@ -247,15 +247,11 @@ def _parse_transition(text: str, offset: int) -> Transition:
 
 def _shortened(moments: list[int], offsets: list[int], rule: DstRule) -> Zone:
     """Build a Zone, dropping no-op transitions and trailing transitions that `rule` predicts."""
-    first = 0
-    while first < len(moments) and moments[first] <= _BEGINNING:
-        first += 1
+    first = bisect.bisect_right(moments, _BEGINNING)
 
     kept_moments = []
     kept_offsets = [offsets[first]]
-    for index, moment in enumerate(moments):
-        if moment <= _BEGINNING:
-            continue
+    for index, moment in enumerate(moments[first:], first):
         # The last transition marks the start of the rule, even if the offset does not change.
         if offsets[index] != offsets[index + 1] or moment == moments[-1]:
             kept_moments.append(moment)
