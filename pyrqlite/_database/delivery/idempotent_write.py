@@ -75,7 +75,6 @@ class IdempotentWrite:
     def __init__(self, session: Session, timeout: float | None, *, is_lost: bool = False) -> None:
         self._session = session
         self._timeout = timeout
-        self._keys = session.database.idempotency_keys
         self.is_lost = is_lost
         # The write and the invalidation of its key share one retry period, which starts here.
         self._fault_began = time.monotonic() if is_lost else None
@@ -166,7 +165,7 @@ class IdempotentWrite:
             raise self.unknown_outcome(error) from error
 
         if not batch_result.results[-1].values:
-            self._keys.expire()
+            self._session.database.idempotency_keys.expire()
             gone = "the write's idempotency key has expired, or the database was replaced"
             raise self.unknown_outcome(OperationalError(gone))
 

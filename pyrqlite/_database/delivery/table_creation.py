@@ -159,7 +159,7 @@ def share_statistics(session: Session, use: StatisticsUse) -> Flow[None]:
         yield from _create_tables(session, (), wire_statements)
         session.database.created_tables.add(STATISTICS)
         cache.expire()
-    cache.record_shared_statistics()
+    cache.are_statistics_shared = True
 
 
 def lacks_system_table(result: WireResult) -> bool:
