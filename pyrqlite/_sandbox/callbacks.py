@@ -6,7 +6,7 @@ They report the rows that the statement needs, and refuse it if the server could
 
 import math
 import weakref
-from collections.abc import Sequence, Set
+from collections.abc import Callable, Sequence, Set
 from functools import lru_cache, partial
 from typing import Any
 
@@ -84,9 +84,9 @@ class Callbacks:
         define(operand_checks.UNSUPPORTED, refuse, deterministic=True)
         check_text = partial(Callbacks._on_text, proxy)
         define(operand_checks.CHECK_TEXT, check_text, deterministic=True)
-        check_start = partial(Callbacks._on_start, proxy)
+        check_start = partial(Callbacks._on_operand, proxy, supported_sql.is_supported_start)
         define(operand_checks.CHECK_START, check_start, deterministic=True)
-        check_rounding = partial(Callbacks._on_rounding, proxy)
+        check_rounding = partial(Callbacks._on_operand, proxy, supported_sql.is_supported_rounding)
         define(operand_checks.CHECK_ROUNDING, check_rounding, deterministic=True)
 
         define(constraint_hooks.CHECK_NUMBER, partial(Callbacks._on_number, proxy))
@@ -166,13 +166,8 @@ class Callbacks:
             self.refuse(_UNSUPPORTED_OPERAND)
         return value
 
-    def _on_start(self, value: Any) -> Any:
-        if not supported_sql.is_supported_start(value):
-            self.refuse(_UNSUPPORTED_OPERAND)
-        return value
-
-    def _on_rounding(self, value: Any) -> Any:
-        if not supported_sql.is_supported_rounding(value):
+    def _on_operand(self, is_supported: Callable[[Any], bool], value: Any) -> Any:
+        if not is_supported(value):
             self.refuse(_UNSUPPORTED_OPERAND)
         return value
 

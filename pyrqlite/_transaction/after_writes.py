@@ -9,9 +9,7 @@ from pyrqlite._transaction.log.log_entries import Write
 from pyrqlite._transaction.log.version_probe import take_probe
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite.errors import (
-    DatabaseError,
-)
+from pyrqlite.errors import DatabaseError
 
 
 def run_after_writes(

@@ -18,7 +18,7 @@ A write that failed, changed nothing or was         Others would wait for rows t
 rolled back leaves its queues.                      not write.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
 
 from pyrqlite._database.leases import Lock
@@ -78,12 +78,9 @@ class TurnPolicy:
             return False
 
         yield from turn.see(unseen, self._timeout())
-        return self._may_have_changed(unseen)
-
-    def _may_have_changed(self, names: Collection[str]) -> bool:
         if self._has_waited_for_lock:
             return True
-        if self._queues.has_commit_after(self._earlier_commits, names):
+        if self._queues.has_commit_after(self._earlier_commits, unseen):
             return not self._lock.is_required  # FOR UPDATE has fetched its rows after the wait
         return False
 

@@ -65,7 +65,6 @@ def guard_reused_keys(
 ) -> Flow[CursorResult]:
     """Run a revision's write, and raise IntegrityError if a new row inherits children."""
     select = partial(_select, transaction, run, options)
-    log = transaction.log
     at_risk: list[_KeysAtRisk] = []
     if schema is not None and transaction.session.foreign_keys:
         at_risk = yield from _find_keys_at_risk(

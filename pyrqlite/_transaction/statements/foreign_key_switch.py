@@ -8,7 +8,7 @@ tables. Rebuilding a table therefore requires foreign keys to be off. Turning th
 request larger, so the driver does it only for writes that foreign keys could affect.
 """
 
-from collections.abc import Sequence, Set
+from collections.abc import Sequence
 from dataclasses import replace
 
 from pyrqlite._database.schema_loader import current_schema, schema_for_settings
@@ -64,11 +64,18 @@ def needs_foreign_keys_off(
     if not (is_dump or dropped):
         return False
 
-    return (
-        yield from _foreign_keys_would_apply(
-            session, transaction, statements, dropped, is_dump=is_dump
-        )
-    )
+    # With `-fk`, the server would affect a dump, and the drop of a table that a key refers to.
+    if dropped and transaction is None:
+        session.database.expire_schema()  # another client may have added a table
+    schema = yield from current_schema(session)
+    if schema is None:
+        return True  # harmless on a server without -fk
+    if is_dump or not schema.enforces_foreign_keys:
+        return schema.enforces_foreign_keys
+
+    if transaction is not None and transaction.log.changes_schema:
+        schema = yield from transaction.own_schema()
+    return not dropped.isdisjoint(_parent_tables(schema, statements))
 
 
 def _replaced_table(statement: Statement) -> str | None:
@@ -81,32 +88,6 @@ def _replaced_table(statement: Statement) -> str | None:
             case tree.AlterTable(name, "RENAME TO"):
                 return name.folded
     return dropped_table(statement)
-
-
-def _foreign_keys_would_apply(
-    session: Session,
-    transaction: Transaction | None,
-    statements: Sequence[Statement],
-    dropped: Set[str | None],
-    *,
-    is_dump: bool,
-) -> Flow[bool]:
-    """Return whether the server's foreign key enforcement would affect these statements.
-
-    On a server started with `-fk`, this is true if the statements are a dump, or if they drop a
-    table that a foreign key refers to.
-    """
-    if dropped and transaction is None:
-        session.database.expire_schema()  # another client may have added a table
-    schema = yield from current_schema(session)
-    if schema is None:
-        return True  # harmless on a server without -fk
-    if is_dump or not schema.enforces_foreign_keys:
-        return schema.enforces_foreign_keys
-
-    if transaction is not None and transaction.log.changes_schema:
-        schema = yield from transaction.own_schema()
-    return not dropped.isdisjoint(_parent_tables(schema, statements))
 
 
 def _parent_tables(schema: Schema, statements: Sequence[Statement]) -> set[str]:
@@ -149,15 +130,11 @@ def choose_foreign_keys(
 
     bypass = bypass_for(session, statement, schema)
     if bypass is not None or not statement.is_dml:
-        yield from _turn_off_if_needed(session, transaction, statement, schema, bypass)
+        yield from _turn_off_if_needed(transaction, statement, schema, bypass)
 
 
 def _turn_off_if_needed(
-    session: Session,
-    transaction: Transaction,
-    statement: Statement,
-    schema: Schema | None,
-    bypass: Bypass | None,
+    transaction: Transaction, statement: Statement, schema: Schema | None, bypass: Bypass | None
 ) -> Flow[None]:
     """Turn foreign keys off for the whole transaction if `statement` requires it.
 
@@ -169,6 +146,7 @@ def _turn_off_if_needed(
     | a migration drops a parent        | NotSupportedError              | yes                    |
     | `sqlite3` code drops a parent     | NotSupportedError              | no                     |
     """
+    session = transaction.session
     log = transaction.log
     if bypass is Bypass.TRACKING:
         plans = (write.plan for write in log.writes)

@@ -1,6 +1,7 @@
 """Take the locks of a FOR UPDATE clause in a subquery or CTE, before its statement runs."""
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._plan.locked_subquery import LockedSubquery, query_of_tables
@@ -18,7 +19,11 @@ def lock_subquery(
     run: Callable[[Statement, ParameterSets], Flow[CursorResult]],
 ) -> Flow[tuple[Statement, ParameterSets]]:
     """Lock the subquery's rows by calling `run`. Return the statement that is left to run."""
-    subquery = _subquery_of(statement, parameter_sets, schema)
+    subquery = None
+    if len(parameter_sets) == 1:
+        with suppress(CannotClaimError):
+            subquery = LockedSubquery(statement, schema, parameter_sets[0])
+
     if subquery is not None:
         cursor_result = yield from run(subquery.query, [subquery.values])
         confined, values = subquery.confined(cursor_result.rows)
@@ -29,14 +34,3 @@ def lock_subquery(
     if parameter_sets:
         yield from run(query_of_tables(statement), [()])
     return statement.variant(statement.text), parameter_sets
-
-
-def _subquery_of(
-    statement: Statement, parameter_sets: ParameterSets, schema: Schema | None
-) -> LockedSubquery | None:
-    if len(parameter_sets) != 1:
-        return None
-    try:
-        return LockedSubquery(statement, schema, parameter_sets[0])
-    except CannotClaimError:
-        return None

@@ -5,10 +5,7 @@ from typing import Protocol
 from pyrqlite._database.leases import Lock
 from pyrqlite._transaction.validation.commit import Committer
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite.errors import (
-    Error,
-    OutcomeUnknownError,
-)
+from pyrqlite.errors import Error, OutcomeUnknownError
 
 
 class Participant(Protocol):
