@@ -9,14 +9,10 @@ from pyrqlite._cli.terminal_text import report
 def exit_code_of(command: Callable[[], int | None]) -> int:
     """Call a command, and return its exit code: by default 0, 1 on failure, or 130 after Ctrl-C."""
     try:
-        return int(command() or 0)
+        return command() or 0
     except (pyrqlite.Error, OSError) as error:
-        _print_error(f"{type(error).__name__}: {error}", error)
+        report(f"{type(error).__name__}: {error}", error)
         return 1
     except KeyboardInterrupt as interrupt:
-        _print_error("Interrupted.", interrupt)
+        report("Interrupted.", interrupt)
         return 130
-
-
-def _print_error(message: str, error: BaseException) -> None:
-    report("\n".join([message, *getattr(error, "__notes__", ())]))

@@ -92,24 +92,21 @@ def _procedure(
         file = f"{script}.db"
         steps.append(f"gzip -dcf {shell_quote(script)} | sqlite3 -bail {shell_quote(file)}")
 
-    listed = connection._session.options.nodes()
     leader = next((node for node in nodes if node.leader), None)
     address = _address_of(connection, leader)
     if address is None:
         leader_hosts = _LEADER
-        all_hosts = [node.netloc for node in listed]
         which = "the leader" if leader is None else f"the leader, node {leader.id}"
         steps.append(f"# Replace {_LEADER} with the HTTP address of {which}.")
     else:
         leader_hosts = address.netloc
-        all_hosts = [node.netloc for node in dict.fromkeys([address, *listed])]
 
     # `verify` waits only for the nodes in its URL to join again.
+    addresses = [address, *connection._session.options.nodes()]
     for node in nodes:
         if node.reachable and node is not leader:
-            follower = _address_of(connection, node)
-            if follower is not None and follower.netloc not in all_hosts:
-                all_hosts.append(follower.netloc)
+            addresses.append(_address_of(connection, node))
+    all_hosts = dict.fromkeys(node.netloc for node in addresses if node is not None)
 
     leader_url = _url_with_hosts(options.url, leader_hosts)
     cluster_url = _url_with_hosts(options.url, ",".join(all_hosts))

@@ -1,15 +1,13 @@
 """The stages of `pyrqlite prepare-upgrade`: rehearse, check, set the format and shorten the logs."""
 
 import argparse
-from contextlib import closing
 
-from pyrqlite._cli.arguments import confirm, password_of
+from pyrqlite._cli.arguments import confirm, connect
 from pyrqlite._cli.rehearsal import rehearse
 from pyrqlite._database.system_tables.stored_format import FORMAT
 from pyrqlite.admin._backup import log_reset
 from pyrqlite.admin._diagnosis import Diagnosis, check
 from pyrqlite.admin._diagnosis.findings import pluralize
-from pyrqlite.connection import connect
 from pyrqlite.errors import Error, InterfaceError
 
 # Errors of `check` that this command or the upgrade resolves, or that an upgrade cannot make worse.
@@ -22,8 +20,7 @@ _INCOMPLETE = {"unexamined", "uncounted", "no-backup"}
 
 def prepare_upgrade(options: argparse.Namespace) -> int:
     """Run the command and return the exit code."""
-    password = password_of(options.url)
-    with closing(connect(options.url, password=password, autocommit=True)) as connection:
+    with connect(options.url) as connection:
         session = connection._session
         if session.options.is_embedded:
             raise InterfaceError("an embedded database has no Raft log, and needs no preparation")
@@ -41,7 +38,7 @@ def prepare_upgrade(options: argparse.Namespace) -> int:
 
             # Once the logs are short, no replay can restore a write that a node has skipped.
             _say("Checking the cluster.")
-            if not _is_healthy(check(options.url, password=password), options):
+            if not _is_healthy(check(options.url, password=connection.options.password), options):
                 return 1
 
             if 0 < number < FORMAT and not confirm(

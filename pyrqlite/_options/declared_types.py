@@ -38,11 +38,7 @@ def check_types(options: Any) -> None:
 
 @functools.cache
 def _type_checks(declaration: type) -> list[tuple[str, Any, str]]:
-    """Return the type checks to apply to option values.
-
-    Each check is `(option name, accepted classes, description of the expected type)`. Only options
-    whose declared type is in `_TYPES` are included.
-    """
+    """Return the name, accepted classes and their description for each option of the `_TYPES`."""
     # These modules are slow to import, so the options that use their classes are checked separately.
     deferred = SimpleNamespace(SSLContext=object, Session=object, Retrying=object)
     modules = dict.fromkeys(("ssl", "requests", "tenacity"), deferred)

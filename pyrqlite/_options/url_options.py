@@ -27,7 +27,7 @@ def merge_url(options: Any, keywords: Collection[str]) -> Any:
 
     merged = dataclasses.replace(options, target=target, **from_url)
     is_manual = merged.autocommit == 0 and ("autocommit" in keywords or "autocommit" in from_url)
-    level = _normalize("isolation_level", merged.isolation_level)
+    level = normalize_level(merged.isolation_level)
     if is_manual and level == "AUTOCOMMIT" and from_url.keys() & {"autocommit", "isolation_level"}:
         raise InterfaceError(
             "autocommit=False contradicts isolation_level=AUTOCOMMIT: set only one of them"

@@ -11,7 +11,6 @@ from pyrqlite._cli.arguments import Commands, add_url_command, connect
 
 
 def add_commands(commands: Commands) -> None:
-    """Register this module's subcommands."""
     changes = add_url_command(commands, "changes", _changes, "print changed rows as JSON Lines")
     changes.epilog = (
         "This command installs triggers on the given tables to log the key of each changed row. "

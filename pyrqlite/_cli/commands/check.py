@@ -7,7 +7,6 @@ from pyrqlite._cli.terminal_text import printable
 
 
 def add_commands(commands: Commands) -> None:
-    """Register this module's subcommands."""
     parser = add_url_command(
         commands, "check", _check, "diagnose cluster problems and suggest fixes"
     )
@@ -21,10 +20,6 @@ def add_commands(commands: Commands) -> None:
         action="store_true",
         help="skip the compatibility checks and the check of full-text indexes, so that at most "
         "two Raft entries are written and no backup is downloaded",
-    )
-    # The flag's former name, which scripts may still use.
-    parser.add_argument(
-        "--no-trials", action="store_true", dest="no_probes", help=argparse.SUPPRESS
     )
     parser.add_argument(
         "--read-only",

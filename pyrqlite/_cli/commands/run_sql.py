@@ -7,7 +7,6 @@ from pyrqlite.options import make_options
 
 
 def add_commands(commands: Commands) -> None:
-    """Register this module's subcommand."""
     parser = add_url_command(
         commands, "shell", _shell, "run SQL from arguments, a file, a pipe or a prompt"
     )

@@ -11,7 +11,6 @@ from pyrqlite._cli.arguments import Commands
 
 
 def add_commands(commands: Commands) -> None:
-    """Register this module's subcommands."""
     cluster = commands.add_parser(
         "cluster",
         help="start a local cluster for development",
@@ -30,10 +29,10 @@ def add_commands(commands: Commands) -> None:
     cluster.add_argument(
         "--extensions-path", metavar="PATHS", help="SQLite extensions to load, as for rqlited"
     )
-    cluster.set_defaults(run=_cluster)
+    cluster.set_defaults(run=_cluster, handles_signals=True)
 
 
-def _cluster(options: argparse.Namespace) -> int:
+def _cluster(options: argparse.Namespace) -> None:
     """Start a cluster, then kill or restart nodes as the user enters their numbers."""
     from pyrqlite.local_cluster import LocalCluster
 
@@ -82,7 +81,7 @@ def _cluster(options: argparse.Namespace) -> int:
             if not typed:  # EOF on stdin: run until a signal arrives
                 threading.Event().wait()
             if typed.strip().lower() == "q":
-                return 0
+                return
 
             for node in cluster.nodes:
                 if typed.strip() == str(node.number):
@@ -90,4 +89,3 @@ def _cluster(options: argparse.Namespace) -> int:
                         node.kill()
                     else:
                         node.start()
-    return 0

@@ -4,10 +4,11 @@ import argparse
 import sys
 
 from pyrqlite._cli.arguments import Commands, add_url_command, password_of
+from pyrqlite._cli.progress import step
+from pyrqlite.options import Options
 
 
 def add_commands(commands: Commands) -> None:
-    """Register this module's subcommands."""
     compare = add_url_command(
         commands, "verify", _verify, "check that all nodes hold the same data"
     )
@@ -41,10 +42,8 @@ def add_commands(commands: Commands) -> None:
 
 
 def _verify(options: argparse.Namespace) -> int:
-    from pyrqlite._cli.progress import step
     from pyrqlite.admin._verify.comparison import verify_in_steps
     from pyrqlite.admin._verify.steps import silent_step
-    from pyrqlite.options import Options
 
     password = password_of(options.url)
     connection_options = Options(options.url, password=password, autocommit=True).resolved()

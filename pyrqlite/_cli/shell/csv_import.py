@@ -30,6 +30,7 @@ from pyrqlite.connection import Connection
 from pyrqlite.types import Value
 
 _SAMPLED_ROWS = 1000
+_SAFE_DIGITS = 18  # such a number always fits into 64 bits
 _BLOB = re.compile(r"X'((?:[0-9A-F]{2})*+)'")
 _PLAIN_INTEGERS = re.compile(r"[0-9-]*")
 _PLAIN_REALS = re.compile(r"[0-9.eE+-]*")
@@ -268,15 +269,11 @@ def _numbers(
     convert: Callable[[str], Value] | None = None
     if parse is _real and _PLAIN_REALS.fullmatch(characters):
         convert = float
-    elif _PLAIN_INTEGERS.fullmatch(characters) and max(map(len, texts), default=0) < len(
-        str(2**63)
-    ):
+    elif _PLAIN_INTEGERS.fullmatch(characters) and max(map(len, texts), default=0) <= _SAFE_DIGITS:
         convert = int
 
-    with suppress(ValueError):  # the loop below names the line
-        if convert is not None and len(texts) == len(fields):
-            return list(map(convert, texts))
-        if convert is not None:
+    if convert is not None:
+        with suppress(ValueError):  # the loop below names the line
             return [convert(field) if field else None for field in fields]
 
     numbers = []

@@ -1,7 +1,7 @@
 """The interactive prompt."""
 
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, nullcontext
 
 from pyrqlite._cli.shell.result_formats import Printer
 from pyrqlite._cli.shell.shell_messages import for_shell
@@ -44,8 +44,7 @@ def interact(connection: Connection, printer: Printer, warnings: list[str]) -> N
         report(f"Error: {error}")
 
     runner = ShellRunner(connection, printer)
-    with ExitStack() as stack:
-        remember = _start_line_editing(connection, stack)
+    with _line_editing(connection) as remember:
         while not printer.is_closed:
             while warnings:
                 report(warnings.pop(0))
@@ -57,7 +56,7 @@ def interact(connection: Connection, printer: Printer, warnings: list[str]) -> N
             except Error as error:
                 report(f"Error: {for_shell(str(error))}")
             except KeyboardInterrupt as interrupt:
-                report("\n".join(["\nInterrupted.", *getattr(interrupt, "__notes__", [])]))
+                report("\nInterrupted.", interrupt)
                 if connection.in_transaction:
                     connection.rollback()  # an interrupted transaction cannot continue
                     report("The transaction was rolled back.")
@@ -68,14 +67,13 @@ def interact(connection: Connection, printer: Printer, warnings: list[str]) -> N
         report("The input ended without COMMIT, so the transaction was rolled back.")
 
 
-def _start_line_editing(connection: Connection, stack: ExitStack) -> Callable[[str], None]:
-    """Return the function that adds an entry to the history."""
+def _line_editing(connection: Connection) -> AbstractContextManager[Callable[[str], None]]:
     try:
         from pyrqlite._cli.shell.line_editing import line_editing
     except ImportError:  # there is no readline on Windows, whose console edits lines itself
-        return lambda _: None
+        return nullcontext(lambda _: None)
 
-    return stack.enter_context(line_editing(connection))
+    return line_editing(connection)
 
 
 def _read_commands(connection: Connection, remember: Callable[[str], None]) -> list[Command]:

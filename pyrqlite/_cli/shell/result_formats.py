@@ -15,8 +15,8 @@ import io
 import os
 import re
 import sys
+from collections import UserString
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from functools import partial
 from itertools import chain, islice
 from typing import Any
@@ -36,16 +36,6 @@ _MEASURED_ROWS = 1000
 _MAX_PADDED_WIDTH = 200
 _HEADER_LINES = {"table": 2, "csv": 1}
 _AMBIGUOUS_CELL = re.compile(r"|NULL|X?'.*'| .*|.* ", re.DOTALL)
-
-
-@dataclass
-class _Literal:
-    """A value that is printed as `text`, without the quotes that a string would get."""
-
-    text: str
-
-    def __str__(self) -> str:
-        return self.text
 
 
 class Printer:
@@ -87,7 +77,7 @@ class Printer:
     def print_rows(self, columns: Sequence[str], rows: Iterable[Row]) -> None:
         """Print a result."""
         if self.null_value is not None and self.mode != "json":
-            null = _Literal(self.null_value)
+            null = UserString(self.null_value)  # unlike a str, it never gets quotes
             rows = ([null if value is None else value for value in row] for row in rows)
         if self.has_headers and self.mode in ("list", "tabs"):
             rows = chain([columns], rows)
@@ -202,14 +192,11 @@ def _csv(columns: Sequence[str], rows: Iterator[Row], separator: str = ",") -> I
         raise ProgrammingError(f"CSV cannot have the separator {separator!r}: choose one character")
 
     for row in chain([columns], rows):
-        fields = [_Literal(_plain(value)) if isinstance(value, bytes) else value for value in row]
+        fields = [UserString(_plain(value)) if isinstance(value, bytes) else value for value in row]
         line = io.StringIO()
-        if fields not in ([None], [_Literal("")]):  # the csv module refuses to write an empty line
-            writer = csv.writer(
-                line, delimiter=separator, quoting=csv.QUOTE_STRINGS, lineterminator=""
-            )
-            writer.writerow(fields)
-        yield line.getvalue()
+        writer = csv.writer(line, delimiter=separator, quoting=csv.QUOTE_STRINGS, lineterminator="")
+        writer.writerow([*fields, None])  # the csv module refuses a single empty field
+        yield line.getvalue().removesuffix(separator)
 
 
 def _json(columns: Sequence[str], rows: Iterator[Row]) -> Iterator[str]:
