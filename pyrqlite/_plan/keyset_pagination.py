@@ -27,7 +27,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from pyrqlite._plan.binding.column_values import value_of
+from pyrqlite._plan.binding.column_values import has_subquery, ordered_value, value_of
 from pyrqlite._plan.binding.where_terms import ScopeEntry, compare_like_parameter, own_entries
 from pyrqlite._plan.determinism.row_order.functional_dependencies import is_aggregate
 from pyrqlite._protocol.messages import WireResult, WireStatement, first_error, wire_statement
@@ -349,9 +349,7 @@ def _is_row_by_row(query: tree.Query, select: tree.Select) -> bool:
     if any(column.has(tree.Parameter) and not column.alias for column in columns):
         return False
 
-    if query.has(tree.Subquery):
-        return False
-    return not any(test.has(tree.TableRef) for test in query.walk(tree.In))
+    return not has_subquery(query)
 
 
 def _sources(query: tree.Query, from_: tree.From, schema: Schema) -> list[_PagedTable]:
@@ -455,7 +453,7 @@ def _row_order(query: tree.Query, select: tree.Select, source: _PagedTable) -> l
         if not any(key.is_descending for key in source.table.definition.walk(tree.PrimaryKey)):
             order = source.table.primary_key
     elif _has_one_direction(query):
-        order = [source.column(_ordered_value(term, select)) for term in query.order]
+        order = [source.column(ordered_value(term, select)) for term in query.order]
 
     return [column for column in order if column not in source.fixed]
 
@@ -478,19 +476,6 @@ def _finds_nulls(key: list[Column], table: Table, query: tree.Query) -> bool:
     if all(column.not_null or column is table.rowid_column for column in key):
         return True
     return len(key) == 1 and not _is_descending(query)
-
-
-def _ordered_value(term: tree.OrderingTerm, select: tree.Select) -> tree.Expression | None:
-    """Resolve an ORDER BY term, which may be a result column's number or alias."""
-    entries = list(_leading_entries(select))
-    match term.value:
-        case tree.Literal(int(number)) if 0 < number <= len(entries):
-            return entries[number - 1].value
-        case tree.Reference(table=None, name=name):
-            for entry in select.walk(tree.ResultColumn):
-                if entry.alias and entry.alias.folded == name.folded:
-                    return entry.value if entry in entries else None
-    return term.value
 
 
 def _leading_entries(select: tree.Select) -> Iterator[tree.ResultColumn]:

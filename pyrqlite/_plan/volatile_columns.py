@@ -25,7 +25,12 @@ from pyrqlite._plan.binding.cascades import (
     fired_by,
     side_effects,
 )
-from pyrqlite._plan.binding.column_values import inserted_columns, names_in
+from pyrqlite._plan.binding.column_values import (
+    inserted_columns,
+    is_of_trigger_row,
+    names_in,
+    reads_unnamed_columns,
+)
 from pyrqlite._plan.binding.used_tables import (
     hides_reads,
     reach,
@@ -296,12 +301,13 @@ class _Propagation:
         tables = relations_in(node)
         for reference in node.walk(tree.Reference):
             owners = tables
-            if trigger_table and reference.table and reference.table.folded in ("new", "old"):
+            if trigger_table and is_of_trigger_row(reference):
                 owners = {trigger_table}
             if any((owner, reference.name.folded) in self.columns for owner in owners):
                 yield reference
 
-        reads_all = _has_implicit_columns(node)
+        has_using = any(source.using for source in node.walk(tree.Source))
+        reads_all = has_using or reads_unnamed_columns(node)
         for relation in node.walk(tree.TableRef):
             name = relation.name.folded
             sources = _underlying_tables(name, self._schema)
@@ -346,17 +352,6 @@ def _may_decide_rows(schema: Schema, table: Table, column: str, resolution: str)
     name = fold(table.name)
     keys = (key for child in schema.children_of(name) for key in schema.tables[child].foreign_keys)
     return resolution == "REPLACE" or any(column in key.parent_columns for key in keys)
-
-
-def _has_implicit_columns(node: tree.AstNode) -> bool:
-    """Return whether `node` may read a column that none of its expressions refers to."""
-    for part in node.walk(tree.AstNode):
-        match part:
-            case tree.Star() | tree.In(among=tree.TableRef()):
-                return True
-            case tree.Source(join=join, using=using) if using or "NATURAL" in join:
-                return True
-    return False
 
 
 def _underlying_tables(name: str, schema: Schema) -> frozenset[str]:

@@ -118,8 +118,8 @@ def actions_after(schema: Schema, change: TableChange) -> Iterator[tuple[str, Fo
     references = schema.references.get(change.table, ())
     for child in {name for name, _ in references}:
         for key in schema.tables[child].foreign_keys:
-            if action := action_of(schema, key, change):
-                yield child, key, action
+            if may_remove_parent(schema, key, change):
+                yield child, key, key.on_delete if change.event == "DELETE" else key.on_update
 
 
 def fired_by(schema: Schema, *changes: TableChange) -> Iterator[Trigger]:
@@ -168,13 +168,6 @@ def may_replace_rows(schema: Schema, change: TableChange) -> bool:
 
     table = schema.tables[change.table]
     return change.event == "INSERT" or may_remove(table, sorted(table.unique_columns), change)
-
-
-def action_of(schema: Schema, key: ForeignKey, change: TableChange) -> str:
-    """Return the ON DELETE or ON UPDATE action that a change invokes, or an empty string."""
-    if not may_remove_parent(schema, key, change):
-        return ""
-    return key.on_delete if change.event == "DELETE" else key.on_update
 
 
 def may_remove_parent(schema: Schema, key: ForeignKey, change: TableChange) -> bool:

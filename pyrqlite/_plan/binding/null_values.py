@@ -8,7 +8,7 @@
 
 from collections.abc import Iterator
 
-from pyrqlite._plan.binding.column_values import inserted_columns
+from pyrqlite._plan.binding.column_values import inserted_columns, is_of_trigger_row
 from pyrqlite._sql import tree
 from pyrqlite._sql.functions import CLOCK_KEYWORDS
 from pyrqlite._sql.schema import Schema, Table
@@ -54,8 +54,8 @@ def may_be_null(
             case tree.Star():
                 if _allows_null(column, _sources(write), schema):
                     return True
-            case tree.Reference(table=owner, name=name):
-                is_own_row = fired_on and owner is not None and owner.folded in ("new", "old")
+            case tree.Reference(name=name):
+                is_own_row = fired_on and is_of_trigger_row(node)
                 if _allows_null(name.text, {fired_on} if is_own_row else _sources(write), schema):
                     return True
             case tree.FunctionCall("coalesce" | "ifnull", arguments=[*_, last]):

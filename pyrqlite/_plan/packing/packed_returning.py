@@ -138,7 +138,7 @@ def view_returned(statement: Statement, schema: Schema) -> View | Table | None:
 def makes_rowid(statement: Statement, schema: Schema | None) -> bool:
     """Return whether the last rowid reported by the server belongs to this statement."""
     match statement.tree:
-        case tree.Insert() as insert if not (insert.upserts and insert.has_update):
+        case tree.Insert() as insert if not insert.has_update:
             name = insert.target.name.folded
         case tree.Unknown(into=str(into), keywords=words) if "UPDATE" not in words:
             name = into

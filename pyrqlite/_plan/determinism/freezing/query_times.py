@@ -12,6 +12,7 @@ from functools import cached_property
 
 from pyrqlite._plan.binding.used_tables import views_in
 from pyrqlite._plan.determinism.freezing.computed_times import unindexed_times
+from pyrqlite._plan.determinism.freezing.freeze import add_argument, add_subsec, replace_argument
 from pyrqlite._plan.determinism.freezing.views import with_copies
 from pyrqlite._sql import tree
 from pyrqlite._sql.column_names import keep_names, unnamed_results
@@ -142,18 +143,15 @@ def _bind_time(
 
     # Inner calls come first, so that the copy of an outer call's argument has their edits.
     for call in sorted(query.tree.walk(tree.FunctionCall), key=lambda call: call.stop):
-        closing = call.stop - 1
         if call.function in _KEYWORDS and not call.arguments:
             add_in_order(edits, Edit(call.start, call.stop, f"{_KEYWORDS[call.function]}({now})"))
         elif omits_time(call):
-            add_in_order(edits, Edit(closing, closing, f", {now}" if call.arguments else now))
+            add_in_order(edits, add_argument(call, now))
 
         for time in times_of(call):
             meaning = known_meaning(time, values)
             if meaning in CURRENT_TIME and not isinstance(bare(time), tree.Reference):
-                add_in_order(edits, *_replace_value(time, now))
-                if meaning is TimeArgument.SUBSECOND and call.function != "timediff":
-                    add_in_order(edits, Edit(closing, closing, ", 'subsec'"))
+                add_in_order(edits, *replace_argument(time, now), *add_subsec(call, meaning))
             elif meaning is TimeArgument.NOW or time in stored or _may_compute_now(time, values):
                 # Only SQLite knows whether "now" in double quotes is a column.
                 copy = query.numbered(time.start, time.stop, edits)
@@ -167,12 +165,6 @@ def _bind_time(
     edits += numbering(marks.all)
     edits += keep_names(unnamed_results(query.tree), edits)
     return query.variant(splice(query.text, edits))
-
-
-def _replace_value(time: tree.Expression, now: str) -> list[Edit]:
-    if not time.has(tree.Parameter):
-        return [Edit(time.start, time.stop, now)]
-    return [Edit(time.start, time.start, f"coalesce({now}, "), Edit(time.stop, time.stop, ")")]
 
 
 def _may_compute_now(time: tree.Expression, values: Sequence[Value]) -> bool:
