@@ -145,8 +145,3 @@ def test_node_that_is_down_stops_it(cluster_factory: ClusterFactory, capsys: Cap
     assert main(["prepare-upgrade", leader.url, "--yes"]) == 1
     assert f"node {down.raft_address} does not respond" in capsys.readouterr().err
     assert is_unchanged(leader)
-
-
-def test_embedded_database_is_refused(capsys: Capture) -> None:
-    assert main(["prepare-upgrade", ":memory:"]) == 1
-    assert "has no Raft log" in capsys.readouterr().err

@@ -270,3 +270,132 @@ def test_pipe_runs_statements_while_its_writer_waits(db: Connection) -> None:
         wait_until(lambda: not query(db, "SELECT * FROM star"), what="the commit", seconds=120)
         shell.stdin.write(b".quit\n")
         assert shell.wait(120) == 0
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("commands", "output"),
+    [
+        ([".print #1 C:\\new"], "#1 C:\\new\n"),
+        ([".mode list", ".separator ;", ".mode list", "SELECT 1, 2"], "1|2\n"),
+        ([".mode list", ".separator ;", "SELECT 'a', 2"], "a;2\n"),
+        ([".separator ;", ".headers on", "SELECT 1 AS a, 2 AS b"], "a | b\n--+--\n1 | 2\n"),
+        ([".mode json", ".nullvalue -", "SELECT NULL AS a"], '[{"a": null}]\n'),
+        ([".mode list", ".once out.txt", ".print a", ".print b"], "b\n"),
+        ([".mode list", "PRAGMA user_version"], "0\n"),
+        ([".mode list", "SELECT 1 id, 0 parent, 0 notused, 'a' detail"], "1|0|0|a\n"),
+    ],
+)
+def test_settings(capsys, tmp_path, monkeypatch, commands, output):
+    monkeypatch.chdir(tmp_path)
+
+    assert printed(capsys, ":memory:", *commands) == output
+
+
+def test_explain_prints_a_program(capsys):
+    assert printed(capsys, ":memory:", "EXPLAIN SELECT 1").split()[:3] == ["addr", "|", "opcode"]
+
+
+def test_last_branch_of_a_plan_has_no_line_beside_it(capsys):
+    plan = printed(capsys, ":memory:", "EXPLAIN QUERY PLAN SELECT 1 UNION ALL SELECT 2")
+
+    assert plan.splitlines()[1:3] == ["`--COMPOUND QUERY", "   |--LEFT-MOST SUBQUERY"]
+
+
+def test_mode_that_is_missing_is_a_warning(capsys):
+    assert main(["shell", ":memory:", ".mode html"]) == 0
+    assert "the mode html is not supported, so it stays table" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("separator", ["ab", "'\"'"])
+def test_separator_that_csv_cannot_have(capsys, separator):
+    assert main(["shell", ":memory:", "--csv", f".separator {separator}", "SELECT 1"]) == 1
+    assert "choose one character" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", [".import in.csv", ".unknown"])
+def test_wrong_command_is_named_before_anything_runs(capsys, command):
+    assert main(["shell", ":memory:", "SELECT 1", command]) == 1
+
+    output, message = capsys.readouterr()
+    assert output == ""
+    assert "argument 2, line 1: " in message
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ([":memory:", "SELECT 1", "-c", "SELECT 2"], "give -c before each statement"),
+        ([":memory:", "SELECT 1", "-f", "script.sql"], "give either SQL or a file"),
+        (["store"], "For a local file, write: pyrqlite shell file:store"),
+    ],
+)
+def test_usage_errors(capsys, tmp_path, monkeypatch, arguments, message):
+    monkeypatch.chdir(tmp_path)
+    Path("store").touch()
+
+    with pytest.raises(SystemExit, match="2"):
+        main(["shell", *arguments])
+    assert message in capsys.readouterr().err
+
+
+def test_sql_that_ends_like_a_file_name(capsys, monkeypatch):
+    monkeypatch.setenv("RQLITE_URL", ":memory:")
+
+    assert printed(capsys, "--mode=list", "SELECT 1 -- from a.sql") == "1\n"
+
+
+@pytest.mark.parametrize("option", ["--file=-", "--single-transaction"])
+def test_terminal_can_be_read_as_a_file(capsys, monkeypatch, option):
+    keyboard = io.StringIO("SELECT nope;")
+    keyboard.isatty = lambda: True
+    monkeypatch.setattr("sys.stdin", keyboard)
+
+    assert main(["shell", ":memory:", option]) == 1
+    assert "line 1: no such column" in capsys.readouterr().err
+
+
+def test_terminal_gets_escapes_for_what_it_cannot_show(monkeypatch):
+    screen = io.TextIOWrapper(io.BytesIO(), encoding="ascii", newline="\n")
+    screen.isatty = lambda: True
+    monkeypatch.setattr("sys.stdout", screen)
+
+    assert main(["shell", ":memory:", "--mode=list", "SELECT 'é'"]) == 0
+    assert screen.buffer.getvalue() == b"\\xe9\n"
+
+
+def test_pipe_gets_the_line_ends_of_each_value(monkeypatch):
+    pipe = io.TextIOWrapper(io.BytesIO(), newline="\r\n")  # as on Windows
+    monkeypatch.setattr("sys.stdout", pipe)
+
+    assert main(["shell", ":memory:", "--mode=list", "SELECT 'a' || char(10) || 'b'"]) == 0
+    assert pipe.buffer.getvalue() == b"a\nb\n"
+
+
+@pytest.mark.parametrize(("option", "enforced"), [("off", "0\n"), ("on", "1\n")])
+def test_foreign_keys_follow_the_url(fk_server, capsys, option, enforced):
+    url = f"{fk_server}?foreign_keys={option}"
+
+    assert printed(capsys, url, "--mode=list", "PRAGMA foreign_keys") == enforced
+
+
+def test_url_turns_foreign_keys_on_without_the_nodes_flag(server, capsys):
+    url = f"{server.url}?foreign_keys=on"
+
+    assert printed(capsys, url, "--mode=list", "PRAGMA foreign_keys") == "1\n"
+
+
+def test_local_file_can_be_read_only(capsys, tmp_path):
+    url = f"file:{tmp_path / 'app.db'}"
+    printed(capsys, url, "CREATE TABLE star (name)")
+
+    assert printed(capsys, url, "--readonly", ".tables") == "star\n"
+
+
+def test_dump_of_any_size_goes_into_a_local_database(capsys, tmp_path, monkeypatch):
+    monkeypatch.setattr("pyrqlite.admin._backup.raft_log.MAX_LOAD_BYTES", 1000)
+    dump = tmp_path / "dump.sql"
+    dump.write_text(f"{dump_of(200)} SELECT count(*) FROM star;")
+
+    assert printed(capsys, ":memory:", "--mode=list", "-f", str(dump)) == "200\n"

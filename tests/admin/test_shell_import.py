@@ -1,7 +1,9 @@
 """The shell's `.import`."""
 
+import gc
 import gzip
 import io
+import json
 from contextlib import closing
 from pathlib import Path
 
@@ -256,3 +258,113 @@ def test_foreign_keys(fk_server, tmp_path, monkeypatch):
 
         assert query(db, "SELECT * FROM staff") == [(1, 2), (2, None)]
         assert query(db, "SELECT * FROM desk") == []
+
+
+@pytest.fixture
+def import_locally(tmp_path, monkeypatch, capsys):
+    """Import a file as the table `t` of a new database. Return its rows, or None, and the messages."""
+    monkeypatch.chdir(tmp_path)
+
+    def run(content, columns="", options=""):
+        Path("in.csv").write_text(content)
+        commands = [f"CREATE TABLE t ({columns})"] if columns else []
+        commands += [f".import in.csv t {options}", "SELECT * FROM t"]
+        code = main(["shell", ":memory:", "--json", *commands])
+
+        output, messages = capsys.readouterr()
+        rows = None if code else [tuple(row.values()) for row in json.loads(output)]
+        return rows, messages
+
+    return run
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("content", "columns", "options", "rows"),
+    [
+        # A row of NULLs is kept only if an export of the table can have it.
+        ('"a","b"\n1,2\n,\n', "a NOT NULL, b", "", [(1, 2)]),
+        ('"a"\n1\n\n', "a, b", "", [(1, None)]),
+        ('"a","b"\n1,2\n\n', "a, b", "", [(1, 2)]),
+        ('"a","b"\n" ",\n', "a, b", "", [(" ", None)]),
+        ("1,2\n,\n", "a, b", "--skip 0", [("1", "2")]),
+        ('"x y",z\n,\n', "a, b", "--skip 0", [("x y", "z")]),
+        # The first row is no second header.
+        ('"a","b"\n"x","y"\n"z",1\n', "", "", [("x", "y"), ("z", 1)]),
+        ("a,b\nx,y\n", "", "", [("x", "y")]),
+        ("a,b\n,y\nz,1\n", "", "", [(None, "y"), ("z", "1")]),
+        ("a,b\nx,y\nz,\n", "", "", [("x", "y"), ("z", None)]),
+        ("a,b\nx,y\nz,w\n", "", "", [("x", "y"), ("z", "w")]),
+        ("a,b\nx,y\nz,1\n", "a, b", "", [("x", "y"), ("z", "1")]),
+        ("a,b\na,b\n", "a, b", "", [("a", "b")]),
+        (",1\n", "a, b", "--skip 0", [(None, "1")]),
+        ("", "a, b", "--skip 0", []),
+        # Other delimiters are text.
+        ("a\nx|y\n", "a", "", [("x|y",)]),
+        ("sep=;\na,b;c\n1,2;3\n", "", "", [("1,2", "3")]),
+        ('"a\0"\n1\n', "b", "--skip 0", [("a\0",), (1,)]),
+        # Only what an export writes becomes a number or a blob.
+        ("a,b\nX'41',7\n", "a, b", "", [({"base64": "QQ=="}, "7")]),
+        ("a, b\n1, \"X'41'\"\n", "a, b", "", [("1", "X'41'")]),
+        ('"a"\n1e+20\n', "a TEXT", "", [("1e+20",)]),
+        ("a\n9007199254740993\n", "a INTEGER", "", [(9007199254740993,)]),
+        ("a,b\n,1\n 2 ,1\n", "a INTEGER, b INTEGER", "", [(None, 1), (2, 1)]),
+    ],
+)
+def test_doubtful_file(import_locally, content, columns, options, rows):
+    assert import_locally(content, columns, options)[0] == rows
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("content", "columns", "message"),
+    [
+        ("a,b\n1,2\n", "a, b", ""),
+        ('"a","b"\n1,2\n', "", ""),
+        ("a,b\n1,2\n,\n", "a, b", "in.csv: empty rows that were left out: 1\n"),
+        ('"a","b"\n1,2\n,\n', "a NOT NULL, b", "in.csv: empty rows that were left out: 1\n"),
+        ('"a","b"\n" ",\n', "a, b", ""),
+    ],
+)
+def test_remarks(import_locally, content, columns, message):
+    assert import_locally(content, columns)[1] == message
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("content", "columns", "message"),
+    [
+        (",a\n0,2\n", "", "With pandas, write the file with index=False"),
+        ("a,b\n1,2,3\n", "", "Put quotes around a field that contains the delimiter"),
+        ("a\n1_0\n", "a REAL", "is not a number"),
+        (f"a\n{'1' * 5000}\n", "a INTEGER", "has too many digits"),
+    ],
+    ids=["index", "delimiter", "underscore", "digits"],
+)
+def test_advice(import_locally, content, columns, message):
+    rows, messages = import_locally(content, columns)
+
+    assert rows is None
+    assert message in messages
+
+
+def test_skipped_title_is_no_proof_of_the_header(import_locally):
+    assert "line 2 has named" in import_locally('Title\n"a","b"\n1,2\n', options="--skip 1")[1]
+
+
+def test_names_and_types_of_a_new_table(db):
+    assert run_import('" a ","b"\n1,"x"\n', "new") == 0
+
+    columns = query(db, "SELECT name, type FROM pragma_table_info('new')")
+    assert columns == [(" a ", ""), ("b", "TEXT")]
+    assert gc.isenabled()
+
+
+def test_import_leaves_the_transactions_foreign_keys_immediate(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    Path("in.csv").write_text("id,boss\n1,\n")
+    staff = "CREATE TABLE staff (id INTEGER PRIMARY KEY, boss INTEGER REFERENCES staff)"
+    script = [staff, "BEGIN", ".import in.csv staff", "PRAGMA defer_foreign_keys", "COMMIT"]
+
+    assert main(["shell", ":memory:", "--mode=list", "PRAGMA foreign_keys = ON", *script]) == 0
+    assert capsys.readouterr().out == "0\n"

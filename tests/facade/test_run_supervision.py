@@ -1,0 +1,94 @@
+"""How `pyrqlite run` starts and watches the application, also on systems without `fork`."""
+
+import os
+import select
+import signal
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from pyrqlite._cli import main
+from rqlite_embedded import EmbeddedServer, Options
+from tests.facade.redirecting import make_file
+from tests.support.forked import forked, until
+from tests.support.plain_http import post
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+
+UNUSED = "has never opened"
+
+
+@pytest.fixture
+def run(server, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    monkeypatch.setattr("pyrqlite._facade.redirect._WATCH_SECONDS", 0.02)
+
+    def start(*program, can_fork=True):
+        def command():
+            if not can_fork:
+                del os.fork
+            return main(["run", f"--database=app.db={server.url}", "--", *program])
+
+        return stack.enter_context(forked(tmp_path / "output.txt", command))
+
+    with ExitStack() as stack:
+        yield start
+
+
+def test_python_without_site_is_refused_before_any_request(tmp_path, capsys):
+    users = tmp_path / "users.json"
+    users.write_text("[]")
+
+    with EmbeddedServer(None, Options(auth=str(users))) as server:
+        assert main(["run", f"--database=app.db={server.url}", "--", "python", "-S"]) == 1
+    assert "-S flag" in capsys.readouterr().err
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("can_fork", [True, False])
+def test_missing_program_is_the_last_message(run, can_fork):
+    command = run("no-such-program", can_fork=can_fork)
+
+    assert command.exit_code() == 127
+    *_, warning, error = command.output.splitlines()
+    assert UNUSED in warning
+    assert "cannot run no-such-program" in error
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("can_fork", [True, False])
+def test_placeholder_appears_while_the_application_runs(run, server, can_fork):
+    command = run("sh", "-c", "echo started; exec sleep 600", can_fork=can_fork)
+    until(lambda: "started" in command.output)
+
+    post(server.url, "/db/execute", ["CREATE TABLE t (a)"])
+
+    until(lambda: os.path.exists("app.db") and os.path.getsize("app.db"))
+
+
+def test_local_database_stops_the_application_without_fork(run):
+    make_file("seed.db")
+
+    command = run("sh", "-c", "mv seed.db app.db; exec sleep 600", can_fork=False)
+
+    assert command.exit_code() == 256 - signal.SIGKILL
+    assert "has created a local database" in command.output
+
+
+def test_daemon_is_watched_after_its_parent_has_ended(run):
+    make_file("seed.db")
+    os.mkfifo("commands")
+    command = run("sh", "-c", "(read word <commands; mv seed.db app.db; read word <commands) &")
+    assert command.exit_code() == 0
+
+    with Path("commands").open("r+b", buffering=0) as commands:
+        commands.write(b"go\n")
+        try:
+            until(lambda: "has created a local database" in command.output)
+        finally:
+            commands.write(b"end\n")
+            until(lambda: not select.select([commands], [], [], 0)[0])
+    assert UNUSED not in command.output
