@@ -112,23 +112,18 @@ class TestRedirects:
             write(connection)
         assert sum(len(node.received) for node in fake_nodes) < 200
 
-    def test_endless_redirect_chain(self, fake_node: Lying, connect_autocommit: ConnectTo) -> None:
-        fake_nodes: list[FakeNode] = []
+    def test_repeated_redirects_to_a_closed_port(
+        self, fake_node: Lying, connect_autocommit: ConnectTo
+    ) -> None:
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            node = fake_node(redirect_to(f"http://127.0.0.1:{closed.getsockname()[1]}/"))
+            retry = tenacity.Retrying(stop=tenacity.stop_after_attempt(5))
+            connection = connect_autocommit(f"http://{node.address}", retry=retry)
 
-        def further(path: str) -> CannedResponse:
-            number = int(path.rpartition("hop=")[2] or 0) if "hop=" in path else 0
-            return (
-                301,
-                {
-                    "Location": f"http://127.0.0.{number % 250 + 2}:{fake_nodes[0].address.partition(':')[2]}/"
-                },
-                b"",
-            )
-
-        fake_nodes.append(fake_node(further))
-        connection = connect_autocommit(f"http://{fake_nodes[0].address}", deadline=1.0)
-        with pytest.raises(OperationalError, match="nothing was applied"):
-            write(connection)
+            with pytest.raises(OperationalError, match="nothing was applied"):
+                write(connection)
+        assert len(node.received) < 200
 
     @pytest.mark.parametrize(
         "location",
