@@ -107,3 +107,18 @@ def test_a_killed_leader(scrape: Scrape) -> None:
         connection.execute("INSERT INTO t VALUES (2)")
         assert scrape("rqlite_client_retries_total") > retries
         assert scrape("rqlite_client_leader_changes_total") == 1
+
+
+def test_no_age_is_reported_after_uninstrument(server, tmp_path):
+    metrics = pytest.importorskip("opentelemetry.sdk.metrics")
+    from opentelemetry.sdk.metrics.export import InMemoryMetricReader
+
+    from pyrqlite.contrib.opentelemetry import PyrqliteInstrumentor
+
+    reader = InMemoryMetricReader()
+    PyrqliteInstrumentor().instrument(meter_provider=metrics.MeterProvider([reader]))
+    PyrqliteInstrumentor().uninstrument()
+
+    with closing(pyrqlite.connect(server.url, replica=tmp_path / "replica.db")) as connection:
+        assert connection.replica.wait(60)
+        assert reader.get_metrics_data() is None

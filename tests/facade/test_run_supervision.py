@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from pyrqlite._cli import main
+from pyrqlite._cli.isolated_python import without_isolation
 from rqlite_embedded import EmbeddedServer, Options
 from tests.facade.redirecting import make_file
 from tests.support.forked import forked, until
@@ -92,3 +93,8 @@ def test_daemon_is_watched_after_its_parent_has_ended(run):
             commands.write(b"end\n")
             until(lambda: not select.select([commands], [], [], 0)[0])
     assert UNUSED not in command.output
+
+
+@pytest.mark.parametrize("rest", [[], ["-W"]])
+def test_python_without_a_script(rest):
+    assert without_isolation(["python", "-E", *rest]) == ["python", *rest]

@@ -393,3 +393,20 @@ def test_application_has_no_trace_of_the_command(run_command):
 
     assert command.exit_code() == 0
     assert command.output == "None []\n"
+
+
+def test_application_does_not_start_with_an_expired_lease(fork, server, monkeypatch):
+    monkeypatch.setattr(instance_lease, "_HOLD_SECONDS", -1)
+    expired = InstanceLease(make_options(server.url))
+    expired.try_to_acquire()
+    assert expired.is_acquired
+
+    def guard():
+        signal.pthread_sigmask(signal.SIG_BLOCK, supervisor.FORWARDED_SIGNALS)
+        signal.raise_signal(signal.SIGTERM)  # this ends the wait
+        print(guard_process.run_guard(expired, os.getppid(), lambda: shell(SLEEPER)))
+
+    waiting = fork(guard)
+
+    assert waiting.exit_code() == 0
+    assert waiting.output == f"{-signal.SIGTERM}\n"
