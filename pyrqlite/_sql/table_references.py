@@ -31,7 +31,7 @@ def _unreliable_ctes(root: tree.AstNode) -> list[tree.CTE]:
     """Return the CTEs of `INSERT INTO t WITH ... VALUES (...)`, which SQLite ignores for one row."""
     ctes = []
     for insert in root.walk(tree.Insert):
-        source = insert.source
-        if len(insert.rows) == 1 and isinstance(source, tree.Query) and source.with_:
-            ctes += source.with_.tables
+        match insert.source:
+            case tree.Query(with_=tree.With(tables), cores=[tree.Values([_])]):
+                ctes += tables
     return ctes

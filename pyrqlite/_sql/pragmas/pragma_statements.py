@@ -56,11 +56,10 @@ def pragma_argument(statement: Statement) -> str | None:
 
 
 def is_for_main(statement: Statement) -> bool:
-    """Return whether this is a PRAGMA that names the main database, or no database."""
-    pragma = _pragma(statement)
-    if pragma is None:
-        return False
-    return pragma.name.schema is None or pragma.name.schema.folded == "main"
+    """Return whether a well-formed PRAGMA names the main database, or no database."""
+    assert isinstance(statement.tree, tree.Pragma)
+    schema = statement.tree.name.schema
+    return schema is None or schema.folded == "main"
 
 
 def pragma_kind(statement: Statement) -> PragmaKind:
@@ -81,14 +80,9 @@ def stays_in_client(statement: Statement) -> bool:
 
 
 def requested_setting(statement: Statement) -> str | None:
-    """Return the value that a PRAGMA assigns to a server-wide setting, or None for other PRAGMAs.
-
-    The value is normalized to SQLite's output format, for comparison with the current setting.
-    """
+    """Return the value that a PRAGMA assigns, if any, as SQLite would report the setting."""
     argument = pragma_argument(statement)
-    if argument is None or not has_trait(statement, Trait.SHARED):
-        return None
-    return canonical(argument)
+    return None if argument is None else canonical(argument)
 
 
 def own_setting(statement: Statement) -> tuple[str, bool] | None:
