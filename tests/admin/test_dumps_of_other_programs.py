@@ -39,6 +39,7 @@ PROGRAMS = (
     "rqlite-10.11.2",
     "pyrqlite",
 )
+HEADER = "PRAGMA foreign_keys=OFF; BEGIN TRANSACTION;"
 ROUTES = (
     "executescript",
     "admin.load",
@@ -218,10 +219,61 @@ def test_dump_may_arrive_in_parts(program: str) -> None:
         ),
         "CREATE VIRTUAL TABLE a USING extension(b); CREATE TABLE 'a_data' (c)",
         "DELETE FROM sqlite_sequence; BEGIN; DELETE FROM a; CREATE TABLE no_such_table(x,y,z); ROLLBACK",
+        "CREATE TABLE _pyrqlite_a (b); SELECT 'CREATE TABLE _pyrqlite_versions ('",
+        f"{HEADER} CREATE VIRTUAL TABLE a USING fts5(b); CREATE TABLE 'a_notes' (c); COMMIT",
+        f"""{HEADER} CREATE VIRTUAL TABLE "a'" USING fts5(b); CREATE TABLE "a'_data" (c); COMMIT""",
+        f"""{HEADER} CREATE VIRTUAL TABLE a USING fts5(b); DELETE FROM "a_notes"; COMMIT""",
+        """CREATE VIRTUAL TABLE a USING fts5(b); DELETE FROM "a_data"; COMMIT""",
+        "CREATE VIRTUAL TABLE a USING fts5(b); CREATE TABLE IF NOT EXISTS 'a_data' (c); ROLLBACK",
+        f"{HEADER} COMMIT; DELETE FROM sqlite_sequence",
+        f"{HEADER} CREATE TABLE a (b INTEGER PRIMARY KEY AUTOINCREMENT); DELETE FROM sqlite_sequence",
+        "CREATE TABLE sqlite_sequence(name,seq); UPDATE sqlite_master SET sql = ''",
+        "ANALYZE; INSERT INTO sqlite_stat1 VALUES('a',NULL,'1')",
+        "INSERT INTO a VALUES((SELECT max(Inf) FROM b))",
     ],
 )
 def test_other_scripts_stay_as_they_are(script: str) -> None:
     assert split_dump(script) == split(script)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("written", "sent"),
+    [("Inf,1", "9e999,1"), ("1,-Inf", "1,-9e999"), ("'(Inf)',Inf", "'(Inf)',9e999")],
+)
+def test_infinity_becomes_a_number(written: str, sent: str) -> None:
+    assert split_dump(f"INSERT INTO a VALUES({written})") == [f"INSERT INTO a VALUES({sent})"]
+
+
+def test_statistics_table_is_created_once_and_samples_are_dropped() -> None:
+    rows = [f"INSERT INTO sqlite_stat1 VALUES('{table}',NULL,'1')" for table in "ab"]
+    sample = "INSERT INTO sqlite_stat4 VALUES('a','a','1','0','0',X'00')"
+
+    assert split_dump(";".join([sample, *rows])) == ["ANALYZE sqlite_schema", *rows]
+
+
+def test_virtual_table_without_storage_loads_without_its_rows() -> None:
+    create = "CREATE VIRTUAL TABLE word USING fts5vocab(note, row)"
+    others = ["CREATE TABLE word_list (a)", "INSERT INTO word_list VALUES('tea')"]
+    dump = f"""
+        PRAGMA writable_schema=ON;
+        INSERT INTO sqlite_schema VALUES('table','word','word',0,'{create}');
+        INSERT INTO word VALUES('tea',1,1);
+        {";".join(others)};
+        PRAGMA writable_schema=OFF;
+    """
+    assert split_dump(dump) == [create, *others]
+
+
+def test_index_whose_shadow_tables_come_first_is_searchable(db: Connection) -> None:
+    script = "CREATE VIRTUAL TABLE note USING fts5(body); INSERT INTO note VALUES ('tea');"
+    begin, *statements, commit = split(dump_by("iterdump", "", script))
+    statements.sort(key=lambda sql: "note_" not in sql)  # as after a VACUUM
+
+    db.executescript(";".join([begin, *statements, commit]))
+    db.execute("INSERT INTO note VALUES ('more tea')")
+
+    assert db.execute("SELECT * FROM note('tea')").fetchall() == [("tea",), ("more tea",)]
 
 
 @pytest.mark.parametrize(
@@ -230,6 +282,7 @@ def test_other_scripts_stay_as_they_are(script: str) -> None:
         "UPDATE sqlite_master SET sql = 'CREATE TABLE a (b NOT NULL)'",
         "INSERT INTO sqlite_schema VALUES('table','a','a',0,'CREATE VIRTUAL TABLE a USING fts5(b)');"
         "INSERT INTO a VALUES('rows without their shadow tables')",
+        "INSERT INTO sqlite_schema VALUES('table','a','a',0,'CREATE VIRTUAL a')",
     ],
 )
 def test_other_edits_are_refused(edit: str) -> None:

@@ -12,10 +12,12 @@ import pytest
 
 import pyrqlite
 from pyrqlite import aio
+from pyrqlite._cluster.discovery import find_leader
 from pyrqlite._transport.blocking import BlockingTransport
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
 from rqlite_embedded import EmbeddedServer
+from tests.support.fake_cluster import FakeCluster, NodeState, make_cluster, play
 from tests.support.io_modes import IOMode
 from tests.support.rqlited import NodeOptions, User
 from tests.support.servers import ClusterFactory
@@ -290,3 +292,14 @@ def test_a_frozen_first_address_does_not_hide_the_others(
             connection.execute(INSERT, [2])
 
     assert sales(blue_url) == [1, 2]
+
+
+def test_search_pins_only_the_nodes_that_have_a_name(dns: Dns) -> None:
+    dns.point_to("http://127.0.0.1:4003")
+    cluster = make_cluster("db.test,127.0.0.1")
+    network = FakeCluster({"db.test": NodeState(), "127.0.0.1": NodeState(leads=True)})
+
+    _, nodes = play(network, cluster.names.pinned(find_leader(cluster)))
+
+    addresses = [send.request.addresses for send in nodes.looks[-1].sends]
+    assert addresses == [(("127.0.0.1", 4003),), None]

@@ -8,7 +8,7 @@ import sqlite3
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +17,7 @@ import pytest
 import pyrqlite
 import pyrqlite.sqlite3
 from pyrqlite._cli.process_tree import read_process
-from rqlite_embedded import EmbeddedServer, helper
+from rqlite_embedded import EmbeddedServer, helper, open_database
 from tests.support.guard_inputs import SLOW_QUERY
 from tests.support.rqlited import free_port, wait_until
 
@@ -226,6 +226,40 @@ def test_own_helper_has_no_timeout() -> None:
     count = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 300000)"
     with closing(pyrqlite.connect("file:app.db", autocommit=True, timeout=0.01)) as connection:
         assert connection.execute(f"{count} SELECT count(*) FROM n").fetchall() == [(300000,)]
+
+
+def test_timeout_applies_once_another_process_serves_the_file(
+    connection: pyrqlite.Connection,
+) -> None:
+    os.kill(*helpers(), signal.SIGTERM)
+    wait_until(lambda: not helpers(), what="the helper has ended")
+
+    with open_database("app.db"):
+        assert connection.execute(NOTES).fetchall() == []
+        with pytest.raises(pyrqlite.OperationalError, match="timed out"):
+            connection.execute(SLOW_QUERY, timeout=0.05)
+
+
+def test_another_process_opens_the_file_while_the_helper_starts(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    posix_spawn = os.posix_spawn
+
+    def spawn_late(*arguments: Any, **options: Any) -> int:
+        stack.enter_context(open_database("app.db"))
+        return posix_spawn(*arguments, **options)
+
+    monkeypatch.setattr(os, "posix_spawn", spawn_late)
+    with ExitStack() as stack, closing(pyrqlite.connect("file:app.db")) as connection:
+        assert connection.execute("SELECT 1").fetchall() == [(1,)]
+        assert helpers() == []
+
+
+def test_file_that_is_no_database_has_the_error_code_of_sqlite() -> None:
+    Path("app.db").write_text("These are notes, and no database.")
+    with pytest.raises(pyrqlite.OperationalError, match="not a database") as caught:
+        pyrqlite.connect("file:app.db")
+    assert (caught.value.sqlite_errorname, caught.value.sqlite_errorcode) == ("SQLITE_NOTADB", 26)
 
 
 def test_interrupted_query_keeps_the_helper() -> None:

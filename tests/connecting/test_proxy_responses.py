@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 import requests
-from requests.adapters import HTTPAdapter
+from requests.adapters import BaseAdapter, HTTPAdapter
 from urllib3 import Retry
 
 import pyrqlite
@@ -37,8 +37,8 @@ def replace_response(status: int) -> Act:
     return act
 
 
-def reject(status: int) -> Act:
-    return lambda proxy, message: response(status)
+def reject(status: int, body: bytes = b"") -> Act:
+    return lambda proxy, message: response(status, body)
 
 
 def end_after(marker: bytes) -> Act:
@@ -78,11 +78,12 @@ def test_applied_write_succeeds_although_its_response_is_replaced(
 
 
 def test_blocked_write_fails_without_a_resend(shop: pyrqlite.Connection, proxy: Proxy) -> None:
-    proxy.script(APPLY, reject(403))
+    proxy.script(APPLY, reject(403, b"rule 7"))
     before = proxy.count(APPLY)
 
-    with pytest.raises(OperationalError, match=r"HTTP 403.*firewall") as caught:
+    with pytest.raises(OperationalError, match=r"HTTP 403 \(rule 7\).*firewall") as caught:
         shop.execute(INSERT, ["tea"])
+    assert caught.value.node == caught.value.attempts[0].node == proxy.url
     assert type(caught.value) is OperationalError
     assert proxy.count(APPLY) == before + 1
     assert len(shop.execute(ITEMS).fetchall()) == 1
@@ -99,8 +100,9 @@ def test_cut_result_is_read_again(shop: pyrqlite.Connection, proxy: Proxy, marke
 def test_result_that_is_always_cut(shop: pyrqlite.Connection, proxy: Proxy) -> None:
     proxy.script(READ, *[end_after(b"results")] * 9)
 
-    with pytest.raises(OperationalError, match="incomplete"):
+    with pytest.raises(OperationalError, match="incomplete") as caught:
         shop.execute(ITEMS)
+    assert caught.value.node == caught.value.attempts[0].node == proxy.url
 
 
 def test_no_compression_is_accepted(io_mode: IOMode) -> None:
@@ -134,6 +136,17 @@ class TestRetryingSession:
         request = Request("POST", "/", b"", kind)
         with self.session(retry) as session, pytest.raises(error):
             RequestsTransport(TransportOptions({}), session).send(node, request)
+
+    def test_custom_adapter_is_taken_not_to_retry(self) -> None:
+        class Unreachable(BaseAdapter):
+            def send(self, *_: Any, **__: Any) -> requests.Response:
+                raise requests.ConnectTimeout
+
+        session = requests.Session()
+        session.mount("http://", Unreachable())
+        transport = RequestsTransport(TransportOptions({}), session)
+        with pytest.raises(NotSent):
+            transport.send(Node("http", "a", 4001), Request("POST", "/", b"", RequestKind.WRITE))
 
     @pytest.mark.parametrize("exactly_once", [True, False])
     def test_rejected_second_attempt(self, proxy: Proxy, exactly_once: bool) -> None:

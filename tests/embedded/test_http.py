@@ -246,6 +246,12 @@ def test_truncated_body_is_not_run(
     assert remote_api.column("SELECT a FROM t") == [1]
 
 
+def test_body_that_ends_between_chunks_is_not_called_malformed(wire: Wire) -> None:
+    wire.send(post(b"1\r\n[\r\n", b"Transfer-Encoding: chunked"))
+    wire.end()
+    assert wire.read_all() == b""
+
+
 def test_half_closed_client_gets_all_responses(wire: Wire) -> None:
     wire.send(post(b'["CREATE TABLE t (a)"]', path=b"/db/execute") + PING)
     wire.end()

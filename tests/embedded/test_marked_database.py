@@ -81,3 +81,36 @@ handler.handle("POST", "/db/execute", {}, b'["CREATE TABLE note AS SELECT 1 AS b
 """
     subprocess.run([sys.executable, "-c", script], check=True, timeout=120)
     assert notes_in_a_copy() == [1]
+
+
+def test_exit_of_a_forked_child_keeps_the_marks() -> None:
+    script = """
+import os, sqlite3, sys, rqlite_embedded
+with rqlite_embedded.EmbeddedServer("file:app.db"):
+    if not os.fork():
+        sys.exit()
+    os.wait()
+    file = sqlite3.connect("app.db")
+    file.execute("CREATE TABLE note (body)")
+    file.close()
+    assert os.path.exists("app.db-wal")
+"""
+    subprocess.run([sys.executable, "-W", "ignore", "-c", script], check=True, timeout=120)
+
+
+def test_forked_child_keeps_no_lock_of_its_parent() -> None:
+    script = """
+import os, sys, rqlite_embedded
+handler = rqlite_embedded.open_database("app.db")
+if not os.fork():
+    print(flush=True)
+    sys.stdin.read()
+os._exit(0)
+"""
+    command = [sys.executable, "-W", "ignore", "-c", script]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as parent:
+        parent.stdout.readline()
+        parent.wait()
+
+        assert run_sqlite3("PRAGMA journal_mode = DELETE") == ["delete"]
+        open_database("app.db").close()

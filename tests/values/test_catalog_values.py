@@ -42,6 +42,14 @@ def test_definition_has_no_marks(other: Connection) -> None:
     assert query(other, fragment, "stamp") == [(TRIGGER[19:],)]
 
 
+def test_only_the_definition_in_a_row_loses_its_marks(other: Connection) -> None:
+    other.execute("INSERT INTO note (body) VALUES ('stamp')")
+    other.execute("UPDATE note SET body = body")
+
+    sql = "SELECT ?, rootpage, sql FROM sqlite_master WHERE name = 'stamp'"
+    assert query(other, sql, MARKED) == [(MARKED, 0, TRIGGER)]
+
+
 @pytest.mark.parametrize("function", ["last_insert_rowid", "changes", "total_changes"])
 def test_view_reads_the_connections_counter(
     client: Connection, other: Connection, function: str

@@ -95,11 +95,13 @@ def test_later_inserts_are_not_planned_and_conflicts_show_them_as_written(
     assert caught.value.statement == "INSERT INTO item VALUES (2, 'ink', NULL, x'00')"
 
 
+@pytest.mark.every_case
 @pytest.mark.parametrize(
     "sql",
     [
         "INSERT INTO item VALUES (?, 1)",
         "INSERT INTO item VALUES (:id, 1)",
+        "INSERT INTO visit VALUES (:page) /* was (1) */",
         "INSERT INTO search (search) VALUES ('optimize')",
         "INSERT INTO visit VALUES (9007199254740993.0)",  # halfway between two floats
         "INSERT INTO visit VALUES (1.0e-99)",

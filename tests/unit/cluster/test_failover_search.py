@@ -1,6 +1,7 @@
 """Requests that search for the leader or another node before retrying."""
 
 import itertools
+import time
 from collections.abc import Callable
 
 import pytest
@@ -469,6 +470,41 @@ class TestTimedOutDryRuns:
         nodes = Nodes(Reply(504), OK, together=round_robin)
         self.send(nodes)
         assert [sent.request.path for sent in nodes.sent] == ["/db/execute", "/db/execute"]
+
+    def test_gateway_timeout_counts_if_the_status_gets_one_too(self) -> None:
+        def time_out(probes: SendAll) -> list[SendResult]:
+            nodes = [send.node for send in probes.sends]
+            return [SendResult(node, Response(504, {}, b"", node), 0) for node in nodes]
+
+        with pytest.raises(OperationalError, match="may still be running"):
+            self.send(Nodes(Reply(504), OK, together=time_out))
+
+    def test_gateway_timeout_counts_if_the_watchdog_had_time_to_notice_a_frozen_node(
+        self, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        def time_out_late(node: Node, request: Request) -> Reply:
+            later = time.monotonic() + 60
+            monkeypatch.setattr(time, "monotonic", lambda: later)
+            return Reply(504)
+
+        fake_cluster = FakeCluster({"a": NodeState(leads=True)})
+        with pytest.raises(OperationalError, match="may still be running"):
+            self.send(Nodes(time_out_late, OK, together=fake_cluster.together))
+
+    @pytest.mark.parametrize("failure", [NotSent("refused"), ResponseLost("reset"), Reply(502)])
+    def test_it_is_resent_at_once_after_any_other_failure(self, failure: CannedReply) -> None:
+        nodes = Nodes(failure, OK, together=lambda _: [])
+        self.send(nodes)
+        assert [sent.request.path for sent in nodes.sent] == ["/db/execute", "/db/execute"]
+
+    def test_it_is_resent_if_the_node_has_missed_a_heartbeat(self) -> None:
+        def freeze(node: Node, request: Request) -> Reply:
+            assert request.watch()
+            raise self.SILENCE
+
+        nodes = Nodes(freeze, OK, together=lambda _: [])
+        self.send(nodes)
+        assert nodes.hosts == ["a", "b"]
 
     def test_deadline_after_a_redirect_does_not_blame_the_quorum(self) -> None:
         late = DeadlineExceeded("late")

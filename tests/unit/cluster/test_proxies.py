@@ -5,10 +5,11 @@ import pytest
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._cluster.discovery import update_nodes
 from pyrqlite._cluster.failover import send_request
+from pyrqlite._protocol.spool import Spool
 from pyrqlite._transport.sans_io import Request, Response, SendResult
-from pyrqlite.errors import NoLeaderError, OperationalError, OutcomeUnknownError
+from pyrqlite.errors import NoLeaderError, OperationalError, OutcomeUnknownError, ProgrammingError
 from pyrqlite.node import Node
-from tests.support.canned_nodes import Nodes, Reply, redirect
+from tests.support.canned_nodes import Nodes, Reply, failed_request, no_leader, redirect
 from tests.support.fake_cluster import (
     LOCAL,
     OK,
@@ -119,12 +120,17 @@ def test_hidden_endpoint_does_not_fail_its_node() -> None:
     assert cluster.nodes.is_settled
 
 
-@pytest.mark.parametrize("status", [403, 404])
-def test_refused_admin_command_is_not_called_unknown(status: int) -> None:
+@pytest.mark.parametrize(
+    ("status", "error"),
+    [(403, OperationalError), (404, OperationalError), (503, OutcomeUnknownError)],
+)
+def test_admin_command_is_called_unknown_only_if_the_proxy_may_have_passed_it_on(
+    status: int, error: type[OperationalError]
+) -> None:
     remove = WRITE._replace(method="DELETE", path="/remove")
     with pytest.raises(OperationalError) as caught:
-        Nodes(Reply(status)).play(send_request(make_cluster("a"), remove))
-    assert type(caught.value) is OperationalError
+        Nodes(Reply(status)).play(send_request(Proxied().discovered(), remove))
+    assert type(caught.value) is error
 
 
 @pytest.mark.parametrize("request_", [READ, WRITE, LOCAL], ids=["read", "write", "level none"])
@@ -155,3 +161,42 @@ def test_readiness_check_does_not_wait_for_a_leader() -> None:
     nodes = Nodes(NO_LEADER_ADDRESS)
     with pytest.raises(OperationalError, match="HTTP 500"):
         nodes.play(send_request(make_cluster("a"), Request("GET", "/readyz")))
+
+
+def test_redirect_is_followed_through_a_proxy_that_removes_headers() -> None:
+    moved = Reply(301, b"", {"location": "http://a:4001/"})
+    _, nodes = play(Proxied(), send_request(make_cluster("b"), WRITE), moved, OK)
+    assert nodes.hosts == ["b", "a"]
+
+
+@pytest.mark.parametrize(
+    ("reply", "is_failing"),
+    [
+        (Reply(503), True),
+        (Reply(503, b"", {"x-rqlite-version": "v10"}), False),
+        (no_leader(), False),
+    ],
+)
+def test_only_the_proxys_own_503_fails_its_node(reply: Reply, is_failing: bool) -> None:
+    class Unavailable(Proxied):
+        def respond(self, node: Node, target: str) -> SendResult | None:
+            if node.host == "c":
+                return SendResult(node, Response(503, reply.headers, reply.body, node), 0.001)
+            return super().respond(node, target)
+
+    assert bool(Unavailable().discovered().nodes.failing) is is_failing
+
+
+def test_error_for_a_spooled_read_keeps_its_text() -> None:
+    nodes = Nodes(Reply(400, b"the query is too long"))
+    with pytest.raises(ProgrammingError, match="the query is too long"):
+        nodes.play(send_request(make_cluster("a"), READ._replace(download=Spool())))
+
+
+def test_forwarded_read_that_the_leader_refuses_is_not_taken_for_an_election() -> None:
+    cluster = make_cluster("a")
+    cluster.nodes.set_proxy(cluster.nodes.seeds[0], None)
+
+    nodes = Nodes(failed_request("timed out enqueuing operation"))
+    with pytest.raises(OperationalError, match="timed out enqueuing"):
+        nodes.play(send_request(cluster, READ))

@@ -1,8 +1,12 @@
-"""Statements that change the state of a single server connection are rejected."""
+"""The driver keeps some of a connection's settings, and rejects other changes of its state."""
 
+from contextlib import closing
+
+import apsw
 import pytest
 
 from pyrqlite._sql.local_effects import refuse
+from pyrqlite._sql.pragmas.pragma_settings import PragmaSettings
 from pyrqlite._sql.statement import parse
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
 
@@ -40,7 +44,11 @@ def test_refused(sql: str) -> None:
         "UPDATE temp SET temp = temp.temp + 1",
         "SELECT * FROM temp.sqlite_schema",
         "INSERT INTO t VALUES ('temp.x')",
+        "INSERT INTO t SELECT value FROM temp.json_each('[1]')",
         "PRAGMA table_info(t)",
+        "VACUUM",
+        "ANALYZE t INTO 'a syntax error'",
+        "VACUUM a syntax error",
     ],
 )
 def test_not_refused(sql: str) -> None:
@@ -50,3 +58,35 @@ def test_not_refused(sql: str) -> None:
 def test_a_pragma_with_wrong_syntax_is_not_sent() -> None:
     with pytest.raises(InvalidStatementError, match='near "x": syntax error'):
         refuse(parse("PRAGMA user_version = 1 x"))
+
+
+@pytest.mark.parametrize(
+    "argument",
+    ["on", "off", "fast", "extra", "0", "3", "7", "9", "-1", "0x1a", "2.5", "4294967297"],
+)
+def test_arguments_are_read_as_in_sqlite(argument: str) -> None:
+    settings = PragmaSettings()
+    settings.set_synchronous(argument)
+
+    with closing(apsw.Connection(":memory:")) as plain:
+        plain.execute(f"PRAGMA synchronous = {argument}")
+        assert settings.synchronous == plain.pragma("synchronous")
+
+
+@pytest.mark.parametrize(
+    ("argument", "is_on"), [("fast", True), ("on", True), ("1", True), ("off", False)]
+)
+def test_every_secure_delete_mode_erases_rows(argument: str, is_on: bool) -> None:
+    settings = PragmaSettings(secure_delete=not is_on)
+    settings.set_secure_delete(argument)
+    assert settings.secure_delete is is_on
+
+
+def test_read_only_mode_protects_only_query_only() -> None:
+    settings = PragmaSettings(settings=frozenset({"recursive_triggers"}))
+    settings.make_read_only()
+
+    for name in ("query_only", "recursive_triggers"):
+        settings.switch(name, is_on=False)
+
+    assert settings.settings == {"query_only"}

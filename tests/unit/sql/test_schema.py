@@ -8,9 +8,10 @@ from dataclasses import replace
 import apsw
 import pytest
 
-from pyrqlite._sql.schema import ForeignKey, Schema, Table, Trigger
+from pyrqlite._sql.schema import ForeignKey, Schema, Table, Trigger, View
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
-from pyrqlite._sql.volatile_functions import Volatility
+from pyrqlite._sql.statement import parse, parse_once
+from pyrqlite._sql.volatile_functions import Volatility, uses_node_zone
 from tests.support.sqlite_oracle import schema_of
 
 DEFINITIONS = """
@@ -303,3 +304,45 @@ def test_schema_queries_return_json() -> None:
         json.loads(text)
     default = _table(schema_of(connection), "a").columns[0].default_sql
     assert default == "'\u00e9\"\\\n'"
+
+
+@pytest.mark.parametrize(
+    ("query", "is_intact"),
+    [
+        ("SELECT 1 /* closed */", True),
+        ("SELECT 1 /* open", False),
+        ("SELECT 'caf\ufffd'", False),
+        ("SELECT 1 OF TOMORROW", False),
+    ],
+)
+def test_view_is_created_again_only_from_intact_text(query: str, is_intact: bool) -> None:
+    assert View("v", f"CREATE VIEW v AS {query}").is_intact is is_intact
+
+
+@pytest.mark.parametrize(
+    ("call", "uses_zone"),
+    [
+        ("datetime(at, '+1 day')", False),
+        ("datetime('now', 'localtime')", False),
+        ("datetime(coalesce('now', at), 'utc')", False),
+        ("datetime(min('now', at), 'utc')", True),
+        ("datetime(at, 'localtime')", True),
+        ("datetime(at, modifier)", True),
+    ],
+)
+def test_view_that_needs_the_time_zone_of_a_node(call: str, uses_zone: bool) -> None:
+    view = View("v", f"CREATE VIEW v AS SELECT {call} FROM event")
+    assert uses_node_zone(view.definition) is uses_zone
+
+
+def test_only_statements_that_recur_are_cached_with_the_schema() -> None:
+    schema = Schema()
+    planned = []
+
+    def plan(statement, _):
+        planned.append(statement.text)
+
+    for statement in [parse("SELECT 1"), parse_once("SELECT 2")] * 2:
+        schema.keep_for(plan, statement)
+
+    assert planned == ["SELECT 1", "SELECT 2", "SELECT 2"]

@@ -6,8 +6,10 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
+from pyrqlite._sql.analyze import analyzes
 from pyrqlite._sql.identifiers import words
 from pyrqlite._sql.statement import StatementKind, parse, split
+from pyrqlite._sql.table_references import stored_references
 from pyrqlite.errors import ProgrammingError
 from tests.support.properties import examples
 from tests.support.sqlite_oracle import query_details
@@ -186,3 +188,38 @@ def test_nul_and_surrogates_are_rejected() -> None:
         parse("SELECT '\0'")
     with pytest.raises(UnicodeEncodeError):
         parse("SELECT '\udc80'")
+
+
+@pytest.mark.parametrize(
+    ("sql", "expected"),
+    [("ANALYZE main.t", True), ("ANALYZE t 'unclosed", False), ("REINDEX t", False)],
+)
+def test_only_a_valid_analyze_is_wrapped_in_other_sql(sql: str, expected: bool) -> None:
+    assert analyzes(parse(sql)) is expected
+
+
+@pytest.mark.parametrize(
+    ("inner", "outer", "policy"),
+    [("", "NOWAIT", "NOWAIT"), ("SKIP LOCKED", "", "SKIP LOCKED"), ("", "", "")],
+)
+def test_wait_policy_of_either_clause_applies(inner: str, outer: str, policy: str) -> None:
+    statement = parse(f"SELECT * FROM (SELECT a FROM t FOR UPDATE {inner}) FOR UPDATE {outer}")
+    assert statement.locking.wait_policy == policy
+
+
+def test_comment_after_a_locking_clause_is_no_part_of_a_column_name() -> None:
+    statement = parse("SELECT (SELECT max(a) FROM t) FOR UPDATE -- the newest")
+    assert (statement.text, statement.locks) == ("SELECT (SELECT max(a) FROM t)", True)
+
+
+@pytest.mark.parametrize(
+    ("sql", "names"),
+    [
+        ("WITH v AS (SELECT 1) SELECT * FROM v, t", ["t"]),
+        ("WITH v AS (SELECT 1) SELECT * FROM main.v, temp.t", ["v"]),
+        ("INSERT INTO t (a) WITH v AS (SELECT 1) VALUES ((SELECT * FROM v))", ["v"]),
+        ("INSERT INTO t (a) WITH v AS (SELECT 1) VALUES ((SELECT * FROM v)), (2)", []),
+    ],
+)
+def test_names_that_may_be_stored_tables(sql: str, names: list[str]) -> None:
+    assert [table.name.folded for table in stored_references(parse(sql).tree)] == names
