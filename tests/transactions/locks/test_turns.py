@@ -36,6 +36,13 @@ SCHEMA = """
     CREATE TRIGGER refunded AFTER INSERT ON refund BEGIN
         UPDATE event SET seats = seats + 1 WHERE id = new.event;
     END;
+    CREATE TABLE page (id INTEGER PRIMARY KEY, title, edits INT DEFAULT 0);
+    CREATE TABLE history (page);
+    CREATE TRIGGER edited AFTER UPDATE OF title ON page BEGIN
+        UPDATE page SET edits = edits + 1 WHERE id = new.id;
+    END;
+    CREATE TRIGGER created AFTER INSERT ON page BEGIN INSERT INTO history VALUES (new.id); END;
+    INSERT INTO page (id) VALUES (1), (2);
     INSERT INTO event VALUES ('0a', 'A', 30, NULL), ('0b', 'B', 30, NULL);
     INSERT INTO job (id) VALUES (1), (2), (3), (4), (5), (6), (7), (8), (9);
     INSERT INTO counter VALUES (0);
@@ -93,6 +100,13 @@ HOT = {
     "claimed job": [
         "UPDATE job SET owner = 1 "
         "WHERE id = (SELECT id FROM job WHERE owner IS NULL ORDER BY id LIMIT 1) RETURNING id"
+    ],
+    "claimed job with a random value": [
+        "UPDATE job SET owner = random() "
+        "WHERE id = (SELECT min(id) FROM job WHERE owner IS NULL) RETURNING id"
+    ],
+    "upsert of a missing row without a rowid column": [
+        "INSERT INTO event (id, seats) VALUES ('0c', 1) ON CONFLICT DO UPDATE SET seats = seats + 1"
     ],
     "savepoint": ["SAVEPOINT s", BOOK, "RELEASE s"],
 }
@@ -282,6 +296,59 @@ class TestOrder:
         client.commit()
         assert waits.count == 0
 
+    def test_queries_of_other_rows_do_not_wait(self, holder, client, waits):
+        holder.execute(BOOK)
+        holder.execute("UPDATE page SET edits = 5 WHERE id = 1 RETURNING edits")
+        holder.execute("UPDATE history SET page = 0 RETURNING page")
+
+        for statements in [
+            [ADD, "INSERT INTO counter VALUES (1)", "SELECT * FROM counter"],
+            [ADD, "INSERT INTO event (id, seats) VALUES ('0c', 1)", SEATS.replace("0a", "0c")],
+            ["UPDATE page SET title = 'new' WHERE id = 2", "SELECT edits FROM page WHERE id = 1"],
+            ["INSERT INTO page (id) VALUES (3)", "SELECT count(*) FROM history"],
+            ["INSERT INTO refund VALUES ('0b')", SEATS_B],
+            ["UPDATE history SET page = 1 WHERE page + 0 = 2"],
+        ]:
+            run(client, statements)
+            client.rollback()
+            assert waits.count == 0, statements
+
+    def test_join_waits_for_each_row_that_it_shows(self, holder, client, waits):
+        holder.execute(BOOK)
+        run(client, ["UPDATE job SET owner = 'A' WHERE id = 1", ADD])
+        waits.steps = [holder.commit]
+
+        join = "SELECT seats FROM job JOIN event ON code = owner WHERE job.id = 1"
+        assert query(client, join) == [(30,)]
+
+    def test_batch_queues_for_each_of_its_rows(self, holder, client, waits):
+        add = "UPDATE event SET seats = seats + 1 WHERE code = ?"
+        holder.executemany(add, [["B"], ["A"]])
+        waits.steps = [holder.commit]
+        assert query(client, f"{add} RETURNING seats", "A") == [(32,)]
+
+    def test_write_to_many_rows_takes_no_turn(self, holder, client, waits):
+        holder.execute(
+            "INSERT INTO event VALUES ('1', '1', 1, NULL) ON CONFLICT DO UPDATE SET seats = 1"
+        )
+        keys = ", ".join(f"'{number}'" for number in range(17))
+        for sql in [
+            f"UPDATE event SET seats = 1 WHERE id IN ({keys}) RETURNING seats",
+            f"UPDATE event SET seats = 1 WHERE code IN ({keys}) RETURNING seats",
+            f"UPDATE event SET token = random() WHERE id IN ({keys})",
+        ]:
+            client.execute(sql)
+            assert waits.count == 0, sql
+            client.rollback()
+
+    def test_only_the_database_lock_replaces_a_turn(self, client):
+        run(client, ["BEGIN IMMEDIATE", BOOK_B, TOKEN])
+        assert not queues_of(client)
+        client.rollback()
+
+        run(client, [f"{SEATS_B} FOR UPDATE", BOOK])
+        assert queues_of(client)
+
 
 class TestHopelessWaits:
     def test_idle_holder_is_overtaken_after_two_seconds(self, holder, client, waits):
@@ -412,6 +479,16 @@ class TestNothingStaysBehind:
         client.execute(BOOK_B)
         assert waits.count == 1
 
+    def test_conflict_frees_the_rows_before_the_rollback(self, connect, client):
+        run(client, ["BEGIN", BOOK])
+        connect(process=1, autocommit=True).execute(ADD)
+        with pytest.raises(SerializationError):
+            client.execute("SELECT * FROM job")
+        assert not queues_of(client)
+
+        client.rollback()
+        assert measure(lambda: connect().execute(BOOK)).entries > 0  # it has met a rival
+
     def test_write_that_changes_nothing(self, holder):
         holder.execute("UPDATE event SET seats = 0 WHERE id = '0a' AND seats > 99")
         assert not queues_of(holder)
@@ -492,6 +569,32 @@ class TestCost:
         rival.rollback()
 
         assert self.cost_of(connect(), [BOOK])[1] == 2
+
+    def test_row_that_was_seen_is_not_fetched_again(self, holder, client, waits):
+        client.execute(EXISTS)
+        run(holder, [BOOK, "COMMIT"])
+        client.execute(BOOK)
+        assert measure(lambda: run(client, [SEATS, BOOK])).requests == []
+
+    def test_conflict_makes_no_blind_write_lock(self, connect, client, waits):
+        run(client, [ADD_B, BOOK])
+        connect(process=1, autocommit=True).execute(ADD)
+        with pytest.raises(SerializationError):
+            client.commit()
+        assert self.cost_of(connect(), [ADD_B])[1] == 1
+
+    def test_no_optional_lock_follows_a_seen_row(self, client, waits):
+        client._session.database.row_queues.record_rival(BOOK)
+        assert self.cost_of(client, [BOOK_B, BOOK])[1] == 1
+
+    @pytest.mark.parametrize("earlier", [EXISTS, ADD_B])
+    def test_optional_lock_shows_the_rivals_commit(self, connect, client, waits, earlier):
+        client._session.database.row_queues.record_rival(BOOK)
+        run(client, [earlier, EXISTS])
+        connect(process=1, autocommit=True).execute(ADD)
+
+        assert query(client, BOOK) == [(30,)]
+        client.commit()
 
     def test_write_computed_from_a_query_takes_no_lock(self, connect, client, waits):
         versioned = "UPDATE event SET seats = 29 WHERE id = '0a' AND seats = 30"

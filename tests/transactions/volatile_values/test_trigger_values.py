@@ -165,3 +165,47 @@ def test_an_unread_time_is_the_commits(writer: Connection, time: Clock, then: st
     writer.commit()
 
     assert query(writer, READ) == [(1100,)]
+
+
+def test_a_time_stays_once_it_has_been_read(writer: Connection, time: Clock) -> None:
+    writer.execute(UPDATE)
+    writer.execute(READ)
+    writer.execute("UPDATE post SET slug = 'mine' WHERE id = 2")
+    writer.execute("SELECT title FROM post")
+
+    time.seconds += 100
+    writer.commit()
+
+    assert query(writer, READ) == [(1000,)]
+
+
+def test_a_batch_can_use_the_time_of_its_own_trigger(writer: Connection, time: Clock) -> None:
+    rename = "UPDATE post SET title = 'new' WHERE id = 1 AND updated_at = ?"
+    assert writer.executemany(rename, [[0], [1000]]).rowcount == 2
+
+    time.seconds += 100
+    writer.commit()
+
+    assert query(writer, READ) == [(1000,)]
+
+
+def test_a_claim_can_use_the_time(writer: Connection, time: Clock) -> None:
+    writer.execute(UPDATE)
+    claim = "SELECT id FROM post WHERE updated_at > 1050 FOR UPDATE SKIP LOCKED"
+    assert query(writer, claim) == []
+
+    time.seconds += 100
+    writer.commit()
+
+    assert query(writer, READ) == [(1000,)]
+
+
+def test_an_error_in_another_table_shows_no_time(writer: Connection, time: Clock) -> None:
+    writer.execute(UPDATE)
+    with pytest.raises(IntegrityError):
+        writer.execute("INSERT INTO bid (id) VALUES (1), (1)")
+
+    time.seconds += 100
+    writer.commit()
+
+    assert query(writer, READ) == [(1100,)]
