@@ -1,6 +1,7 @@
 """A loop after a migration's DDL gives SQLite's results, and repeats the DDL only a few times."""
 
 import sqlite3
+import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from typing import Any
@@ -13,6 +14,7 @@ from sqlalchemy import NullPool, create_engine
 import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._transaction.migrations import table_reload
+from tests.support.clients import write_unless_locked
 from tests.support.meter import measure
 from tests.support.slow_cases import slow_except
 
@@ -145,3 +147,32 @@ def test_alembic_batch_mode(connection: Connection, url: str, scheme: str) -> No
 
     assert measure(upgrade).entries <= MAX_ENTRIES
     assert run(connection, ["SELECT count(*) FROM sale WHERE n < 0"]) == [[(30,)]]
+
+
+def test_reload_of_a_renamed_table_takes_the_lock(connection: Connection, url: str) -> None:
+    with (
+        closing(pyrqlite.connect(url, autocommit=True, lock_timeout=0)) as other,
+        connection.transaction(),
+    ):
+        migrate(connection, CHANGES["rename_table"], loop(UPDATE, table="article")[:6])
+        assert not write_unless_locked(other, "DELETE FROM item")
+
+
+def test_no_reload_at_read_committed(connection: Connection) -> None:
+    connection.isolation_level = "READ COMMITTED"
+    with pytest.warns(pyrqlite.PerformanceWarning, match="different at the commit"):
+        migrate(connection, [RENAME], loop(UPDATE)[:6])
+
+
+@pytest.mark.parametrize("table", ["item", "part"])
+def test_only_volatile_rows_prevent_a_reload(connection: Connection, table: str) -> None:
+    column = "body" if table == "item" else "item"
+    connection.execute(
+        "CREATE TRIGGER counted AFTER INSERT ON token BEGIN "
+        f"UPDATE {table} SET {column} = nullif(0 * last_insert_rowid(), 0) WHERE id = 33; END"
+    )
+
+    with warnings.catch_warnings(record=True, action="always") as caught, connection.transaction():
+        connection.execute("INSERT INTO token (id) VALUES ('new')")
+        migrate(connection, [RENAME], loop(UPDATE)[:6])
+    assert any("different at the commit" in str(w.message) for w in caught) == (table == "item")

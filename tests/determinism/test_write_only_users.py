@@ -137,3 +137,11 @@ def test_tracking_triggers_do_not_count(owner: Connection, sensor: Connection) -
     owner.admin.track()
 
     assert sensor.executemany("INSERT INTO pair VALUES (?, ?)", [(1, 2), (3, 4)]).rowcount == 2
+
+
+def test_transaction_needs_more_permissions(sensor: Connection) -> None:
+    with pytest.raises(pyrqlite.AccessDeniedError), sensor.transaction():
+        sensor.execute("INSERT INTO pair VALUES (1, 1)")
+
+    with pytest.raises(pyrqlite.AccessDeniedError), sensor.transaction(), sensor.migration():
+        sensor.execute("UPDATE pair SET b = 2")

@@ -87,8 +87,9 @@ def test_children_can_follow_once_the_key_is_unique(database: Connection) -> Non
             database.execute("CREATE UNIQUE INDEX by_id ON country (id)")
             database.execute("INSERT INTO shop VALUES (?)", [country])
 
-    with pytest.raises(pyrqlite.IntegrityError):
+    with pytest.raises(pyrqlite.IntegrityError) as raised:
         fill(7)
+    assert "migration" not in str(raised.value)
     fill(2)
     assert database.execute("SELECT * FROM shop").fetchall() == [(2,)]
 

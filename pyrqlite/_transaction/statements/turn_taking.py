@@ -91,9 +91,8 @@ def take_turn_to_split(
     """Wait before the query of a split UPDATE or DELETE reads the rows that it will change."""
     node = planned.statement.tree
     schema = planned.schema
-    if schema is None or len(parameter_sets) != 1:
-        return
-    if not isinstance(node, tree.Update | tree.Delete):
+    assert schema is not None  # otherwise, the write would not be split
+    if len(parameter_sets) != 1 or not isinstance(node, tree.Update | tree.Delete):
         return
 
     table = node.target.name.folded

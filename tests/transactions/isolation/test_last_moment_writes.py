@@ -254,3 +254,15 @@ def test_error_of_a_full_text_index_is_validated(client: Connection, other: Conn
 
     with pytest.raises(SerializationError):
         client.commit()
+
+
+def test_only_locked_rows_are_checked(connect: Connect, server: RunningServer) -> None:
+    client = connect(isolation_level="READ COMMITTED")
+    query(client, "SELECT id FROM job WHERE id = 1 FOR UPDATE")
+    assert query(client, "SELECT count(owner) FROM job WHERE id = 1") == [(0,)]
+    assert query(client, "SELECT owner FROM job WHERE id = 2") == [(None,)]
+    client.execute(LOG)
+
+    post(server.url, "/db/execute", ["UPDATE job SET owner = 'them' WHERE id = 2"])
+    client.commit()
+    assert query(client, "SELECT count(*) FROM log") == [(1,)]

@@ -17,6 +17,7 @@ from pyrqlite.hooks import (
 )
 from tests.support.clients import count_requests, query
 from tests.support.io_modes import sync_only
+from tests.support.simulated_processes import as_process
 
 io_mode = sync_only
 
@@ -236,3 +237,16 @@ def test_schema_editing_restores_foreign_keys(fk_server):
 
         connection.execute("DELETE FROM shop")
         assert query(connection, "SELECT * FROM till") == []
+
+
+def test_leader_is_unknown_before_the_first_request(server):
+    with closing(pyrqlite.connect(server.url, **as_process(1))) as connection:
+        assert connection_hooks.leader_address(connection) is None
+        connection.execute("SELECT 1")
+        assert connection_hooks.leader_address(connection) == server.url
+
+
+def test_other_transport_always_needs_a_ping(client):
+    count_requests(client)
+    client.execute(NAME)
+    assert not connection_hooks.has_responded_within(client, 3600)

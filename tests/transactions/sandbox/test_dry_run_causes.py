@@ -54,8 +54,8 @@ def test_numbers_that_versions_store_differently(causes):
 
 
 def test_computed_infinity(causes):
-    assert "'inf'" in causes("SELECT large + 1 FROM sample WHERE id = 2")
-    assert causes("SELECT large FROM sample WHERE id = 2") == ""
+    assert "'inf'" in causes("SELECT large + 1 FROM sample")
+    assert causes("SELECT large FROM sample") == ""
     assert causes("SELECT amount + 1 FROM sample WHERE id = 1") == ""
 
 
@@ -76,3 +76,14 @@ def test_random_trigger_may_fire_once_for_each_parameter_set(causes, client, cal
     calls.clear()
     client.executemany("UPDATE post SET title = 'a' WHERE id = ?", [[1], [2]])
     assert not any(call.dry_runs for call in calls)
+
+
+def test_batch_whose_query_plans_break_ties_differently(client, other, calls):
+    other.executescript("""
+        CREATE TABLE job (id TEXT NOT NULL PRIMARY KEY, due, priority, owner);
+        CREATE INDEX urgent ON job (due) WHERE priority = 0
+    """)
+    first = "SELECT id FROM job WHERE priority = ? LIMIT 3"
+    client.executemany(f"UPDATE job SET owner = 'me' WHERE id IN ({first})", [[5], [0]])
+
+    assert any("tied rows" in reason for call in calls for reason in call.dry_runs)

@@ -91,3 +91,12 @@ def test_trigger_inserts_into_a_new_table(both, audit, is_stale):
     both.plain.execute(insert)
     assert both.connection.execute(insert).lastrowid == both.plain.last_insert_rowid()
     assert_same_rows_before_and_after_commit(both, "post", "audit")
+
+
+def test_fetched_row_whose_key_looks_unassigned(both):
+    both.begin(f"{TABLES}; INSERT INTO post VALUES (-1, 'b', NULL)")
+    both.run("INSERT INTO post VALUES (2, 'c', NULL)")
+    both.run("UPDATE post SET seen = 1 WHERE id = -1")
+
+    assert both.dry_runs == 0
+    assert_same_rows_before_and_after_commit(both, "post")

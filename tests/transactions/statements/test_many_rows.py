@@ -9,6 +9,7 @@ import pytest
 
 import pyrqlite.types
 from pyrqlite import Connection, NotSupportedError
+from tests.support.batch_limits import large_batches_above
 from tests.support.clients import query
 
 TABLE = "CREATE TABLE many(id INTEGER PRIMARY KEY, v, at DEFAULT CURRENT_TIMESTAMP)"
@@ -92,3 +93,17 @@ def test_queued_rows_are_not_part_of_a_transaction(client: Connection, other: Co
     client.commit()
     other.executemany(INSERT, [(3,), (4,)], queue=True, wait=True)
     assert query(other, STORED) == [(3, "integer"), (4, "integer")]
+
+
+def test_large_insert_is_one_statement(client: Connection) -> None:
+    rows = ", ".join(["(?, ?)"] * 1001)
+    client.execute(f"INSERT INTO t (id, a) VALUES {rows} RETURNING id", range(2002))
+    assert query(client, "SELECT changes()") == [(1001,)]
+
+
+def test_pipelined_batch_is_not_sliced(client: Connection) -> None:
+    client.execute("SELECT * FROM plain")
+    with large_batches_above(2), client.pipeline():
+        cursor = client.executemany("INSERT INTO plain VALUES (?, 0) RETURNING x", [[1]] * 3)
+        assert cursor.rowcount == -1
+    assert query(client, "SELECT count(*) FROM plain") == [(3,)]
