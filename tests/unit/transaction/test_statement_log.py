@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from pyrqlite._database.state.transaction_mode import Isolation
 from pyrqlite._plan.conflicts.conflict_ranges import READS_ALL, WRITES_ALL, ConflictRange
 from pyrqlite._plan.plan import WritePlan, plan
+from pyrqlite._protocol.error_mapping import statement_error
 from pyrqlite._protocol.messages import WireResult
 from pyrqlite._sql.statement import parse
 from pyrqlite._transaction.log import read_set as read_set_module
@@ -195,3 +196,13 @@ def test_digests_are_equal_if_the_rows_are(
         assert Digest.of(rows, is_large=is_large).matches(again) == (
             sorted(map(repr, rows)) == sorted(map(repr, again))
         )
+
+
+@pytest.mark.parametrize(
+    ("message", "is_validated"),
+    [("database or disk is full", False), ("database disk image is malformed", True)],
+)
+def test_only_an_error_that_data_can_cause_is_validated(message: str, is_validated: bool) -> None:
+    log = StatementLog(Isolation.SERIALIZABLE)
+    log.add_error(read("SELECT x FROM t", 1), statement_error(message))
+    assert bool(log.asserted()) == is_validated
