@@ -263,9 +263,8 @@ class PrivateWrite:
         """Run a write in the sandbox, and return its rows, row counts and last inserted rowid."""
         sqlite = sandbox.sqlite
         cursor_result = CursorResult(is_complete=True)
-        self._queries.set_state(sandbox, write)
+        sandbox.follow(self._session, write)
         total_before = sqlite.total_changes()
-        rowid_before = sqlite.last_insert_rowid()
 
         if len(parameter_sets) == 1:
             columns, cursor_result.rows = sandbox.execute(
@@ -280,11 +279,7 @@ class PrivateWrite:
             cursor_result.rowcount = count
             cursor_result.changes = sqlite.changes()
             cursor_result.total_changes = sqlite.total_changes() - total_before
-
-            # A new row can get the same rowid as the previous insert, but never NO_ROWID.
-            has_inserted = count > 0 and isinstance(write.tree, tree.Insert)
-            may_repeat_rowid = has_inserted and rowid_before != NO_ROWID
-            if may_repeat_rowid or sqlite.last_insert_rowid() != rowid_before:
+            if sqlite.last_insert_rowid() != NO_ROWID:
                 cursor_result.lastrowid = sqlite.last_insert_rowid()
         return cursor_result
 

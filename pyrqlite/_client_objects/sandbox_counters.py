@@ -45,7 +45,10 @@ class SandboxCounters:
             sqlite.create_scalar_function(name, read, 0, flags=apsw.SQLITE_INNOCUOUS)
 
     def follow(self, state: ConnectionState, *, may_read_changes: bool) -> None:
-        """Take the connection's values before a statement. This overwrites the sandbox's rowid."""
+        """Take the connection's values before a statement.
+
+        The sandbox's own rowid becomes NO_ROWID, so that any insert can be detected.
+        """
         self._rowid = state.last_insert_rowid
         self._changes = state.changes
         self._total = state.counter("total_changes")
@@ -54,6 +57,7 @@ class SandboxCounters:
         if may_read_changes and changes != self._sqlite.changes():
             self._sqlite.execute(_SET_CHANGES, [changes])
         self._own_total = self._sqlite.total_changes()
+        self._sqlite.set_last_insert_rowid(NO_ROWID)
 
     def _last_insert_rowid(self) -> int:
         rowid = self._sqlite.last_insert_rowid()
