@@ -96,12 +96,12 @@ class _Placeholder(io.RawIOBase):
         if len(view) > _SERVER_CHUNK:
             self._download()
 
-        position = self._file.tell()
-        if self._is_copy or position > _LAST_BYTE:
+        if self._is_copy:
             return self._file.readinto(view)
 
         # A buffer reads ahead, and comes back if the program needs more. A program that reads
         # directly would take a short result for the end of the file.
+        position = self._file.tell()
         if self._is_buffered and position < _limit(position):
             view = view[: _limit(position) - position]
         _check_range(self._path, position, len(view))
@@ -185,7 +185,7 @@ def copy_range(original: _Function, src: int, *rest: Any, **options: Any) -> Any
 
 def map_file(original: Any, cls: type, fileno: int, length: int, *rest: Any, **options: Any) -> Any:
     """Create an `mmap`, unless it covers a whole placeholder."""
-    if fileno != -1 and length in (0, PLACEHOLDER_SIZE):
+    if length in (0, PLACEHOLDER_SIZE):
         _refuse(fileno)
     return original.__new__(cls, fileno, length, *rest, **options)
 
@@ -210,5 +210,5 @@ def _refuse(descriptor: int) -> None:
 def _path_of(descriptor: int) -> str | None:
     try:
         return placeholder_path(os.fstat(descriptor))
-    except OSError:  # not every descriptor has a status on Windows
+    except OSError:  # an anonymous mapping has no status, nor has every descriptor on Windows
         return None
