@@ -118,3 +118,59 @@ def test_a_cluster_cannot_be_attached(server: RunningServer, tmp_path: Path, fil
 def test_native_connections_refuse_attach(server: RunningServer, file: str) -> None:
     with closing(pyrqlite.connect(server.url)) as own, pytest.raises(pyrqlite.NotSupportedError):
         own.execute("ATTACH ? AS part", (file,))
+
+
+def test_a_file_is_indexed_and_analyzed_as_in_sqlite(compare: Compare) -> None:
+    run_all(
+        compare,
+        """
+        ATTACH ':memory:' AS part
+        CREATE TABLE part.seen (path TEXT UNIQUE, size)
+        INSERT INTO seen VALUES ('ab', 1), ('aa', 2)
+        SELECT size FROM seen WHERE path GLOB 'a*'
+        COMMIT
+        ANALYZE part
+        SELECT tbl, stat FROM part.sqlite_stat1
+        """,
+    )
+
+
+def test_a_transaction_keeps_its_view_of_a_file(connection: sqlite3.Connection, file: str) -> None:
+    connection.execute("ATTACH ? AS part", (file,))
+    connection.execute("BEGIN")
+    connection.execute("SELECT * FROM line").fetchall()
+
+    with closing(apsw.Connection(file)) as writer, pytest.raises(apsw.BusyError):
+        writer.execute("DELETE FROM line")
+
+
+def test_a_pragma_that_writes_a_file_warns_too(connection: sqlite3.Connection, file: str) -> None:
+    connection.execute("ATTACH ? AS part", (file,))
+
+    with pytest.warns(pyrqlite.NotReplicatedWarning, match="part.db"):
+        connection.execute("PRAGMA part.user_version = 7")
+
+
+def test_a_read_only_connection_cannot_write_a_file(
+    server: RunningServer, tmp_path: Path, file: str
+) -> None:
+    path = tmp_path / "app.db"
+    with (
+        redirect(path, server.url),
+        closing(standard.connect(f"file:{path}?mode=ro", uri=True)) as connection,
+    ):
+        connection.execute("ATTACH ? AS part", (file,))
+        with pytest.raises(sqlite3.OperationalError, match="readonly"):
+            connection.execute("DELETE FROM line")
+
+
+def test_a_view_cannot_read_the_setting_of_another_database(
+    connection: sqlite3.Connection,
+) -> None:
+    connection.executescript("""
+        ATTACH ':memory:' AS part;
+        CREATE VIEW part.setting AS SELECT * FROM pragma_synchronous('part');
+    """)
+
+    with pytest.raises(sqlite3.NotSupportedError, match="read it in the query"):
+        connection.execute("SELECT * FROM setting")

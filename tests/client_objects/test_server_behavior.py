@@ -4,6 +4,7 @@ import sqlite3 as standard
 from contextlib import closing
 from typing import Any
 
+import apsw
 import pytest
 
 from pyrqlite import Connection, DatabaseError, NotSupportedError, sqlite3
@@ -74,6 +75,8 @@ def test_like_in_python_gets_the_stored_value(python: Connection) -> None:
     [
         ("date('2027-02-10', ?)", "end of month"),
         ("date(?, CASE WHEN 1 THEN 'weekday -' || 1 END)", "2027-02-10"),
+        ("date('2027-02-10', coalesce(terms, ?))", "end of month"),
+        ("date('2027-02-10', CASE WHEN 0 THEN '+1 day' ELSE ? END)", "end of month"),
         ("printf('%d %J', 1, ?)", "tea"),
     ],
 )
@@ -156,3 +159,39 @@ def test_private_objects_read_the_connections_counters(
 
 def test_modifier_that_is_not_text(python: Connection) -> None:
     assert query(python, "SELECT same(date('2027-02-10', ?))", None) == [(None,)]
+
+
+def test_write_uses_the_index_of_a_temporary_table(python: Connection) -> None:
+    python.execute("CREATE TEMP TABLE seen (path TEXT UNIQUE, size)")
+    python.execute("INSERT INTO seen VALUES ('ab', 1), ('aa', 2)")
+    python.execute("CREATE TEMP TABLE found AS SELECT size FROM seen WHERE path GLOB 'a*'")
+
+    assert query(python, "SELECT size FROM found") == [(2,), (1,)]
+
+
+def test_pattern_keeps_a_required_index_usable(python: Connection) -> None:
+    python.execute("CREATE INDEX ending ON file (id) WHERE terms LIKE 'end%'")
+    sql = "SELECT id FROM file INDEXED BY ending WHERE terms LIKE 'end%' AND same(id) = 1"
+
+    assert query(python, sql) == [(1,)]
+
+
+def test_json_that_the_server_would_nest_differently_is_refused(
+    python: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    [(version,)] = query(python, "SELECT sqlite_version()")
+    is_newer = int(version.split(".")[1]) >= 54
+    monkeypatch.setattr(apsw, "sqlite_lib_version", lambda: "3.53.0" if is_newer else "3.54.0")
+    sql = "SELECT json_array({}) FROM file WHERE same(id) = 1"
+
+    with pytest.raises(NotSupportedError, match="nests the JSON"):
+        python.execute(sql.format("(SELECT json_array(id))"))
+    assert query(python, sql.format("json((SELECT json_array(id)))")) == [("[[1]]",)]
+
+
+def test_invalid_text_is_not_passed_to_a_function(python: Connection) -> None:
+    python.execute("UPDATE file SET terms = CAST(x'ff' AS TEXT)")
+    python.text_factory = bytes
+
+    with pytest.raises(DatabaseError, match="Could not decode"):
+        python.execute("SELECT id FROM file WHERE same(terms) <> ''")

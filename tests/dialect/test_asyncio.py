@@ -218,3 +218,24 @@ def test_url_of_the_other_driver_is_refused() -> None:
     url = make_url("rqlite+pyrqlite://localhost:4001/")
     with pytest.raises(Exception, match="async"):
         create_async_engine(url)
+
+
+def test_connection_can_be_cleaned_up_outside_a_greenlet(run: Run) -> None:
+    """The pool does this when the garbage collector finds a connection that was not returned."""
+
+    async def use(engine: AsyncEngine) -> None:
+        async with engine.connect() as connection:
+            await connection.execute(text("INSERT INTO owner (name) VALUES ('ann')"))
+            adapter = (await connection.get_raw_connection()).dbapi_connection
+            driver = adapter.driver_connection
+
+            adapter.rollback()
+            assert not driver.in_transaction
+
+            adapter.terminate()
+            async with asyncio.timeout(60):
+                while not driver.closed:
+                    await asyncio.sleep(0)
+            await connection.invalidate()
+
+    run(use)

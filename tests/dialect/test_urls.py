@@ -29,6 +29,8 @@ def test_schemes(scheme: str) -> None:
     ("url", "options"),
     [
         ("rqlite://", {}),
+        ("rqlite://:4003/app", {"port": 4003, "name": "app"}),
+        ("rqlite://ann@/app", {"user": "ann", "name": "app"}),
         ("rqlite://db:4003/", {"host": "db", "port": 4003}),
         ("rqlite://db:4003/app", {"host": "db", "port": 4003, "name": "app"}),
         (

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from django import test
 from django.db import DatabaseError, IntegrityError, transaction
+from django.test.utils import CaptureQueriesContext
 from django.utils.timezone import now
 
 from tests.support.django_project.databases import use
@@ -158,3 +159,21 @@ def test_the_fixture_is_not_replayed(shop: Any, batch_size: int) -> None:
         return cost.entries
 
     assert raft_entries(2) >= raft_entries(10)
+
+
+def test_keys_that_the_application_has_turned_off_stay_off(shop: Any) -> None:
+    with shop.constraint_checks_disabled():
+        pass
+    shop.cursor().execute("PRAGMA foreign_keys = OFF")
+
+    assert not shop.disable_constraint_checking()
+    shop.enable_constraint_checking()
+
+    assert shop.cursor().execute("PRAGMA foreign_keys").fetchone() == (0,)
+
+
+def test_keys_are_left_alone_in_a_transaction(shop: Any) -> None:
+    with transaction.atomic(), CaptureQueriesContext(shop) as queries:
+        assert not shop.disable_constraint_checking()
+
+    assert list(queries) == []

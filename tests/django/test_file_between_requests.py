@@ -18,17 +18,32 @@ def test_requests_share_one_helper_until_a_pause(tmp_path) -> None:
         mock.patch.object(file_databases, "IDLE_SECONDS", 3600),
         closing(handler["default"]) as connection,
     ):
+        timers = []
         for number in range(3):
             with connection.cursor() as cursor:
                 cursor.execute(f"CREATE TABLE visit_{number} (day)")
             connection.close_if_unusable_or_obsolete()
             assert connection.connection is None
+            timers.append(file_databases._kept[target][1])
 
+        assert [timer.finished.is_set() for timer in timers] == [True, True, False]
         assert spawn.call_count == 1
         assert (tmp_path / "app.db-wal").exists()
 
         _, timer = file_databases._kept.pop(target)
         assert timer.is_alive()
+        assert timer.daemon  # or it would delay the exit
         timer.cancel()
         timer.function()
         assert not (tmp_path / "app.db-wal").exists()
+
+
+def test_persistent_connection_releases_its_file_when_it_closes(tmp_path) -> None:
+    settings = {"ENGINE": "django_rqlite", "NAME": tmp_path / "app.db", "CONN_MAX_AGE": None}
+
+    with closing(ConnectionHandler({"default": settings})["default"]) as connection:
+        connection.cursor().execute("CREATE TABLE visit (day)")
+        connection.close_if_unusable_or_obsolete()
+        assert (tmp_path / "app.db-wal").exists()
+
+    assert not (tmp_path / "app.db-wal").exists()

@@ -318,7 +318,7 @@ def test_a_default_fills_the_nulls_of_a_column(rqlite_database: Any) -> None:
     [
         (generated_field(f.Reverse("note")), "max_length"),
         (generated_field(f.Power("x", 2)), "-extensions-path"),
-        (generated_field(f.Sqrt(f.Sqrt("x"))), "too long"),
+        (generated_field(f.Sqrt(f.Sqrt("x"))), "stored in the schema.*too long"),
         (generated_field(f.Random()), "use db_default"),
         (models.IntegerField(db_default=f.Floor(f.Random() * 6)), "random value several times"),
     ],
@@ -437,3 +437,29 @@ def test_an_aggregate_of_a_constant_sees_all_rows() -> None:
     for alias in BOTH:
         spread = models.Variance(Value(3), sample=True)
         assert sample.objects.using(alias).aggregate(spread=spread) == {"spread": 0}
+
+
+def test_nested_mod_of_integer_arithmetic_stays_short() -> None:
+    call = Window(f.Lag("n"), order_by="id")
+    sizes = []
+    for divisor in (101, 7):
+        call = f.Mod(call * 31 + 1, divisor)
+        sizes.append(len(str(model().objects.values_list(call).query)))
+
+    assert sizes[1] < 10 * sizes[0]
+
+
+def test_a_query_takes_the_remainder_of_a_fraction_in_an_integer_column() -> None:
+    sample = model()
+    create(sample, "default")
+    fetch_all("default", "INSERT INTO sample (n) VALUES (7.5)")
+
+    assert sample.objects.values_list(f.Mod("n", 2), flat=True).get() == 1.5
+
+
+def test_the_result_of_a_math_function_is_not_checked_for_text() -> None:
+    queries = model().objects.values_list
+    of_column = str(queries(f.Degrees("x")).query)
+    nested = str(queries(f.Radians(f.Degrees("x"))).query)
+
+    assert nested.count("NUMERIC") == of_column.count("NUMERIC") == 1

@@ -127,3 +127,27 @@ def test_default_converters(shop: Any) -> None:
     assert cursor.execute("SELECT * FROM item").fetchall() == [
         (datetime.date(2026, 3, 1), True, None, 5)
     ]
+
+
+def test_reused_cursor_forgets_its_converters(shop: Any) -> None:
+    shop.ensure_connection()
+    cursor = shop.connection.cursor()
+    cursor.execute("CREATE TABLE item (n)")
+    assert cursor.fetchmany(2) == []
+    typed = "SELECT '2026-03-01' AS \"day [date]\""
+
+    cursor.execute(typed)
+    cursor.executemany("INSERT INTO item VALUES (?) RETURNING n", [[5]])
+    assert cursor.description is None
+    assert cursor.fetchall() == []
+
+    cursor.execute(typed)
+    assert list(cursor.stream("SELECT n FROM item")) == [(5,)]
+    assert cursor.description[0][0] == "n"
+
+
+def test_row_factory_without_converters(shop: Any) -> None:
+    shop.ensure_connection()
+    shop.connection.row_factory = sqlite3.Row
+
+    assert shop.connection.execute("SELECT 5 AS n").fetchone()["n"] == 5

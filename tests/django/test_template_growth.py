@@ -10,7 +10,7 @@ import apsw
 import pytest
 from django.apps.registry import Apps
 from django.db import models
-from django.db.models import F
+from django.db.models import F, Value
 from django.db.models.functions import Coalesce
 from django.test.utils import CaptureQueriesContext
 
@@ -120,6 +120,10 @@ def test_bulk_update_adds_durations_once(shop: Any, field: Any, start: date) -> 
     issued = start - timedelta(400)
 
     changes: list[tuple[Any, date | None]] = [(None, None), (issued, issued), (F("issued"), issued)]
+    changes += [
+        (F("expires") + Value(None, models.DurationField()), None),
+        (Value(issued) + F("term"), issued + timedelta(30)),
+    ]
     for n in range(-10, 10):
         duration = timedelta(days=n, hours=n, microseconds=n)
         changes += [

@@ -227,3 +227,44 @@ def test_setconfig(connection: Any) -> None:
         connection.setconfig(standard.SQLITE_DBCONFIG_ENABLE_TRIGGER, False)
     connection.setconfig(standard.SQLITE_DBCONFIG_ENABLE_FKEY, False)
     assert not connection.getconfig(standard.SQLITE_DBCONFIG_ENABLE_FKEY)
+
+
+def test_authorizer_is_asked_once_for_each_statement_of_a_script(compare: Compare) -> None:
+    def run(connection: Any) -> list[str]:
+        tables = []
+
+        def record(action: int, table: str, *_: str) -> int:
+            if action == standard.SQLITE_INSERT:
+                tables.append(table)
+            return standard.SQLITE_DENY if table == "log" else standard.SQLITE_OK
+
+        connection.set_authorizer(record)
+        with pytest.raises(standard.DatabaseError, match="not authorized"):
+            connection.executescript("INSERT INTO empty VALUES (1); INSERT INTO log VALUES (2)")
+        return tables
+
+    assert compare(run) == ["empty", "log"]
+
+
+def test_catalog_query_with_an_ignored_column_calls_no_function(compare: Compare) -> None:
+    def authorize(action: int, _: str, name: str, *more: str) -> int:
+        if action == standard.SQLITE_FUNCTION:
+            return standard.SQLITE_DENY
+        return standard.SQLITE_IGNORE if name == "sql" else standard.SQLITE_OK
+
+    compare(lambda connection: connection.set_authorizer(authorize))
+    sql = "SELECT name, sql FROM sqlite_master WHERE name = 'log'"
+
+    assert compare(lambda connection: connection.execute(sql))[1] == [("log", None)]
+
+
+def test_ignored_function_is_not_called(compare: Compare) -> None:
+    def run(connection: Any) -> Any:
+        def authorize(action: int, _: str, name: str, *more: str) -> int:
+            return standard.SQLITE_IGNORE if name == "lowered" else standard.SQLITE_OK
+
+        connection.create_function("lowered", 1, str.lower, deterministic=True)
+        connection.set_authorizer(authorize)
+        return connection.execute("SELECT name FROM customer WHERE id = lowered('9D')")
+
+    assert compare(run) == (["name"], [])

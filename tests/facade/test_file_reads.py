@@ -19,6 +19,7 @@ from typing import Any, BinaryIO
 import pytest
 
 from pyrqlite.sqlite3 import redirect
+from rqlite_embedded import EmbeddedServer
 from tests.support.plain_http import post
 from tests.support.servers import RunningServer
 
@@ -185,3 +186,26 @@ def test_file_from_an_opener_is_not_given_more_than_its_size() -> None:
 def test_header_can_be_mapped() -> None:
     with FILE.open("rb") as file, mmap.mmap(file.fileno(), 16, access=mmap.ACCESS_READ) as header:
         assert header[:] == HEADER
+
+
+def test_files_have_their_usual_attributes() -> None:
+    with FILE.open(encoding="latin-1") as text, FILE.open("ab") as appended:
+        assert text.mode == "r"
+        assert not appended.readable()
+
+    with open("note.txt", "w", buffering=1) as note:
+        assert note.line_buffering
+
+
+def test_anonymous_memory_can_be_mapped() -> None:
+    with mmap.mmap(-1, FILE.stat().st_size) as memory:
+        assert not any(memory[:])
+
+
+def test_end_of_another_redirection_changes_nothing() -> None:
+    wrapper = os.stat
+    with EmbeddedServer(None) as other, redirect("other.db", other.url):
+        assert os.stat is wrapper
+
+    assert os.stat is wrapper
+    assert "CREATE TABLE t" in FILE.read_text("latin-1")

@@ -4,6 +4,7 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing
+from itertools import islice
 
 import pytest
 
@@ -145,3 +146,18 @@ def test_an_interrupt_ends_a_lock_wait(
     connection.execute("INSERT INTO empty VALUES (1)")
     with closing(sqlite3.connect(server.url, timeout=60)) as waiter:
         interrupt_until_it_ends(waiter, "INSERT INTO empty VALUES (2)")
+
+
+def test_a_handler_is_called_during_a_long_wait() -> None:
+    interrupts = Interrupts()
+    interrupts.handler = iter([False, False, True]).__next__
+    interrupts.instructions = 10
+
+    def wait_for_lock() -> Flow[None]:
+        yield Sleep(600)
+
+    sleeps: list[Sleep] = []
+    with pytest.raises(sqlite3.OperationalError, match=r"^interrupted$"):
+        sleeps.extend(islice(ProgressMonitor(interrupts).watch(wait_for_lock()), 100_000))
+
+    assert max(sleep.seconds for sleep in sleeps) < 1

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import sqlite3
+from tests.support.meter import measure
 from tests.support.sqlite3_comparison import Compare
 
 LONG = "é" * 600
@@ -111,3 +112,88 @@ def test_defensive_mode(compare: Compare) -> None:
     ):
         compare(methodcaller("execute", sql))
     compare(methodcaller("executescript", "UPDATE search_docsize SET sz = NULL"))
+
+
+def test_unknown_limit(compare: Compare) -> None:
+    assert compare(methodcaller("getlimit", 99))[0] == "ProgrammingError"
+
+
+def test_defensive_mode_allows_other_tables(compare: Compare) -> None:
+    compare(methodcaller("setconfig", standard.SQLITE_DBCONFIG_DEFENSIVE))
+
+    assert compare(methodcaller("execute", "DROP TABLE IF EXISTS missing")) == ([], [])
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("restrict", "script"),
+    [
+        (
+            methodcaller("setconfig", standard.SQLITE_DBCONFIG_DEFENSIVE),
+            "CREATE VIRTUAL TABLE more USING fts5(text); DELETE FROM more_data",
+        ),
+        (
+            methodcaller("setconfig", standard.SQLITE_DBCONFIG_DQS_DML, False),
+            'ALTER TABLE empty RENAME COLUMN a TO b; INSERT INTO log SELECT "a" FROM empty',
+        ),
+        (
+            methodcaller("setlimit", standard.SQLITE_LIMIT_LENGTH, 2000),
+            "UPDATE empty SET a = a || a",
+        ),
+    ],
+    ids=["defensive", "quotes", "length"],
+)
+def test_each_statement_of_a_script_is_checked(
+    compare: Compare, restrict: Any, script: str
+) -> None:
+    compare(methodcaller("execute", "INSERT INTO empty VALUES (?)", [LONG]))
+    compare(lambda connection: restrict(connection) and None)
+
+    error, _ = compare(methodcaller("executescript", script))
+
+    assert error in ("DataError", "OperationalError")
+    compare(methodcaller("execute", "SELECT * FROM empty, log ORDER BY what"))
+
+
+def test_script_cannot_return_too_long_a_value(compare: Compare) -> None:
+    compare(methodcaller("execute", "INSERT INTO empty VALUES (?)", [LONG]))
+    compare(lambda connection: connection.setlimit(standard.SQLITE_LIMIT_LENGTH, 1000) > 0)
+
+    assert compare(methodcaller("executescript", "DELETE FROM empty RETURNING a"))[0] == "DataError"
+
+
+def test_compared_values_are_checked_unless_they_may_match_an_index(compare: Compare) -> None:
+    index = "CREATE UNIQUE INDEX once ON log (what) WHERE length(what || '!')"
+    compare(methodcaller("execute", index))
+    compare(lambda connection: connection.setlimit(standard.SQLITE_LIMIT_LENGTH, 1000) > 0)
+
+    upsert = "INSERT INTO log VALUES ('9d') ON CONFLICT (what) WHERE length(what || '!') DO NOTHING"
+    assert compare(methodcaller("execute", upsert)) == ([], [])
+
+    for suffix, values in [("?", ["x" * 999]), (f"(SELECT '{'x' * 999}')", [])]:
+        sql = f"SELECT count(*) FROM log WHERE what || {suffix} = 'a'"
+        assert compare(methodcaller("execute", sql, values))[0] == "DataError"
+
+
+def test_a_long_concatenation_is_checked_once(connection: sqlite3.Connection) -> None:
+    connection.setlimit(standard.SQLITE_LIMIT_LENGTH, 1000)
+    sql = f"SELECT {' || '.join(['what'] * 100)} AS whole FROM log WHERE 0"
+
+    cost = measure(lambda: connection.execute(sql))
+
+    assert 0 < cost.bytes < 20 * len(sql)
+
+
+def test_a_write_can_lock_its_source_under_a_length_limit(connection: sqlite3.Connection) -> None:
+    connection.setlimit(standard.SQLITE_LIMIT_LENGTH, 1000)
+    locked = "SELECT id FROM customer WHERE id = '9d' FOR UPDATE"
+
+    cursor = connection.execute(f"UPDATE customer SET secret = id || '!' WHERE id IN ({locked})")
+
+    assert cursor.rowcount == 1
+
+
+def test_option_that_only_tunes_a_file_is_remembered(compare: Compare) -> None:
+    for enable in (True, False):
+        compare(methodcaller("setconfig", standard.SQLITE_DBCONFIG_ENABLE_QPSG, enable))
+        assert compare(methodcaller("getconfig", standard.SQLITE_DBCONFIG_ENABLE_QPSG)) is enable

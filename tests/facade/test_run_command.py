@@ -8,13 +8,15 @@ import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
 from pyrqlite import NotSupportedError
 from pyrqlite._cli.isolated_python import without_isolation
 from pyrqlite.sqlite3 import redirect
-from tests.facade.redirecting import WRITE, command, on_cluster, run
+from tests.facade.redirecting import WRITE, command, make_file, on_cluster, run
 from tests.support.servers import RunningServer
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs scripts and a POSIX shell")
@@ -185,3 +187,55 @@ def test_django_tests_end_without_a_warning(server: RunningServer) -> None:
     _, log = manage(server, "test")
     assert "Ran 1 test" in log
     assert "pyrqlite" not in log
+
+
+def start_dbshell(name: str) -> tuple[list[str], dict[str, str]]:
+    """Return the command line and the environment of the program that `dbshell` starts."""
+    client = pytest.importorskip("django.db.backends.sqlite3.client")
+    with mock.patch("subprocess.run") as start:
+        client.DatabaseClient(SimpleNamespace(settings_dict={"NAME": name})).runshell(["--bail"])
+    return start.call_args.args[0], start.call_args.kwargs["env"]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("", "?foreign_keys=off"),
+        ("?timeout=9", "?timeout=9&foreign_keys=off"),
+        ("?foreign_keys=on", "?foreign_keys=on"),
+    ],
+)
+def test_dbshell_has_the_defaults_of_the_sqlite3_program(
+    embedded_server: RunningServer, query: str, expected: str
+) -> None:
+    with redirect("app.db", embedded_server.url + query):
+        program, _ = start_dbshell("app.db")
+        local_program, _ = start_dbshell("local.db")
+
+    assert program[-4:] == ["shell", embedded_server.url + expected, "--mode=list", "--bail"]
+    assert local_program == ["sqlite3", "local.db", "--bail"]
+
+
+def test_dbshell_in_a_terminal_gets_the_current_password(embedded_server: RunningServer) -> None:
+    password = "old"
+    url = embedded_server.url.replace("//", "//ann@")
+
+    with (
+        redirect("app.db", url, password=lambda: password),
+        mock.patch.object(sys.stdout, "isatty", return_value=True),
+    ):
+        password = "new"
+        program, environment = start_dbshell("app.db")
+
+    assert "--mode=table" in program
+    assert environment["RQLITE_PASSWORD"] == "new"
+
+
+def test_dbshell_refuses_a_replaced_file(embedded_server: RunningServer) -> None:
+    content = make_file("other.db")
+
+    with redirect("app.db", embedded_server.url):
+        Path("app.db").write_bytes(content)
+        with pytest.raises(NotSupportedError, match="replaced or written"):
+            start_dbshell("app.db")

@@ -41,3 +41,18 @@ def test_values_after_for_update(connection: pyrqlite.sqlite3.Connection) -> Non
     sql = "DELETE FROM sale WHERE price IN (SELECT price FROM sale FOR UPDATE) AND price = ?"
     connection.execute(sql, [7])
     assert journal[-1] == sql.replace("?", "7")
+
+
+def test_explicit_begin_and_restricted_script(compare: Compare) -> None:
+    def journal_of(connection: Any) -> list[str]:
+        journal: list[str] = []
+        connection.setlimit(sqlite3.SQLITE_LIMIT_COLUMN, 100)
+        connection.set_trace_callback(journal.append)
+
+        connection.execute("BEGIN")
+        with suppress(sqlite3.ProgrammingError):
+            connection.execute("INSERT INTO log VALUES (?)", [object()])
+        connection.executescript("DELETE FROM log;DELETE FROM empty;")
+        return [sql.removesuffix(";") for sql in journal]
+
+    assert compare(journal_of) == ["BEGIN", "COMMIT", "DELETE FROM log", "DELETE FROM empty"]
