@@ -1,6 +1,8 @@
 """Use a local SQLite database as the oracle for parsing and evaluating SQL."""
 
 from collections.abc import Sequence
+from contextlib import closing
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -9,6 +11,10 @@ import apsw.ext
 
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
+
+# This stands for the syntax of a later SQLite, which the driver cannot parse.
+NEWER_SYNTAX = "UNDER SOME LATER CLAUSE"
+NEWER = "/* newer */"
 
 
 class _Arguments(Exception):
@@ -49,6 +55,26 @@ def query_details(database: apsw.Connection, sql: str) -> apsw.ext.QueryDetails:
 def schema_of(database: apsw.Connection) -> Schema:
     """Load a local database's schema using the driver's schema queries."""
     return schema_from_rows([database.execute(query).get for query in SCHEMA_QUERIES])
+
+
+def database_with(script: str) -> apsw.Connection:
+    """Return a new in-memory database that has run `script`."""
+    database = apsw.Connection(":memory:")
+    database.execute(script).fetchall()
+    return database
+
+
+def schema_from(script: str) -> Schema:
+    """Return the schema that `script` creates, with unknown syntax in place of each NEWER."""
+    with closing(database_with(script)) as database:
+        objects, *others = [database.execute(query).get for query in SCHEMA_QUERIES]
+    return schema_from_rows([objects.replace(NEWER, NEWER_SYNTAX), *others])
+
+
+def with_other_nocase(schema: Schema) -> Schema:
+    """Return the schema as it is on a server whose extension overrides NOCASE."""
+    tables = {name: replace(table, has_other_nocase=True) for name, table in schema.tables.items()}
+    return replace(schema, tables=tables)
 
 
 def time_at(milliseconds: int) -> datetime:

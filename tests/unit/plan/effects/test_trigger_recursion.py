@@ -6,9 +6,11 @@ from typing import Any
 import apsw
 import pytest
 
+from pyrqlite import NotSupportedError
+from pyrqlite._plan.effects.pragma_effects import RECURSION, refuse_recursive_drop
 from pyrqlite._plan.effects.trigger_recursion import recursive_trigger
 from pyrqlite._sql.statement import parse
-from tests.support.sqlite_oracle import schema_of
+from tests.support.sqlite_oracle import NEWER, schema_from, schema_of
 
 TABLES = """
 CREATE TABLE note (id INTEGER PRIMARY KEY, title, slug, n, loud AS (upper(slug)));
@@ -77,10 +79,17 @@ def test_update_of_other_rows_is_refused(where: str) -> None:
 
 @pytest.mark.every_case
 @pytest.mark.parametrize(
-    "when", ["new.n", "new.title IN ('A', 'C')", "new.n = old.n OR EXISTS (SELECT 1 FROM log)"]
+    "when",
+    [
+        "new.n",
+        "true",
+        "new.title IN ('A', 'C')",
+        "new.n = old.n OR EXISTS (SELECT 1 FROM log)",
+        "new.n IN log",
+    ],
 )
 def test_condition_that_is_no_comparison(when: str) -> None:
-    expected = "stamp" if "SELECT" in when else None
+    expected = "stamp" if "log" in when else None
 
     assert refused_trigger(script_for(when, f"n = 7 {OWN}", AUDIT)) == expected
 
@@ -99,6 +108,7 @@ def test_comparison_that_requires_no_change_is_refused(when: str) -> None:
         f"n = 7, id = 9 {OWN}",
         f"n = (SELECT count(*) FROM log) {OWN}",
         f"n = what FROM log {OWN}",
+        f"n = new.title IN log {OWN}",
     ],
 )
 def test_update_that_is_no_stamp_is_refused(update: str) -> None:
@@ -118,3 +128,28 @@ def test_update_that_is_no_stamp_is_refused(update: str) -> None:
 )
 def test_stamp_with_further_effects_is_refused(other: str) -> None:
     assert refused_trigger(script_for("new.n = old.n", f"n = 7 {OWN}", other)) == "stamp"
+
+
+def test_table_without_a_key_has_no_stamp():
+    script = script_for("new.n = old.n", "n = 7 WHERE title = new.title", "")
+
+    assert refused_trigger(script.replace(" PRIMARY KEY", "")) == "stamp"
+
+
+def test_stamp_with_unknown_syntax_is_refused():
+    schema = schema_from(script_for(f"new.n = old.n {NEWER}", f"n = 7 {OWN}", ""))
+
+    assert recursive_trigger(parse(WRITE), schema) == "stamp"
+
+
+def test_drop_whose_cascade_replaces_a_row_with_a_trigger_is_refused():
+    schema = schema_from(f"""{TABLES}
+        PRAGMA foreign_keys = ON;
+        CREATE TABLE folder (id INTEGER PRIMARY KEY);
+        CREATE TABLE page (folder REFERENCES folder ON DELETE CASCADE);
+        CREATE TRIGGER noted AFTER DELETE ON page BEGIN REPLACE INTO note (id) VALUES (1); END;
+        CREATE TRIGGER gone AFTER DELETE ON note BEGIN INSERT INTO log VALUES (old.id); END;
+    """)
+
+    with pytest.raises(NotSupportedError, match="dropping table folder"):
+        refuse_recursive_drop(parse("DROP TABLE folder"), schema, {RECURSION})
