@@ -229,7 +229,6 @@ class _Propagation:
         name = write.target.name.folded
         if self._may_resolve_volatile_collision(write, resolution):
             self.columns.add((name, None))
-            self._add_changes(changes_of(write, resolution))
         if not inputs:
             return
 

@@ -148,7 +148,7 @@ def _given_values(
             table = schema.table(trigger.table)
         case _:
             return []
-    if table is None or insert.target.name.folded != fold(table.name):
+    if table is None:
         return []
 
     values = list(values_for({name.folded}, insert, table))

@@ -37,11 +37,10 @@ def alias_edits(query: tree.Query, alias: str) -> list[Edit]:
 
     A line of a plan names only the table or alias, which several subqueries often share.
     """
-    sources = query.select.from_.sources if query.select and query.select.from_ else []
-    if len(sources) != 1 or not isinstance(sources[0].relation, tree.TableRef):
+    if query.select is None or query.select.from_ is None:
         return []
 
-    [source] = sources
+    [source] = query.select.from_.sources
     if source.alias:
         edits = [Edit(source.alias.start, source.alias.stop, alias)]
     else:
