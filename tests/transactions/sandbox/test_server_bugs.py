@@ -58,7 +58,12 @@ FOR_SERVER = [
     (TOUCH, "SELECT group_concat(name) OVER (ORDER BY id ROWS 1 PRECEDING) > ',' FROM tag"),
     (TOUCH, "SELECT (SELECT sum(day) FROM post), row_number() OVER () FROM tag"),
     (TOUCH, "SELECT j.key, path FROM tag, json_tree('{\"a\":[1,[2]]}', '$.a[1]') j"),
+    (TOUCH, "SELECT j.key, path FROM tag, json_tree('{\"a\":[1,[2]]}', '$.a' || '[1]') j"),
     ("UPDATE account SET points = 1", FRAME.format("DESC RANGE", 0.1, 0.2)),
+    (
+        "UPDATE account SET points = 1",
+        "SELECT count(*) OVER (w RANGE 0.1 PRECEDING) FROM account WINDOW w AS (ORDER BY raw DESC)",
+    ),
 ]
 FOR_SANDBOX = [
     ("DELETE FROM tag WHERE id IN (SELECT tag FROM post)", "SELECT id FROM tag"),
@@ -70,6 +75,7 @@ FOR_SANDBOX = [
     ("UPDATE tag SET name = 'INF', is_used = id + 1", "SELECT name, is_used * 2 FROM tag"),
     (f"{UPSERT} price = excluded.price", "SELECT price FROM item"),
     (TOUCH, "SELECT j.key, path FROM tag, json_tree('{\"a\":[1,[2]]}', '$.a') j"),
+    (TOUCH, "SELECT (SELECT count(*) FROM post), row_number() OVER () FROM tag"),
     ("UPDATE account SET points = 1", FRAME.format("RANGE", 0.1, 0.2)),
     ("UPDATE account SET points = 1", FRAME.format("DESC ROWS", 1, 1)),
 ]

@@ -3,10 +3,11 @@
 import apsw
 import pytest
 
-from pyrqlite._plan.version_dependence import version_dependence
+from pyrqlite._plan.binding.statement_shape import runs_stored_sql
+from pyrqlite._plan.version_dependence import changes_constraint, version_dependence
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse
-from tests.support.sqlite_oracle import schema_of
+from tests.support.sqlite_oracle import NEWER_SYNTAX, schema_of
 
 pytestmark = pytest.mark.every_case
 DDL = """
@@ -41,6 +42,7 @@ DDL = """
     CREATE TRIGGER early BEFORE UPDATE OF count ON line WHEN new.total BEGIN SELECT 1; END;
     CREATE TRIGGER late AFTER UPDATE ON line BEGIN INSERT INTO log VALUES (new.total); END;
     CREATE TRIGGER former BEFORE UPDATE ON line BEGIN INSERT INTO log VALUES (old.total + new.price); END;
+    CREATE TRIGGER swept BEFORE UPDATE ON line BEGIN DELETE FROM log WHERE n < 0; END;
     CREATE TRIGGER made BEFORE INSERT ON line BEGIN INSERT INTO log VALUES (new.total); END;
 """
 ACCEPTED = [
@@ -58,6 +60,8 @@ ACCEPTED = [
     "INSERT INTO log SELECT coalesce(max(id), 0) + 1 FROM post",
     "UPDATE post SET day = date(day, 'start of month', 'weekday 0'), body = format('%%j %d', 1)",
     "INSERT INTO log SELECT body FROM post ORDER BY day, id",
+    "INSERT INTO log SELECT 1 UNION ALL SELECT 2",
+    "UPDATE log SET n = column2 FROM (VALUES (1, 2)) AS _pyrqlite_rows WHERE log.rowid = column1",
     "UPDATE line SET note = ?",
     "INSERT INTO line (price) VALUES (?)",
     "INSERT INTO rent VALUES (?, ?)",
@@ -83,6 +87,13 @@ REFUSED = {
     "DELETE FROM author WHERE id IN (SELECT row_number() OVER () FROM post)": "in an order",
     "INSERT INTO author (id) SELECT id FROM post": "in an order",
     "INSERT INTO search (body) SELECT body FROM post": "in an order",
+    "INSERT INTO search SELECT body, day FROM post": "in an order",
+    "REPLACE INTO search (rowid, body) SELECT 1, n FROM log": "in an order",
+    "INSERT INTO log (rowid, n) SELECT id, body FROM post": "in an order",
+    "INSERT INTO names (id) SELECT id FROM post": "in an order",
+    "DELETE FROM author WHERE id IN (SELECT id + max(author) FROM post)": "in an order",
+    "DELETE FROM author WHERE (id, name) IN (SELECT * FROM names GROUP BY name)": "in an order",
+    "WITH t AS (SELECT n FROM log) UPDATE log SET n = (SELECT max(n) FROM t)": "in an order",
     "DELETE FROM names": "in an order",
 }
 
@@ -115,6 +126,7 @@ def test_refused(schema: Schema, sql: str, reason: str) -> None:
         ("DELETE FROM folder WHERE id = 2", False),
         ("UPDATE owner SET id = 2 WHERE id = 1", False),
         ("REPLACE INTO owner VALUES (1)", False),
+        ("UPDATE OR REPLACE share SET rowid = 2", False),
     ],
 )
 def test_changed_parents(sql: str, is_refused: bool) -> None:
@@ -127,3 +139,10 @@ def test_changed_parents(sql: str, is_refused: bool) -> None:
     """)
     reason = version_dependence(parse(sql), schema_of(database)).reason([])
     assert (reason is not None) == is_refused
+
+
+def test_unknown_form_of_alter_table_is_not_taken_for_a_constraint():
+    statement = parse(f"ALTER TABLE log {NEWER_SYNTAX}")
+
+    assert not changes_constraint(statement)
+    assert not runs_stored_sql(statement, has_foreign_keys=True)

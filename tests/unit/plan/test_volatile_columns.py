@@ -15,7 +15,7 @@ from pyrqlite._plan.volatile_columns import (
 )
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse
-from tests.support.sqlite_oracle import schema_of
+from tests.support.sqlite_oracle import NEWER, NEWER_SYNTAX, schema_from, schema_of
 
 pytestmark = pytest.mark.every_case
 
@@ -27,6 +27,7 @@ TABLES = """
     CREATE TABLE copy (value, at DEFAULT (random()));
     CREATE TABLE counter (n NOT NULL DEFAULT 0, at NOT NULL DEFAULT (random()));
     CREATE VIEW stamps AS SELECT stamp FROM item;
+    CREATE VIEW days AS SELECT date(n) AS day FROM item;
     CREATE VIRTUAL TABLE search USING fts5(body);
 """
 EVENT = parse("INSERT INTO event (note) VALUES ('a')")
@@ -54,6 +55,7 @@ def columns(names: str) -> VolatileColumns:
         ("INSERT INTO copy (value) VALUES (1)", "", "copy.at"),
         ("INSERT INTO copy VALUES ((SELECT stamp FROM stamps), 0)", "item.stamp", "copy.value"),
         ("INSERT INTO copy VALUES ((SELECT stamp FROM stamps), 0)", "item.n", ""),
+        ("INSERT INTO copy VALUES ((SELECT day FROM days), 0)", "", "copy.value"),  # n may be 'now'
         ("INSERT INTO copy VALUES (new.note, 0)", "event.note", "copy.value"),
         ("INSERT INTO counter VALUES (new.note, new.note)", "", ""),
         ("INSERT OR REPLACE INTO counter VALUES (new.note, new.note)", "", "counter.at"),
@@ -115,6 +117,18 @@ def test_raise_that_depends_on_a_volatile_value(
     schema = schema_with(f"SELECT RAISE(ABORT, 'no') WHERE {condition}", when)
 
     assert decides_outcome(EVENT, schema, columns(volatile)) is is_decided
+
+
+def test_write_to_a_table_with_volatile_rows_has_a_volatile_outcome():
+    assert decides_outcome(EVENT, schema_with(), columns("event"))
+
+
+def test_unknown_syntax_may_have_a_volatile_outcome():
+    trigger = f"CREATE TRIGGER logged AFTER INSERT ON event {NEWER} BEGIN SELECT 1; END"
+    write = parse(f"DELETE FROM event {NEWER_SYNTAX}")
+
+    assert decides_outcome(write, schema_with(), columns("item.stamp"))
+    assert decides_outcome(EVENT, schema_from(TABLES + trigger), columns("item.stamp"))
 
 
 def test_raise_after_a_step_that_uses_a_volatile_table() -> None:

@@ -1,5 +1,7 @@
 """The planner that a process shares survives interrupts, other callers and server extensions."""
 
+import json
+
 import apsw
 import pytest
 
@@ -14,7 +16,7 @@ from pyrqlite._sql.planner_statistics import Statistics
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
 from tests.support.interrupts import interrupts, switches
-from tests.support.sqlite_oracle import schema_of
+from tests.support.sqlite_oracle import schema_from, schema_of
 
 DATABASE = apsw.Connection(":memory:")
 DATABASE.create_scalar_function("server_function", lambda *_: 0, deterministic=True)
@@ -54,6 +56,35 @@ def test_correlated_query_with_an_automatic_index_is_not_sorted() -> None:
     plan = WritePlan(update, schema_of(database))
     assert plan.in_scan_order([()], server).has_open_ties
     assert not plan.in_scan_order([()], ServerPlanner()).has_open_ties
+
+
+@pytest.mark.parametrize(
+    ("query", "tie_breaker"),
+    [
+        (
+            "SELECT name, age, note FROM player WHERE kind = team.kind ORDER BY age + 0",
+            "player.name",
+        ),
+        ("SELECT * FROM rival WHERE kind = team.kind ORDER BY age + 0", "rival.name"),
+        ("SELECT name, 1, 2 FROM player WHERE kind = team.kind UNION ALL SELECT 1, 2, 3", None),
+    ],
+)
+def test_automatic_index_breaks_the_ties_of_a_sorted_query(query, tie_breaker):
+    schema = schema_from("""
+        CREATE TABLE team (kind, a, b, c);
+        CREATE TABLE player (kind, name, age, note);
+        CREATE TABLE rival (kind, name, age);
+    """)
+    rows = [[table, None, "900"] for table in ("team", "player", "rival")]
+    update = WritePlan(parse(f"UPDATE team SET (a, b, c) = ({query})"), schema)
+
+    plan = update.in_scan_order([()], ServerPlanner(Statistics(json.dumps(rows))))
+
+    text = plan.constants.statement.text.replace('"', "")
+    if tie_breaker is None:
+        assert text == update.statement.text
+    else:
+        assert f"ORDER BY age + 0, {tie_breaker}," in text
 
 
 def test_new_statistics_change_the_order() -> None:

@@ -13,6 +13,7 @@ TABLES = """
     CREATE TABLE job (id INTEGER PRIMARY KEY, n);
     CREATE TABLE uuid (id TEXT PRIMARY KEY, n);
     CREATE TABLE caseless (id TEXT COLLATE NOCASE, n, PRIMARY KEY (id COLLATE BINARY));
+    CREATE TABLE email (id TEXT, n, PRIMARY KEY (id COLLATE NOCASE));
     CREATE TABLE watched (n);
     CREATE TABLE audit (n);
     CREATE VIRTUAL TABLE search USING fts5(body);
@@ -38,6 +39,8 @@ TABLES = """
         ("UPDATE job SET n = 1 WHERE id = job.n", "PLAN"),
         ("UPDATE job SET n = audit.n FROM audit WHERE id = ?", "PLAN"),
         ("DELETE FROM job WHERE id = ? AND n ->> 'a' = 1", "PLAN"),
+        ("UPDATE job SET n = 1 WHERE id = n", "PLAN"),
+        ("DELETE FROM email WHERE id = ?", "PLAN"),
         ("DELETE FROM caseless WHERE id = ?", "PLAN"),
         ("INSERT INTO audit SELECT name FROM sqlite_schema", "CATALOG"),
         ("INSERT INTO watched VALUES (1)", "TABLE"),
@@ -57,6 +60,7 @@ def test_with_a_schema(sql: str, use: str) -> None:
         ("INSERT INTO job SELECT * FROM uuid", "PLAN"),
         ("INSERT INTO job VALUES (1, (SELECT n FROM uuid))", "PLAN"),
         ("UPDATE job SET n = 1 WHERE id = ?", "PLAN"),
+        ("INSERT INTO sqlite_stat1 VALUES ('job', NULL, '9')", "TABLE"),
     ],
 )
 def test_user_who_cannot_read_the_schema(sql: str, use: str) -> None:

@@ -289,3 +289,13 @@ def test_columns_that_cannot_be_inferred(sql: str) -> None:
     connection.execute(TABLES)
     schema = schema_from_rows([connection.execute(query).get for query in SCHEMA_QUERIES])
     assert known_columns(parse(sql), schema) is None
+
+
+@pytest.mark.parametrize("length", [1, 50_000])
+def test_replacement_character_is_read_again_as_bytes(length):
+    column = f'["{"a" * length}\ufffd"]'
+
+    with pytest.raises(WrongForm) as raised:
+        unpack_columns([column], [("body", "text")])
+
+    assert raised.value.packing == HEX
