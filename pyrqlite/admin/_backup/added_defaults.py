@@ -36,11 +36,16 @@ def read_defaults_as_written(database: apsw.Connection) -> None:
 def _with_quoted_defaults(sql: str) -> str:
     edits = []
     for column in Table("", "table", sql).definition.walk(tree.ColumnDefinition):
-        if column.type is None or affinity_of(column.type.words) != "TEXT":
-            continue
-
         for default in column.walk(tree.Default):
+            # SQLite reads the literal with the type of the innermost CAST, if there is one.
+            declared = column.type
             value = tree.unwrap(default.value)
+            while isinstance(value, tree.Cast):
+                declared = value.type
+                value = tree.unwrap(value.operand)
+            if declared is None or affinity_of(declared.words) != "TEXT":
+                continue
+
             sign = ""
             number = value
             if isinstance(value, tree.Unary) and value.operator in ("+", "-"):
