@@ -200,7 +200,7 @@ def changed_settings(steps: Iterable[Step]) -> set[str]:
     names = set()
     for step in steps:
         statement = step.statement
-        if statement.kind is StatementKind.PRAGMA and isinstance(statement.tree, tree.Pragma):
-            if pragma_kind(statement) is not PragmaKind.READ:
-                names.add(pragma_name(statement))
-    return names & _RESTORABLE
+        name = pragma_name(statement)
+        if name in _RESTORABLE and pragma_kind(statement) is not PragmaKind.READ:
+            names.add(name)
+    return names
