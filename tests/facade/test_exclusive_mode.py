@@ -188,3 +188,37 @@ def test_an_exit_releases_the_lock(server: RunningServer, connection: sqlite3.Co
     )
     subprocess.run([sys.executable, "-c", program], check=True)
     assert query(connection, "SELECT * FROM _pyrqlite_tickets") == []
+
+
+def test_the_holder_of_the_database_lock_does_not_wait(instances: Pair) -> None:
+    first, second = instances
+    first.executescript("DELETE FROM log")
+    second.executescript("PRAGMA locking_mode = NORMAL; PRAGMA busy_timeout = 60000")
+    second.execute("BEGIN IMMEDIATE")
+
+    with pytest.raises(sqlite3.OperationalError, match="database is locked") as caught:
+        second.execute(EXCLUSIVE)
+    assert not hasattr(caught.value, "__notes__")  # a timeout would be explained
+
+
+def test_a_connection_that_has_become_read_only_takes_no_lock(instances: Pair) -> None:
+    first, second = instances
+    first.execute("PRAGMA locking_mode = NORMAL")
+    first.execute("INSERT INTO log VALUES (1)")
+    first.execute("PRAGMA query_only = ON")
+    first.execute(EXCLUSIVE)
+    first.rollback()
+
+    second.executescript("DELETE FROM log")
+    assert query(first, "SELECT * FROM log") == []
+
+
+def test_a_lock_that_the_process_has_dropped_is_taken_again(instances: Pair) -> None:
+    """A forked child has its parent's connections, but none of their tickets."""
+    first, second = instances
+    first.executescript("DELETE FROM log")
+    first._session.database.locks.remove(first._session.state.exclusive_ticket)
+
+    first.executescript("DELETE FROM log")
+    with pytest.raises(sqlite3.OperationalError, match="database is locked"):
+        second.executescript("DELETE FROM log")

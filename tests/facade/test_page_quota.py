@@ -60,3 +60,9 @@ def test_a_full_database_can_shrink_and_reuse_pages(connection: sqlite3.Connecti
 def test_the_largest_quota_costs_nothing(connection: sqlite3.Connection) -> None:
     connection.execute("PRAGMA max_page_count = 2147483646")
     assert measure(lambda: connection.executescript("DELETE FROM log")).entries == 1
+
+
+def test_a_failed_write_reports_its_own_error(compare: Compare) -> None:
+    compare(methodcaller("execute", "PRAGMA max_page_count = 100"))
+    write = methodcaller("executescript", "INSERT INTO log VALUES (json('{'))")
+    assert compare(write) == ("OperationalError", "malformed JSON")

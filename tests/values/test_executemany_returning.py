@@ -55,6 +55,7 @@ BATCHES = {
         "INSERT OR IGNORE INTO note VALUES (?, ?) RETURNING body",
         [(1, "a"), (1, "b"), (2, "c")],
     ),
+    "no parameters": ("UPDATE star SET size = size + 1 RETURNING size", [(), ()]),
     "no clause": ("UPDATE star SET size = 7 WHERE size = ? -- comment", [(2,), (9,), (3,)]),
 }
 

@@ -416,3 +416,8 @@ def test_names_show_the_statement_as_written() -> None:
             for _ in range(3):
                 columns = runner.cursor_result(sql, (value,) * sql.count("?")).columns or []
                 assert [name for name, _ in columns] == names
+
+
+def test_misspelled_option_is_named_among_valid_ones() -> None:
+    with pytest.raises(TypeError, match="unknown statement option 'timout'"):
+        options_of(session(), level="weak", timout=1)

@@ -1,4 +1,4 @@
-"""A turn waits for another turn's running call, unless it is nested inside that call."""
+"""A turn waits for another turn only while that wait can succeed."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -36,3 +36,64 @@ def test_call_of_another_thread_waits() -> None:
 
     with ThreadPoolExecutor(1) as pool:
         assert pool.submit(waits_to_see, queues).result()
+
+
+def holder_of(queues: RowQueues, is_alive: bool = True) -> Turn:
+    """Return a turn that has seen the rows, and is between two calls."""
+    turn = Turn(queues, owner=queues, is_alive=lambda: is_alive)
+    turn.join(ROWS, ("UPDATE account SET n = 0 RETURNING n", 0))
+    assert list(turn.see(ROWS, timeout=None)) == []
+    turn.end_call()
+    return turn
+
+
+@pytest.mark.parametrize("is_alive", [False, True])
+def test_closed_connection_is_not_awaited(is_alive: bool) -> None:
+    queues = RowQueues()
+    holder_of(queues, is_alive)
+
+    assert waits_to_see(queues) is is_alive
+
+
+def test_call_of_an_expired_turn_is_not_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
+    queues = RowQueues()
+    holder = holder_of(queues)
+    monkeypatch.setattr(row_turns, "monotonic", lambda: 3.0)
+    holder.begin_call()
+
+    with ThreadPoolExecutor(1) as pool:
+        assert not pool.submit(waits_to_see, queues).result()
+
+
+def test_own_connection_is_awaited_while_another_thread_uses_it() -> None:
+    queues = RowQueues()
+    holder = holder_of(queues)
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(holder.begin_call).result()
+
+    assert waits_to_see(queues)
+
+
+def test_turn_that_has_ended_stops_waiting() -> None:
+    # As when another thread rolls the waiting transaction back.
+    queues = RowQueues()
+    holder_of(queues)
+    assert waits_to_see(queues)
+    waiter = Turn(queues, owner=queues, is_alive=lambda: True)
+    waiter.join(ROWS, ("UPDATE account SET n = 1 RETURNING n", 0))
+    flow = waiter.see(ROWS, timeout=None)
+    next(flow)
+
+    waiter.end()
+
+    assert next(flow, None) is None
+
+
+def test_only_recent_contended_statements_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(row_turns, "_REMEMBERED_STATEMENTS", 2)
+    queues = RowQueues()
+    statements = [f"UPDATE account SET n = {number}" for number in range(3)]
+    for sql in statements:
+        queues.record_rival(sql)
+
+    assert list(map(queues.take_locked_run, statements)) == [False, True, True]

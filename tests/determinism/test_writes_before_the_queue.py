@@ -1,0 +1,80 @@
+"""A queue reports no errors, so a write is checked before it is queued, or is sent directly."""
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection, DatabaseError, NotSupportedError, OperationalError
+from pyrqlite.hooks.sqlite3_hooks import expect_foreign_key_hook
+from rqlite_embedded import EmbeddedServer, Options
+from tests.support.client_fixtures import connect, other  # noqa: F401
+from tests.support.clients import Connect, count_requests, query
+from tests.support.io_modes import sync_only
+from tests.support.rqlited import User, write_users
+from tests.support.write_queue import write_by_queue
+
+io_mode = sync_only
+
+
+@pytest.fixture
+def schema_script() -> str:
+    return """
+        CREATE TABLE author (id INTEGER PRIMARY KEY, name);
+        CREATE TABLE book (author REFERENCES author ON DELETE CASCADE);
+        INSERT INTO author VALUES (1, 'Ann');
+        INSERT INTO book VALUES (1);
+    """
+
+
+def test_delete_that_would_leave_an_orphan_fails(other: Connection) -> None:  # noqa: F811
+    expect_foreign_key_hook(other)
+    with pytest.raises(DatabaseError, match="foreign"):
+        other.execute("DELETE FROM author", queue=True)
+
+    sent = count_requests(other)
+    other.execute("INSERT INTO author VALUES (2, 'Bo')", queue=True)
+    assert "queue" in sent.requests[-1].parameters
+
+    write_by_queue(other, "UPDATE author SET name = 'Cy' WHERE id = 2")
+    assert query(other, "SELECT name FROM author") == [("Ann",), ("Cy",)]
+
+
+def test_null_key_is_checked_after_a_given_key(other: Connection) -> None:  # noqa: F811
+    insert = "INSERT INTO author VALUES (?, 'Bo')"
+    write_by_queue(other, insert, [2**63 - 1])
+
+    with pytest.raises(NotSupportedError, match="largest"):
+        other.execute(insert, [None], queue=True)
+
+
+def test_database_name_is_stored_once(connect: Connect) -> None:  # noqa: F811
+    connection = connect(autocommit=True, name="shop")
+    write_by_queue(connection, "INSERT INTO book VALUES (1)")
+
+    sent = count_requests(connection)
+    write_by_queue(connection, "INSERT INTO book VALUES (1)")
+    writes = [request for request in sent.requests if request.path == "/db/execute"]
+    assert all("queue" in request.parameters for request in writes)
+
+
+def test_write_with_for_update_respects_the_database_lock(tmp_path: Path) -> None:
+    """With authentication, a queued write is sent directly."""
+    users = write_users([User("owner", "secret", ("all",))], tmp_path)
+    options = {"user": "owner", "password": "secret", "autocommit": True, "lock_timeout": 0}
+    with (
+        EmbeddedServer(None, Options(auth=str(users))) as server,
+        closing(pyrqlite.connect(server.url, **options)) as holder,
+        closing(pyrqlite.connect(server.url, **options)) as worker,
+    ):
+        holder.executescript(
+            "CREATE TABLE job (id INTEGER PRIMARY KEY); INSERT INTO job VALUES (1)"
+        )
+        holder.execute("BEGIN IMMEDIATE")
+
+        with pytest.raises(OperationalError, match="database is locked"):
+            worker.execute(
+                "DELETE FROM job WHERE id IN (SELECT id FROM job FOR UPDATE)", queue=True
+            )
+        holder.rollback()
