@@ -129,14 +129,14 @@ def affected_foreign_keys(
     """
     transaction = connection._session.transaction
     schema = connection._session.database.schema_cache.schema
-    if transaction is None or schema is None or transaction.log.changes_schema:
+    if transaction is None or schema is None:
         return None
 
     writes = transaction.log.writes
     if sum(max(write.rowcount, 1) for write in writes) < min_rows:
         return None
     if not all(write.is_in_sandbox and write.has_known_tables for write in writes):
-        return None  # A query would need a dry run, just like the PRAGMA.
+        return None  # A query would need a dry run, just like the PRAGMA. DDL has unknown tables.
 
     written: set[str] = set()
     for write in writes:

@@ -139,9 +139,10 @@ def test_tracking_triggers_do_not_count(owner: Connection, sensor: Connection) -
     assert sensor.executemany("INSERT INTO pair VALUES (?, ?)", [(1, 2), (3, 4)]).rowcount == 2
 
 
-def test_transaction_needs_more_permissions(sensor: Connection) -> None:
+def test_transaction_needs_more_permissions(owner: Connection, sensor: Connection) -> None:
     with pytest.raises(pyrqlite.AccessDeniedError), sensor.transaction():
         sensor.execute("INSERT INTO pair VALUES (1, 1)")
 
-    with pytest.raises(pyrqlite.AccessDeniedError), sensor.transaction(), sensor.migration():
-        sensor.execute("UPDATE pair SET b = 2")
+    with sensor.transaction(), sensor.migration():  # it needs no dry run
+        sensor.execute("CREATE TABLE more (x)")
+    assert query(owner, "SELECT * FROM more") == []

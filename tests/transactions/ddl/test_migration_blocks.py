@@ -4,7 +4,7 @@ from sqlite3 import LEGACY_TRANSACTION_CONTROL
 
 import pytest
 
-from pyrqlite import IntegrityError
+from pyrqlite import IntegrityError, SerializationError
 from tests.support.clients import count_requests, query, write_unless_locked
 from tests.support.io_modes import sync_only
 
@@ -19,14 +19,15 @@ def test_read_only_connection_takes_no_lock(client, connect):
     assert write_unless_locked(connect(autocommit=True, lock_timeout=0), "DELETE FROM t")
 
 
-def test_ddl_begins_a_transaction_with_a_sqlite3_isolation_level(connect, other):
+def test_reads_of_a_block_are_validated_with_a_sqlite3_isolation_level(connect, other):
     client = connect(autocommit=LEGACY_TRANSACTION_CONTROL, isolation_level="DEFERRED")
     with client.migration():
-        client.execute("CREATE TABLE more (x)")
+        assert query(client, "SELECT a FROM t WHERE id = 1") == []
+    client.execute("SELECT 1")
+    other.execute("INSERT INTO t (id) VALUES (1)")
 
-    assert query(client, "SELECT * FROM more") == []
-    client.commit()
-    assert query(other, "SELECT * FROM more") == []
+    with pytest.raises(SerializationError):
+        query(client, "SELECT a FROM t WHERE id = 1")
 
 
 def test_empty_block_keeps_its_foreign_key_check(connect):

@@ -258,8 +258,8 @@ def test_error_of_a_full_text_index_is_validated(client: Connection, other: Conn
 
 def test_only_locked_rows_are_checked(connect: Connect, server: RunningServer) -> None:
     client = connect(isolation_level="READ COMMITTED")
-    query(client, "SELECT id FROM job WHERE id = 1 FOR UPDATE")
-    assert query(client, "SELECT count(owner) FROM job WHERE id = 1") == [(0,)]
+    query(client, "SELECT id FROM job WHERE id IN (1, 3, 9) FOR UPDATE")
+    assert query(client, "SELECT DISTINCT owner FROM job WHERE id IN (1, 3)") == [(None,)]
     assert query(client, "SELECT owner FROM job WHERE id = 2") == [(None,)]
     client.execute(LOG)
 

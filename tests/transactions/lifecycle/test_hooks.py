@@ -17,6 +17,7 @@ from pyrqlite.hooks import (
 )
 from tests.support.clients import count_requests, query
 from tests.support.io_modes import sync_only
+from tests.support.mirrored import marks
 from tests.support.simulated_processes import as_process
 
 io_mode = sync_only
@@ -165,12 +166,16 @@ def test_only_a_sqlite3_connection_hides_internal_tables(client):
 
     sqlite3_hooks.use_sqlite3_interface(client)
     assert "_pyrqlite" in sqlite3_hooks.without_internal_tables(client, names, ())
-    for sql in (NAME, "SELECT name FROM shop WHERE id IN (?, ?)", b"SELECT 1"):
-        assert sqlite3_hooks.without_internal_tables(client, sql, (1, 2)) == sql
+    among = f" WHERE name IN {marks(200)}"
+    values = ["a"] * 200
+    assert "_pyrqlite" in sqlite3_hooks.without_internal_tables(client, names + among, values)
+    for sql in (NAME, NAME + among, b"SELECT 1"):
+        assert sqlite3_hooks.without_internal_tables(client, sql, values) == sql
 
 
-def test_reflection_key_changes_with_each_step_of_a_migration(client):
+def test_reflection_key_changes_with_each_step_of_a_migration(client, other):
     assert migration_hooks.last_migration_step(client) is None
+    client.execute(NAME)
     client.execute("CREATE TABLE first (x)")
     assert migration_hooks.last_migration_step(client) is None
 
@@ -180,7 +185,9 @@ def test_reflection_key_changes_with_each_step_of_a_migration(client):
         second = migration_hooks.last_migration_step(client)
     assert len({None, first, second}) == 3
 
-    client.commit()
+    other.execute(RENAME)
+    with pytest.raises(SerializationError):
+        client.commit()
     assert not migration_hooks.reflects_on_copy(client)
 
 

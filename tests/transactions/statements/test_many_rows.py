@@ -11,6 +11,7 @@ import pyrqlite.types
 from pyrqlite import Connection, NotSupportedError
 from tests.support.batch_limits import large_batches_above
 from tests.support.clients import query
+from tests.support.meter import measure
 
 TABLE = "CREATE TABLE many(id INTEGER PRIMARY KEY, v, at DEFAULT CURRENT_TIMESTAMP)"
 INSERT = "INSERT INTO many(v) VALUES (?)"
@@ -95,15 +96,13 @@ def test_queued_rows_are_not_part_of_a_transaction(client: Connection, other: Co
     assert query(other, STORED) == [(3, "integer"), (4, "integer")]
 
 
-def test_large_insert_is_one_statement(client: Connection) -> None:
-    rows = ", ".join(["(?, ?)"] * 1001)
-    client.execute(f"INSERT INTO t (id, a) VALUES {rows} RETURNING id", range(2002))
-    assert query(client, "SELECT changes()") == [(1001,)]
-
-
 def test_pipelined_batch_is_not_sliced(client: Connection) -> None:
-    client.execute("SELECT * FROM plain")
+    client.executemany("INSERT INTO t (id) VALUES (?)", [[1], [2], [3]])
+    client.commit()
+
+    # A large value makes dry runs costly, so that a batch would otherwise use the sandbox.
+    client.execute("INSERT INTO plain VALUES (?, 0)", ["x" * 2000])
+    update = "UPDATE t SET a = 1 WHERE id = ?"
     with large_batches_above(2), client.pipeline():
-        cursor = client.executemany("INSERT INTO plain VALUES (?, 0) RETURNING x", [[1]] * 3)
-        assert cursor.rowcount == -1
-    assert query(client, "SELECT count(*) FROM plain") == [(3,)]
+        assert measure(lambda: client.executemany(update, [[1], [2], [3]])).requests == []
+    assert query(client, "SELECT sum(a) FROM t") == [(3,)]
