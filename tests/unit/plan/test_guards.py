@@ -6,6 +6,8 @@ import pytest
 from pyrqlite._plan.guards.largest_key import assert_keys_left, chosen_keys
 from pyrqlite._plan.guards.skipped_actions import orphan_watches
 from pyrqlite._plan.guards.unseen_schema import unseen_schema_guard
+from pyrqlite._plan.plan import WritePlan
+from pyrqlite._plan.write_guards import NO_GUARDS, is_guard_error
 from pyrqlite._sql.statement import parse
 from tests.support.sqlite_oracle import (
     NEWER_SYNTAX,
@@ -114,3 +116,44 @@ def test_table_without_rowid_is_not_asked_for_the_keys_of_an_index():
     """)
 
     assert assert_keys_left("search", schema) is None
+
+
+LAST = 2**63 - 1
+ADD = "INSERT INTO item (n) VALUES (1)"
+PLACE = "INSERT INTO place (id, low, high) VALUES ({}, 0, 1)"
+FILL = f"INSERT INTO item VALUES ({LAST}, 0)"
+
+
+@pytest.mark.parametrize(
+    ("writes", "is_refused"),
+    [
+        ([ADD, ADD, "DELETE FROM item"], False),
+        ([ADD, FILL], False),
+        ([FILL, "DELETE FROM item", ADD], False),
+        ([FILL, ADD], True),
+        ([FILL, ADD, "UPDATE log SET n = 1"], True),
+        ([FILL, ADD, f"DELETE FROM item WHERE id = {LAST}"], True),
+        ([FILL, ADD, "DROP TABLE item"], True),
+        ([FILL, "REPLACE INTO item (n) VALUES (0)"], True),
+        ([PLACE.format(LAST), PLACE.format(5)], False),
+        ([PLACE.format(LAST), PLACE.format("NULL")], True),
+    ],
+)
+def test_request_fails_if_sqlite_chooses_a_random_key(writes, is_refused):
+    database = database_with("""
+        CREATE TABLE item (id INTEGER PRIMARY KEY, n UNIQUE ON CONFLICT IGNORE);
+        CREATE TABLE log (n);
+        CREATE VIRTUAL TABLE place USING rtree(id, low, high);
+    """)
+    schema = schema_of(database)
+
+    guards = NO_GUARDS
+    request = []
+    for sql in writes:
+        plan = WritePlan(parse(sql), schema)
+        guards = guards.next(plan, plan.chosen_keys.possible([()]), is_replayed=False)
+        request += [*guards.statements, sql]
+
+    error = error_of(database, [*request, *guards.closing])
+    assert bool(error) is is_refused
+    assert is_guard_error(error) is is_refused

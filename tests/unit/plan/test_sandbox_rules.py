@@ -4,6 +4,7 @@ import pytest
 
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.sandboxing.index_steps import failing_triggers
+from pyrqlite._plan.sandboxing.json_subtypes import may_nest_stored_values
 from pyrqlite._plan.sandboxing.numeric_operands import numeric_operands
 from pyrqlite._plan.sandboxing.sandbox_plan import plan_on_new_tables
 from pyrqlite._plan.sandboxing.supported_sql import (
@@ -95,3 +96,33 @@ def test_rounding_on_which_versions_disagree(arguments, is_supported):
 def test_blob_is_rounded_like_its_text():
     assert is_supported_rounding(b"0.5")
     assert not is_supported_rounding(str(BELOW_HALF).encode())
+
+
+NEST = "INSERT INTO log VALUES (json_array(new.data))"
+
+
+@pytest.mark.parametrize(
+    ("column", "trigger", "may_nest"),
+    [
+        ("extra", "AFTER UPDATE ON item BEGIN SELECT new.data; END", False),
+        ("extra CHECK (json_array(data) <> '')", "AFTER DELETE ON log BEGIN SELECT 1; END", True),
+        ("extra AS (json_array(data))", "AFTER DELETE ON log BEGIN SELECT 1; END", True),
+        ("extra CHECK (json_array(extra) <> '')", "AFTER DELETE ON log BEGIN SELECT 1; END", False),
+        ("extra", f"AFTER UPDATE ON item BEGIN {NEST}; END", True),
+        ("extra", f"AFTER INSERT ON item BEGIN {NEST}; END", False),
+        ("extra", "AFTER UPDATE ON item BEGIN INSERT INTO copy VALUES (new.data); END", True),
+        ("extra", "AFTER UPDATE ON item BEGIN INSERT INTO copy VALUES (1); END", False),
+        ("extra", "AFTER UPDATE ON item BEGIN UPDATE item SET extra = new.data; END", False),
+    ],
+)
+def test_stored_sql_that_nests_an_updated_json_value(column, trigger, may_nest):
+    schema = schema_from(f"""
+        CREATE TABLE item (data, {column});
+        CREATE TABLE copy (data);
+        CREATE TABLE log (data);
+        CREATE TRIGGER copied AFTER INSERT ON copy BEGIN {NEST}; END;
+        CREATE TRIGGER own {trigger};
+    """)
+    update = parse("UPDATE item SET data = json('[]')").tree
+
+    assert may_nest_stored_values(update, schema, {"data"}) is may_nest

@@ -14,6 +14,7 @@ from tests.support.sqlite_oracle import database_with, schema_from
 DDL = """
     CREATE TABLE visit (day, paid);
     CREATE INDEX by_day ON visit (date(day));
+    CREATE INDEX by_due ON visit (date(paid, '+1 day')) WHERE day IS NULL;
     INSERT INTO visit VALUES ('2020-02-02', 'now');
     CREATE TABLE log (day);
     CREATE VIEW plain AS SELECT day FROM visit;
@@ -38,6 +39,27 @@ def test_now_in_double_quotes_gets_the_bound_time():
     statement = times_of('SELECT date("now")').statement_for(())
 
     assert database.execute(statement.text, ["2001-01-01"]).get == "2001-01-01"
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT date(paid) FROM visit WHERE ?",
+        "SELECT * FROM payment WHERE ?",
+        "SELECT date(coalesce(NULL, 'now')) WHERE ?",
+        "SELECT CURRENT_DATE WHERE ?",
+    ],
+)
+def test_query_reads_the_bound_time_under_its_own_column_name(sql):
+    database = database_with(DDL)
+    name = database.execute(sql, [1]).description[0][0]
+    times = times_of(sql)
+
+    statement = (times.strict if times.has_strict_form else times).statement_for([1])
+
+    cursor = database.execute(statement.text, [1, "2001-01-01"])
+    assert cursor.description[0][0] == name
+    assert cursor.get == "2001-01-01"
 
 
 def test_view_without_a_clock_is_not_copied():
@@ -74,6 +96,16 @@ def test_counter_view_that_cannot_be_copied_is_refused():
     [
         ("DELETE FROM visit AS v WHERE date(v.day) = ?", False),  # it must match the index
         ("DELETE FROM visit AS v WHERE date(v.paid) = ?", True),
+        ("DELETE FROM visit WHERE date(paid, '+1 day') = ? AND day IS NULL", False),
+        ("DELETE FROM visit WHERE date(paid, '+2 day') = ? AND day IS NULL", True),
+        ("DELETE FROM visit WHERE date(paid, '+1 day') = ?", True),
+        ("DELETE FROM visit WHERE date(CAST(day AS TEXT)) = ?", True),
+        ("DELETE FROM visit RETURNING date(paid)", False),
+        ("DELETE FROM log WHERE 1 IN (SELECT 1 FROM visit WHERE date(day) = ?)", False),
+        (
+            "WITH visit AS (SELECT * FROM log) DELETE FROM log WHERE 1 IN (SELECT date(day) FROM visit)",
+            True,
+        ),
         ("INSERT INTO log SELECT day FROM payment", True),
     ],
 )

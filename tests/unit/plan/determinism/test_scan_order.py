@@ -5,6 +5,7 @@ import json
 import apsw
 import pytest
 
+from pyrqlite._plan.determinism.row_order.automatic_indexes import alias_edits
 from pyrqlite._plan.determinism.row_order.scan_order import (
     ServerPlanner,
     StandaloneQuery,
@@ -14,6 +15,7 @@ from pyrqlite._plan.determinism.row_order.tied_queries import find_ties
 from pyrqlite._plan.plan import WritePlan
 from pyrqlite._sql.planner_statistics import Statistics
 from pyrqlite._sql.statement import parse
+from pyrqlite._sql.text_edits import splice
 from pyrqlite.types import Value
 from tests.support.interrupts import interrupts, switches
 from tests.support.sqlite_oracle import schema_from, schema_of
@@ -85,6 +87,20 @@ def test_automatic_index_breaks_the_ties_of_a_sorted_query(query, tie_breaker):
         assert text == update.statement.text
     else:
         assert f"ORDER BY age + 0, {tie_breaker}," in text
+
+
+@pytest.mark.parametrize(
+    ("sql", "renamed"),
+    [
+        ("SELECT j.due, team.n, name FROM job j", "SELECT x.due, team.n, name FROM job x"),
+        (
+            "SELECT (SELECT job.due FROM job), (SELECT job.name FROM team) FROM job",
+            "SELECT (SELECT job.due FROM job), (SELECT x.name FROM team) FROM job AS x",
+        ),
+    ],
+)
+def test_alias_in_the_plan_renames_only_the_table_of_its_query(sql, renamed):
+    assert splice(sql, alias_edits(parse(sql).tree, "x")) == renamed
 
 
 def test_new_statistics_change_the_order() -> None:

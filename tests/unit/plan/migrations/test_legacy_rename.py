@@ -40,9 +40,11 @@ def test_user_who_cannot_read_the_schema_is_refused():
         legacy_steps(parse_once("ALTER TABLE tag RENAME TO label"), None, has_foreign_keys=True)
 
 
-def test_missing_table_is_left_to_sqlite():
-    rename = "ALTER TABLE tag RENAME TO label"
-    schema = schema_from("CREATE TABLE post (tag REFERENCES tag)")
+@pytest.mark.parametrize(
+    "rename", ["ALTER TABLE tag RENAME TO label", "ALTER TABLE post RENAME TO post"]
+)
+def test_invalid_rename_is_left_to_sqlite(rename):
+    schema = schema_from("CREATE TABLE post (tag REFERENCES tag, reply_to REFERENCES post)")
 
     steps = legacy_steps(parse_once(rename), schema, has_foreign_keys=False)
 
