@@ -391,15 +391,12 @@ def _unique_keys(table: Table) -> Iterator[list[Column]]:
     if table.rowid_column is not None:
         yield [table.rowid_column]
 
-    for index in table.indexes:
-        if not index.unique or index.partial:
+    for index in table.unique_indexes:
+        if index.partial:
             continue
 
-        columns = []
-        for name in index.columns:
-            column = table.column(name) if name else None
-            if column:
-                columns.append(column)
+        names = filter(None, index.columns)
+        columns = list(filter(None, map(table.column, names)))
 
         own_collations = [table.collation(column) for column in columns]
         if own_collations == [collation.upper() for collation in index.collations]:
