@@ -1,5 +1,6 @@
 """The embedded server's handling of valid, malformed and slow HTTP requests."""
 
+import select
 import socket
 from collections.abc import Iterator
 
@@ -306,3 +307,11 @@ def test_stalled_clients_do_not_block_shutdown(http_server: EmbeddedServer) -> N
 def test_trailers_have_a_limit(wire: Wire, chunk: bytes) -> None:
     wire.send(post(b"0\r\nA: " + chunk * (http.MAX_HEAD // 5), b"Transfer-Encoding: chunked"))
     assert wire.socket.recv(100).startswith(b"HTTP/1.1 431 ")
+
+
+def test_slow_write_on_a_system_without_poll(
+    remote_api: ApiClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr(select, "poll", raising=False)
+    monkeypatch.setattr(http, "_HALF_CLOSED", -1)
+    assert remote_api.execute("CREATE TABLE t (a)").results == [{}]

@@ -32,7 +32,7 @@ def _in_empty_folder(tmp_path, monkeypatch):
 class TestOwner:
     @pytest.fixture(autouse=True)
     def _owner(self, _in_empty_folder):
-        with open_database("app.db"):
+        with open_database("app.db") as self.handler:
             yield
 
     def exchange(self, request):
@@ -57,6 +57,10 @@ class TestOwner:
     def test_status(self, caplog, sent, status):
         assert self.exchange(sent)[9:12] == status
         assert not caplog.records
+
+    def test_response_during_a_shutdown_ends_its_connection(self):
+        self.handler._server.stopping = True
+        assert b"Connection: close" in self.exchange(b"OPTIONS / HTTP/1.1\r\n\r\n")
 
     def test_backup_is_streamed(self):
         with closing(pyrqlite.connect("file:app.db", autocommit=True)) as connection:

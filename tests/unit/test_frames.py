@@ -1,5 +1,7 @@
 """Warnings name the application's line, and tracebacks hold no password."""
 
+import _thread
+import threading
 import traceback
 from contextlib import ExitStack
 
@@ -28,6 +30,18 @@ def test_warning_from_the_applications_greenlet_names_its_own_line():
         job.switch()
 
     assert caught[0].lineno == line
+
+
+def test_warning_in_a_thread_without_application_code():
+    pytest.importorskip("greenlet")
+    ended = threading.Event()
+    library = ExitStack()
+    library.callback(ended.set)
+    library.callback(warn, "careful", UserWarning)
+
+    with pytest.warns(UserWarning, match="careful"):  # noqa: PT031
+        _thread.start_new_thread(library.close, ())
+        ended.wait()
 
 
 def failure(password):

@@ -101,7 +101,7 @@ def test_later_inserts_are_not_planned_and_conflicts_show_them_as_written(
     [
         "INSERT INTO item VALUES (?, 1)",
         "INSERT INTO item VALUES (:id, 1)",
-        "INSERT INTO visit VALUES (:page) /* was (1) */",
+        "INSERT INTO visit VALUES (:page) /* or, 1, */",
         "INSERT INTO search (search) VALUES ('optimize')",
         "INSERT INTO visit VALUES (9007199254740993.0)",  # halfway between two floats
         "INSERT INTO visit VALUES (1.0e-99)",

@@ -8,8 +8,11 @@ from hypothesis import strategies as st
 
 from pyrqlite._sql.analyze import analyzes
 from pyrqlite._sql.identifiers import words
+from pyrqlite._sql.marked_text import MARK, original_rows
+from pyrqlite._sql.pattern_operands import casts_to_text
 from pyrqlite._sql.statement import StatementKind, parse, split
 from pyrqlite._sql.table_references import stored_references
+from pyrqlite._sql.text_edits import splice
 from pyrqlite.errors import ProgrammingError
 from tests.support.properties import examples
 from tests.support.sqlite_oracle import query_details
@@ -223,3 +226,27 @@ def test_comment_after_a_locking_clause_is_no_part_of_a_column_name() -> None:
 )
 def test_names_that_may_be_stored_tables(sql: str, names: list[str]) -> None:
     assert [table.name.folded for table in stored_references(parse(sql).tree)] == names
+
+
+def test_query_with_newer_syntax_shows_no_marks() -> None:
+    stored = f"CREATE VIEW v AS SELECT a{MARK} + _pyrqlite_b{MARK}"
+    rows = original_rows("SELECT sql FROM sqlite_schema OF TOMORROW", [(stored,)])
+    assert rows == [("CREATE VIEW v AS SELECT a",)]
+
+
+def test_upsert_still_matches_its_partial_index_after_patterns_are_cast() -> None:
+    database = apsw.Connection(":memory:")
+    database.execute("""
+        CREATE TABLE file (path, kind);
+        CREATE UNIQUE INDEX source ON file (path) WHERE kind GLOB 'text/*';
+        INSERT INTO file VALUES (CAST('a.py' AS BLOB), 'text/plain');
+    """)
+    upsert = parse("""
+        INSERT INTO file SELECT * FROM file WHERE true
+        ON CONFLICT (path) WHERE kind GLOB 'text/*'
+        DO UPDATE SET kind = 'text/python' WHERE path GLOB '*.py'
+    """)
+
+    database.execute(splice(upsert.text, casts_to_text(upsert.tree)))
+
+    assert database.execute("SELECT kind FROM file").fetchall() == [("text/python",)]

@@ -11,7 +11,14 @@ import pytest
 
 from pyrqlite._cluster.cluster import Cluster
 from pyrqlite._transport.event_loop import AsyncioTransport
-from pyrqlite._transport.sans_io import NotSent, Request, RequestKind, Response, ResponseLost
+from pyrqlite._transport.sans_io import (
+    NodeSilent,
+    NotSent,
+    Request,
+    RequestKind,
+    Response,
+    ResponseLost,
+)
 from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite.aio import _transports
 from pyrqlite.aio._transports import AsyncEmbeddedTransport
@@ -324,5 +331,38 @@ def test_close_waits_for_running_calls() -> None:
         slow.end.set()
         await closing
         assert slow.ended == 1
+
+    run(main())
+
+
+def test_late_tcp_handshake_is_cancelled(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        loop = asyncio.get_running_loop()
+        handshake = loop.create_future()
+        monkeypatch.setattr(loop, "create_connection", lambda *_, **__: handshake)
+
+        transport = AsyncioTransport(TransportOptions({}))
+        with pytest.raises(NodeSilent):
+            await transport.send(Node("http", "127.0.0.1", 4001), post(tcp_limit=0.001))
+        await turns()
+        assert handshake.cancelled()
+
+    run(main())
+
+
+def test_tls_handshake_without_a_connect_timeout_outlasts_the_tcp_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def reset_after_the_limit(protocol: Any, *_: Any, **__: Any) -> None:
+        protocol()
+        await asyncio.sleep(0.002)
+        await turns(20)
+        raise ConnectionResetError("reset during the handshake")
+
+    async def main() -> None:
+        monkeypatch.setattr(asyncio.get_running_loop(), "create_connection", reset_after_the_limit)
+        transport = AsyncioTransport(TransportOptions({}, insecure=True))
+        with pytest.raises(NotSent, match="reset during the handshake"):
+            await transport.send(Node("https", "127.0.0.1", 4001), post(tcp_limit=0.001))
 
     run(main())
