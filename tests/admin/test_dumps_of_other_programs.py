@@ -252,6 +252,16 @@ def test_statistics_table_is_created_once_and_samples_are_dropped() -> None:
     assert split_dump(";".join([sample, *rows])) == ["ANALYZE sqlite_schema", *rows]
 
 
+@pytest.mark.parametrize(
+    "create", ["", "PRAGMA writable_schema=ON; CREATE TABLE sqlite_sequence(name,seq);"]
+)
+def test_each_dump_gets_its_table_of_counters_once(create: str) -> None:
+    first = f"{HEADER} CREATE TABLE a (b INTEGER PRIMARY KEY AUTOINCREMENT); COMMIT;"
+    second = f"{HEADER} {create} DELETE FROM sqlite_sequence; COMMIT;"
+
+    assert split_dump(first + second).count('DROP TABLE "pyrqlite dump"') == 1
+
+
 def test_virtual_table_without_storage_loads_without_its_rows() -> None:
     create = "CREATE VIRTUAL TABLE word USING fts5vocab(note, row)"
     others = ["CREATE TABLE word_list (a)", "INSERT INTO word_list VALUES('tea')"]

@@ -202,7 +202,8 @@ def test_helper_keeps_no_port_of_its_application() -> None:
 def test_new_helper_opens_the_same_file_after_chdir(
     connection: pyrqlite.Connection, tmp_path: Path
 ) -> None:
-    os.kill(*helpers(), signal.SIGTERM)
+    [pid] = helpers()
+    os.kill(pid, signal.SIGTERM)
     wait_until(lambda: not helpers(), what="the helper has ended")
     assert not Path("app.db-wal").exists()
 
@@ -210,6 +211,7 @@ def test_new_helper_opens_the_same_file_after_chdir(
     os.chdir("elsewhere")
     connection.execute("INSERT INTO note VALUES ('later')")
     assert notes_in(str(tmp_path / "app.db")) == ["later"]
+    assert not Path(f"/proc/{pid}").exists()  # not even as a zombie
 
 
 def test_applications_modules_do_not_reach_the_helper(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -315,3 +315,7 @@ def test_slow_write_on_a_system_without_poll(
     monkeypatch.delattr(select, "poll", raising=False)
     monkeypatch.setattr(http, "_HALF_CLOSED", -1)
     assert remote_api.execute("CREATE TABLE t (a)").results == [{}]
+
+
+def test_server_without_a_secret_ignores_a_challenge(remote_api: ApiClient) -> None:
+    assert remote_api("POST", "/db/query", SELECT, {"Challenge": "a"}).body == RESPONSE_BODY

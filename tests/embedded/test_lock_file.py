@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from filelock import lock_descriptor
 
-from rqlite_embedded import DatabaseInUse, open_database
+from rqlite_embedded import DatabaseInUse, EmbeddedServer, open_database
 from rqlite_embedded._store import state_file
 from tests.embedded.api_client import in_process
 
@@ -115,3 +115,23 @@ def test_failure_to_replace_a_readable_file_leaves_nothing(monkeypatch):
         open_database("app.db")
     assert os.listdir() == [LOCK.name]
     assert descriptor_count() <= before
+
+
+def test_replaced_file_and_new_directories_leave_no_descriptor():
+    LOCK.touch()
+    LOCK.chmod(0o644)
+    before = descriptor_count()
+
+    open_database("app.db").close()
+    EmbeddedServer("new/data").start().stop()
+
+    assert descriptor_count() <= before
+
+
+def test_late_write_does_not_reach_a_file_that_has_reused_the_descriptor():
+    state = state_file.StateFile(str(LOCK))
+    state.close()
+
+    with open("other", "wb"), pytest.raises(OSError, match="Bad file descriptor"):
+        state.next_index()
+    assert Path("other").read_bytes() == b""

@@ -2,6 +2,7 @@
 
 import hmac
 import io
+import os
 import socket
 import tempfile
 from contextlib import ExitStack, closing
@@ -61,6 +62,11 @@ class TestOwner:
     def test_response_during_a_shutdown_ends_its_connection(self):
         self.handler._server.stopping = True
         assert b"Connection: close" in self.exchange(b"OPTIONS / HTTP/1.1\r\n\r\n")
+
+    def test_no_helper_is_started(self, monkeypatch):
+        monkeypatch.delattr(os, "posix_spawn", raising=False)
+        with closing(pyrqlite.connect("file:app.db")) as connection:
+            assert connection.execute("SELECT 1").fetchall() == [(1,)]
 
     def test_backup_is_streamed(self):
         with closing(pyrqlite.connect("file:app.db", autocommit=True)) as connection:

@@ -22,3 +22,13 @@ def test_running_search_is_forgotten(name: str) -> None:
         cluster.move(cluster.names, {})
 
         assert not getattr(cluster, name).is_running
+
+
+def test_distance_to_the_old_cluster_is_forgotten() -> None:
+    cluster = make_cluster()
+    cluster.record_round_trip(0.001)
+
+    cluster.move(cluster.names, {})
+    cluster.record_round_trip(0.5)
+
+    assert cluster.probe_seconds == 2

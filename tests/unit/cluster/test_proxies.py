@@ -7,7 +7,13 @@ from pyrqlite._cluster.discovery import update_nodes
 from pyrqlite._cluster.failover import send_request
 from pyrqlite._protocol.spool import Spool
 from pyrqlite._transport.sans_io import Request, Response, SendResult
-from pyrqlite.errors import NoLeaderError, OperationalError, OutcomeUnknownError, ProgrammingError
+from pyrqlite.errors import (
+    DatabaseError,
+    NoLeaderError,
+    OperationalError,
+    OutcomeUnknownError,
+    ProgrammingError,
+)
 from pyrqlite.node import Node
 from tests.support.canned_nodes import Nodes, Reply, failed_request, no_leader, redirect
 from tests.support.fake_cluster import (
@@ -200,3 +206,32 @@ def test_forwarded_read_that_the_leader_refuses_is_not_taken_for_an_election() -
     nodes = Nodes(failed_request("timed out enqueuing operation"))
     with pytest.raises(OperationalError, match="timed out enqueuing"):
         nodes.play(send_request(cluster, READ))
+
+
+@pytest.mark.parametrize(("hosts", "failing"), [("a", []), ("a,b", ["a"])])
+def test_proxy_error_fails_its_node_unless_there_is_no_other(
+    hosts: str, failing: list[str]
+) -> None:
+    cluster = make_cluster(hosts)
+    Nodes(Reply(502), OK).play(send_request(cluster, LOCAL._replace()))
+    assert [node.host for node in cluster.nodes.failing] == failing
+
+
+def test_404_leaves_a_write_unknown_once_the_address_has_worked() -> None:
+    cluster = make_cluster("a")
+    Nodes(OK).play(send_request(cluster, WRITE))
+    with pytest.raises(OutcomeUnknownError):
+        Nodes(Reply(404)).play(send_request(cluster, WRITE))
+
+
+@pytest.mark.parametrize(
+    ("status", "level", "has_advice"),
+    [(401, "strong", True), (401, "weak", False), (400, "strong", False)],
+)
+def test_only_a_denied_strong_read_suggests_another_level(
+    status: int, level: str, has_advice: bool
+) -> None:
+    read = READ._replace(parameters={"level": level})
+    with pytest.raises(DatabaseError) as caught:
+        Nodes(Reply(status)).play(send_request(make_cluster("a"), read))
+    assert ("level linearizable does not" in str(caught.value)) is has_advice

@@ -90,3 +90,26 @@ def test_read_only_mode_protects_only_query_only() -> None:
         settings.switch(name, is_on=False)
 
     assert settings.settings == {"query_only"}
+
+
+@pytest.mark.parametrize("argument", ["-1", "many"])
+def test_invalid_argument_leaves_a_setting_alone(argument: str) -> None:
+    settings = PragmaSettings(analysis_limit=5, is_exclusive=True, max_pages=9)
+
+    settings.set_analysis_limit(argument)
+    settings.set_locking_mode(argument)
+    settings.set_max_page_count(argument)
+
+    assert settings == PragmaSettings(analysis_limit=5, is_exclusive=True, max_pages=9)
+
+
+@pytest.mark.parametrize(
+    ("minimum", "argument", "seconds"),
+    [(None, "500", 0.5), (5, "500", None), (5, "0", 0), (5, "9000", 9)],
+)
+def test_busy_timeout_of_a_redirected_file_has_a_minimum(
+    minimum: float | None, argument: str, seconds: float | None
+) -> None:
+    settings = PragmaSettings(lock_timeout=1, min_busy_timeout=minimum)
+    settings.set_busy_timeout(argument)
+    assert settings.lock_timeout == seconds

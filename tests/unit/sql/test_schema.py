@@ -11,7 +11,7 @@ import pytest
 from pyrqlite._sql.schema import ForeignKey, Schema, Table, Trigger, View
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import parse, parse_once
-from pyrqlite._sql.volatile_functions import Volatility, uses_node_zone
+from pyrqlite._sql.volatile_functions import Volatility, stored_times, uses_node_zone
 from tests.support.sqlite_oracle import schema_of
 
 DEFINITIONS = """
@@ -346,3 +346,34 @@ def test_only_statements_that_recur_are_cached_with_the_schema() -> None:
         schema.keep_for(plan, statement)
 
     assert planned == ["SELECT 1", "SELECT 2", "SELECT 2"]
+
+
+@pytest.mark.parametrize(
+    ("call", "count"),
+    [
+        ("date(at)", 1),
+        ("date(at, 'unixepoch')", 0),
+        ("date('2020-01-01')", 0),
+        ("date(coalesce(at, 'now'))", 0),
+    ],
+)
+def test_calls_that_read_the_clock_only_for_a_stored_now(call: str, count: int) -> None:
+    assert len(stored_times(parse(f"SELECT {call} FROM event").tree)) == count
+
+
+def test_default_that_looks_like_a_marked_insertion_is_kept() -> None:
+    sql = "CREATE TABLE note (a DEFAULT (1/*pyrqlite*/ + length('_pyrqlite_')/*pyrqlite*/))"
+    database = apsw.Connection(":memory:")
+    database.execute(sql)
+    assert (
+        schema_from_rows([database.execute(q).get for q in SCHEMA_QUERIES]).table("note").sql == sql
+    )
+
+
+def test_schema_follows_the_foreign_key_flag_of_a_restarted_node() -> None:
+    database = apsw.Connection(":memory:")
+    schema = None
+    for flag in (False, True):
+        database.pragma("foreign_keys", flag)
+        schema = schema_from_rows([database.execute(sql).get for sql in SCHEMA_QUERIES], schema)
+        assert schema.has_fk_flag is flag

@@ -250,3 +250,14 @@ def test_upsert_still_matches_its_partial_index_after_patterns_are_cast() -> Non
     database.execute(splice(upsert.text, casts_to_text(upsert.tree)))
 
     assert database.execute("SELECT kind FROM file").fetchall() == [("text/python",)]
+
+
+@pytest.mark.parametrize("tail", [" -- two", " /* two */", " /* two */; -- three", ";"])
+def test_last_column_keeps_its_name_without_the_comment(tail: str) -> None:
+    sql = f"SELECT 1 + 1{tail}"
+    assert DATABASE.execute(parse(sql).text).description == DATABASE.execute(sql).description
+
+
+def test_script_with_a_null_character_is_refused() -> None:
+    with pytest.raises(ProgrammingError, match="null character"):
+        split("DELETE FROM t; DELETE FROM t\0 WHERE a = 1")

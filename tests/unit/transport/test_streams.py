@@ -9,8 +9,11 @@ from collections.abc import Callable
 
 import pytest
 
+from pyrqlite._transport import liveness
+from pyrqlite._transport.file_transfer import Transfer
 from pyrqlite._transport.sans_io import (
     LocalFailure,
+    NodeUnresponsive,
     NotSent,
     Request,
     RequestKind,
@@ -18,8 +21,17 @@ from pyrqlite._transport.sans_io import (
     ResponseLost,
     Transport,
 )
+from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite.node import Node
-from tests.support.socket_server import Act, Received, SocketServer, reset, respond, send_raw
+from tests.support.socket_server import (
+    Act,
+    Received,
+    SocketServer,
+    no_response,
+    reset,
+    respond,
+    send_raw,
+)
 from tests.unit.transport.helpers import Certificates, MakeTransport, Sink
 
 SIZE = 3_000_000
@@ -304,3 +316,21 @@ def test_memory_is_bounded(make: MakeTransport) -> None:
         tracemalloc.stop()
     assert counter.count == size
     assert peak < 4_000_000
+
+
+def download(server: SocketServer, watch: Callable[[], bool]) -> Response:
+    request = Request("GET", "/db/backup", timeout=60, download=Sink(), watch=watch)
+    return Transfer(TransportOptions({})).send(Node("http", "127.0.0.1", server.port), request)
+
+
+def test_trailers_are_added_to_the_headers() -> None:
+    head = b"HTTP/1.1 200 OK: fine\r\nTransfer-Encoding: chunked\r\n\r\n"
+    with SocketServer([send_raw(head + b"5\r\na: b\n\r\n0\r\nError: full\r\n\r\n")]) as server:
+        response = download(server, watch=lambda: True)
+    assert response.headers == {"transfer-encoding": "chunked", "error": "full"}
+
+
+def test_watchdog_ends_a_download_from_a_frozen_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(liveness, "PROBE_INTERVAL", 0.001)
+    with SocketServer([no_response]) as server, pytest.raises(NodeUnresponsive):
+        download(server, watch=lambda: False)

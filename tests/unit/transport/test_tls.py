@@ -1,6 +1,8 @@
 """TLS certificate verification, and whether a request counts as sent after a TLS failure."""
 
+import shutil
 import ssl
+from pathlib import Path
 
 import pytest
 
@@ -127,3 +129,21 @@ def test_failure_after_sending_is_a_lost_response(
         with pytest.raises(ResponseLost):
             post(transport, server)
     assert len(server.received) == earlier + 1
+
+
+@pytest.mark.parametrize("renewed", ["ca_cert", "client_cert", "client_key"])
+def test_renewed_file_is_loaded_again(
+    certificates: Certificates, tmp_path: Path, renewed: str
+) -> None:
+    files = {
+        "ca_cert": shutil.copy(certificates.ca, tmp_path),
+        "client_cert": shutil.copy(certificates.client_cert, tmp_path),
+        "client_key": shutil.copy(certificates.client_key, tmp_path),
+    }
+    options = TransportOptions({}, **files)
+    context = options.make_ssl_context()
+    assert options.make_ssl_context() is context
+
+    with open(files[renewed], "a") as file:
+        file.write("\n")
+    assert options.make_ssl_context() is not context
