@@ -144,3 +144,16 @@ def test_bulk_update_adds_durations_once(shop: Any, field: Any, start: date) -> 
     found = licence.objects.order_by("id").values_list("expires", flat=True)
     assert list(found) == [expected for _, expected in changes]
     assert sum(len(query["sql"]) for query in queries) < 200 * len(rows)
+
+
+def test_a_case_that_returns_bytes_is_left_as_it_is(shop: Any) -> None:
+    record = model(Apps(), "Record", day=models.DateField(), data=models.BinaryField(null=True))
+    create(shop, record)
+    record.objects.create(id=9, day=date(2030, 1, 31))
+    branches = [models.When(id=n, then=F("day") + timedelta(n)) for n in range(3)]
+
+    record.objects.update(
+        data=models.Case(*branches, default=Value(b"kept"), output_field=models.BinaryField())
+    )
+
+    assert record.objects.get().data == b"kept"

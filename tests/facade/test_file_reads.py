@@ -189,7 +189,7 @@ def test_header_can_be_mapped() -> None:
 
 
 def test_files_have_their_usual_attributes() -> None:
-    with FILE.open(encoding="latin-1") as text, FILE.open("ab") as appended:
+    with FILE.open(encoding="latin-1") as text, FILE.open("ab", 0) as appended:
         assert text.mode == "r"
         assert not appended.readable()
 

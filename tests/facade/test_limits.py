@@ -1,13 +1,16 @@
 """`setlimit` and defensive mode restrict a connection as they do on a file."""
 
 import sqlite3 as standard
+from contextlib import closing
 from operator import methodcaller
 from typing import Any
 
 import pytest
 
+import pyrqlite
 from pyrqlite import sqlite3
 from tests.support.meter import measure
+from tests.support.servers import RunningServer
 from tests.support.sqlite3_comparison import Compare
 
 LONG = "é" * 600
@@ -184,13 +187,18 @@ def test_a_long_concatenation_is_checked_once(connection: sqlite3.Connection) ->
     assert 0 < cost.bytes < 20 * len(sql)
 
 
-def test_a_write_can_lock_its_source_under_a_length_limit(connection: sqlite3.Connection) -> None:
+def test_a_write_skips_locked_rows_under_a_length_limit(
+    connection: sqlite3.Connection, server: RunningServer
+) -> None:
+    connection.isolation_level = None
     connection.setlimit(standard.SQLITE_LIMIT_LENGTH, 1000)
-    locked = "SELECT id FROM customer WHERE id = '9d' FOR UPDATE"
+    free = "SELECT id FROM customer ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED"
+    sql = f"UPDATE customer SET secret = id || '!' WHERE id IN ({free}) RETURNING secret"
 
-    cursor = connection.execute(f"UPDATE customer SET secret = id || '!' WHERE id IN ({locked})")
-
-    assert cursor.rowcount == 1
+    with closing(pyrqlite.connect(server.url)) as holder:
+        holder.execute("SELECT id FROM customer WHERE id = '02bc' FOR UPDATE")
+        assert connection.execute(sql).fetchall() == [("6f1e!",)]
+        holder.rollback()
 
 
 def test_option_that_only_tunes_a_file_is_remembered(compare: Compare) -> None:

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from pyrqlite import sqlite3
+from tests.support.clients import count_requests
 from tests.support.extensions import build_extension
 
 SOURCE = """
@@ -43,3 +44,12 @@ def test_a_new_function_fails_at_its_use(connection: sqlite3.Connection, tmp_pat
 def test_loading_must_be_enabled(connection: sqlite3.Connection) -> None:
     with pytest.raises(sqlite3.OperationalError, match="not authorized"):
         connection.load_extension("any")
+
+
+def test_a_file_that_only_the_nodes_have_needs_no_request(connection: sqlite3.Connection) -> None:
+    connection.enable_load_extension(True)
+    sent = count_requests(connection)
+
+    connection.load_extension("only_on_the_nodes")
+
+    assert sent.paths == []
