@@ -11,7 +11,7 @@ import sqlite3
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -209,3 +209,13 @@ def test_end_of_another_redirection_changes_nothing() -> None:
 
     assert os.stat is wrapper
     assert "CREATE TABLE t" in FILE.read_text("latin-1")
+
+
+def test_closing_the_file_releases_its_descriptor() -> None:
+    with FILE.open("rb") as file:
+        descriptor = file.fileno()
+        assert (file.name, file.mode) == (str(FILE), "rb")
+
+    assert file.closed
+    with suppress(OSError):  # otherwise, another thread has reused the number
+        assert not os.path.samestat(os.fstat(descriptor), FILE.stat())
