@@ -318,9 +318,6 @@ def _attempt(
         yield from request.add(statement, enabled)
         stops.append(len(request.wire_statements))
 
-    if not request.wire_statements:
-        return CursorResult()
-
     keeps_schema = all(statement.kind in _ROW_KINDS for statement in statements)
     writes = any(statement.kind is not StatementKind.READ for statement in statements)
     try:
