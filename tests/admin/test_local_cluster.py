@@ -177,3 +177,12 @@ def test_install_instructions_match_the_platform(
     monkeypatch.setattr(platform, "system", lambda: system)
     monkeypatch.setattr(platform, "machine", lambda: machine)
     assert command in how_to_install()
+
+
+def test_refuses_to_start_without_its_extensions(tmp_path: Path) -> None:
+    (tmp_path / "node-1").mkdir()
+    (tmp_path / "flags").write_text("-extensions-path")
+    cluster = LocalCluster(1, tmp_path, _free_ports(2), program=sys.executable)
+
+    with pytest.raises(pyrqlite.OperationalError, match="written with -extensions-path"):
+        cluster.start()

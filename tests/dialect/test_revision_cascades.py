@@ -89,6 +89,7 @@ REVISIONS = {
         REPLACE,
     ],
     "asks for cascades": [ON, DELETE],
+    "asks for cascades after DDL": [CREATE, ON, DELETE],
 }
 WITH_KEYS = "sqlite+rqlite://{}?foreign_keys=on"
 AUTOCOMMIT = {"isolation_level": "AUTOCOMMIT"}

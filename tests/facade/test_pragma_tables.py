@@ -40,6 +40,7 @@ def test_other_ways_to_read_a_table(compare: Compare) -> None:
     compare(methodcaller("execute", "SELECT *, ? FROM pragma_synchronous(?)", [5, "scratch"]))
     for sql in (
         "SELECT * FROM pragma_synchronous('main')",
+        "SELECT * FROM pragma_synchronous(NULL)",
         "SELECT * FROM pragma_busy_timeout('main')",
         "SELECT 77 IN pragma_busy_timeout, 77 NOT IN main.pragma_busy_timeout()",
         "WITH pragma_foreign_keys(n) AS (VALUES (5)) SELECT * FROM pragma_foreign_keys",
@@ -86,3 +87,20 @@ def test_view_shows_a_setting_that_is_text(compare: Compare) -> None:
     compare(methodcaller("execute", "CREATE VIEW shown AS SELECT * FROM pragma_locking_mode"))
 
     assert compare(methodcaller("execute", "SELECT * FROM shown"))[1] == [("normal",)]
+
+
+def test_temporary_table_hides_a_pragma(compare: Compare) -> None:
+    compare(methodcaller("execute", "CREATE TEMP TABLE pragma_busy_timeout AS SELECT 5 AS n"))
+
+    assert compare(methodcaller("execute", "SELECT * FROM pragma_busy_timeout"))[1] == [(5,)]
+
+
+def test_argument_limits_the_reported_problems(connection: sqlite3.Connection) -> None:
+    damage = """
+        CREATE VIRTUAL TABLE other USING fts5(name); INSERT INTO other VALUES ('tea');
+        UPDATE other_content SET c0 = 'changed'; UPDATE search_content SET c0 = 'changed'
+    """
+    connection.executescript(damage)
+
+    assert len(query(connection, "SELECT * FROM pragma_integrity_check")) == 2
+    assert len(query(connection, "SELECT * FROM pragma_integrity_check(1)")) == 1

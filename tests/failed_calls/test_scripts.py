@@ -7,7 +7,9 @@ from typing import Any
 import pytest
 
 import pyrqlite
+from pyrqlite.hooks import sqlite3_hooks
 from tests.support.meter import measure
+from tests.support.proxy import READ, Message, Proxy, Reply, forward
 from tests.support.servers import RunningServer
 from tests.support.sqlite3_comparison import Compare
 
@@ -162,3 +164,136 @@ def test_query_that_fails_at_a_later_row(
     with closing(pyrqlite.connect(server.url)) as own, pytest.raises(pyrqlite.OperationalError):
         own.executescript(script)
     assert compare(lambda database: database.executescript(script)) is sqlite3.OperationalError
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"{BOB}; SELECT FROM log; {LOG}",
+        f"{COPY}; {BOB}; DELETE FROM temp.copy; {ANN}",
+        f"{COPY}; {BOB}; DELETE FROM copy; INSERT INTO copy VALUES (1, 'Cy'); {REFILL}",
+        f"{COPY}; {BOB}; {ANN}; DELETE FROM author; {REFILL}",
+        f"{COPY}; INSERT OR FAIL INTO author (name) VALUES ('Bob'); {ANN}",
+    ],
+    ids=["invalid query", "qualified name", "emptied copy", "error before a rebuild", "OR FAIL"],
+)
+def test_work_that_strands_no_rows_is_kept(compare: Compare, script: str) -> None:
+    def program(database: Any) -> Any:
+        with pytest.raises(sqlite3.Error) as raised:
+            database.executescript(script)
+        return str(raised.value)
+
+    compare(program)
+
+
+def test_rebuild_with_a_checked_statement_is_undone_whole(connection: Any) -> None:
+    connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, 1000)
+    with pytest.raises(sqlite3.IntegrityError):
+        connection.executescript(f"{COPY}; DROP TABLE author; SELECT 1; {STRICTER}; {REFILL}")
+    assert connection.execute("SELECT name FROM author").fetchall() == [("Ann",)]
+
+
+def test_script_joins_the_transaction(connection: Any, server: RunningServer) -> None:
+    with closing(pyrqlite.connect(server.url, autocommit=False)) as own:
+        sqlite3_hooks.use_sqlite3_interface(own)
+        own.executescript(f"{BOB}; {LOG}")
+        assert own.execute("SELECT * FROM log").fetchall() == [(1,)]
+        own.rollback()
+
+    assert connection.execute("SELECT * FROM log").fetchall() == []
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "inserts",
+    [
+        "INSERT INTO log DEFAULT VALUES;" * 4,
+        "".join(f"INSERT INTO history VALUES ({what});" for what in (1, 2, "NULL", 4)),
+        "".join(f"INSERT INTO missing VALUES ({what});" for what in (1, 2, 3, 4)),
+        "".join(f"INSERT INTO search (rowid, text) VALUES ({n}, 'a');" for n in (1, 2, 2, 4)),
+        "".join(f"INSERT INTO tag VALUES ({what});" for what in (1, 2, 2, 4)),
+    ],
+    ids=["default values", "view", "missing table", "virtual table", "conflict clause"],
+)
+def test_inserts_of_other_kinds_in_an_open_transaction(compare: Compare, inserts: str) -> None:
+    def program(database: Any) -> Any:
+        database.executescript("""
+            CREATE TABLE tag (name UNIQUE ON CONFLICT ROLLBACK);
+            CREATE TRIGGER kept INSTEAD OF INSERT ON history BEGIN
+                SELECT raise(ABORT, 'empty') WHERE new.what IS NULL;
+                INSERT INTO log VALUES (new.what);
+            END;
+        """)
+        journal: list[str] = []
+        if "tag" in inserts:
+            database.set_trace_callback(journal.append)
+        with suppress(sqlite3.DatabaseError):
+            database.executescript(f"BEGIN;{inserts}")
+        return len(journal)
+
+    compare(program)
+
+
+def test_lock_stops_the_script_at_its_first_insert(connection: Any, server: RunningServer) -> None:
+    journal: list[str] = []
+    connection.execute("PRAGMA busy_timeout = 0")
+    connection.set_trace_callback(journal.append)
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as rival:
+        rival.execute("BEGIN IMMEDIATE")
+        with pytest.raises(sqlite3.OperationalError, match="database is locked"):
+            connection.executescript(f"BEGIN;{authors(range(5))}")
+
+    assert journal == ["BEGIN;", authors(range(1))]
+
+
+def test_skipped_cascade_undoes_the_whole_script(connection: Any, server: RunningServer) -> None:
+    connection.executescript(
+        "CREATE TABLE fan (author REFERENCES author ON DELETE CASCADE); INSERT INTO fan VALUES (1)"
+    )
+    with closing(pyrqlite.connect(server.url, autocommit=True)) as own:
+        sqlite3_hooks.use_sqlite3_interface(own)
+        sqlite3_hooks.expect_foreign_key_hook(own)
+        with pytest.raises(sqlite3.IntegrityError, match="would skip an ON DELETE action"):
+            own.executescript(f"{LOG}; DELETE FROM author")
+
+    assert connection.execute("SELECT * FROM log").fetchall() == []
+
+
+def test_inserts_are_not_rerun_after_an_error_of_the_cluster(
+    connection: Any, server: RunningServer
+) -> None:
+    def denied(proxy: Proxy, message: Message) -> Reply:
+        if b"author" not in message.body or b"sqlite_master" in message.body:
+            proxy.script(READ, denied)
+            return forward(proxy, message)
+        return Reply(b"HTTP/1.1 401 -\r\nContent-Length: 0\r\n\r\n", True)
+
+    with Proxy(server.url) as proxy, closing(pyrqlite.connect(proxy.url, autocommit=True)) as own:
+        own.execute("INSERT INTO log VALUES (1)")
+        proxy.script(READ, denied)
+        with pytest.raises(pyrqlite.AccessDeniedError):
+            own.executescript(f"BEGIN; {authors(range(5))}")
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"{LOG}; {LOG}; PRAGMA foreign_keys = ON; {BOB}; {ANN}; {LOG}",
+        f"{LOG}; BEGIN; {BOB}; VACUUM; {LOG}; COMMIT",
+        f"{LOG}; BEGIN; {BOB}; BEGIN; {LOG}; COMMIT",
+        f"BEGIN; {LOG}; COMMIT; {BOB}; COMMIT; {LOG}",
+        f"{COPY}; DELETE FROM log; INSERT INTO log SELECT name FROM author; {ANN}",
+        f"{COPY}; DELETE FROM log; {ANN}; INSERT INTO log SELECT name FROM author",
+        f"{COPY}; DELETE FROM log; {LOG}; {ANN}; INSERT INTO copy SELECT * FROM copy",
+    ],
+    ids=range(7),
+)
+def test_counters_after_an_error(compare: Compare, script: str) -> None:
+    def program(database: Any) -> Any:
+        with pytest.raises(sqlite3.Error):
+            database.executescript(script)
+        return database.execute("SELECT last_insert_rowid()").fetchall()
+
+    compare(program)

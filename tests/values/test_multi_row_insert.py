@@ -171,3 +171,58 @@ def test_a_temporary_table_hides_the_main_one(server: Any) -> None:
 )
 def test_other_statements_are_not_reduced(sql: str) -> None:
     assert first_row(sql.format(", ".join(["(?, ?)"] * 40)), [0] * 80) is None
+
+
+def test_pipelined_rows_are_one_statement(url: str) -> None:
+    with closing(pyrqlite.connect(url, autocommit=True)) as db:
+        create(db, TREE)
+
+        # SQLite checks foreign keys last, so the duplicate takes precedence over the orphan.
+        with (
+            pytest.raises(pyrqlite.IntegrityError, match="UNIQUE"),
+            db.transaction(),
+            db.pipeline(),
+        ):
+            insert(db, [(1, 99), *PARENT_LAST])
+
+
+def test_queued_rows_are_one_statement(url: str) -> None:
+    sql = f"INSERT INTO parent VALUES {', '.join(['(?)'] * 40)}"
+    with closing(pyrqlite.connect(url, autocommit=True)) as db:
+        create(db, TREE)
+        db.execute(sql, list(range(40, 0, -1)), queue=True)  # the last row is a duplicate
+        db.execute("INSERT INTO parent VALUES (99)", queue=True, wait=True)
+
+        assert db.execute("SELECT id FROM parent").fetchall() == [(1,), (99,)]
+
+
+def test_failed_insert_keeps_the_counters_known(url: str) -> None:
+    def counters(db: Any) -> Any:
+        db.execute("CREATE TABLE t (a PRIMARY KEY, b) WITHOUT ROWID")
+        insert(db, [(77, 1)])
+        with pytest.raises(sqlite3.IntegrityError):
+            insert(db, [*PARENT_LAST, (1, 1)])
+        return db.execute("SELECT changes(), total_changes()").fetchall()
+
+    with (
+        closing(pyrqlite.connect(url, autocommit=True)) as db,
+        closing(sqlite3.connect(":memory:", isolation_level=None)) as oracle,
+    ):
+        assert counters(db) == counters(oracle)
+
+
+def test_batch_without_returning_has_counts_but_no_columns(url: str) -> None:
+    with closing(pyrqlite.connect(url, autocommit=True)) as db:
+        create(db, TREE)
+        cursor = db.executemany("INSERT INTO t VALUES (?, NULL)", [(1,), (2,)], returning=True)
+
+        assert [(part.rowcount, part.description) for part in cursor.results()] == [(1, None)] * 2
+
+
+def test_queued_rows_with_a_random_default_are_refused(url: str) -> None:
+    with closing(pyrqlite.connect(url, autocommit=True)) as db:
+        create(db, "(a, b DEFAULT (random()))")
+        db.execute("INSERT INTO parent VALUES (2)")
+
+        with pytest.raises(pyrqlite.NotSupportedError, match="random"):
+            db.execute("INSERT INTO t (a) SELECT id FROM parent", queue=True)

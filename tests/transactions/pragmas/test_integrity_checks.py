@@ -1,0 +1,66 @@
+"""Integrity checks of a database and of a full-text index, in and outside transactions."""
+
+import pytest
+
+from pyrqlite import InvalidStatementError, NotSupportedError
+from tests.support.clients import query
+from tests.support.io_modes import sync_only
+from tests.support.meter import measure
+
+io_mode = sync_only
+
+CHECK = "INSERT INTO note (note) VALUES ('integrity-check')"
+
+
+@pytest.fixture
+def schema_script():
+    return """
+        CREATE VIRTUAL TABLE note USING fts5(body);
+        CREATE TABLE visit (page);
+        CREATE VIEW pages AS SELECT page FROM visit;
+        CREATE TRIGGER add_page INSTEAD OF INSERT ON pages BEGIN
+            INSERT INTO visit VALUES (new.page);
+        END;
+    """
+
+
+def test_database_after_writes_to_a_view_and_a_new_table(client):
+    client.execute("INSERT INTO pages VALUES ('home')")
+    client.execute("CREATE TABLE new (a)")
+    with client.pipeline():
+        client.execute("INSERT INTO new VALUES (1)")
+
+    assert query(client, "PRAGMA quick_check") == [("ok",)]
+
+
+def test_level_none_checks_the_node_that_it_reaches(other):
+    query(other, "SELECT * FROM visit")
+
+    cost = measure(lambda: other.execute("PRAGMA quick_check", level="none"))
+
+    assert "level=none" in cost.requests[0].target
+
+
+def test_index_in_a_transaction_that_has_only_read(client):
+    query(client, "SELECT * FROM visit")
+
+    assert client.execute(CHECK).rowcount == 1
+
+
+def test_index_that_another_process_has_just_created(connect, other):
+    other.execute("INSERT INTO visit VALUES ('home')")
+    connect(process=1, autocommit=True).execute("CREATE VIRTUAL TABLE memo USING fts5(body)")
+
+    cost = measure(lambda: other.execute(CHECK.replace("note", "memo")))
+
+    assert not any(request.target.startswith("/db/execute") for request in cost.requests)
+
+
+def test_missing_index(other):
+    with pytest.raises(InvalidStatementError, match="no such table: memo"):
+        other.execute(CHECK.replace("note", "memo"))
+
+
+def test_command_among_other_commands_is_refused(other):
+    with pytest.raises(NotSupportedError, match="as a single row"):
+        other.executemany("INSERT INTO note (note) VALUES (?)", [["rebuild"], ["integrity-check"]])
