@@ -48,8 +48,6 @@ class DriverCursor(pyrqlite.Cursor):
 
     def executemany(self, operation: Any, seq_of_parameters: Iterable[Any], **options: Any) -> Self:
         """Run one statement for each set of parameters, and return this cursor."""
-        self._convert_row = None
-        self._renamed = None
         adapted = hooks.sqlite3_parameter_sets(seq_of_parameters)
         return super().executemany(operation, adapted, **options)
 

@@ -69,15 +69,6 @@ def test_type_in_a_name_needs_no_registration(shop: Any) -> None:
     assert cursor.fetchall() == [(datetime.date(2026, 3, 1),)]
 
 
-def test_batch_does_not_inherit_the_conversions_of_a_query(shop: Any) -> None:
-    shop.cursor().execute("CREATE TABLE item (name)")
-    cursor = shop.connection.execute("SELECT '2026-03-01' AS \"day [date]\"")
-
-    cursor.executemany("INSERT INTO item VALUES (?) RETURNING name", [["pen"]], returning=True)
-    assert cursor.description[0][0] == "name"
-    assert cursor.fetchall() == [("pen",)]
-
-
 def test_the_drivers_registry_comes_first(shop: Any) -> None:
     sqlite3.register_adapter(Decimal, float)
     assert shop.cursor().execute("SELECT %s", [Decimal("1.5")]).fetchall() == [(1.5,)]
