@@ -291,6 +291,7 @@ def import_locally(tmp_path, monkeypatch, capsys):
         ('"x y",z\n,\n', "a, b", "--skip 0", [("x y", "z")]),
         # The first row is no second header.
         ('"a","b"\n"x","y"\n"z",1\n', "", "", [("x", "y"), ("z", 1)]),
+        ("a,b\n", "", "", []),
         ("a,b\nx,y\n", "", "", [("x", "y")]),
         ("a,b\n,y\nz,1\n", "", "", [(None, "y"), ("z", "1")]),
         ("a,b\nx,y\nz,\n", "", "", [("x", "y"), ("z", None)]),
