@@ -306,6 +306,7 @@ def import_locally(tmp_path, monkeypatch, capsys):
         ('"a\0"\n1\n', "b", "--skip 0", [("a\0",), (1,)]),
         # Only what an export writes becomes a number or a blob.
         ("a,b\nX'41',7\n", "a, b", "", [({"base64": "QQ=="}, "7")]),
+        ("a,b\nX'4',Xavier\n", "a, b", "", [("X'4'", "Xavier")]),
         ("a, b\n1, \"X'41'\"\n", "a, b", "", [("1", "X'41'")]),
         ('"a"\n1e+20\n', "a TEXT", "", [("1e+20",)]),
         ("a\n9007199254740993\n", "a INTEGER", "", [(9007199254740993,)]),

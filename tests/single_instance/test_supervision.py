@@ -319,7 +319,11 @@ def test_waiting_guard_ends_with_the_command(run_command, server):
 
     command.send(signal.SIGKILL)
 
-    until(lambda: has_ended(guard))
+    try:
+        until(lambda: has_ended(guard))
+    finally:
+        if not has_ended(guard):  # it would wait forever
+            os.kill(guard, signal.SIGKILL)
     assert command.exit_code() == -signal.SIGKILL
 
 
