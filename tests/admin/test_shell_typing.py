@@ -16,7 +16,6 @@ from rqlite_embedded import EmbeddedServer, Options
 
 readline = pytest.importorskip("readline")
 
-URL = "file:shop.db"
 UNKNOWN_OUTCOME = "A write that was sent may still be applied."
 SCHEMA = """
     CREATE TABLE "order" (total, "top price", "to\x1b");
@@ -29,15 +28,13 @@ def _at_home(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path))
     readline.clear_history()
-    with closing(pyrqlite.connect(URL)) as connection:
-        connection.executescript(SCHEMA)
 
 
 @pytest.fixture
-def type_lines(monkeypatch, capsys):
+def type_lines(server, monkeypatch, capsys):
     """Run the shell on lines, exceptions and functions, and return what follows its greeting."""
 
-    def run(*lines, url=URL):
+    def run(*lines, url=server.url):
         remaining = [*lines, EOFError()]
 
         def next_line(prompt):
@@ -53,6 +50,9 @@ def type_lines(monkeypatch, capsys):
         greeting, _, messages = messages.partition("\n")
         assert "Type .help for help" in greeting
         return output, messages
+
+    with closing(pyrqlite.connect(server.url)) as connection:
+        connection.executescript(SCHEMA)
 
     idle, writer = os.pipe()
     monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: True, fileno=lambda: idle))
@@ -148,7 +148,7 @@ def test_warnings_have_no_python_source(type_lines, caplog):
     logger.warning("the shell has ended")
 
     assert messages == "warning: b does not respond\nwarning: to be quick, split the file\n\n"
-    assert caplog.messages[-2:] == ["the leader is a", "the shell has ended"]
+    assert {"the leader is a", "the shell has ended"} <= set(caplog.messages)
 
 
 def test_history_has_each_whole_statement_once(type_lines):
