@@ -41,12 +41,14 @@ def test_delete_that_would_leave_an_orphan_fails(other: Connection) -> None:  # 
     assert query(other, "SELECT name FROM author") == [("Ann",), ("Cy",)]
 
 
-def test_null_key_is_checked_after_a_given_key(other: Connection) -> None:  # noqa: F811
+@pytest.mark.parametrize("queue", [True, False])
+def test_null_key_is_checked_after_a_given_key(other: Connection, queue: bool) -> None:  # noqa: F811
     insert = "INSERT INTO author VALUES (?, 'Bo')"
-    write_by_queue(other, insert, [2**63 - 1])
+    other.execute(insert, [2**63 - 1])
+    write_by_queue(other, insert, [2])
 
     with pytest.raises(NotSupportedError, match="largest"):
-        other.execute(insert, [None], queue=True)
+        other.execute(insert, [None], queue=queue)
 
 
 def test_database_name_is_stored_once(connect: Connect) -> None:  # noqa: F811
@@ -78,3 +80,14 @@ def test_write_with_for_update_respects_the_database_lock(tmp_path: Path) -> Non
                 "DELETE FROM job WHERE id IN (SELECT id FROM job FOR UPDATE)", queue=True
             )
         holder.rollback()
+
+
+def test_write_that_uses_no_foreign_key_is_queued(connect: Connect) -> None:  # noqa: F811
+    connection = connect(autocommit=True, foreign_keys=True)
+    connection.execute("CREATE TABLE visit (page)")
+    sent = count_requests(connection)
+
+    write_by_queue(connection, "INSERT INTO visit VALUES ('home')")
+
+    [write] = [each for each in sent.requests if b"INTO visit" in (each.body or b"")]
+    assert "queue" in write.parameters

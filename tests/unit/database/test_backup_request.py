@@ -6,12 +6,13 @@ from contextlib import closing
 import apsw
 import pytest
 
-from pyrqlite import OperationalError, ProgrammingError
+from pyrqlite import NoLeaderError, OperationalError, ProgrammingError
 from pyrqlite._cluster.failover import send_request
 from pyrqlite._database.delivery.backup_request import (
     BACKUP,
     FileSink,
     is_failed_backup,
+    may_repeat_backup,
     wait_for_backup,
 )
 from pyrqlite._transport.sans_io import Request, Response
@@ -52,3 +53,15 @@ def test_error_of_the_client_is_not_blamed_on_the_node() -> None:
 
     with pytest.raises(ProgrammingError, match="closed"):
         download(send)
+
+
+def test_missing_permission_is_not_retried() -> None:
+    with pytest.raises(OperationalError) as caught:
+        download(Reply(401))
+    assert not may_repeat_backup(caught.value)
+
+
+def test_missing_leader_is_not_a_failure_of_the_copy() -> None:
+    error = NoLeaderError("leader not found")
+    error.http_status = 503
+    assert not is_failed_backup(error)

@@ -5,14 +5,16 @@ from dataclasses import replace
 
 import pytest
 
-from pyrqlite import NotSupportedError
+from pyrqlite import NotSupportedError, OperationalError
 from pyrqlite._database.delivery.fk_flag import learn_fk_flag
+from pyrqlite._database.delivery.request_head import node_setup
 from pyrqlite._database.delivery.send import send_query, send_repeatable
+from pyrqlite._database.delivery.table_creation import prepare_tables
 from pyrqlite._database.writes.autocommit import write
 from pyrqlite._database.writes.skipped_writes import refuse_after_skipped_writes
 from pyrqlite._engine.execute import execute
 from pyrqlite._sql.statement import parse
-from pyrqlite._transport.sans_io import Request
+from pyrqlite._transport.sans_io import NotSent, Request
 from pyrqlite.node import Node
 from tests.support.canned_nodes import Nodes, Reply, options_of, results, session
 from tests.support.local_node import LocalNode
@@ -66,3 +68,28 @@ def test_read_only_connection_does_not_write_to_learn_the_fk_flag() -> None:
     nodes.play(learn_fk_flag(made, schema))
 
     assert [sent.request.path for sent in nodes.sent] == ["/status"]
+
+
+def test_flag_stays_doubtful_for_a_connection_with_its_own_setting() -> None:
+    schema = LocalNode("CREATE TABLE t (id PRIMARY KEY, parent REFERENCES t)").schema()
+    made = session(schema, foreign_keys=False)
+
+    Nodes(Reply(401)).play(learn_fk_flag(made, schema))
+
+    assert node_setup(made, foreign_keys=False).restores_foreign_keys
+
+
+def test_unreachable_node_is_no_reason_to_guess_the_flag() -> None:
+    schema = LocalNode("CREATE TABLE t (id PRIMARY KEY, parent REFERENCES t)").schema()
+    made = session(schema, foreign_keys=False)
+
+    with pytest.raises(OperationalError):
+        Nodes(*[NotSent("refused")] * 4).run(learn_fk_flag(made, schema))
+
+
+def test_write_is_not_queued_unless_the_database_name_is_stored() -> None:
+    made = session(name="shop")
+    nodes = Nodes(results({"error": "database or disk is full"}))
+
+    with pytest.raises(OperationalError, match="disk is full"):
+        nodes.run(prepare_tables(made, is_queued=True))

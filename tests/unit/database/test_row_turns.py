@@ -97,3 +97,22 @@ def test_only_recent_contended_statements_are_remembered(monkeypatch: pytest.Mon
         queues.record_rival(sql)
 
     assert list(map(queues.take_locked_run, statements)) == [False, True, True]
+
+
+def test_queue_of_a_row_goes_with_its_last_turn() -> None:
+    queues = RowQueues()
+    holder_of(queues).end()
+
+    assert queues.turns == {}
+
+
+def test_forgotten_commit_may_have_written_any_row(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(row_turns, "_REMEMBERED_ROWS", 1)
+    queues = RowQueues()
+    queues.record_commit(["a/1", "a/2"])
+    assert not queues.has_commit_after(0, ["a/9"])
+
+    queues.record_commit(["a/3"])
+
+    assert queues.has_commit_after(0, ["a/1"])
+    assert not queues.has_commit_after(1, ["a/1"])
