@@ -12,7 +12,11 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._cli import main
+from pyrqlite._cli.shell.result_formats import Printer
+from pyrqlite._cli.shell.shell_runner import ShellRunner
+from pyrqlite._cli.shell.shell_session import shell_connection
 from pyrqlite.admin._sql_files import pipe_input, script_keys, script_runner
+from pyrqlite.admin._sql_files.script_reader import read_commands
 from tests.support.clients import query
 
 Output = pytest.CaptureFixture[str]
@@ -191,8 +195,6 @@ def test_commands_without_effect(run: Run, db: Connection) -> None:
 @pytest.fixture
 def loads(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """Make 300 bytes count as bulk, and record the number of steps in each load of the shell."""
-    from pyrqlite._cli.shell.shell_runner import ShellRunner
-
     seen = []
     upload = ShellRunner._upload
 
@@ -316,3 +318,85 @@ def test_compare_after_restoring_two_sequences(tmp_path: Path, monkeypatch) -> N
 
     assert command("shell", "file:new.db", "UPDATE sqlite_sequence SET seq = 5 - seq") == 0
     assert main(["compare", "file:new.db", "copy.db"]) == 1
+
+
+def run_parts(db, *parts, is_atomic=False):
+    """Run a script in the shell, as if the writer of a pipe had paused between its parts."""
+    with shell_connection(db.options) as shell:
+        commands = [read_commands([part.encode()], "pipe") for part in parts]
+        ShellRunner(shell, Printer("table")).run_file(commands, is_atomic=is_atomic)
+
+
+def test_transaction_with_a_large_insert_can_end_in_later_input(db, loads):
+    run_parts(db, f"BEGIN; {TEAMS}{LARGE}", "COMMIT;")
+
+    assert contents(db) == in_sqlite(TEAMS + LARGE)
+
+
+@pytest.mark.parametrize(
+    ("dump", "players"),
+    [
+        ("PRAGMA foreign_keys = OFF; BEGIN; {} END;", 2),
+        ("BEGIN; {} PRAGMA foreign_keys = OFF; END;", 0),
+    ],
+)
+def test_later_input_has_the_setting_that_a_dump_leaves(db, loads, dump, players):
+    db.executescript(TEAMS + PLAYERS)
+    notes = "CREATE TABLE note (a);" + "INSERT INTO note VALUES (1);" * 20
+
+    run_parts(db, dump.format(notes), "DELETE FROM team;")
+
+    assert len(loads) == 1
+    assert query(db, "SELECT count(*) FROM player") == [(players,)]
+
+
+def test_single_transaction_spans_all_parts(db):
+    with pytest.raises(pyrqlite.IntegrityError, match="nothing was applied"):
+        run_parts(db, TEAMS, TEAMS, is_atomic=True)
+
+    assert contents(db) == in_sqlite("")
+
+
+def test_keys_stay_on_for_later_input(db):
+    parts = [TEAMS + PLAYERS, "PRAGMA foreign_keys = ON;", "DROP TABLE team;"]
+
+    run_parts(db, *parts)
+
+    assert query(db, "SELECT * FROM player") == []
+
+
+@pytest.mark.parametrize("last", [LARGE, "INSERT INTO player (team) VALUES ('a');"], ids=len)
+def test_refused_input_does_not_blame_the_statement_before_it(db, loads, last):
+    with pytest.raises(pyrqlite.ProgrammingError, match=r"\(the statements up to pipe, line 1 "):
+        run_parts(db, f"{TEAMS} SELECT 1; {last}", "SELECT ?0;")
+
+
+NOTES = "CREATE TABLE note (a);" + "INSERT INTO note VALUES (1);" * 120
+TRACKED = "CREATE TABLE _pyrqlite_versions (name, n); CREATE TABLE note (a);"
+
+
+@pytest.mark.parametrize(
+    ("script", "count"),
+    [
+        pytest.param(NOTES, 1, id="dump"),
+        pytest.param(TRACKED, 1, id="short dump of a cluster"),
+        pytest.param(f"BEGIN; {NOTES} ALTER TABLE team ADD town; END;", 0, id="migration"),
+        pytest.param(f"BEGIN; {NOTES} SELECT 1; END;", 0, id="query"),
+    ],
+)
+def test_only_a_dump_is_sent_whole(db, loads, monkeypatch, script, count):
+    monkeypatch.setattr(script_runner, "_BULK_BYTES", inf)
+
+    run_parts(db, script)
+
+    assert len(loads) == count
+    assert query(db, "SELECT count(*) FROM note") == [(script.count("INSERT"),)]
+
+
+def test_export_of_many_short_rows_is_sent_whole(db, loads):
+    script = TEAMS + "INSERT INTO player (team) VALUES ('a');" * 20 + SEQUENCE
+
+    run_parts(db, script)
+
+    assert len(loads) == 1
+    assert contents(db) == in_sqlite(script)

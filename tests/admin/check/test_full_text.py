@@ -16,8 +16,10 @@ from pyrqlite import Connection
 from pyrqlite._cli import main
 from pyrqlite.admin import Finding, check
 from pyrqlite.admin._backup.full_text import FullTextIndex, _describe, full_text_indexes
+from pyrqlite.admin._diagnosis.stale_indexes import find_stale_indexes
+from pyrqlite.admin._diagnosis.survey import take_survey
 from rqlite_embedded import EmbeddedServer, Options
-from tests.admin.check.staged import kinds
+from tests.admin.check.staged import Stage, kinds
 from tests.support.clients import query
 from tests.support.plain_http import post
 from tests.support.servers import RunningServer
@@ -75,6 +77,29 @@ def test_intact_indexes_of_every_kind(db: Connection, server: RunningServer) -> 
     assert findings(server.url) == []
 
 
+def test_index_that_needs_an_extension_is_advice(stage: Stage) -> None:
+    extra = pytest.importorskip("apsw.sqlite_extra")
+    url = stage.add(extensions_path=extra.path("sha1")).server.url
+    script = f"""
+        {POSTS} CREATE VIEW hashed AS SELECT id, sha1(body) AS body FROM post;
+        CREATE VIRTUAL TABLE of_view USING fts5(body, content=hashed, content_rowid=id);
+        INSERT INTO of_view (of_view) VALUES ('rebuild')
+    """
+    post(url, "/db/execute", [script])
+
+    [finding] = findings(url, read_only=True)
+    assert (finding.kind, finding.is_error) == ("full-text", False)
+    assert "cannot be examined on this machine: of_view (" in finding.problem
+
+
+def test_blocked_node_prevents_the_backup(db: Connection) -> None:
+    db.executescript(POSTS + EMPTY_INDEX)
+    survey = take_survey(db, wait=60)
+    survey.blocked.append(survey.examined[0].address)
+
+    assert list(find_stale_indexes(survey)) == []
+
+
 def test_only_full_text_modules_are_examined() -> None:
     arguments = {
         "a": "fts5(body, content = '')",
@@ -82,9 +107,10 @@ def test_only_full_text_modules_are_examined() -> None:
         "c": "fts4(body, content=post)",
         "d": 'fts4(body, content="")',
         "e": "rtree(id, low, high)",
+        "f": "(newer syntax)",
     }
     definitions = [
-        (name, f"CREATE VIRTUAL TABLE {name} USING {arguments[name]}") for name in "abcde"
+        (name, f"CREATE VIRTUAL TABLE {name} USING {arguments[name]}") for name in arguments
     ]
     expected = [("a", True, True), ("b", True, False), ("c", False, False)]
     assert full_text_indexes(definitions) == expected

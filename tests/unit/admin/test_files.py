@@ -5,6 +5,7 @@ import io
 import os
 import sqlite3
 import threading
+from contextlib import closing
 from pathlib import Path
 from typing import BinaryIO, cast
 from unittest.mock import Mock
@@ -86,11 +87,9 @@ class TestTargets:
         with pytest.raises(FileNotFoundError), open_target(tmp_path / "no" / "folder"):
             pass
 
-    def test_text_files_are_refused(self, tmp_path: Path) -> None:
-        with (
-            pytest.raises(ProgrammingError, match="binary mode"),
-            open_target(cast(BinaryIO, io.StringIO())),
-        ):
+    @pytest.mark.parametrize("target", [io.StringIO(), None, 7])
+    def test_only_paths_and_binary_files_are_accepted(self, target: BinaryIO) -> None:
+        with pytest.raises(ProgrammingError, match="binary mode"), open_target(target):
             pass
 
 
@@ -107,6 +106,21 @@ class TestDownloads:
         assert file.getvalue() == b"headSELECT 1;"
         assert (download.done, reports) == (9, [(16, None), (9, 9)])
 
+    def test_compressed_download_restarts_and_has_no_total(self, database: Path) -> None:
+        data = database.read_bytes()
+        file = io.BytesIO()
+        totals = set()
+        download = FileDownload(
+            file, lambda _, total: totals.add(total), compress=True, mode=data[18:20]
+        )
+        download.begin(len(data))
+        download.write(data[:5000])
+        download.begin(len(data))
+        download.write(data)
+        download.finish()
+        assert gzip.decompress(file.getvalue()) == data
+        assert totals == {None}
+
     def test_unseekable_target_cannot_restart(self) -> None:
         stream = Stream()
         download = FileDownload(cast(BinaryIO, stream), None)
@@ -116,6 +130,13 @@ class TestDownloads:
         assert stream.taken == b"more than ten bytes"
         with pytest.raises(LocalFailure, match="interrupted after 19 bytes"):
             download.begin(None)
+
+    def test_target_need_not_count_the_bytes(self) -> None:
+        chunks = []
+        download = FileDownload(Mock(write=chunks.append, seekable=lambda: False), None)
+        download.begin(None)
+        download.write(b"a chunk")
+        assert chunks == [b"a chunk"]
 
     @pytest.mark.parametrize("error", [OSError("the disk is full"), TimeoutError("x")])
     def test_local_errors_are_wrapped(self, error: OSError) -> None:
@@ -256,6 +277,9 @@ class TestSources:
             assert upload.left > 0
 
     def test_a_file_that_gets_shorter(self, database: Path) -> None:
+        with closing(sqlite3.connect(database)) as writer:  # to outgrow the file's buffer
+            writer.executescript("INSERT INTO t VALUES (zeroblob(300000))")
+
         with open_source(database) as source:
             upload = FileUpload(source, None)
             os.truncate(database, 4096)

@@ -100,6 +100,14 @@ def test_truncated_long_statement_is_refused(end: bytes, message: str) -> None:
         parse_script(read_commands([insert], "file"))
 
 
+def test_long_dot_command_is_not_checked_as_sql() -> None:
+    command = b".print " + b"a" * LONG_BYTES
+
+    [step] = parse_script(read_commands([command], "file")).steps
+
+    assert step.command.text == command
+
+
 def test_only_distinct_rows_are_parsed() -> None:
     rows = ",".join(f"({number}, upper('a'))" for number in range(50))
     insert = f"INSERT INTO star VALUES {rows}, (1, random()) ON CONFLICT DO NOTHING"

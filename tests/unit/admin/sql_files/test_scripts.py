@@ -4,12 +4,15 @@ import sqlite3
 import tracemalloc
 from pathlib import Path
 
+import apsw
 import pytest
 
 from pyrqlite.admin._sql_files.script_digest import unfold
 from pyrqlite.admin._sql_files.script_file import check_ending, parse_script
 from pyrqlite.admin._sql_files.script_reader import read_commands
-from pyrqlite.errors import ProgrammingError
+from pyrqlite.admin._sql_files.script_request import pack
+from pyrqlite.admin._sql_files.script_syntax import check_syntax
+from pyrqlite.errors import InvalidStatementError, ProgrammingError
 
 TRIGGER = (
     "CREATE TRIGGER r AFTER INSERT ON t BEGIN INSERT INTO t VALUES (';'); DELETE FROM t; END;\n"
@@ -82,7 +85,15 @@ def test_open_transactions(tmp_path: Path, text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "text", ["INSERT INTO t VALUES ('it", 'BEGIN; SELECT "x; COMMIT;', "'", ";'", "SELECT [a; END;"]
+    "text",
+    [
+        "INSERT INTO t VALUES ('it",
+        "INSERT INTO t VALUES (1)'it",
+        'BEGIN; SELECT "x; COMMIT;',
+        "'",
+        ";'",
+        "SELECT [a; END;",
+    ],
 )
 def test_unterminated_quotes(tmp_path: Path, text: str) -> None:
     with pytest.raises(ProgrammingError, match="unterminated"):
@@ -155,6 +166,27 @@ def test_own_rows_are_left_out_among_other_rows() -> None:
     steps = unfold(parse_script(read_commands(lines, "dump.sql")).steps)
 
     assert [step.command.text for step in steps] == [b"INSERT INTO star VALUES (1)"] * 5
+
+
+def test_merged_inserts_stay_short() -> None:
+    steps = parse_script(read_commands([b"INSERT INTO star VALUES (1);\n"] * 5000, "dump")).steps
+
+    assert max(len(chunk.steps) for chunk in pack(steps, merges_rows=True)) < 2000
+
+
+def test_syntax_error_after_an_unknown_table() -> None:
+    trigger = b"CREATE TRIGGER t AFTER INSERT ON star BEGIN SELEC 1; END;"
+
+    with pytest.raises(InvalidStatementError, match="line 1"):
+        check_syntax(parse_script(read_commands([trigger], "script.sql")))
+
+
+def test_syntax_check_applies_no_pragma() -> None:
+    limit = apsw.soft_heap_limit(-1)
+
+    check_syntax(parse_script(read_commands([b"PRAGMA soft_heap_limit = 9876543210"], "file")))
+
+    assert apsw.soft_heap_limit(limit) == limit
 
 
 def test_unterminated_comments_take_linear_time(tmp_path: Path) -> None:
