@@ -65,3 +65,15 @@ def test_interrupted_commit_of_a_typed_transaction(prompt, monkeypatch):
     monkeypatch.setattr(pyrqlite.Connection, "execute", interrupt_after_commit)
 
     assert "it may still be applied" in prompt(["BEGIN;", GOOD, ".read file.sql"], "COMMIT;")
+
+
+@pytest.mark.parametrize("rows", [1, 150], ids=["statements", "dump"])
+def test_failed_file_does_not_affect_the_message_of_the_next(prompt, tmp_path, rows):
+    (tmp_path / "next.sql").write_text("SELECT ?0;")
+    content = "CREATE TABLE tag (name UNIQUE);" + "INSERT INTO tag VALUES (1);" * (rows + 1)
+
+    errors = prompt([".read file.sql", ".read next.sql"], content)
+
+    [message] = [line for line in errors.splitlines() if "next.sql" in line]
+    assert "file.sql" not in message
+    assert message.endswith("(nothing was applied)")

@@ -73,6 +73,28 @@ class TestTargets:
             fail()
         assert names(tmp_path) == []
 
+    @pytest.mark.skipif(os.name == "nt", reason="Windows cannot sync a folder")
+    def test_data_and_then_the_name_are_synced(
+        self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        file = tmp_path / "copy"
+        synced = []
+        monkeypatch.setattr(os, "fsync", lambda fd: synced.append((os.fstat(fd), file.exists())))
+
+        with open_target(file) as target:
+            target.write(b"new")
+
+        [(data, was_renamed), (folder, is_renamed)] = synced
+        assert (data.st_size, was_renamed) == (3, False)
+        assert os.path.samestat(folder, tmp_path.stat())
+        assert is_renamed
+
+    def test_open_file_is_flushed(self, tmp_path: Path) -> None:
+        with open(tmp_path / "copy", "wb") as file:
+            with open_target(file) as target:
+                target.write(b"new")
+            assert (tmp_path / "copy").read_bytes() == b"new"
+
     def test_links_stay_links(self, tmp_path: Path) -> None:
         (tmp_path / "link").symlink_to(tmp_path / "real")
         with open_target(str(tmp_path / "link")) as target:

@@ -55,6 +55,7 @@ def test_one_transaction(tmp_path: Path, text: str) -> None:
         "CREATE TABLE t (a)",
         "CREATE TABLE t (a); INSERT INTO t VALUES (';')",
         "BEGIN; COMMIT; INSERT INTO t VALUES (1)",
+        "BEGIN; COMMIT; SELECT InitSpatialMetadata()",
         "BEGIN; COMMIT; BEGIN; COMMIT;",
         TRIGGER,
         " \n",
