@@ -115,4 +115,5 @@ def test_forgotten_commit_may_have_written_any_row(monkeypatch: pytest.MonkeyPat
     queues.record_commit(["a/3"])
 
     assert queues.has_commit_after(0, ["a/1"])
+    assert queues.has_commit_after(0, ["a/9"])
     assert not queues.has_commit_after(1, ["a/1"])
