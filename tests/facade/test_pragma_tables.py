@@ -5,6 +5,7 @@ from operator import methodcaller
 from pyrqlite import sqlite3
 from tests.support.clients import query
 from tests.support.io_modes import IOMode
+from tests.support.meter import measure
 from tests.support.servers import RunningServer
 from tests.support.sqlite3_comparison import Compare
 
@@ -104,3 +105,10 @@ def test_argument_limits_the_reported_problems(connection: sqlite3.Connection) -
 
     assert len(query(connection, "SELECT * FROM pragma_integrity_check")) == 2
     assert len(query(connection, "SELECT * FROM pragma_integrity_check(1)")) == 1
+
+
+def test_server_filters_its_own_list_of_functions(connection: sqlite3.Connection) -> None:
+    sql = "SELECT name FROM pragma_function_list WHERE name = 'abs'"
+    query(connection, sql)
+
+    assert measure(lambda: query(connection, sql)).bytes < 3000

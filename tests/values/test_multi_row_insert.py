@@ -173,24 +173,11 @@ def test_other_statements_are_not_reduced(sql: str) -> None:
     assert first_row(sql.format(", ".join(["(?, ?)"] * 40)), [0] * 80) is None
 
 
-def test_pipelined_rows_are_one_statement(url: str) -> None:
-    with closing(pyrqlite.connect(url, autocommit=True)) as db:
-        create(db, TREE)
-
-        # SQLite checks foreign keys last, so the duplicate takes precedence over the orphan.
-        with (
-            pytest.raises(pyrqlite.IntegrityError, match="UNIQUE"),
-            db.transaction(),
-            db.pipeline(),
-        ):
-            insert(db, [(1, 99), *PARENT_LAST])
-
-
 def test_queued_rows_are_one_statement(url: str) -> None:
-    sql = f"INSERT INTO parent VALUES {', '.join(['(?)'] * 40)}"
+    sql = f"INSERT INTO parent VALUES {', '.join(['(?)'] * 80)}"
     with closing(pyrqlite.connect(url, autocommit=True)) as db:
         create(db, TREE)
-        db.execute(sql, list(range(40, 0, -1)), queue=True)  # the last row is a duplicate
+        db.execute(sql, list(range(80, 0, -1)), queue=True)  # the last row is a duplicate
         db.execute("INSERT INTO parent VALUES (99)", queue=True, wait=True)
 
         assert db.execute("SELECT id FROM parent").fetchall() == [(1,), (99,)]

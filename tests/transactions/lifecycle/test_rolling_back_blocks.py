@@ -139,3 +139,16 @@ def test_forced_rollback_releases_locks(connection, target):
         connection.lock("report")
     with closing(pyrqlite.connect(target)) as other:
         assert other.lock("report", wait=False)
+
+
+def test_rollback_is_allowed_once_sqlite_has_ended_the_forced_transaction(target):
+    with closing(pyrqlite.connect(target, isolation_level=None)) as connection:
+        connection.execute("CREATE TABLE star (name TEXT PRIMARY KEY)")
+        connection.execute("BEGIN")
+        with connection.transaction(force_rollback=True):
+            add(connection, "a")
+            with pytest.raises(pyrqlite.IntegrityError):
+                connection.execute("INSERT OR ROLLBACK INTO star VALUES ('a')")
+            connection.rollback()
+
+        assert names(connection) == ""

@@ -128,3 +128,11 @@ def test_query_only_allows_only_pragmas_that_read(other, pragma, is_allowed):
 
     with nullcontext() if is_allowed else refusal:
         other.executescript(f"PRAGMA query_only = ON; PRAGMA {pragma}")
+
+
+def test_untrusted_schema_is_not_loaded_for_a_query_without_tables(other, fake_clock):
+    other.execute("PRAGMA trusted_schema = OFF")
+    query(other, "SELECT * FROM ticket")
+    fake_clock.advance(3600)
+
+    assert len(measure(lambda: query(other, "SELECT 1")).requests) == 1
