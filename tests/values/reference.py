@@ -48,7 +48,7 @@ class Reference:
 
     def result_of(self, query: Query) -> QueryResult:
         try:
-            info = apsw.ext.query_info(self.connection, query.sql)
+            info = apsw.ext.query_info(self.connection, query.dressed)
             rows = [sortable_row(row) for row in self.run(query.sql, query.values)]
         except apsw.Error, UnicodeDecodeError:
             return FAILED

@@ -208,7 +208,7 @@ def compare_call(
             raise
         local.execute("ROLLBACK TO call")
     except pyrqlite.DatabaseError as error:
-        found = str(error)
+        found = str(error).partition(": a row of ")[0]  # a script's error also names the tables
     else:
         if isinstance(expected, str) or not (is_blind or call.method == "executescript"):
             found = comparable(cursor.fetchall() if cursor.description else ()), cursor.rowcount

@@ -479,6 +479,7 @@ class TestNothingStaysBehind:
         client.execute(BOOK_B)
         assert waits.count == 1
 
+    @nodes_only
     def test_conflict_frees_the_rows_before_the_rollback(self, connect, client):
         run(client, ["BEGIN", BOOK])
         connect(process=1, autocommit=True).execute(ADD)
