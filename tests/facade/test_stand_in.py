@@ -119,6 +119,15 @@ def test_each_signal_arrives_once(server, setup):
             assert process.stdout.readline() == f"{name}\n"
 
 
+def test_broken_pipe_of_the_command_is_not_forwarded(server):
+    setup = "numbers.add(signal.SIGPIPE); signal.pthread_sigmask(signal.SIG_BLOCK, numbers)"
+    with listener(server, setup) as (process, _):
+        for number in (signal.SIGUSR1, signal.SIGWINCH):  # the first shows that it is ready
+            process.send_signal(number)
+            assert process.stdout.readline() == f"{number.name}\n"
+            process.send_signal(signal.SIGPIPE)
+
+
 def test_application_dies_with_the_command(server):
     with listener(server) as (process, application):
         process.kill()

@@ -127,6 +127,14 @@ def test_views_call_only_the_servers_innocuous_functions(connection: sqlite3.Con
         connection.execute("SELECT * FROM ranked")
 
 
+def test_another_setting_does_not_end_the_trust(connection: sqlite3.Connection) -> None:
+    connection.executescript("""
+        CREATE VIEW ranked AS SELECT bm25(search) FROM search('ann');
+        PRAGMA case_sensitive_like = ON
+    """)
+    assert len(connection.execute("SELECT * FROM ranked WHERE 'a' LIKE 'a'").fetchall()) == 1
+
+
 def test_a_table_may_use_a_function_that_only_the_server_has() -> None:
     sandbox = ConnectionSandbox("UTF-8")
     with closing(sandbox.sqlite):

@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 from dataclasses import replace
+from unittest import mock
 
 import pytest
 
@@ -109,3 +110,8 @@ def test_wait_ends_before_the_process_is_collected():
 
         assert os.path.exists(f"/proc/{child.pid}")
         assert read_process(child.pid).state == b"Z"
+
+
+def test_process_that_ends_while_its_status_is_read_has_gone():
+    with mock.patch("builtins.open", mock.mock_open(read_data=b"")):
+        assert read_process(os.getpid()) is None

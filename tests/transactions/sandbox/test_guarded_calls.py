@@ -182,6 +182,12 @@ def test_each_statement_reads_the_clock_and_its_replay_does_not(
     assert query(other, "SELECT a FROM t") == [(11,)]
 
 
+@pytest.mark.usefixtures("sandbox_clock")
+def test_stored_and_literal_now_are_the_same_moment(client: Connection) -> None:
+    client.execute("INSERT INTO t VALUES (1, 0, 'now')")
+    assert query(client, "SELECT julianday(b) = julianday('now') FROM t") == [(1,)]
+
+
 @pytest.mark.every_case
 @pytest.mark.parametrize("now", ["CURRENT_TIMESTAMP", "datetime()"])
 def test_trigger_sees_the_time_that_the_commit_stores(

@@ -109,6 +109,12 @@ def test_key_that_a_trigger_copies(step, is_chosen):
     assert "copy" in keys.possible([(None,)])
 
 
+def test_sqlite_chooses_no_key_for_a_table_without_rowid():
+    schema = schema_from("CREATE TABLE tag (name TEXT PRIMARY KEY) WITHOUT ROWID")
+
+    assert not chosen_keys(parse("INSERT INTO tag (name) VALUES (?)"), schema).possible([("a",)])
+
+
 def test_table_without_rowid_is_not_asked_for_the_keys_of_an_index():
     schema = schema_from("""
         CREATE VIRTUAL TABLE search USING fts5(body, content='', columnsize=0);

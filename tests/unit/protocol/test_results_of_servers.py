@@ -46,3 +46,10 @@ def test_function_may_vary_with_the_arguments_that_it_was_declared_with(
 ):
     [result] = parse({"values": [['[["eval", -1], ["ulid", 0]]', "[]"]]})
     assert Extensions.read(result).may_vary(function, arguments) is may_vary
+
+
+def test_ordinary_statement_before_a_conditional_one_keeps_its_error():
+    head = ["DELETE FROM note", Conditional("DELETE FROM tag", condition="RELEASE changed")]
+    results = parse({"error": "no such table: note"}, {}, {}, {}, {})
+
+    assert [result.error for result in PLAIN.results(results, head)] == ["no such table: note"]
