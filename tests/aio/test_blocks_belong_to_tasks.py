@@ -9,6 +9,8 @@ import pytest
 from pyrqlite import OperationalError, ProgrammingError, aio
 from pyrqlite.aio import AsyncConnection
 from tests.aio.cancelling import stored_rows
+from tests.support.fake_clock import FakeClock
+from tests.support.proxy import Proxy
 
 INSERT = "INSERT INTO t VALUES (?, 0)"
 REFUSED = "another task is using"
@@ -149,3 +151,18 @@ def test_plain_begin_is_shared(url: str) -> None:
         await connection.execute(INSERT, [2])
 
     asyncio.run(main())
+
+
+def test_cancelled_block_does_not_wait_for_the_server(url: str, fake_clock: FakeClock) -> None:
+    async def main(proxy: Proxy) -> None:
+        async with aio.connect(proxy.url, autocommit=True) as connection:
+            with pytest.raises(asyncio.CancelledError):  # noqa: PT012
+                async with connection.transaction():
+                    await connection.lock("report")
+                    sent = len(proxy.seen)
+                    raise asyncio.CancelledError
+
+            assert len(proxy.seen) == sent
+
+    with Proxy(url) as proxy:
+        asyncio.run(main(proxy))
