@@ -122,7 +122,8 @@ def test_each_signal_arrives_once(server, setup):
 def test_broken_pipe_of_the_command_is_not_forwarded(server):
     setup = "numbers.add(signal.SIGPIPE); signal.pthread_sigmask(signal.SIG_BLOCK, numbers)"
     with listener(server, setup) as (process, _):
-        for number in (signal.SIGUSR1, signal.SIGWINCH):  # the first shows that it is ready
+        # The first shows that the command is ready. The second may overtake the SIGPIPE.
+        for number in (signal.SIGUSR1, signal.SIGWINCH, signal.SIGTERM):
             process.send_signal(number)
             assert process.stdout.readline() == f"{number.name}\n"
             process.send_signal(signal.SIGPIPE)
