@@ -57,7 +57,7 @@ def fork_application(final_code: Callable[[int], int]) -> None:
     # This process's own SIGPIPE is not meant for the application.
     signal.signal(signal.SIGPIPE, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, _HANDLED)
-    while (code := _reap(application)) is None:
+    while (code := _reap(application, signals, writer)) is None:
         [number] = os.read(signals, 1)
         if number != signal.SIGCHLD:
             _forward(number, application, channel)
@@ -94,7 +94,7 @@ def _forward(number: int, application: int, channel: socket.socket) -> None:
             os.kill(application, number)
 
 
-def _reap(application: int) -> int | None:
+def _reap(application: int, signals: int, writer: int) -> int | None:
     """Return the application's exit code, if it has ended. In a container, also collect orphans."""
     while True:
         process, status = os.waitpid(-1, os.WNOHANG | os.WUNTRACED)
@@ -109,6 +109,14 @@ def _reap(application: int) -> int | None:
             handler = signal.signal(os.WSTOPSIG(status), signal.SIG_DFL)
             signal.raise_signal(os.WSTOPSIG(status))
             signal.signal(os.WSTOPSIG(status), handler)
+            _drop_queued_stops(signals, writer)
+
+
+def _drop_queued_stops(signals: int, writer: int) -> None:
+    """Discard unread stop signals, as SIGCONT does. They would suspend the application again."""
+    os.write(writer, bytes([signal.SIGCHLD]))  # so that the read cannot block
+    queued = os.read(signals, 65536)
+    os.write(writer, bytes(number for number in queued if number not in _JOB_CONTROL))
 
 
 def _exit(code: int) -> NoReturn:

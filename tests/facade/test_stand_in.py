@@ -150,6 +150,9 @@ def test_signals_arrive_without_the_companion(server):
 def test_job_control(server):
     with listener(server) as (process, application):
         for send in (os.killpg, os.kill):
+            # While it forwards this signal, the command cannot yet read its own SIGTSTP.
+            process.send_signal(signal.SIGURG)
+            wait_until(lambda: state(process.pid) == b"S", what="the command's sleep")
             send(process.pid, signal.SIGTSTP)
             _, status = os.waitpid(process.pid, os.WUNTRACED)
             assert os.WSTOPSIG(status) == signal.SIGTSTP
@@ -157,6 +160,7 @@ def test_job_control(server):
 
             send(process.pid, signal.SIGCONT)
             process.send_signal(signal.SIGUSR1)
+            assert select.select([process.stdout], [], [], 100)[0], "it has stopped again"
             assert process.stdout.readline() == "SIGUSR1\n"
 
 
