@@ -355,7 +355,6 @@ def test_tls_handshake_without_a_connect_timeout_outlasts_the_tcp_limit(
 ) -> None:
     async def reset_after_the_limit(protocol: Any, *_: Any, **__: Any) -> None:
         protocol()
-        await asyncio.sleep(0.002)
         await turns(20)
         raise ConnectionResetError("reset during the handshake")
 
@@ -363,6 +362,6 @@ def test_tls_handshake_without_a_connect_timeout_outlasts_the_tcp_limit(
         monkeypatch.setattr(asyncio.get_running_loop(), "create_connection", reset_after_the_limit)
         transport = AsyncioTransport(TransportOptions({}, insecure=True))
         with pytest.raises(NotSent, match="reset during the handshake"):
-            await transport.send(Node("https", "127.0.0.1", 4001), post(tcp_limit=0.001))
+            await transport.send(Node("https", "127.0.0.1", 4001), post(tcp_limit=1e-9))
 
     run(main())
