@@ -111,6 +111,7 @@ def _write_in_autocommit(
     try:
         return (yield from write(session, statement, parameter_sets, options))
     except NeedsTransactionError as needed:
+        options = options.replace(queue=False)  # a transaction cannot be queued
         cursor_result = yield from in_hidden_transaction(
             session, statement, parameter_sets, options
         )

@@ -215,6 +215,15 @@ def test_fetch_without_the_option_names_it(connection):
         cursor.fetchall()
 
 
+def test_queued_batch_with_unused_returning_is_written():
+    with closing(pyrqlite.connect(":memory:", autocommit=True)) as connection:
+        connection.executescript(SCHEMA)
+        connection.executemany(INSERT, [("a",), ("b",)], queue=True)
+
+        names = connection.execute("SELECT name FROM star WHERE id > 3").fetchall()
+        assert names == [("a",), ("b",)]
+
+
 def test_refusals_write_nothing():
     with closing(pyrqlite.connect(":memory:", autocommit=True)) as connection:
         connection.executescript(SCHEMA)
