@@ -3,11 +3,13 @@
 import argparse
 
 from pyrqlite._cli.arguments import confirm, connect
+from pyrqlite._cli.index_check import changed_indexes
 from pyrqlite._cli.rehearsal import rehearse
 from pyrqlite._database.system_tables.stored_format import FORMAT
 from pyrqlite.admin._backup import log_reset
 from pyrqlite.admin._diagnosis import Diagnosis, check
 from pyrqlite.admin._diagnosis.findings import pluralize
+from pyrqlite.connection import Connection
 from pyrqlite.errors import Error, InterfaceError
 
 # Errors of `check` that this command or the upgrade resolves, or that an upgrade cannot make worse.
@@ -33,7 +35,7 @@ def prepare_upgrade(options: argparse.Namespace) -> int:
 
             if options.rqlited is None:
                 _say("No new program is tested, because --rqlited was not given.")
-            elif not _passes_rehearsal(options):
+            elif not (_passes_rehearsal(options) and _keeps_indexes(connection, options)):
                 return 1
 
             # Once the logs are short, no replay can restore a write that a node has skipped.
@@ -76,6 +78,21 @@ def _passes_rehearsal(options: argparse.Namespace) -> bool:
     if problems:
         _say("Do not upgrade to this rqlited with this release of pyrqlite. Nothing was changed.")
     return not problems
+
+
+def _keeps_indexes(connection: Connection, options: argparse.Namespace) -> bool:
+    _say("Checking the indexes with the new SQLite, on a scratch node.")
+    changed, unchecked = changed_indexes(connection, options.rqlited, options.port)
+    for index in unchecked:
+        _say(f"note: The index {index} could not be examined. Run REINDEX after the upgrade.")
+    for index in changed:
+        _say(f"The index {index} needs REINDEX, because the new SQLite computes other entries.")
+    if changed:
+        _say(
+            "While the nodes differ, no form of such an index is right on all of them. Drop it "
+            "before the upgrade, and create it again afterwards. Nothing was changed."
+        )
+    return not changed
 
 
 def _is_healthy(diagnosis: Diagnosis, options: argparse.Namespace) -> bool:

@@ -5,7 +5,7 @@ The functions that describe or change a table need an open transaction, and may 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from copy import copy
 from typing import TYPE_CHECKING, Any, overload
@@ -15,8 +15,11 @@ from pyrqlite._database.state.session import Revision
 from pyrqlite._engine import table_change
 from pyrqlite._plan.migrations.dependents import application_objects
 from pyrqlite._plan.migrations.in_place import Tolerance
+from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import SchemaObject
+from pyrqlite._sql.shadow_tables import shadow_names
+from pyrqlite._sql.statement import parse
 from pyrqlite._transaction.migrations import reflection
 from pyrqlite._transaction.migrations.local_reflection import may_copy_schema
 
@@ -191,3 +194,23 @@ def copy_warning(connection: AsyncConnection[Any], table: str) -> Awaitable[str 
 def copy_warning(connection: Connection[Any] | AsyncConnection[Any], table: str) -> object:
     """Return the message to log before `table` is copied, or None if it has under 100,000 rows."""
     return connection._run(table_change.copy_warning(connection._session, table))
+
+
+def describe_indexes(definitions: Iterable[str]) -> tuple[set[str], set[tuple[str, str]]]:
+    """Examine the SQL of virtual tables and triggers, and return folded names.
+
+    Returns:
+        The shadow tables of the full-text tables and R*Trees, and a (table, index) pair for each of
+        these that a table's triggers write.
+    """
+    nodes = [parse(sql).tree for sql in definitions]
+    virtual = [node for node in nodes if isinstance(node, tree.CreateVirtualTable)]
+    shadows = {node.name.folded: shadow_names(node) for node in virtual}
+    writers = {
+        (node.table.folded, target.name.folded)
+        for node in nodes
+        if isinstance(node, tree.CreateTrigger)
+        for target in node.walk(tree.Target)
+        if shadows.get(target.name.folded)
+    }
+    return set().union(*shadows.values()), writers

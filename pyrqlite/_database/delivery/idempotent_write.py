@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from pyrqlite._cluster.failover_errors import firewall_error
+from pyrqlite._cluster.failover_errors import IF_NODE_STAYS_DOWN, firewall_error
 from pyrqlite._cluster.retry_policies import Retries, with_deadline
 from pyrqlite._database.delivery.send import (
     Share,
@@ -181,7 +181,7 @@ class IdempotentWrite:
         unknown = OutcomeUnknownError(
             "the outcome of a write is unknown: it may have been applied, or may still be applied. "
             "Check whether it took effect before retrying, and run `pyrqlite check` if other writes "
-            f"fail too. Cause: {self.causes}"
+            f"fail too. {IF_NODE_STAYS_DOWN}. Cause: {self.causes}"
         )
         unknown.node = error.node
         unknown.attempts = tuple(self._attempts)

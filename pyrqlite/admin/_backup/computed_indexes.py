@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     import apsw
 
 # Partial indexes, and indexes on an expression, on a virtual generated column or with a collation.
-_INDEXES = f"""
-    SELECT DISTINCT i.name
+COMPUTED_INDEXES = f"""
+    SELECT DISTINCT i.name, t.name
     FROM sqlite_schema t, pragma_index_list(t.name) i, pragma_index_xinfo(i.name) c
     WHERE t.type = 'table' AND t.rootpage AND t.name NOT GLOB '{INTERNAL_PREFIX}*' AND (
         i.partial OR c.cid = -2 OR upper(c.coll) != 'BINARY'
@@ -31,7 +31,7 @@ def reindex_statements(database: apsw.Connection) -> list[str]:
     import apsw
 
     try:
-        names = [str(name) for (name,) in database.execute(_INDEXES)]
+        names = [str(name) for name, _ in database.execute(COMPUTED_INDEXES)]
     except apsw.Error, UnicodeError:
         # The nodes may be able to read a schema that the client cannot.
         return ["REINDEX"]

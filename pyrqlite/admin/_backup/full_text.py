@@ -9,9 +9,10 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing
 from typing import Any, NamedTuple
 
+from pyrqlite._plan.fatal_codes.indexes import indexes_of
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
-from pyrqlite._sql.schema import Table
+from pyrqlite._sql.schema import Schema, Table
 
 VIRTUAL_TABLES = "SELECT name, sql FROM main.sqlite_schema WHERE sql LIKE 'CREATE VIRTUAL %'"
 _CONTENTLESS = re.compile(r"""[(,]\s*content\s*=\s*(''|""|\[])?\s*[,)]""", re.IGNORECASE)
@@ -24,7 +25,7 @@ class FullTextIndex(NamedTuple):
 
 
 class StaleIndex(NamedTuple):
-    """An index that does not match its rows. `problem` and `repair` are sentences."""
+    """An index that does not match its rows, or is otherwise unsafe. `problem` and `repair` are sentences."""
 
     problem: str
     repair: str
@@ -74,11 +75,26 @@ def examine_indexes(
     return stale, unchecked
 
 
+def shadow_triggers(schema: Schema) -> list[StaleIndex]:
+    """Describe the triggers on the shadow tables of full-text tables and R*Trees."""
+    return [
+        StaleIndex(
+            f"The trigger {trigger.name} is on {table}, in which the virtual table {owner} stores "
+            f"its data. From rqlite 10.4, a write to {owner} can then stop every node.",
+            f"Execute `DROP TRIGGER {quote_name(trigger.name)}`.",
+            can_stop_nodes=True,
+        )
+        for table, owner in sorted(indexes_of(schema).shadows.items())
+        for trigger in schema.triggers_on(table)
+    ]
+
+
 def _describe(index: FullTextIndex) -> StaleIndex:
     problem = f"The full-text index {index.name} does not match its rows, so searches can be wrong."
     if index.is_fts5:
         problem += (
-            " From rqlite 10.4, a write that changes or deletes such a row can stop every node."
+            " Writes to such a row can fail. From rqlite 10.4, they can stop every node if another "
+            "program sends them."
         )
 
     name = quote_name(index.name)

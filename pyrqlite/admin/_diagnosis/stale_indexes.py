@@ -3,10 +3,16 @@
 from collections.abc import Iterator
 
 from pyrqlite.admin._backup.file_access import temporary_file
-from pyrqlite.admin._backup.full_text import examine_indexes, full_text_indexes
+from pyrqlite.admin._backup.full_text import examine_indexes, full_text_indexes, shadow_triggers
 from pyrqlite.admin._diagnosis.findings import Finding, abbreviate
 from pyrqlite.admin._diagnosis.survey import Survey
 from pyrqlite.errors import Error
+
+
+def find_shadow_triggers(survey: Survey) -> Iterator[Finding]:
+    """Yield a finding for each trigger on a shadow table."""
+    for trigger in shadow_triggers(survey.schema) if survey.schema else ():
+        yield Finding("shadow-trigger", trigger.problem, trigger.repair)
 
 
 def find_stale_indexes(survey: Survey) -> Iterator[Finding]:

@@ -28,6 +28,7 @@ Running it:
     script_load         run a file on the nodes in one request, and find out where it stopped
     script_keys         find where a file needs foreign keys off
     script_check        refuse to load statements that could store different rows on each node
+    script_indexes      keep their full-text tables and R*Trees from stopping the nodes
     script_runner       run a file through the driver, and say what it has applied when it stops
     unsupported_steps   refuse a file before it runs, if the driver would stop halfway
 """

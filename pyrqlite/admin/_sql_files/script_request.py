@@ -4,19 +4,23 @@
 |---|---|
 | A wire statement has few SQL statements | quadratic time: a node copies the rest after each one |
 | Each one takes the previous one's mark (`chained_transactions.py`) | the nodes would continue after an error |
-| Only plain INSERTs share a wire statement | the error of another statement would have no line |
+| Only plain INSERTs or padded writes share one | most errors would need a second request to find their line |
 | Outside a transaction, they share a savepoint | it would be unknown which of them were applied |
 | RETURNING is removed | a node stops at the first row, and misses the error of the commit |
 | Consecutive INSERTs into a table become one | a node would need several times as long as SQLite |
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from hashlib import blake2s
 from itertools import groupby
 from typing import NamedTuple
 
+from pyrqlite._plan.fatal_codes.padded_totals import Padding
 from pyrqlite._protocol.chained_transactions import FLAGGED
+from pyrqlite._protocol.foreign_keys import AS_WRITE
 from pyrqlite._sql.statement import parse_once
 from pyrqlite.admin._sql_files.script_digest import Step, unfold
+from pyrqlite.admin._sql_files.script_indexes import IndexGuards
 from pyrqlite.admin._sql_files.script_progress import split_at_transactions
 
 _MAX_BYTES = 1 << 15
@@ -28,26 +32,35 @@ class Chunk(NamedTuple):
 
     sql: str
     steps: list[Step]
+    cleanup: str = ""  # a wire statement that follows, even after an error
 
 
-def pack(steps: Sequence[Step], *, merges_rows: bool) -> Iterator[Chunk]:
+def pack(steps: Sequence[Step], guards: IndexGuards, *, merges_rows: bool) -> Iterator[Chunk]:
     """Yield the chunks for these steps. The first one must follow `FLAGGED.set_mark`."""
     for part, is_transaction in split_at_transactions(steps):
-        for batch in _batches(unfold(part), merges_rows=merges_rows):
-            if merges_rows:
-                runs = groupby(batch, lambda step: id(step.statement))
-                sql = b";".join(_merged(run) for _, run in runs)
-            else:
-                sql = b";".join(map(_text, batch))
+        batches = _batches(
+            unfold(part), guards, merges_rows=merges_rows, is_in_transaction=is_transaction
+        )
+        for batch in batches:
+            if len(batch) == 1 and not is_transaction:
+                yield _alone(batch[0], guards)
+                continue
 
-            if len(batch) > 1 and not is_transaction:
+            if merges_rows:
+                runs = groupby(batch, lambda step: id(step.statement if step.rows_at else step))
+                sql = b";".join(_merged(run, guards) for _, run in runs)
+            else:
+                sql = b";".join(_text(step, guards) for step in batch)
+
+            sql = _padded(sql, guards.padding(batch), guards)
+            if not is_transaction:
                 sql = b"SAVEPOINT chunk;%s;RELEASE chunk" % sql
             yield Chunk(chained(sql.decode()), batch)
 
 
-def one_by_one(steps: Iterable[Step]) -> list[Chunk]:
+def one_by_one(steps: Iterable[Step], guards: IndexGuards) -> list[Chunk]:
     """Return a chunk for each step."""
-    return [Chunk(chained(_text(step).decode()), [step]) for step in steps]
+    return [_alone(step, guards) for step in steps]
 
 
 def chained(sql: str) -> str:
@@ -56,13 +69,42 @@ def chained(sql: str) -> str:
     return f"{FLAGGED.take_mark}; {sql};\n; {FLAGGED.set_mark}"
 
 
-def _batches(steps: Iterable[Step], *, merges_rows: bool) -> Iterator[list[Step]]:
+def _alone(step: Step, guards: IndexGuards) -> Chunk:
+    """Return the chunk for a step that may be outside a transaction."""
+    padding = guards.padding([step])
+    sql = _padded(_text(step, guards), padding, guards).decode()
+    if not padding.padded:
+        return Chunk(chained(sql), [step])
+
+    # The cleanup keeps the rows that FAIL has left. After a success, it finds a new savepoint.
+    # It must not release that of an earlier step, whose other pads may still be in place.
+    name = f"padded_{blake2s(' '.join(padding.closing).encode(), digest_size=8).hexdigest()}"
+    sql = f"SAVEPOINT {name};{sql};RELEASE {name};SAVEPOINT {name}"
+    return Chunk(chained(sql), [step], ";".join([AS_WRITE, *padding.closing, f"RELEASE {name}"]))
+
+
+def _padded(sql: bytes, padding: Padding, guards: IndexGuards) -> bytes:
+    if not padding.padded:
+        return sql
+    return b"%s;%s\n;%s" % (guards.join(padding.statements), sql, guards.join(padding.closing))
+
+
+def _batches(
+    steps: Iterable[Step], guards: IndexGuards, *, merges_rows: bool, is_in_transaction: bool
+) -> Iterator[list[Step]]:
     batch: list[Step] = []
     size = 0
     count = 0
+    last_kind = None
     for step in steps:
-        is_full = size >= _MAX_BYTES or count >= _MAX_STATEMENTS
-        if batch and (is_full or not (step.rows_at and batch[-1].rows_at)):
+        kind = None
+        if guards.may_share(step, is_in_transaction=is_in_transaction):
+            kind = "shares a pad"  # which costs more than the copying of a long wire statement
+        elif guards.is_plain(step):
+            kind = "plain"
+
+        is_full = size >= _MAX_BYTES or (kind == "plain" and count >= _MAX_STATEMENTS)
+        if batch and (is_full or kind is None or kind != last_kind):
             yield batch
             batch = []
             size = 0
@@ -72,18 +114,21 @@ def _batches(steps: Iterable[Step], *, merges_rows: bool) -> Iterator[list[Step]
             count += 1
         size += len(step.command.text)
         batch.append(step)
+        last_kind = kind
 
     if batch:
         yield batch
 
 
-def _text(step: Step) -> bytes:
+def _text(step: Step, guards: IndexGuards) -> bytes:
     """Return a step's SQL without RETURNING, whose rows nobody reads."""
+    text = guards.text(step)
     if not step.statement.has_returning:
-        return step.command.text
-    return parse_once(step.command.text.decode()).without_returning.encode()
+        return text
+    return parse_once(text.decode()).without_returning.encode()
 
 
-def _merged(inserts: Iterable[Step]) -> bytes:
+def _merged(inserts: Iterable[Step], guards: IndexGuards) -> bytes:
     first, *others = inserts
-    return b",".join([_text(first), *(step.command.text[step.rows_at :] for step in others)])
+    rows = (step.command.text[step.rows_at :] for step in others)
+    return b",".join([_text(first, guards), *rows])

@@ -9,6 +9,7 @@ import pytest
 
 from pyrqlite.admin._sql_files.script_digest import unfold
 from pyrqlite.admin._sql_files.script_file import check_ending, parse_script
+from pyrqlite.admin._sql_files.script_indexes import IndexGuards
 from pyrqlite.admin._sql_files.script_reader import read_commands
 from pyrqlite.admin._sql_files.script_request import pack
 from pyrqlite.admin._sql_files.script_syntax import check_syntax
@@ -172,7 +173,7 @@ def test_own_rows_are_left_out_among_other_rows() -> None:
 def test_merged_inserts_stay_short() -> None:
     steps = parse_script(read_commands([b"INSERT INTO star VALUES (1);\n"] * 5000, "dump")).steps
 
-    assert max(len(chunk.steps) for chunk in pack(steps, merges_rows=True)) < 2000
+    assert max(len(chunk.steps) for chunk in pack(steps, IndexGuards(), merges_rows=True)) < 2000
 
 
 def test_syntax_error_after_an_unknown_table() -> None:
