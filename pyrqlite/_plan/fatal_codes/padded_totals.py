@@ -20,6 +20,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import names_in
+from pyrqlite._plan.binding.statement_shape import dropped_table
 from pyrqlite._plan.binding.used_tables import reach, read_columns
 from pyrqlite._plan.fatal_codes.indexes import LooseIndex, indexes_of
 from pyrqlite._protocol.error_mapping import fail_as_stale
@@ -29,12 +30,9 @@ from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.errors import NotSupportedError
 
 _FLUSH = f"SAVEPOINT {INTERNAL_PREFIX}pad; RELEASE {INTERNAL_PREFIX}pad"
-_PAD = 1 << 45
-# A padded total is within 2^42 of the pad, so it has 7 bytes, of which the first is 87 or 88.
+# The pad is 2^45. Every padded total then has seven bytes, and begins with 88 unless it is negative.
+_PADDED_ZERO = "88808080808000"
 _IS_PADDED = f"hex(block) GLOB '8[78]{'[89A-F]?' * 5}*'"
-_BYTES = ",".join(f"x>>{shift}&127|128" for shift in range(42, 0, -7))
-_HEX = f"printf('{'%02X' * 7}',{_BYTES},x&127)"
-_LENGTH = "+".join(f"(x>>{shift}>0)" for shift in range(7, 49, 7))
 
 _SAVED = f"temp.{INTERNAL_PREFIX}changes"
 # Only a write can set `changes()`, so the second one changes as many rows as the first has noted.
@@ -91,18 +89,13 @@ def pad_use(
     """
     loose = indexes_of(schema).loose
     indexes = {name: index for name, index in loose.items() if index.subtracts}
-    if schema is None or not indexes:
+    is_drop = bool(dropped_table(statement))  # its cascades can fire triggers
+    uses_rows = statement.is_dml or statement.kind is StatementKind.READ
+    if schema is None or not indexes or not (uses_rows or is_drop):
         return None
 
-    is_query = statement.kind is StatementKind.READ
-    nodes = [*reach(statement, schema).definitions, *added]
-    if statement.is_dml or is_query:
-        nodes.append(statement.tree)
-
+    nodes = [statement.tree, *reach(statement, schema).definitions, *added]
     removed = indexes.keys() & {name for node in nodes for name in _removed_from(node)}
-    if not (removed or statement.is_dml or is_query):
-        return None
-
     ranked = _ranked(statement, schema, nodes, added)
     if both := removed & ranked:
         raise NotSupportedError(
@@ -111,7 +104,7 @@ def pad_use(
         )
 
     ended = ranked | {name for node in nodes for name in _commanded(node)}
-    if statement.kind is StatementKind.DDL:
+    if is_drop:
         ended = set(indexes)
     return PadUse(
         frozenset(indexes[name] for name in removed),
@@ -175,36 +168,40 @@ def _ranked(
 
 @lru_cache(64)
 def _add(index: LooseIndex) -> str:
-    """Return SQL that adds the pad. A total that is already negative is an error."""
-    encoded = f"iif(x>>46, {fail_as_stale(index.name)}, {_HEX})"
-    return f"{_shift(index, _PAD, encoded)} WHERE id = 1"
+    """Return SQL that puts the pad's leading bytes before each varint, such as 05 or 8105."""
+    # A byte under 80 ends a varint. One of over six bytes is a total that is already negative.
+    by_length = " ".join(
+        f"WHEN substr(block, key + {length}, 1) < x'80' THEN '{_PADDED_ZERO[: 14 - 2 * length]}'"
+        for length in range(1, 7)
+    )
+    is_inside = "key AND substr(block, key, 1) > x'7F'"
+    prefix = f"CASE WHEN {is_inside} THEN '' {by_length} ELSE {fail_as_stale(index.name)} END"
+    padded = _joined(f"{prefix} || hex(substr(block, key + 1, 1))", "length(block)")
+
+    zeros = _PADDED_ZERO * (len(index.columns) + 1)  # a new index has an empty record
+    return _update(index, f"iif(length(block), {padded}, x'{zeros}')", "id = 1")
 
 
 @lru_cache(64)
 def _subtract(index: LooseIndex) -> str:
-    is_wrong = "x < 0"
+    """Return SQL that removes the 88 of each total, and the bytes 80 that follow it."""
+    is_wrong = "substr(block, 7 * key + 1, 1) != x'88'"
     if index.has_sizes:  # an UPDATE of an index that was never filled leaves this state
-        is_wrong += f" OR k + x = 0 AND EXISTS (SELECT 1 FROM {index.shadow('docsize')})"
+        has_no_rows = f"substr(block, 1, 7) = x'{_PADDED_ZERO}'"
+        is_wrong += f" OR {has_no_rows} AND EXISTS (SELECT 1 FROM {index.shadow('docsize')})"
 
-    encoded = f"iif({is_wrong}, {fail_as_stale(index.name)}, substr({_HEX}, 13 - 2 * ({_LENGTH})))"
-    return f"{_shift(index, -_PAD, encoded)} WHERE id = 1 AND {_IS_PADDED}"
+    digits = "hex(substr(block, 7 * key + 2, 6))"
+    shortest = f"replace(ltrim(replace({digits}, '80', 'x'), 'x'), 'x', '80')"
+    total = f"iif({is_wrong}, {fail_as_stale(index.name)}, {shortest})"
+    return _update(index, _joined(total, "length(block) / 7"), f"id = 1 AND {_IS_PADDED}")
 
 
-def _shift(index: LooseIndex, amount: int, encoded: str) -> str:
-    """Return an UPDATE that adds `amount` to each total, and keeps the rest of the record.
+def _joined(part: str, count: str) -> str:
+    """Return SQL for a blob that joins the hex digits `part`, for each `key` below `count`."""
+    # A recursive CTE would cost the nodes three times as much.
+    keys = f"temp.json_each('[' || replace(hex(zeroblob({count} - 1)), '00', '0,') || '0]')"
+    return f"(SELECT unhex(group_concat({part}, '')) FROM {keys})"
 
-    `encoded` is the hex form of the new total `x`, which has position `k`.
-    """
-    # Each row of `v` reads one byte, `b`. A byte under 128 ends a varint, whose value is `n + b`.
-    # The bytes after the record's end count as zeros, as they do for FTS5.
-    byte = "('0x0' || hex(substr(block, i, 1))) ->> '$'"
-    varints = (
-        "WITH RECURSIVE v(i, k, n, b) AS (SELECT 1, 0, 0, 128 UNION ALL"
-        f" SELECT i + 1, k + (b < 128), (b > 127) * (n + b - 128) * 128, {byte}"
-        f" FROM v WHERE k + (b < 128) <= {len(index.columns)})"
-    )
-    record = (
-        f"SELECT unhex(group_concat({encoded}, '') || hex(substr(block, max(i))))"
-        f" FROM (SELECT i, k, n + b + {amount} AS x FROM v WHERE b < 128)"
-    )
-    return f"{_FLUSH}; UPDATE {index.shadow('data')} SET block = ({varints} {record})"
+
+def _update(index: LooseIndex, record: str, condition: str) -> str:
+    return f"{_FLUSH}; UPDATE {index.shadow('data')} SET block = {record} WHERE {condition}"
