@@ -6,14 +6,16 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from typing import BinaryIO
 
 import pytest
 
 import pyrqlite
 from pyrqlite._cli import main, rehearsal
+from pyrqlite._cli.index_check import changed_indexes
 from pyrqlite._database.system_tables import stored_format
 from pyrqlite._plan.binding.system_table_names import VERSIONS, create
-from pyrqlite.admin import check
+from pyrqlite.admin import Admin, check
 from pyrqlite.admin._backup import log_reset
 from tests.admin.check.staged import kinds
 from tests.support.node_contents import execute, post, rows
@@ -145,3 +147,30 @@ def test_node_that_is_down_stops_it(cluster_factory: ClusterFactory, capsys: Cap
     assert main(["prepare-upgrade", leader.url, "--yes"]) == 1
     assert f"node {down.raft_address} does not respond" in capsys.readouterr().err
     assert is_unchanged(leader)
+
+
+def test_names_an_index_that_the_new_sqlite_computes_differently(
+    node: RqlitedNode, rqlited_binary: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The backup's index is made to differ, and only the scratch node ever sees it."""
+    post(
+        node,
+        "/db/execute",
+        [
+            "INSERT INTO post VALUES (1, 'Tea')",
+            'CREATE INDEX "by case" ON post (lower(body))',
+            "CREATE INDEX short ON post (id) WHERE length(body) < 5",
+        ],
+    )
+
+    def differing_backup(admin: Admin, file: BinaryIO) -> None:
+        copy = io.BytesIO()
+        backup(admin, copy)
+        file.write(copy.getvalue().replace(b"lower(body)", b"upper(body)"))
+
+    backup = Admin.backup
+    with closing(pyrqlite.connect(node.url, autocommit=True)) as connection:
+        assert changed_indexes(connection, str(rqlited_binary), None) == ([], [])
+
+        monkeypatch.setattr(Admin, "backup", differing_backup)
+        assert changed_indexes(connection, str(rqlited_binary), None) == (["by case"], [])

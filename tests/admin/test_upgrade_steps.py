@@ -128,6 +128,18 @@ def test_new_program_runs_the_sample_writes(url, scratch, capsys):
         assert next(iter(connection.changes()), None) is not None  # the tables are tracked
 
 
+def test_an_index_that_needs_reindex_stops_it(url, scratch, capsys, monkeypatch):
+    found = (["by_day"], ["by_place (no such function: area)"])
+    monkeypatch.setattr(upgrade_steps, "changed_indexes", lambda *_: found)
+
+    assert main(["prepare-upgrade", url, "--rqlited", "new/rqlited"]) == 1
+
+    output = capsys.readouterr().out
+    assert "The index by_day needs REINDEX" in output
+    assert "note: The index by_place (no such function: area) could not be examined" in output
+    assert not is_prepared(url)
+
+
 def test_wrong_result_of_the_sample_writes_stops_it(url, scratch, capsys, monkeypatch):
     monkeypatch.setattr(rehearsal, "_STATEMENTS", ())
 

@@ -9,6 +9,7 @@ from pyrqlite._database.delivery.dry_run import dry_run
 from pyrqlite._database.delivery.dry_run_steps import definitions_to_check
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._plan.binding.system_table_names import PREAMBLE
+from pyrqlite._transport.sans_io import NotSent, ResponseLost
 from tests.fatal_codes.documents import RANKS, Logged
 from tests.support.clients import count_requests, query
 from tests.support.plain_http import post
@@ -204,3 +205,24 @@ def test_a_script_with_a_stale_schema_runs_no_integrity_check(other, server, nam
 
     with pytest.raises(pyrqlite.NotSupportedError, match="reads pragma_quick_check"):
         other.executescript(f"{before} SELECT * FROM {name}")
+
+
+@pytest.mark.parametrize("is_sent", [False, True])
+def test_a_node_that_stays_down_after_a_dry_run_points_to_the_manual(connect, is_sent):
+    def fail(request):
+        if request.path == "/db/request" and is_sent and not failed:
+            failed.append(request)
+            raise ResponseLost("the connection was closed")
+        raise NotSent("the connection was refused")
+
+    failed = []
+    client = connect(retry_timeout=0.01, discovery=False)
+    client.execute("DELETE FROM doc WHERE id = 1")
+    transport = count_requests(client)
+    transport.before = fail
+
+    with pytest.raises(pyrqlite.OperationalError) as caught:
+        client.execute(SEARCH)
+
+    assert ("Recover nodes that do not start" in str(caught.value)) == is_sent
+    transport.before = lambda request: None

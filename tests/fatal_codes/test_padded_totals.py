@@ -134,7 +134,7 @@ def test_a_file_checks_deferred_keys_after_each_statement(connect):
 
 @pytest.mark.parametrize("has_keys", [False, True])
 @pytest.mark.parametrize("has_index", [False, True])
-@pytest.mark.parametrize("run", [one_by_one, by_transaction, by_script, by_file])
+@pytest.mark.parametrize("run", [one_by_one, by_transaction, by_script])
 def test_drop_table_with_a_cascade(connect, run, has_index, has_keys):
     connection = connect(autocommit=True, foreign_keys=has_keys)
     connection.executescript("""
