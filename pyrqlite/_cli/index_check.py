@@ -29,7 +29,7 @@ def changed_indexes(
         tables.setdefault(table, []).append(index)
 
     changed = []
-    unchecked = []
+    unchecked: list[str] = []
     for table, result in _check_tables(connection, list(tables), program, port):
         if "error" in result:  # the scratch node has no extensions
             unchecked += (f"{index} ({result['error']})" for index in tables[table])

@@ -99,7 +99,8 @@ def test_temporary_table_hides_a_pragma(compare: Compare) -> None:
 def test_argument_limits_the_reported_problems(connection: sqlite3.Connection) -> None:
     damage = """
         CREATE VIRTUAL TABLE other USING fts5(name); INSERT INTO other VALUES ('tea');
-        UPDATE other_content SET c0 = 'changed'; UPDATE search_content SET c0 = 'changed'
+        CREATE VIRTUAL TABLE third USING fts5(name); INSERT INTO third VALUES ('tea');
+        UPDATE other_content SET c0 = 'changed'; UPDATE third_content SET c0 = 'changed'
     """
     connection.executescript(damage)
 

@@ -24,7 +24,7 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._sql.statement import StatementKind, parse
 
 _VIEW = f"temp.{INTERNAL_PREFIX}stop"
-_STOP = f"CREATE VIEW IF NOT EXISTS {_VIEW} AS SELECT 1"
+_STOP = f"CREATE VIEW {_VIEW} AS SELECT 1"
 _UNLESS_STOPPED = f"DROP TABLE IF EXISTS {_VIEW};"
 # It succeeds only if an error has ended the transaction.
 BEGIN_AND_STOP = f"BEGIN IMMEDIATE; {_STOP}"
@@ -92,7 +92,7 @@ def stop_if_changed(expected: Fingerprint) -> WireStatement:
 
 def unless_stopped(statement: WireStatement) -> WireStatement:
     """Make a statement fail if the dry run has stopped. The first one decides how a server runs it."""
-    text = _text(statement)
+    text = text_of(statement)
     match = _VERB.match(text)
     assert match is not None
     verb = match[1].upper()
@@ -100,12 +100,12 @@ def unless_stopped(statement: WireStatement) -> WireStatement:
     if verb in _HARMLESS:
         return statement
     if text.startswith(PREAMBLE):
-        return _with_text(statement, f"{PREAMBLE}{_UNLESS_STOPPED}{text.removeprefix(PREAMBLE)}")
+        return with_text(statement, f"{PREAMBLE}{_UNLESS_STOPPED}{text.removeprefix(PREAMBLE)}")
 
     is_query = verb in ("SELECT", "VALUES")
     if verb == "WITH":
         is_query = parse(text[match.start(1) :]).kind is StatementKind.READ
-    return _with_text(statement, f";{'SELECT 1;' if is_query else ''}{_UNLESS_STOPPED}{text}")
+    return with_text(statement, f";{'SELECT 1;' if is_query else ''}{_UNLESS_STOPPED}{text}")
 
 
 def with_checked_hits(statement: WireStatement, schema: Schema | None) -> WireStatement:
@@ -113,17 +113,19 @@ def with_checked_hits(statement: WireStatement, schema: Schema | None) -> WireSt
     if not indexes_of(schema).loose:
         return statement
 
-    query = parse(_text(statement))
+    query = parse(text_of(statement))
     if query.kind is not StatementKind.READ:  # a write has the check in its plan
         return statement
-    return _with_text(statement, check_hits(query, schema).text)
+    return with_text(statement, check_hits(query, schema).text)
 
 
-def _text(statement: WireStatement) -> str:
+def text_of(statement: WireStatement) -> str:
+    """Return the SQL of a wire statement."""
     return statement if isinstance(statement, str) else statement[0]
 
 
-def _with_text(statement: WireStatement, text: str) -> WireStatement:
+def with_text(statement: WireStatement, text: str) -> WireStatement:
+    """Return a wire statement with other SQL, and the same parameters."""
     if isinstance(statement, str):
         return text
     return type(statement)([text, *statement[1:]])  # preserves SpooledStatement

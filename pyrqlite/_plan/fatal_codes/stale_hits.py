@@ -35,7 +35,7 @@ _USES_INDEX = {"LIKE": "'*[^%_][^%_][^%_]*'", "GLOB": "'*[^*?][^*?][^*?]*'"}
 
 
 class _Search(NamedTuple):
-    index: LooseIndex
+    table: LooseIndex
     column: str
     operator: str  # MATCH, LIKE or GLOB
     text: tree.Expression
@@ -53,7 +53,7 @@ def check_hits(statement: Statement, schema: Schema | None) -> Statement:
     columns = read_columns(statement, schema) if searches else None
     edits = []
     for search in searches:
-        if faults := _faults(search.index, _uses(search.index, root, columns)):
+        if faults := _faults(search.table, _uses(search.table, root, columns)):
             edits += _wrap(search, faults)
     return rewrite(statement, edits)
 
