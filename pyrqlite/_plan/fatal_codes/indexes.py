@@ -18,6 +18,7 @@ class LooseIndex(NamedTuple):
     key: str = "rowid"  # the column of `content` that holds the rowid
     is_fts5: bool = True
     has_sizes: bool = True  # it has a `_docsize` table
+    has_positions: bool = True  # otherwise, ranking reads the content
     has_trigrams: bool = False  # so LIKE and GLOB search it
     subtracts: bool = True  # removing an entry subtracts the given text's length from the totals
 
@@ -86,6 +87,7 @@ def _loose_index(definition: tree.CreateVirtualTable, schema: Schema) -> LooseIn
         key=options.get("content_rowid", "rowid"),
         is_fts5=is_fts5,
         has_sizes=f"{name}_docsize" in shadow_names(definition),
+        has_positions="full".startswith(fold(options.get("detail", "full"))),
         has_trigrams=is_fts5 and "trigram" in fold(options.get("tokenize", "")),
         subtracts=is_fts5 and options.get("contentless_delete") != "1",
     )

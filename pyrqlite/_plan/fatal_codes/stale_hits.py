@@ -7,7 +7,7 @@ still occurs once, so placeholders keep their order.
 | the statement uses | a hit must have |
 |---|---|
 | a column, `highlight` or `snippet` of FTS5 | its content row |
-| `rank`, `bm25` or `snippet` of FTS5 | its size row, or its content row if there are no sizes |
+| `rank`, `bm25` or `snippet` of FTS5 | its size row. With reduced `columnsize` or `detail`, its content row |
 | `matchinfo` of FTS4 | its size row, and the row total must not be 0 |
 
 The searches of views and triggers cannot be rewritten. They are not refused either, because that
@@ -171,7 +171,7 @@ def _faults(index: LooseIndex, uses: Set[str]) -> list[str]:
     if index.is_fts5:
         reads_sizes = not uses.isdisjoint({"bm25", "rank", "snippet"})
         reads_text = not uses.isdisjoint({"column", "highlight", "snippet"})
-        reads_text |= reads_sizes and not index.has_sizes
+        reads_text |= reads_sizes and not (index.has_sizes and index.has_positions)
     else:
         reads_sizes = "matchinfo" in uses
         reads_text = False
