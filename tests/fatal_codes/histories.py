@@ -210,6 +210,9 @@ class History:
                 self.unit(route, [sql])
             return
 
+        if replica := self.connection.replica:
+            assert replica.wait(60)
+
         rivals = []
         if route == "race":  # its unit takes effect first, but runs in the middle of the other
             rivals = self.migration() if self.random.random() < 0.3 else self.statements()
@@ -260,9 +263,11 @@ class History:
     def compare(self, route, statements, results, error):
         if not self.follows_plain:
             return
-        if isinstance(error, pyrqlite.SerializationError):
-            assert route == "race"
-            self.outcomes["conflict"] += 1
+        # A load cannot predict the schema after DDL on a tracked table.
+        is_refused = self.connection.replica is not None and "cannot follow" in str(error)
+        if is_refused or isinstance(error, pyrqlite.SerializationError):
+            assert route == ("file" if is_refused else "race")
+            self.outcomes["refused" if is_refused else "conflict"] += 1
             self.compare_rows()
             return
 

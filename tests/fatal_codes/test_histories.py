@@ -67,7 +67,7 @@ def test_three_nodes_stay_up_and_equal(cluster_factory, tmp_path, has_keys):
 
         assert all(node.running for node in cluster.nodes), seed
         report = verify(url)
-        assert report.ok, (seed, str(report))
+        assert report.equal, (seed, str(report))
 
     print(outcomes)
     assert outcomes["stale"]
