@@ -60,7 +60,8 @@ def accept_setting(
         if not session.may_send_writes:
             return True  # there are no writes to check
         # The server's read connections may report a value set by another transaction.
-        has_writes = session.transaction is not None and session.transaction.log.writes
+        transaction = session.transaction
+        has_writes = transaction and (transaction.log.writes or transaction.undone_deferral)
         return argument is None and not has_writes
 
     if name == "encoding" and argument is not None:

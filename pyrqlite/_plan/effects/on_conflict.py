@@ -199,6 +199,11 @@ def _declared_resolutions(text: str, table: Table) -> list[str]:
     return resolutions or [""]
 
 
+def key_replaces(table: Table, columns: list[str]) -> bool:
+    """Return whether the key on these folded columns has ON CONFLICT REPLACE."""
+    return ("UNIQUE", columns, "REPLACE") in _constraints(table)
+
+
 def _constraints(table: Table) -> Iterator[tuple[str, list[str], str]]:
     """Yield (kind, folded columns, resolution) for each constraint that supports ON CONFLICT."""
     on_column: dict[tree.AstNode, list[str]] = {}

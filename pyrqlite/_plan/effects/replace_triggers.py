@@ -191,6 +191,9 @@ def _why_not_earlier(
         return "also changes that table"
     if trigger.ignores:
         return "may keep the row with RAISE(IGNORE)"
+    actions = (action for fired in step.triggers for action in fired.definition.walk(tree.Raise))
+    if any(action.resolution == "ROLLBACK" for action in actions):
+        return "may run RAISE(ROLLBACK) before the new row is checked"
     if not _always_replaces(statement, table, changes[0].event, schema):
         return "runs BEFORE DELETE, and an upsert, IGNORE or a trigger's write may keep the row"
 

@@ -42,7 +42,7 @@ def watched_outcome(database: apsw.Connection, schema: Schema, sql: str) -> list
     """Return the outcome of a write with its watches, or None if it is refused."""
     statement = parse(sql)
     try:
-        planned = schema_for_write(statement, schema, {RECURSION})
+        planned = schema_for_write(statement, schema, {RECURSION}, None)
         watches = replace_watches(statement, planned) if planned.has_recursion else []
     except NotSupportedError:
         return None
@@ -93,7 +93,7 @@ def script_with(table, index="", timing="AFTER", logged="old.code"):
 
 def watch_for(schema, sql="REPLACE INTO item (code) VALUES (1)"):
     statement = parse(sql)
-    return replace_watches(statement, schema_for_write(statement, schema, {RECURSION}))[0]
+    return replace_watches(statement, schema_for_write(statement, schema, {RECURSION}, None))[0]
 
 
 @pytest.mark.parametrize(
