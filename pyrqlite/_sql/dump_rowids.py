@@ -7,6 +7,7 @@ later change of such a row as corruption.
 
 import re
 from collections import Counter
+from math import inf
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
@@ -16,7 +17,6 @@ from pyrqlite.errors import NotSupportedError
 
 _VALUES = re.compile(rb"\s*(\([^)]*\))?\s*VALUES\s*(\(\s*'rebuild'\s*\))?", re.IGNORECASE)
 _ROWID = re.compile(rb"\b(?:rowid|_rowid_|oid)\b", re.IGNORECASE)
-_STRING = re.compile(rb"'[^']*'")
 _NEXT_ROW = re.compile(rb"\)\s*,\s*\(")
 _FIRST_VALUE = re.compile(rb"\(\s*(-?\d{1,19})\s*,")
 
@@ -26,7 +26,7 @@ class DumpRowids:
 
     def __init__(self) -> None:
         self._rows = Counter[str]()  # by table, those that have no explicit rowid
-        self._indexed: dict[str, tuple[int, int]] = {}  # the least and greatest rowid, by index
+        self._indexed: dict[str, float] = {}  # by index, the rows that would give it its rowids
 
     def add(self, table: str, insert: bytes, start: int) -> bool:
         """Record an INSERT, whose table name ends at `start`. Return whether it is a 'rebuild'."""
@@ -36,46 +36,37 @@ class DumpRowids:
         if values[1] and values[2] and self._indexed.pop(table, None):
             return True
 
-        if table.endswith("_docsize"):
-            index = table.removesuffix("_docsize")
-            rowids = [
-                *map(int, _FIRST_VALUE.findall(insert, start)),
-                *self._indexed.get(index, [1]),
-            ]
-            self._indexed[index] = (min(rowids), max(rowids))
+        if (index := table.removesuffix("_docsize")) != table:
+            for rowid in map(int, _FIRST_VALUE.findall(insert, start)):
+                self._indexed[index] = max(self._indexed.get(index, 0), rowid if rowid > 0 else inf)
 
         self._rows[table] += 1
         if _NEXT_ROW.search(insert):
-            self._rows[table] += len(_NEXT_ROW.findall(_STRING.sub(b"", insert)))
+            self._rows[table] += len(_NEXT_ROW.findall(re.sub(rb"'[^']*'", b"", insert)))
         return False
 
     def check(self, index: tree.CreateVirtualTable, tables: dict[str, str], end: str) -> None:
         """Check an index at the statement `end`. `tables` has the definitions after CREATE TABLE."""
         content = fold(index.options.get("content", ""))
-        least, greatest = self._indexed.pop(index.name.folded, (1, 0))
-        if content not in tables or (least >= 1 and greatest <= (self._rows[content] or greatest)):
-            return
-
-        table = parse_once(f"CREATE TABLE {tables[content]}").tree
-        key = fold(index.options.get("content_rowid", "rowid"))
-        if isinstance(table, tree.CreateTable) and _is_renumbered(key, table):
-            name = quote_name(index.name.name.text)
-            raise NotSupportedError(
-                f"the dump omits the rowids of table {content}, so its full-text index {name} would "
-                f"find the wrong rows: load the SQLite file, or add `INSERT INTO {name} ({name}) "
-                f"VALUES ('rebuild');` before the dump's {end}"
-            )
+        if content in tables and 0 < self._rows[content] < self._indexed.get(index.name.folded, 0):
+            table = parse_once(f"CREATE TABLE {tables[content]}").tree
+            if _is_renumbered(fold(index.options.get("content_rowid", "rowid")), table):
+                name = quote_name(index.name.name.text)
+                raise NotSupportedError(
+                    f"the dump omits the rowids of table {content}, so the full-text index {name} "
+                    f"would find the wrong rows: load the SQLite file, or add `INSERT INTO {name} "
+                    f"({name}) VALUES ('rebuild');` before the dump's {end}"
+                )
 
 
-def _is_renumbered(column: str, table: tree.CreateTable) -> bool:
+def _is_renumbered(name: str, table: tree.AstNode) -> bool:
     """Return whether a name refers to a rowid that is not among the table's columns."""
-    if column not in ROWID_NAMES or any(each.name.folded == column for each in table.columns):
-        return False
-
-    integers = [each for each in table.columns if each.type and fold(each.type.words) == "integer"]
+    columns = list(table.walk(tree.ColumnDefinition))
     for key in table.walk(tree.PrimaryKey):
-        names = [name.folded for term in key.columns for name in term.walk(tree.Name)]
-        for each in integers:
-            if names == [each.name.folded] or (key in each.constraints and not key.is_descending):
-                return False
-    return True
+        listed = [part.folded for term in key.columns for part in term.walk(tree.Name)]
+        for column in columns:
+            is_own_key = key in column.constraints and not key.is_descending
+            if is_own_key or listed == [column.name.folded]:
+                if column.type and fold(column.type.words) == "integer":
+                    return False
+    return name in ROWID_NAMES and all(column.name.folded != name for column in columns)

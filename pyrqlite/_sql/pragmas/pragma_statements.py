@@ -85,6 +85,12 @@ def requested_setting(statement: Statement) -> str | None:
     return None if argument is None else canonical(argument)
 
 
+def assigned(name: str, statement: Statement) -> bool | None:
+    """Return the Boolean that a statement assigns to the PRAGMA `name`, or None if it does not."""
+    argument = pragma_argument(statement) if pragma_name(statement) == name else None
+    return None if argument is None else boolean(argument)
+
+
 def own_setting(statement: Statement) -> tuple[str, bool] | None:
     """Return (name, value) if the PRAGMA changes a switch that the driver emulates, or None."""
     argument = pragma_argument(statement)

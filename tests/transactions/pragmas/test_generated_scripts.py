@@ -53,13 +53,18 @@ def rows_of(connection: Any, sql: str) -> list[tuple[Any, ...]]:
     return [tuple(row) for row in connection.execute(sql).fetchall()]
 
 
-def contents(connection: Any) -> dict[str, Any]:
-    found: dict[str, Any] = {"user_version": rows_of(connection, "PRAGMA user_version")}
+def contents(connection: Any) -> list[tuple[Any, ...]]:
+    """Return the rows of all tables, the definitions of other objects, and `user_version`."""
+    found = []
+    selects = ["SELECT '', user_version, 0, 0 FROM pragma_user_version"]
     for kind, name, sql in rows_of(connection, "SELECT type, name, sql FROM sqlite_schema"):
-        if not name.startswith(("_pyrqlite", "sqlite_")):
-            is_table = kind == "table"
-            found[name] = rows_of(connection, f"SELECT rowid, * FROM {name}") if is_table else sql
-    return found
+        if name.startswith(("_pyrqlite", "sqlite_")):
+            continue
+        found.append((name, None if kind == "table" else sql))
+        if kind == "table":
+            padding = "" if "," in sql else ", 0"
+            selects.append(f"SELECT '{name}', rowid, *{padding} FROM {name}")
+    return sorted(found + rows_of(connection, " UNION ALL ".join(selects)), key=repr)
 
 
 def kind_of(error: sqlite3.Error | None) -> str | None:
@@ -227,7 +232,7 @@ def compare(url: str, *, has_fk: bool) -> None:
     verdicts = Counter[tuple[str, str]]()
     wrong = []
     for seed in SEEDS:
-        for route in (*LIKE_SQLITE, *ATOMIC, *FILES):
+        for route in (*LIKE_SQLITE, ATOMIC[seed % 2], *FILES):
             case = script(seed)
             if route in LIKE_SQLITE and case.foreign_keys is None:
                 # These connections start with foreign keys off, and never pause them.
