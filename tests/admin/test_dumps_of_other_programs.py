@@ -26,6 +26,7 @@ from pyrqlite.admin._sql_files.script_reader import read_commands
 from tests.support.io_modes import ASYNCIO
 from tests.support.meter import measure
 from tests.support.servers import reset_server
+from tests.support.slow_cases import slow_except
 
 DUMPS = Path(__file__).with_name("dumps")
 SOURCE = (DUMPS / "source.sql").read_text(encoding="utf-8")
@@ -40,6 +41,7 @@ PROGRAMS = (
     "pyrqlite",
 )
 HEADER = "PRAGMA foreign_keys=OFF; BEGIN TRANSACTION;"
+REMOVE = "DELETE FROM sqlite_schema WHERE name='a' AND type='table'"
 ROUTES = (
     "executescript",
     "admin.load",
@@ -293,6 +295,10 @@ def test_index_whose_shadow_tables_come_first_is_searchable(db: Connection) -> N
         "INSERT INTO sqlite_schema VALUES('table','a','a',0,'CREATE VIRTUAL TABLE a USING fts5(b)');"
         "INSERT INTO a VALUES('rows without their shadow tables')",
         "INSERT INTO sqlite_schema VALUES('table','a','a',0,'CREATE VIRTUAL a')",
+        f"{REMOVE} AND 0",
+        REMOVE,
+        f"{REMOVE};"
+        "INSERT INTO sqlite_schema VALUES('table','b','b',0,'CREATE VIRTUAL TABLE b USING fts5(c)')",
     ],
 )
 def test_other_edits_are_refused(edit: str) -> None:
@@ -323,3 +329,138 @@ def test_load_stops_if_a_write_with_returning_fails_at_its_commit(
             connection.admin.load(io.BytesIO(script.encode()))
 
         assert connection.execute("SELECT * FROM player, team").fetchall() == [(1, 1, 1)]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("route", ["executescript", "admin.load", "dbshell"])
+def test_script_cannot_end_with_a_deleted_definition(
+    fk_server: str, db: Connection, route: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert "remove a table with DROP TABLE" in refusal_by(
+        route, fk_server, f"PRAGMA writable_schema=ON; {REMOVE};", monkeypatch
+    )
+
+
+def test_contentless_index_keeps_its_unindexed_columns(db: Connection) -> None:
+    script = """
+        CREATE VIRTUAL TABLE search USING fts5(
+            body, url UNINDEXED, content='', contentless_unindexed=1
+        );
+        INSERT INTO search (rowid, body, url) VALUES (1, 'tea', '/tea');
+    """
+    db.executescript(dump_by("apsw", "", script))
+    assert db.execute("SELECT url FROM search('tea')").fetchall() == [("/tea",)]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "table",
+    [
+        "CREATE VIRTUAL TABLE search USING fts5(body); INSERT INTO search VALUES ('tea')",
+        "CREATE TABLE tag (name UNIQUE ON CONFLICT REPLACE); INSERT INTO tag VALUES ('tea')",
+    ],
+)
+def test_child_may_precede_its_parent_beside(db: Connection, table: str) -> None:
+    script = f"""
+        CREATE TABLE post (id INTEGER PRIMARY KEY); CREATE TABLE comment (post REFERENCES post);
+        INSERT INTO post VALUES (1); INSERT INTO comment VALUES (1); {table}
+    """
+    db.executescript(dump_by("iterdump", "", script))
+    assert db.execute("SELECT * FROM comment").fetchall() == [(1,)]
+
+
+def indexed_pages(
+    columns: str = "slug TEXT PRIMARY KEY, body",
+    index: str = "fts5(body, content=page)",
+    gone: str = "",
+) -> str:
+    """Return a script whose rowids have a gap, unless the page that is `gone` is the last one."""
+    return f"""
+        CREATE TABLE page ({columns});
+        INSERT INTO page (slug, body) VALUES (1, ''), (2, 'tea'), (3, 'milk),(sugar'), (4, 'jam');
+        DELETE FROM page WHERE body = '{gone}';
+        CREATE VIRTUAL TABLE search USING {index};
+        INSERT INTO search (search) VALUES ('rebuild');
+    """
+
+
+def refusal_by(route: str, url: str, dump: str, monkeypatch: pytest.MonkeyPatch) -> str:
+    """Return the message with which a route refuses a dump. A command prints it instead."""
+    monkeypatch.setattr(sys, "stderr", printed := io.StringIO())
+    with pytest.raises((pyrqlite.NotSupportedError, AssertionError)) as raised:
+        load_by(route, url, dump, monkeypatch)
+    return f"{raised.value} {printed.getvalue()}"
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("route", slow_except(ROUTES, "executescript", "pipe"))
+def test_index_for_other_rowids_is_refused_until_it_is_rebuilt(
+    fk_server: str, db: Connection, route: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    dump = dump_by("iterdump", "", indexed_pages())
+    message = refusal_by(route, fk_server, dump, monkeypatch)
+    assert db.execute("SELECT * FROM sqlite_schema WHERE name = 'page'").fetchall() == []
+
+    repair = re.search("add `(.*)` before the dump's (PRAGMA writable_schema=OFF)", message)
+    assert repair, message
+    load_by(route, fk_server, dump.replace(repair[2], f"{repair[1]}\n{repair[2]}"), monkeypatch)
+
+    assert db.execute("SELECT body FROM search('tea')").fetchall() == [("tea",)]
+    db.execute("INSERT INTO search (search, rank) VALUES ('integrity-check', 1)")
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("program", ["iterdump", "apsw"])
+@pytest.mark.parametrize(
+    ("script", "loses_rowids"),
+    [
+        (indexed_pages(), True),
+        (indexed_pages(gone="tea"), True),
+        (indexed_pages("slug INT PRIMARY KEY, body"), True),
+        (indexed_pages("slug INTEGER PRIMARY KEY DESC, body"), True),
+        (indexed_pages("slug INTEGER, body, PRIMARY KEY (slug, body)"), True),
+        (indexed_pages(index='fts4(body, content="page")'), True),
+        (indexed_pages(index="fts5(body, content=[Page], content_rowid='rowid')"), True),
+        (
+            indexed_pages(gone="jam").replace(
+                "DELETE", "UPDATE page SET rowid = 0 WHERE rowid = 1; DELETE"
+            ),
+            True,
+        ),
+        (indexed_pages(gone="jam"), False),
+        (indexed_pages("slug integer PRIMARY KEY, body"), False),
+        (indexed_pages("slug INTEGER, body, PRIMARY KEY (Slug DESC)"), False),
+        (indexed_pages("slug INT, body", "fts5(body, content=page, content_rowid=slug)"), False),
+    ],
+    ids=range(12),
+)
+def test_only_lost_rowids_are_refused(program: str, script: str, loses_rowids: bool) -> None:
+    dump = dump_by(program, "", script)
+    if loses_rowids:
+        with pytest.raises(pyrqlite.NotSupportedError, match="omits the rowids of table page"):
+            split_dump(dump)
+    else:
+        assert any("search_docsize" in sql for sql in split_dump(dump))
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("rows", "is_refused"),
+    [
+        ("page VALUES('a'), ('b'), ('c')", False),
+        ("page VALUES('a'), ('b),(c')", True),
+        ("page(rowid, body) VALUES(3, 'a')", False),
+        ("page(body) VALUES('a')", True),
+    ],
+)
+def test_rows_of_an_unfinished_dump_are_counted(rows: str, is_refused: bool) -> None:
+    dump = f"""
+        CREATE TABLE page (body); INSERT INTO {rows};
+        CREATE VIRTUAL TABLE search USING fts5(body, content=page);
+        INSERT INTO search_docsize VALUES(1, X'01'), (3, X'01')
+    """
+    if is_refused:
+        with pytest.raises(pyrqlite.NotSupportedError, match="before the dump's end"):
+            split_dump(dump)
+    else:
+        assert split_dump(dump) == split(dump)

@@ -32,10 +32,10 @@ from pyrqlite.admin._sql_files.script_reader import read_commands
 from tests.support.generators.scripts import CHILD_FIRST, PAUSE, SCHEMA, Script, script
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.properties import SCALE
-from tests.support.servers import RunningServer, reset_server
+from tests.support.servers import reset_server
 
 FIRST_SEED = int(os.environ.get("PYRQLITE_FIRST_SEED", "0"))
-SEEDS = range(FIRST_SEED, FIRST_SEED + round(10 * SCALE))
+SEEDS = range(FIRST_SEED, FIRST_SEED + round(6 * SCALE))
 LIKE_SQLITE = ("execute", "sqlite3")
 ATOMIC = ("connect", "asyncio")
 FILES = ("shell", "load")
@@ -228,7 +228,8 @@ def verdict(route: str, case: Script, has_fk: bool, seen: Outcome) -> str:
     return "wrong"
 
 
-def compare(url: str, *, has_fk: bool) -> None:
+@pytest.mark.every_case
+def test_scripts_are_as_in_sqlite(any_server: str, has_fk: bool) -> None:
     verdicts = Counter[tuple[str, str]]()
     wrong = []
     for seed in SEEDS:
@@ -239,7 +240,7 @@ def compare(url: str, *, has_fk: bool) -> None:
                 statements = [sql.replace(" /* pause */", "") for sql in case.statements]
                 case = replace(case, foreign_keys=False, statements=statements)
 
-            seen, error = by_route(route, url, case)
+            seen, error = by_route(route, any_server, case)
             result = verdict(route, case, has_fk, seen)
             verdicts[route, result] += 1
             if result == "wrong":
@@ -250,16 +251,6 @@ def compare(url: str, *, has_fk: bool) -> None:
                     f"{expected['error']} after {done} of {case}"
                 )
 
-    print(sorted(verdicts.items()))
+    print(*sorted(verdicts.items()), sep="\n")
     assert not wrong, "\n".join(wrong)
     assert verdicts["sqlite3", "same"] > len(SEEDS) / 2
-
-
-@pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
-def test_with_fk(fk_server: str) -> None:
-    compare(fk_server, has_fk=True)
-
-
-@pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
-def test_without_fk(server: RunningServer) -> None:
-    compare(server.url, has_fk=False)

@@ -1,5 +1,8 @@
 """Integrity checks of a database and of a full-text index, in and outside transactions."""
 
+import sqlite3
+from contextlib import closing
+
 import pytest
 
 from pyrqlite import InvalidStatementError, NotSupportedError
@@ -64,3 +67,29 @@ def test_missing_index(other):
 def test_command_among_other_commands_is_refused(other):
     with pytest.raises(NotSupportedError, match="as a single row"):
         other.executemany("INSERT INTO note (note) VALUES (?)", [["rebuild"], ["integrity-check"]])
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "PRAGMA integrity_check",
+        "PRAGMA quick_check(1)",
+        "PRAGMA main.integrity_check",
+        "PRAGMA integrity_check(visit)",
+        "SELECT * FROM pragma_quick_check",
+    ],
+)
+def test_attached_files_are_checked(other, tmp_path, sql):
+    with closing(sqlite3.connect(":memory:")) as oracle:
+        oracle.execute("CREATE TABLE visit (page)")
+        for name, rows in ("sound", "(1)"), ("damaged", "(-1), (-2)"):
+            with closing(sqlite3.connect(tmp_path / name)) as file:
+                file.executescript(f"""
+                    CREATE TABLE stock (n CHECK (n >= 0)); PRAGMA ignore_check_constraints = ON;
+                    INSERT INTO stock VALUES {rows}
+                """)
+            for connection in oracle, other:
+                connection.execute(f"ATTACH ? AS {name}", (str(tmp_path / name),))
+
+            assert query(other, sql) == oracle.execute(sql).fetchall()

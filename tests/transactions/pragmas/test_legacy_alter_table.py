@@ -326,3 +326,17 @@ def test_nodes_agree_after_a_restart(cluster_factory: ClusterFactory, foreign_ke
     before = contents(cluster.leader()), rows(cluster.leader(), STATE[0])
     replay(cluster)
     assert [(contents(node), rows(node, STATE[0])) for node in cluster.nodes] == [before] * 3
+
+
+@pytest.mark.parametrize("method", ["execute", "executescript"])
+def test_rename_obeys_the_schema_name(server: RunningServer, method: str) -> None:
+    with closing(sqlite3.connect(server.url, isolation_level=None)) as connection:
+        connection.executescript("""
+            CREATE TABLE shop (id INTEGER PRIMARY KEY); CREATE TABLE till (shop REFERENCES shop);
+            PRAGMA legacy_alter_table = ON
+        """)
+        with pytest.raises(sqlite3.OperationalError, match=r"no such table: staging\.shop"):
+            getattr(connection, method)("ALTER TABLE staging.shop RENAME TO old")
+
+        getattr(connection, method)("ALTER TABLE MAIN.shop RENAME TO old")
+        assert connection.execute("PRAGMA foreign_key_list(till)").fetchone()[2] == "shop"

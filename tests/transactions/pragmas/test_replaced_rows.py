@@ -106,6 +106,45 @@ EMULATED = {
         + trigger("AFTER INSERT ON inbox", "REPLACE INTO user (name) VALUES (new.name)", "copy"),
         ["INSERT INTO inbox VALUES ('Ann'), ('Cy'), ('Cy')"],
     ),
+    "a new row that is rejected first": (
+        "CREATE TABLE seat (id INTEGER PRIMARY KEY, place UNIQUE ON CONFLICT REPLACE,"
+        " guest NOT NULL, UNIQUE (guest)); INSERT INTO seat VALUES (1, 'a', 'Ann'), (2, 'b', 'Bob');"
+        + trigger("BEFORE DELETE ON seat", "SELECT RAISE(ABORT, 'taken')"),
+        [
+            "INSERT INTO seat VALUES (3, 'c', 'Cy')",
+            "REPLACE INTO seat VALUES (1, 'a', NULL)",
+            "INSERT INTO seat VALUES (4, 'a', 'Bob')",
+            "INSERT INTO seat VALUES (4, 'd', 'Bob')",
+            "INSERT INTO seat VALUES (2, 'a', 'Di')",
+            "UPDATE seat SET place = 'a', guest = 'Cy' WHERE id = 2",
+            "INSERT INTO seat VALUES (4, 'a', 'Di')",
+            "UPDATE seat SET place = 'a' WHERE id = 2",
+            "REPLACE INTO seat VALUES (4, 'd', 'Bob')",
+        ],
+    ),
+    "cycle through keys that are off": (
+        USER
+        + POST
+        + trigger("AFTER DELETE ON post", "DELETE FROM user WHERE id = old.user")
+        + "PRAGMA foreign_keys = OFF;",
+        ["DELETE FROM post WHERE user = 1", "DELETE FROM user WHERE id = 2"],
+    ),
+    "action of keys that are off": (
+        USER
+        + POST
+        + GONE
+        + logs("AFTER DELETE ON post", "'post'", "post_gone")
+        + "PRAGMA foreign_keys = OFF;",
+        [REPLACE_TWO],
+    ),
+    "trigger that deletes a parent while keys are off": (
+        USER
+        + POST
+        + "CREATE TABLE badge (name PRIMARY KEY, user); INSERT INTO badge VALUES ('gold', 1);"
+        + trigger("AFTER DELETE ON badge", "DELETE FROM user WHERE id = old.user")
+        + "PRAGMA foreign_keys = OFF;",
+        ["REPLACE INTO badge VALUES ('gold', 2)"],
+    ),
     "no conflict": (
         USER + logs("AFTER DELETE ON user", "(SELECT count(*) FROM user)"),
         ["REPLACE INTO user VALUES (3, 'Cy', 0)"],
@@ -118,6 +157,11 @@ REFUSED = {
         USER + logs("AFTER DELETE ON user", "(SELECT count(*) FROM user)", '"it\'s"'),
         REPLACE,
         "trigger it's uses that table",
+    ),
+    "rollback": (
+        USER + trigger("BEFORE DELETE ON user", "SELECT RAISE(ROLLBACK, 'users stay')"),
+        REPLACE,
+        r"trigger gone may run RAISE\(ROLLBACK\)",
     ),
     "full-text content": (
         USER
@@ -238,8 +282,8 @@ def run(connection: Any, writes: list[str], mode: str) -> list[Any]:
 
 
 @pytest.fixture
-def connection(server: RunningServer) -> Iterator[sqlite3.Connection]:
-    with closing(sqlite3.connect(server.url, isolation_level=None)) as opened:
+def connection(any_server: str) -> Iterator[sqlite3.Connection]:
+    with closing(sqlite3.connect(any_server, isolation_level=None)) as opened:
         opened.executescript(SETUP)
         yield opened
         opened.rollback()
