@@ -5,6 +5,7 @@ from contextlib import closing
 
 import pytest
 
+import pyrqlite.sqlite3
 from pyrqlite import InvalidStatementError, NotSupportedError
 from tests.support.clients import query
 from tests.support.io_modes import sync_only
@@ -80,16 +81,20 @@ def test_command_among_other_commands_is_refused(other):
         "SELECT * FROM pragma_quick_check",
     ],
 )
-def test_attached_files_are_checked(other, tmp_path, sql):
-    with closing(sqlite3.connect(":memory:")) as oracle:
-        oracle.execute("CREATE TABLE visit (page)")
+def test_attached_files_are_checked(server, tmp_path, sql):
+    with (
+        closing(sqlite3.connect(":memory:")) as oracle,
+        closing(pyrqlite.sqlite3.connect(server.url)) as ours,
+    ):
+        for connection in oracle, ours:
+            connection.execute("CREATE TABLE IF NOT EXISTS visit (page)")
         for name, rows in ("sound", "(1)"), ("damaged", "(-1), (-2)"):
             with closing(sqlite3.connect(tmp_path / name)) as file:
                 file.executescript(f"""
                     CREATE TABLE stock (n CHECK (n >= 0)); PRAGMA ignore_check_constraints = ON;
                     INSERT INTO stock VALUES {rows}
                 """)
-            for connection in oracle, other:
+            for connection in oracle, ours:
                 connection.execute(f"ATTACH ? AS {name}", (str(tmp_path / name),))
 
-            assert query(other, sql) == oracle.execute(sql).fetchall()
+            assert ours.execute(sql).fetchall() == oracle.execute(sql).fetchall()
