@@ -44,14 +44,14 @@ def empty_database() -> bytes:
         return file.read_bytes()
 
 
-def reset_server(url: str) -> None:
+def reset_server(url: str, database: bytes | None = None) -> None:
     """Reset a server's tables, sequences, open transactions and connection state.
 
-    This loads an empty SQLite file, which takes about 4 ms.
+    This loads the SQLite file `database`, or an empty one, which takes about 4 ms.
     """
 
     def emptied() -> bool:
-        response = send_once(url, "POST", "/db/load", empty_database())
+        response = send_once(url, "POST", "/db/load", database or empty_database())
         if response.status == 503:  # the node is not ready yet after a restart
             return False
         assert (response.status, response.json) == (200, {"results": []}), response

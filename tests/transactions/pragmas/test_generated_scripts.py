@@ -18,7 +18,7 @@ import os
 import sqlite3
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, redirect_stdout
 from dataclasses import replace
 from typing import Any
 
@@ -123,10 +123,6 @@ def in_sqlite(case: Script, has_fk: bool, stop: int | None = None) -> tuple[Outc
 
 
 def by_route(route: str, url: str, case: Script) -> tuple[Outcome, sqlite3.Error | None]:
-    reset_server(url)
-    with closing(pyrqlite.connect(url)) as owner:
-        owner.executescript(SCHEMA)
-
     if route in LIKE_SQLITE:
         connection = pyrqlite.sqlite3.connect(url, isolation_level=None)
     else:
@@ -230,6 +226,10 @@ def verdict(route: str, case: Script, has_fk: bool, seen: Outcome) -> str:
 
 @pytest.mark.every_case
 def test_scripts_are_as_in_sqlite(any_server: str, has_fk: bool) -> None:
+    with closing(pyrqlite.connect(any_server)) as owner:
+        owner.executescript(SCHEMA)
+        owner.admin.backup(start := io.BytesIO())
+
     verdicts = Counter[tuple[str, str]]()
     wrong = []
     for seed in SEEDS:
@@ -240,7 +240,9 @@ def test_scripts_are_as_in_sqlite(any_server: str, has_fk: bool) -> None:
                 statements = [sql.replace(" /* pause */", "") for sql in case.statements]
                 case = replace(case, foreign_keys=False, statements=statements)
 
-            seen, error = by_route(route, any_server, case)
+            reset_server(any_server, start.getvalue())
+            with redirect_stdout(io.StringIO()):
+                seen, error = by_route(route, any_server, case)
             result = verdict(route, case, has_fk, seen)
             verdicts[route, result] += 1
             if result == "wrong":
@@ -251,6 +253,6 @@ def test_scripts_are_as_in_sqlite(any_server: str, has_fk: bool) -> None:
                     f"{expected['error']} after {done} of {case}"
                 )
 
-    print(*sorted(verdicts.items()), sep="\n")
+    print(", ".join(f"{route} {kind}: {n}" for (route, kind), n in sorted(verdicts.items())))
     assert not wrong, "\n".join(wrong)
     assert verdicts["sqlite3", "same"] > len(SEEDS) / 2
