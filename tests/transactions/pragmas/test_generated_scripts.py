@@ -8,7 +8,7 @@ A route may differ from SQLite only as the manual says:
 | all but `execute` | a child may precede its parent, because keys are checked at a request's end |
 | `connect`, `asyncio` | an error undoes the script, back to a change of `foreign_keys` |
 | `shell`, `load` | a transaction that stays open is an error, and is rolled back |
-| `load` | the file's PRAGMAs do not outlast it |
+| `load` | the file's PRAGMAs do not outlast it, and `defer_foreign_keys` must follow BEGIN |
 
 `PYRQLITE_FIRST_SEED=5000 PYRQLITE_EXAMPLES=10` runs other and more scripts, and `-s` counts them.
 """
@@ -39,6 +39,7 @@ SEEDS = range(FIRST_SEED, FIRST_SEED + round(6 * SCALE))
 LIKE_SQLITE = ("execute", "sqlite3")
 ATOMIC = ("connect", "asyncio")
 FILES = ("shell", "load")
+DEFER = "PRAGMA defer_foreign_keys = ON"
 SETTINGS = {
     "foreign_keys": "PRAGMA foreign_keys",
     "recursive_triggers": "PRAGMA recursive_triggers",
@@ -183,6 +184,10 @@ def may_stop_early(route: str, case: Script, has_fk: bool, seen: Outcome) -> boo
     error = in_sqlite(case, has_fk)[0]["error"]
     if seen["error"] in (None, "refused") or route in LIKE_SQLITE:
         return seen["error"] == "refused"
+    if route == "load" and seen["error"] == "foreign key":
+        for position, sql in enumerate(case.statements):
+            if sql == DEFER and not in_sqlite(case, has_fk, position)[0].get("is_open"):
+                return True
     if route in FILES:
         # Without a setting, a file's neighbouring statements are checked in one transaction.
         return error is not None and any(CHILD_FIRST in sql for sql in case.statements)
