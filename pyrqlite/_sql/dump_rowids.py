@@ -1,0 +1,72 @@
+"""Refuse a dump whose full-text index would refer to other rows than it did in the source.
+
+Most dumps omit hidden rowids, so a table's rows are numbered from 1 again. An external index keeps
+the old rowids, which its `_docsize` table lists. It would find the wrong rows, and SQLite treats a
+later change of such a row as corruption.
+"""
+
+import re
+from collections import Counter
+from math import inf
+
+from pyrqlite._sql import tree
+from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.schema import ROWID_NAMES
+from pyrqlite._sql.statement import parse_once
+from pyrqlite.errors import NotSupportedError
+
+_VALUES = re.compile(rb"\s*(\([^)]*\))?\s*VALUES\s*(\(\s*'rebuild'\s*\))?", re.IGNORECASE)
+_ROWID = re.compile(rb"\b(?:rowid|_rowid_|oid)\b", re.IGNORECASE)
+_NEXT_ROW = re.compile(rb"\)\s*,\s*\(")
+_FIRST_VALUE = re.compile(rb"\(\s*(-?\d{1,19})\s*,")
+
+
+class DumpRowids:
+    """Counts a dump's rows, and remembers the rowids in its indexes. Names are folded."""
+
+    def __init__(self) -> None:
+        self._rows = Counter[str]()  # by table, those that have no explicit rowid
+        self._indexed: dict[str, float] = {}  # by index, the rows that would give it its rowids
+
+    def add(self, table: str, insert: bytes, start: int) -> bool:
+        """Record an INSERT, whose table name ends at `start`. Return whether it is a 'rebuild'."""
+        values = _VALUES.match(insert, start)
+        if values is None or (values[1] and _ROWID.search(values[1])):
+            return False
+        if values[1] and values[2] and self._indexed.pop(table, None):
+            return True
+
+        if (index := table.removesuffix("_docsize")) != table:
+            for rowid in map(int, _FIRST_VALUE.findall(insert, start)):
+                self._indexed[index] = max(self._indexed.get(index, 0), rowid if rowid > 0 else inf)
+
+        self._rows[table] += 1
+        if _NEXT_ROW.search(insert):
+            self._rows[table] += len(_NEXT_ROW.findall(re.sub(rb"'[^']*'", b"", insert)))
+        return False
+
+    def check(self, index: tree.CreateVirtualTable, tables: dict[str, str], end: str) -> None:
+        """Check an index at the statement `end`. `tables` has the definitions after CREATE TABLE."""
+        content = fold(index.options.get("content", ""))
+        if content in tables and 0 < self._rows[content] < self._indexed.get(index.name.folded, 0):
+            table = parse_once(f"CREATE TABLE {tables[content]}").tree
+            if _is_renumbered(fold(index.options.get("content_rowid", "rowid")), table):
+                name = quote_name(index.name.name.text)
+                raise NotSupportedError(
+                    f"the dump omits the rowids of table {content}, so the full-text index {name} "
+                    f"would find the wrong rows: load the SQLite file, or add `INSERT INTO {name} "
+                    f"({name}) VALUES ('rebuild');` before the dump's {end}"
+                )
+
+
+def _is_renumbered(name: str, table: tree.AstNode) -> bool:
+    """Return whether a name refers to a rowid that is not among the table's columns."""
+    columns = list(table.walk(tree.ColumnDefinition))
+    for key in table.walk(tree.PrimaryKey):
+        listed = [part.folded for term in key.columns for part in term.walk(tree.Name)]
+        for column in columns:
+            is_own_key = key in column.constraints and not key.is_descending
+            if is_own_key or listed == [column.name.folded]:
+                if column.type and fold(column.type.words) == "integer":
+                    return False
+    return name in ROWID_NAMES and all(column.name.folded != name for column in columns)
