@@ -42,6 +42,7 @@ TABLES = """
 """
 ROUTES = ["autocommit", "transaction", "transaction", "pipeline", "script", "file", "race"]
 _SCAN = "FROM place WHERE high >"
+_CTE = f"WITH near AS (SELECT * {_SCAN} 0) "
 _ROWS = ("SELECT * FROM doc ORDER BY id", "SELECT id, value FROM found", "SELECT * FROM place")
 
 
@@ -137,6 +138,7 @@ class History:
                 f"search WHERE body LIKE '%{word}%'",
                 f"search WHERE title GLOB '{word}*'",
             ) * 2
+        forms.append(f"search WHERE search MATCH '{word}' AND rowid = {self.key()}")
         return self.random.choice(forms)
 
     def value(self, search):
@@ -154,7 +156,8 @@ class History:
 
     def rtree_write(self):
         low = self.random.randint(0, 9)
-        rows = f"{_SCAN} {low}"
+        cte, scan = self.random.choice([("", _SCAN), (_CTE, "FROM near WHERE high >")])
+        rows = f"{scan} {low}"
         key, condition = self.random.choice(
             [
                 (f"(SELECT id + 1 {rows})", "1"),
@@ -163,7 +166,7 @@ class History:
                 (f"(SELECT count(*) {rows})", "1"),
             ]
         )
-        return self.random.choice(
+        return cte + self.random.choice(
             [
                 f"REPLACE INTO place SELECT coalesce({key}, 1), {low}, 12 WHERE {condition}",
                 f"UPDATE place SET high = high + 1 WHERE id = {key} AND {condition}",

@@ -1,6 +1,7 @@
 """What a transaction sends to the Raft log beside a full-text table, and where that stops."""
 
 import json
+import re
 
 import pytest
 
@@ -158,6 +159,39 @@ def test_every_logged_search_checks_its_hits(client):
     searches = [text for text in logged.requests if "max(body)" in text]
     assert len(searches) == 2  # the query, and its validation
     assert all("_pyrqlite_hit" in text for text in searches)
+
+
+@pytest.mark.parametrize("join", ["JOIN doc USING (body)", "NATURAL JOIN doc"])
+def test_a_join_on_a_column_checks_its_hits(other, join):
+    logged = Logged(other)
+
+    other.execute(f"INSERT INTO log SELECT count(*) FROM search('tea') {join}")
+
+    assert "_pyrqlite_hit" in logged.requests[-1]
+
+
+@pytest.mark.parametrize(
+    ("sql", "parameters", "checked"),
+    [
+        ("search MATCH ? AND ? AND rowid = ?", ("tea", 7, 2), "?3"),
+        ("search MATCH :word AND :x AND :id = rowid", {"word": "tea", "x": 7, "id": 2}, "?3"),
+        ("search MATCH 'tea' AND search.rowid = wanted.id", (), "wanted.id"),
+        ("search MATCH 'tea' AND (rowid = 2 OR rowid = 9)", (), None),
+    ],
+)
+def test_a_search_for_one_row_checks_only_that_hit(client, sql, parameters, checked):
+    logged = Logged(client)
+    search = f"SELECT (SELECT body FROM search WHERE {sql}) FROM (SELECT 2 AS id) AS wanted"
+
+    client.execute("CREATE TABLE hit (id INTEGER PRIMARY KEY, body)")
+    client.execute("DELETE FROM doc WHERE id = 5")
+    client.executemany(f"INSERT INTO hit (body) {search}", [parameters] * 2)
+    rows = client.execute(search, parameters).fetchall()
+    client.commit()
+
+    assert rows * 2 == query(client, "SELECT body FROM hit") == [("black tea leaves",)] * 2
+    found = re.findall(r"AND _pyrqlite_hit\.rowid = ([^)]+)", logged.requests[-1])
+    assert set(found) == {checked} - {None}
 
 
 def test_a_query_of_a_scripts_own_index_checks_its_hits(other):

@@ -100,6 +100,7 @@ def test_changes_ignores_the_pad(other, run):
     statements = [
         "INSERT INTO log VALUES (1), (2), (3)",
         "UPDATE doc SET rank = changes() WHERE id = 1",
+        "INSERT INTO log VALUES (changes())",
         "DELETE FROM doc WHERE id = 99",
         "INSERT INTO log SELECT changes() + 0 * rank FROM search('milk')",
     ]
@@ -160,6 +161,34 @@ def test_a_write_cannot_both_rank_and_remove(other):
 
     own_rank = "DELETE FROM doc WHERE rank IS NULL AND id IN (SELECT rowid FROM search('tea'))"
     assert other.execute(own_rank).rowcount == 2
+
+
+@pytest.mark.parametrize("run", [by_transaction, by_script, by_file])
+@pytest.mark.parametrize(
+    "statements",
+    [
+        [
+            "ALTER TABLE doc ADD score",
+            "UPDATE doc SET rank = 1, score = 2 WHERE id IN (SELECT rowid FROM search('tea'))",
+        ],
+        [
+            "DROP TRIGGER changed",
+            "UPDATE doc SET rank = (SELECT rank FROM search('tea') WHERE rowid = doc.id)",
+        ],
+    ],
+)
+def test_a_write_after_ddl_may_rank_or_remove(other, run, statements):
+    run(other, statements)
+
+    assert_as_in_sqlite(other, statements)
+
+
+@pytest.mark.parametrize("run", [by_transaction, by_script, by_file])
+def test_a_copy_of_the_totals_has_no_pad(other, run):
+    statements = [UPDATES[0], f"INSERT INTO log {TOTALS}"]
+    run(other, statements)
+
+    assert_as_in_sqlite(other, statements)
 
 
 def test_a_queued_write_with_a_pad_is_sent_directly(other):

@@ -78,8 +78,11 @@ def test_an_undone_drop_allows_nothing(other, run):
         run(other, [*statements, "DELETE FROM old_stat WHERE 0", "COMMIT"])
 
 
-def test_another_clients_new_index_is_protected(connect, other):
-    query(other, "SELECT * FROM doc")
+@pytest.mark.parametrize(
+    "before", [[], ["BEGIN", "INSERT INTO log VALUES (1)"], ["BEGIN", "CREATE TABLE own (a)"]]
+)
+def test_another_clients_new_index_is_protected(connect, other, before):
+    one_by_one(other, ["SELECT * FROM doc", *before])
     connect(autocommit=True, process=1).execute("CREATE VIRTUAL TABLE new USING fts5(body)")
 
     with pytest.raises(pyrqlite.OperationalError, match="may not be modified"):

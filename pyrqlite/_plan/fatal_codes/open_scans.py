@@ -8,12 +8,14 @@ their scan early, so the driver materializes them, which finishes it:
 A correlated subquery stays as it is, because finishing its scan for each row would take quadratic time.
 """
 
+from collections.abc import Sequence
+
 from pyrqlite._plan.binding.used_tables import is_recursive, relations_in, used_tables, views_in
 from pyrqlite._plan.determinism.evaluated_parts import all_changes
 from pyrqlite._plan.fatal_codes.indexes import indexes_of
 from pyrqlite._plan.stable_column_names import rewrite
 from pyrqlite._sql import tree
-from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
+from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, reachable
 from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite._sql.text_edits import Edit
 
@@ -36,12 +38,15 @@ def finish_scans(statement: Statement, schema: Schema) -> Statement:
     edits = []
     for query in root.walk(tree.Query):
         may_stop = query in single_rows or query.limit is not None
-        if not may_stop or changed.isdisjoint(_scanned(query, schema)):
+        if not may_stop or changed.isdisjoint(_scanned(query, root, schema)):
             continue
 
         # A query that compiles on its own is uncorrelated. A recursive one may have no end.
-        alone = parse_once(statement.text[query.start : query.stop])
-        if used_tables(alone, schema) is None or is_recursive(query, schema):
+        sql = statement.text_of(query)
+        if outer := _outer_tables([query], root):
+            sql = f"WITH {', '.join(map(statement.text_of, outer))} SELECT * FROM ({sql})"
+        alone = parse_once(sql)
+        if used_tables(alone, schema) is None or is_recursive(alone.tree, schema):
             continue
 
         stop = query.stop if query.limit is None else query.limit.start
@@ -50,9 +55,19 @@ def finish_scans(statement: Statement, schema: Schema) -> Statement:
     return rewrite(statement, edits)
 
 
-def _scanned(query: tree.Query, schema: Schema) -> set[str]:
+def _scanned(query: tree.Query, root: tree.AstNode, schema: Schema) -> set[str]:
     """Return the tables that a query reads in its WITH and FROM clauses, also through views."""
     clauses = [query.with_, *(core.from_ for core in query.cores if isinstance(core, tree.Select))]
     nodes: list[tree.AstNode] = [clause for clause in clauses if clause is not None]
+    nodes += _outer_tables(nodes, root)
     nodes += [view.definition for view in views_in(nodes, schema)]
     return set().union(*map(relations_in, nodes))
+
+
+def _outer_tables(nodes: Sequence[tree.AstNode], root: tree.AstNode) -> list[tree.CTE]:
+    """Return the CTEs of a statement that these parts of it may use, directly or indirectly."""
+
+    def named(node: tree.AstNode) -> list[tree.CTE]:
+        return [table for table in root.walk(tree.CTE) if table.name.folded in relations_in(node)]
+
+    return reachable([table for node in nodes for table in named(node)], named)

@@ -104,12 +104,21 @@ def pad_use(
         )
 
     ended = ranked | {name for node in nodes for name in _commanded(node)}
-    if is_drop:
-        ended = set(indexes)
+    read = {table.name.folded for table in statement.tree.walk(tree.TableRef)}
+    ended |= {name for name in indexes if is_drop or f"{name}_data" in read}
     return PadUse(
         frozenset(indexes[name] for name in removed),
         frozenset(indexes[name] for name in ended if name in indexes),
     )
+
+
+def may_rank(nodes: Sequence[tree.AstNode], schema: Schema) -> bool:
+    """Return whether the names in some SQL suggest that it ranks a search of a loose index."""
+    read = (table.name.folded for node in nodes for table in node.walk(tree.TableRef))
+    loose = indexes_of(schema).loose
+    if not loose or loose.keys().isdisjoint(read):
+        return False
+    return any(names_in(node) & {"rank", "bm25"} for node in nodes)
 
 
 def keeping_changes(statements: Sequence[str]) -> Sequence[str]:

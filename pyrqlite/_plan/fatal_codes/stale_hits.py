@@ -2,7 +2,7 @@
 
 Finding rowids never does. So the search's text is wrapped in a subquery, which first finds the rowids
 of the hits, and fails with an ordinary error if one lacks what the statement will read. The text
-still occurs once, so placeholders keep their order.
+still occurs once, so it is evaluated once.
 
 | the statement uses | a hit must have |
 |---|---|
@@ -24,6 +24,7 @@ from pyrqlite._plan.stable_column_names import rewrite
 from pyrqlite._protocol.error_mapping import fail_as_stale
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.parameters import numbering
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._sql.statement import Statement
 from pyrqlite._sql.text_edits import Edit
@@ -49,16 +50,45 @@ def check_hits(statement: Statement, schema: Schema | None) -> Statement:
     if schema is None or not indexes or not is_run or _TEXT in statement.text:
         return statement
 
-    searches = [search for scope in root.walk(tree.AstNode) for search in _searches(scope, schema)]
+    searches = [
+        (scope, each) for scope in root.walk(tree.AstNode) for each in _searches(scope, schema)
+    ]
     columns = read_columns(statement, schema) if searches else None
     edits = []
-    for search in searches:
+    repeats_parameter = False
+    for scope, search in searches:
         if faults := _faults(search.table, _uses(search.table, root, columns)):
-            edits += _wrap(search, faults)
+            rowid = _only_rowid(scope, statement)
+            repeats_parameter |= rowid.startswith("?")
+            edits += _wrap(search, faults, rowid)
+
+    if repeats_parameter:
+        edits += numbering(statement.placeholders.all)
     return rewrite(statement, edits)
 
 
-def _wrap(search: _Search, faults: Sequence[str]) -> list[Edit]:
+def _only_rowid(scope: tree.AstNode, statement: Statement) -> str:
+    """Return SQL for the one rowid that a SELECT of a single table can find, or else ""."""
+    if not (isinstance(scope, tree.Select) and scope.from_):
+        return ""
+
+    source, *joined = _sources(scope.from_)
+    terms = [term for term in tree.conjuncts(scope.where) if isinstance(term, tree.Binary)]
+    for column, _, value in _comparisons([term for term in terms if term.operator == "="]):
+        is_own = column.table is None or column.table.folded == source.qualifier
+        if joined or not is_own or column.name.folded != "rowid":
+            continue
+
+        if isinstance(value, tree.Parameter):
+            return f"?{value.number}"
+        if isinstance(value, tree.Literal | tree.Reference) and _is_outside(
+            value, source.qualifier
+        ):
+            return statement.text_of(value)
+    return ""
+
+
+def _wrap(search: _Search, faults: Sequence[str], rowid: str) -> list[Edit]:
     index, column, operator, text = search
     is_sound = f"iif({' OR '.join(faults)}, {fail_as_stale(index.name)}, 0)"
     # SQLite tests LIKE again on the column, which is the fatal step. It tests the terms that have
@@ -66,6 +96,8 @@ def _wrap(search: _Search, faults: Sequence[str]) -> list[Edit]:
     condition = f"{is_sound} AND {_HIT}.{quote_name(column)} {operator} (SELECT {_TEXT})"
     if operator in _USES_INDEX:
         condition += f" AND {_TEXT} GLOB {_USES_INDEX[operator]}"
+    if rowid:  # otherwise, looking up each hit in turn would take quadratic time
+        condition += f" AND {_HIT}.rowid = {rowid}"
 
     hits = f"SELECT 1 FROM main.{quote_name(index.name)} AS {_HIT} WHERE {condition}"
     return [
@@ -157,6 +189,10 @@ def _uses(index: LooseIndex, root: tree.AstNode, read: Set[tuple[str, str]] | No
             uses.add("column")
     else:
         columns = {column for table, column in read if table == index.name}
+
+    for source in root.walk(tree.Source):  # SQLite does not report the columns of these joins
+        columns.update(source.using.folded if source.using else ())
+        columns.update(index.columns if "NATURAL" in source.join else ())
 
     is_updated = isinstance(root, tree.Update) and root.target.name.folded == index.name
     if is_updated or not columns.isdisjoint(index.columns):

@@ -80,7 +80,8 @@ def _alone(step: Step, guards: IndexGuards) -> Chunk:
     # It must not release that of an earlier step, whose other pads may still be in place.
     name = f"padded_{blake2s(' '.join(padding.closing).encode(), digest_size=8).hexdigest()}"
     sql = f"SAVEPOINT {name};{sql};RELEASE {name};SAVEPOINT {name}"
-    return Chunk(chained(sql), [step], ";".join([AS_WRITE, *padding.closing, f"RELEASE {name}"]))
+    cleanup = f"{AS_WRITE};{guards.join(padding.closing).decode()};RELEASE {name}"
+    return Chunk(chained(sql), [step], cleanup)
 
 
 def _padded(sql: bytes, padding: Padding, guards: IndexGuards) -> bytes:
