@@ -4,18 +4,17 @@ Two kinds of target are rejected:
 
 - A cluster URL or redirected path, because SQLite would open an unrelated local file.
 - A WAL-mode file that another copy of the SQLite library has open in this process. The two copies
-  cannot see each other's locks, so the WAL could be lost.
+  cannot see each other's locks, so the WAL could be lost. For the other order, see `wal_marks.py`.
 """
 
 from __future__ import annotations
 
 import os
-from contextlib import suppress
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
-from weakref import WeakSet
 
 from pyrqlite._client_objects.client_state import ClientState
+from pyrqlite._client_objects.wal_marks import count_descriptors, marks
 from pyrqlite._options.schemes import is_url
 from pyrqlite._plan.stable_column_names import arranged, with_numbers
 from pyrqlite._sql import tree
@@ -25,8 +24,6 @@ from pyrqlite.errors import NotSupportedError
 
 if TYPE_CHECKING:
     from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
-
-_with_files: WeakSet[ConnectionSandbox] = WeakSet()
 
 
 def attach(
@@ -42,9 +39,15 @@ def attach(
             _, [[file]] = sandbox.execute(query, arranged(query, values))
             _check_file(client, str(file or ""))
 
-    _with_files.add(sandbox)
-    with sandbox.opening_files():
-        sandbox.execute(statement, values)
+    before = set(sandbox.files)
+    try:
+        with sandbox.opening_files():
+            sandbox.execute(statement, values)
+    except NotSupportedError:  # the file's WAL cannot be protected
+        for name in sandbox.files.keys() - before:
+            with sandbox.opening_files():
+                sandbox.sqlite.execute("DETACH ?", [name])
+        raise
 
 
 def _check_file(client: ClientState, name: str) -> None:
@@ -60,24 +63,8 @@ def _check_file(client: ClientState, name: str) -> None:
     path = os.path.realpath(path)
 
     # Two SQLite libraries in one process ignore each other's locks and may delete each other's WAL.
-    is_attached = any(path in sandbox.files.values() for sandbox in list(_with_files))
-    if not is_attached and _is_open(f"{path}-shm"):
+    if (os.getpid(), path) not in marks and count_descriptors(f"{path}-shm"):
         raise NotSupportedError(
             f"cannot attach {name} because it is in WAL mode and is already open in this process: "
             "close the other connection first"
         )
-
-
-def _is_open(path: str) -> bool:
-    """Return whether this process has `path` open. Always False on systems without /dev/fd."""
-    try:
-        file = os.stat(path)
-        descriptors = os.listdir("/dev/fd")
-    except OSError:
-        return False
-
-    for descriptor in descriptors:
-        with suppress(OSError):  # the descriptor may have been closed since the listing
-            if os.path.samestat(file, os.fstat(int(descriptor))):
-                return True
-    return False

@@ -3,7 +3,7 @@
     at the path                     the cluster is empty            the cluster has tables
     a file with tables              error: load it                  error: move it away
     a file without tables           it becomes the placeholder      error: move it away
-    the placeholder                 start                           start
+    the placeholder, even a part    start                           start
     nothing, after a deletion       start                           error: choose the data
     nothing, on a new machine       start without a file            create the placeholder
 
@@ -26,6 +26,9 @@ def check_file(path: str, url: str, is_filled: Callable[[], bool]) -> None:
     `is_filled` returns whether the cluster has tables. It is called only if the answer matters.
     """
     from pyrqlite.admin._import.standalone_file import has_tables
+
+    if placeholder_file.is_cut_off(path):
+        placeholder_file.make_placeholder(path)
 
     if placeholder_file.may_have_data(path):
         # Moving the file away, as the messages advise, must not count as a deletion.

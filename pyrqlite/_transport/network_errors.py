@@ -3,6 +3,15 @@
 import os
 
 from pyrqlite._transport.sans_io import HandshakeAborted, NotSent
+from pyrqlite.errors import NotSupportedError
+
+
+def refuse_subinterpreter(error: ImportError) -> None:
+    """Raise NotSupportedError if an extension module has refused to load in a subinterpreter."""
+    if "subinterpreter" in str(error):
+        raise NotSupportedError(
+            f"pyrqlite cannot run in a subinterpreter ({error}): use a thread or a process"
+        ) from error
 
 
 def reason(error: BaseException, awaited: str = "response", seconds: float | None = None) -> str:

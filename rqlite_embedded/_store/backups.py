@@ -211,6 +211,7 @@ def _quote(name: str) -> str:
 
 def _vacuum(database: EmbeddedDatabase, path: str) -> None:
     # Use a separate connection, because client sessions are not allowed to write files.
+    database.check_path()
     with closing(apsw.Connection(database.path, flags=apsw.SQLITE_OPEN_READONLY)) as connection:
         connection.set_busy_timeout(5_000)
         database.libraries.load(connection)

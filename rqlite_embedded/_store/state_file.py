@@ -9,6 +9,8 @@ from time import monotonic
 
 from filelock import lock_descriptor
 
+from rqlite_embedded._store.open_files import inode_of
+
 _INDEX_STEP = 10_000
 _FIRST_INDEX = 2
 _INDEX_SIZE = 32  # bytes reserved for the index in the lock file; the address follows
@@ -57,7 +59,7 @@ class StateFile:
         self._reserved = self.index
 
         self.write_address("")
-        if _is_exposed(self._file, path):
+        if _needs_replacement(self._file, path):
             self._replace(path)
 
     def _replace(self, path: str) -> None:
@@ -68,6 +70,9 @@ class StateFile:
             try:
                 lock_descriptor(self._file)
                 self._reserve(self.index)
+                if os.geteuid() == 0:  # as SQLite does, so that sudo does not shut the owner out
+                    with suppress(OSError):
+                        os.fchown(self._file, _owner_of_database(path), -1)
                 os.replace(name, path)
             except BaseException:
                 os.close(self._file)
@@ -119,31 +124,41 @@ def _lock(path: str) -> int:
     """Open and lock the file at `path`, and return its descriptor. Raises DatabaseInUse."""
     flags = os.O_RDWR | os.O_CREAT | getattr(os, "O_BINARY", 0)
     end = monotonic() + _OPEN_TIMEOUT
+    database = path.removesuffix("-lock")
 
     while True:
         file = os.open(path, flags, 0o600)
         # The previous holder may have replaced the file since it was opened.
-        if lock_descriptor(file, blocking=False) and os.path.samestat(
-            os.fstat(file), os.stat(path)
-        ):
+        if lock_descriptor(file, blocking=False) and os.fstat(file).st_ino == inode_of(path):
             return file
 
         os.lseek(file, _INDEX_SIZE, os.SEEK_SET)
-        url, _, password = os.read(file, 1000).decode().partition(" ")
+        url, _, details = os.read(file, 1000).decode().partition(" ")
+        password, _, inode = details.partition(" ")
         os.close(file)
-        if url or monotonic() > end:
-            raise DatabaseInUse(path.removesuffix("-lock"), url, password)
-        time.sleep(0.005)  # the lock holder is still opening or closing the database
+
+        if url and inode in ("", str(inode_of(database))):
+            raise DatabaseInUse(database, url, password)
+        if monotonic() > end:
+            raise DatabaseInUse(database)
+        time.sleep(0.005)  # the holder is opening or closing the database, or leaving its path
 
 
-def _is_exposed(file: int, path: str) -> bool:
-    """Return whether anyone but this user and the database's owner could read a password in it."""
+def _needs_replacement(file: int, path: str) -> bool:
+    """Return whether others could read a password in the file, or the database's owner could not."""
     if os.name == "nt":
         return False  # the folder's access list applies
 
-    owners = {os.geteuid()}
-    with suppress(FileNotFoundError):  # a new database
-        owners.add(os.stat(path.removesuffix("-lock")).st_uid)
+    owners = {_owner_of_database(path)}
+    if os.geteuid() != 0:
+        owners.add(os.geteuid())
 
     status = os.fstat(file)
     return bool(status.st_mode & 0o077) or status.st_uid not in owners
+
+
+def _owner_of_database(lock_path: str) -> int:
+    try:
+        return os.stat(lock_path.removesuffix("-lock")).st_uid
+    except FileNotFoundError:  # a new database
+        return os.geteuid()

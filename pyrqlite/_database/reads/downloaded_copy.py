@@ -3,7 +3,7 @@
 import os
 import tempfile
 import threading
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 
 from pyrqlite._cluster.failover import send_request
@@ -24,9 +24,12 @@ from pyrqlite._sql.pragmas.pragma_statements import pragma_name
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.background import call_in_thread
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite.errors import NotSupportedError
+from pyrqlite.errors import AccessDeniedError, NotSupportedError
 
 _STEPS_PER_CHECK = 100_000
+_USED_PAGES = (
+    "SELECT page_count - freelist_count AS page_count FROM pragma_page_count, pragma_freelist_count"
+)
 _NEEDS_EXTENSION = (
     "no such function",
     "unknown function",
@@ -46,6 +49,15 @@ def read_denied(session: Session, pragma: Statement) -> Flow[WireResult]:
             f"{result.error.server} does not allow PRAGMA {pragma_name(pragma)}: run it on a backup"
         )
     return result
+
+
+def without_free_pages(session: Session, page_count: WireResult) -> Flow[WireResult]:
+    """Return the `page_count` that `auto_vacuum = FULL` would give. Caches evict by it."""
+    if session.may_send_writes and page_count.error is None:
+        with suppress(AccessDeniedError):  # a reader cannot set `auto_vacuum` in SQLite either
+            [result] = (yield from send_repeatable(session, [_USED_PAGES], REQUEST)).results
+            return result
+    return page_count
 
 
 def run_on_copy(

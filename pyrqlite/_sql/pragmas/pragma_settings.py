@@ -40,6 +40,7 @@ class PragmaSettings:
     secure_delete: bool = False  # applies only to attached files and TEMP tables
     is_exclusive: bool = False  # PRAGMA locking_mode
     max_pages: int = 0  # PRAGMA max_page_count; 0 means no quota
+    hides_free_pages: bool = False  # PRAGMA auto_vacuum = FULL, which affects `page_count`
 
     def switch(self, name: str, *, is_on: bool) -> None:
         """Turn one of the `settings` on or off."""
@@ -82,6 +83,9 @@ class PragmaSettings:
     def set_locking_mode(self, argument: str) -> None:
         if argument in ("exclusive", "normal"):
             self.is_exclusive = argument == "exclusive"
+
+    def set_auto_vacuum(self, argument: str) -> None:
+        self.hides_free_pages = argument == "full" or integer(argument, default=0) == 1
 
     def set_max_page_count(self, argument: str) -> None:
         pages = integer(argument, default=0)

@@ -129,6 +129,13 @@ PRAGMAS = {
         reader=lambda session: session.state.analysis_limit,
         setter=PragmaSettings.set_analysis_limit,
     ),
+    "auto_vacuum": Pragma(
+        PragmaKind.TUNING,
+        Trait.PER_DATABASE,
+        setter=PragmaSettings.set_auto_vacuum,
+        fixed=0,
+        hidden_columns=_SCHEMA,
+    ),
     "busy_timeout": Pragma(
         PragmaKind.TUNING,
         Trait.ECHOES,
@@ -184,7 +191,6 @@ PRAGMAS = {
     "short_column_names": Pragma(traits=Trait.SHARED, fixed=1),
     "writable_schema": Pragma(traits=Trait.SHARED | Trait.UNLOGGED, fixed=0),
     # Tuning, which is accepted and has no effect.
-    "auto_vacuum": Pragma(PragmaKind.TUNING, fixed=0, hidden_columns=_SCHEMA),
     "automatic_index": Pragma(PragmaKind.TUNING, fixed=1),
     "cache_size": Pragma(PragmaKind.TUNING, fixed=-2000, hidden_columns=_SCHEMA),
     "cache_spill": Pragma(PragmaKind.TUNING, fixed=483, hidden_columns=_SCHEMA),

@@ -1,0 +1,50 @@
+"""Notice that an open database was deleted, moved or replaced, and free its path for the next one."""
+
+import os
+from contextlib import suppress
+
+_SQLITE_READONLY_DBMOVED = 1032
+
+
+class DatabaseMoved(RuntimeError):
+    """The path no longer leads to the open database, so a write would be lost."""
+
+    extendedresult = _SQLITE_READONLY_DBMOVED
+
+    def __init__(self, path: str) -> None:
+        super().__init__(f"{path} was moved, deleted or replaced while it was open")
+
+
+def inode_of(path: str) -> int | None:
+    """Return a file's inode number, or None if it is missing. No open file shares its number."""
+    try:
+        return os.stat(path).st_ino
+    except FileNotFoundError, NotADirectoryError:
+        return None
+
+
+class OpenFiles:
+    """The files of a database that has just been opened."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+        self._inode = inode_of(path)
+        # The lock file comes last, because the next server starts once that is gone.
+        names = (f"{path}-wal", f"{path}-shm", f"{path}-lock")
+        self._companions = {name: inode_of(name) for name in names}
+        self.are_left = False
+
+    @property
+    def have_moved(self) -> bool:
+        """Whether the path has stopped leading to the database."""
+        with suppress(OSError):  # the process may have lost its access to the folder
+            return self.are_left or inode_of(self._path) != self._inode
+        return False
+
+    def leave_path(self) -> None:
+        """Delete the files beside the path. SQLite would apply the old WAL to a new database."""
+        self.are_left = True
+        for name, inode in self._companions.items():
+            with suppress(OSError):  # its folder may be gone
+                if inode_of(name) == inode:
+                    os.remove(name)
