@@ -27,9 +27,6 @@ from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import AccessDeniedError, NotSupportedError
 
 _STEPS_PER_CHECK = 100_000
-_USED_PAGES = (
-    "SELECT page_count - freelist_count AS page_count FROM pragma_page_count, pragma_freelist_count"
-)
 _NEEDS_EXTENSION = (
     "no such function",
     "unknown function",
@@ -55,8 +52,9 @@ def without_free_pages(session: Session, page_count: WireResult) -> Flow[WireRes
     """Return the `page_count` that `auto_vacuum = FULL` would give. Caches evict by it."""
     if session.may_send_writes and page_count.error is None:
         with suppress(AccessDeniedError):  # a reader cannot set `auto_vacuum` in SQLite either
-            [result] = (yield from send_repeatable(session, [_USED_PAGES], REQUEST)).results
-            return result
+            pragmas = ["PRAGMA freelist_count", "PRAGMA page_count"]
+            free, page_count = (yield from send_repeatable(session, pragmas, REQUEST)).results
+            page_count.check().values[0][0] -= free.check().values[0][0]
     return page_count
 
 
