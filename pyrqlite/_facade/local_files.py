@@ -9,10 +9,12 @@ import json
 import os
 import sys
 from contextlib import suppress
+from itertools import product
 
 from pyrqlite._facade.database_paths import DatabaseName, FileRedirect, real_path, routes
 
 _IN_MEMORY = "memory"  # an empty record for all in-memory databases
+_REFUSED = "refused"  # an empty record from `startup/sitecustomize.py`
 
 
 def records_folder(route: FileRedirect) -> str:
@@ -49,10 +51,10 @@ def watch_local_file(database: DatabaseName) -> None:
         json.dump([path, _state_of(path)], file)
 
 
-def has_used_memory() -> bool:
-    """Return whether a process in this run has opened an in-memory database with `sqlite3`."""
-    folders = map(records_folder, routes.values())
-    return any(os.path.exists(os.path.join(folder, _IN_MEMORY)) for folder in folders)
+def is_disuse_explained() -> bool:
+    """Return whether a process in this run has opened a database in memory, or lacks pyrqlite."""
+    records = product(map(records_folder, routes.values()), (_IN_MEMORY, _REFUSED))
+    return any(os.path.exists(os.path.join(*record)) for record in records)
 
 
 def warn_if_written(record: str) -> None:

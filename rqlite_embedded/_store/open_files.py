@@ -41,6 +41,14 @@ class OpenFiles:
             return self.are_left or inode_of(self._path) != self._inode
         return False
 
+    @property
+    def has_lost_lock(self) -> bool:
+        """Whether the lock file has gone, as it has if the database was moved away and back."""
+        name = f"{self._path}-lock"
+        with suppress(OSError):
+            return inode_of(name) != self._companions[name]
+        return False
+
     def leave_path(self) -> None:
         """Delete the files beside the path. SQLite would apply the old WAL to a new database."""
         self.are_left = True

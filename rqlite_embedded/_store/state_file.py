@@ -133,10 +133,10 @@ def _lock(path: str) -> int:
             return file
 
         os.lseek(file, _INDEX_SIZE, os.SEEK_SET)
-        url, _, details = os.read(file, 1000).decode().partition(" ")
-        password, _, inode = details.partition(" ")
+        url, _, password = os.read(file, 1000).decode().partition(" ")
         os.close(file)
 
+        inode = password.partition(".")[2]
         if url and inode in ("", str(inode_of(database))):
             raise DatabaseInUse(database, url, password)
         if monotonic() > end:

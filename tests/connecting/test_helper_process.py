@@ -16,7 +16,6 @@ import pytest
 
 import pyrqlite
 import pyrqlite.sqlite3
-from pyrqlite._cli.process_tree import read_process
 from rqlite_embedded import EmbeddedServer, helper, open_database
 from tests.support.guard_inputs import SLOW_QUERY
 from tests.support.rqlited import free_port, wait_until
@@ -100,10 +99,9 @@ def test_last_close_leaves_a_complete_file_and_nothing_open() -> None:
         first = pyrqlite.connect("file:app.db", autocommit=True)
         with closing(pyrqlite.connect("file:app.db", autocommit=True)) as second:
             second.execute("CREATE TABLE note AS SELECT ? AS body", [number])
-        [pid] = helpers()
 
         first.close()
-        assert read_process(pid) is None
+        assert not list(Path().glob("app.db-[sw]*"))
         assert notes_in_a_copy() == [number]
         os.remove("app.db")
         descriptors.append(len(os.listdir("/dev/fd")))
@@ -119,8 +117,8 @@ connection.execute("CREATE TABLE note AS SELECT 'kept' AS body")
 
 def test_exit_without_close_leaves_a_complete_file() -> None:
     subprocess.run([sys.executable, "-c", START], check=True, timeout=120)
-    assert helpers() == []
     assert notes_in_a_copy() == ["kept"]
+    wait_until(lambda: not helpers(), what="the helper has ended")
 
 
 @pytest.mark.parametrize(
@@ -211,7 +209,6 @@ def test_new_helper_opens_the_same_file_after_chdir(
     os.chdir("elsewhere")
     connection.execute("INSERT INTO note VALUES ('later')")
     assert notes_in(str(tmp_path / "app.db")) == ["later"]
-    assert not Path(f"/proc/{pid}").exists()  # not even as a zombie
 
 
 def test_applications_modules_do_not_reach_the_helper(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -254,7 +251,6 @@ def test_another_process_opens_the_file_while_the_helper_starts(
     monkeypatch.setattr(os, "posix_spawn", spawn_late)
     with ExitStack() as stack, closing(pyrqlite.connect("file:app.db")) as connection:
         assert connection.execute("SELECT 1").fetchall() == [(1,)]
-        assert helpers() == []
 
 
 def test_file_that_is_no_database_has_the_error_code_of_sqlite() -> None:
@@ -291,6 +287,100 @@ def test_helper_that_cannot_start(monkeypatch: pytest.MonkeyPatch) -> None:
         pyrqlite.connect("file:app.db")
 
 
+@pytest.mark.parametrize("victim", ["first process", "helper"])
+def test_helper_that_is_killed_while_it_starts_is_started_again(monkeypatch, victim) -> None:
+    die = "os.path.exists('once') or (open('once', 'x'), os.kill(os.getpid(), 9)); "
+    place = "os.closerange" if victim == "first process" else "serve(*"
+    monkeypatch.setattr(helper, "_PROGRAM", helper._PROGRAM.replace(place, die + place))
+
+    with closing(pyrqlite.connect("file:app.db")) as connection:
+        assert connection.execute("SELECT 1").fetchall() == [(1,)]
+    assert Path("once").exists()
+
+
+def test_helper_lingers_with_its_file_closed() -> None:
+    with closing(sqlite3.connect("backup.db")) as backup:
+        backup.executescript("CREATE TABLE note (body); INSERT INTO note VALUES ('restored')")
+    with closing(pyrqlite.connect("file:app.db", autocommit=True)) as connection:
+        connection.execute("CREATE TABLE note AS SELECT 'first' AS body")
+        before = helpers()
+
+    shutil.copy("backup.db", "app.db")  # in place
+    with closing(pyrqlite.connect("file:app.db")) as connection:
+        assert connection.execute(NOTES).fetchall() == [("restored",)]
+        assert helpers() == before
+
+
+def test_lingering_helper_ends_and_is_replaced(monkeypatch) -> None:
+    hurry = "sys.modules['rqlite_embedded.local'].LINGER_SECONDS = 0.01; serve(*"
+    monkeypatch.setattr(helper, "_PROGRAM", helper._PROGRAM.replace("serve(*", hurry))
+    for _ in range(2):
+        pyrqlite.connect("file:app.db").close()
+        wait_until(lambda: not helpers(), what="the helper has ended")
+
+
+def test_only_a_few_helpers_linger(monkeypatch) -> None:
+    monkeypatch.setattr(helper, "_MAX_LINGERING", 1)
+    for name in ("app.db", "other.db"):
+        pyrqlite.connect(f"file:{name}").close()
+    assert (len(helpers("app.db")), len(helpers("other.db"))) == (0, 1)
+
+
+def test_program_that_waits_for_all_its_children_ends() -> None:
+    script = f"""{START}
+signal.alarm(60)
+os.fork() or os._exit(0)
+try:
+    while True:
+        os.wait()
+except ChildProcessError:
+    print(connection.execute("{NOTES}").fetchall())
+"""
+    assert python(script) == "[('kept',)]\n"
+
+
+def test_process_that_adopts_orphans_is_left_no_zombie() -> None:
+    script = f"""import ctypes; ctypes.CDLL(None).prctl(36, ctypes.c_ulong(1)){START}
+from rqlite_embedded import helper
+connection.close()
+helper._stop_lingering()
+try:
+    print(os.waitpid(-1, os.WNOHANG))
+except ChildProcessError:
+    print("no child")
+"""
+    assert python(script) == "no child\n"
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_close_after_chdir_spares_the_other_connections(connection, tmp_path, is_deleted) -> None:
+    other = pyrqlite.connect("file:app.db")
+    os.mkdir("elsewhere")
+    os.chdir("elsewhere")
+    if is_deleted:
+        os.rmdir(tmp_path / "elsewhere")
+    other.close()
+
+    os.chdir(tmp_path)
+    connection.execute("INSERT INTO note VALUES ('later')")
+    with closing(pyrqlite.connect("file:app.db")) as new:
+        assert new.execute(NOTES).fetchall() == [("later",)]
+
+
+@pytest.mark.parametrize("target", ["file:app.db", ":memory:", "http://127.0.0.1:1"])
+def test_subinterpreter_is_told_what_to_do(target) -> None:
+    script = f"""from concurrent import interpreters
+try:
+    interpreters.create().exec("import pyrqlite; pyrqlite.connect({target!r})")
+except interpreters.ExecutionFailed as failure:
+    print(failure.excinfo.msg)
+"""
+    message = python(script)
+    assert message.startswith("pyrqlite cannot run in a subinterpreter")
+    assert "use a thread or a process" in message
+
+
 def test_frozen_application(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "frozen", True, raising=False)
     with pytest.raises(pyrqlite.NotSupportedError, match="frozen: start an EmbeddedServer"):
@@ -309,7 +399,7 @@ def test_server_that_embeds_python(monkeypatch: pytest.MonkeyPatch, tmp_path: Pa
 
     monkeypatch.setattr(sys, "base_exec_prefix", str(tmp_path))
     with pytest.raises(pyrqlite.NotSupportedError, match=r"python3\S+ does not exist"):
-        pyrqlite.connect("file:app.db")
+        pyrqlite.connect("file:other.db")
 
 
 @pytest.mark.parametrize(

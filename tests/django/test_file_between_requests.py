@@ -5,37 +5,25 @@ from unittest import mock
 
 from django.db.utils import ConnectionHandler
 
-from django_rqlite import file_databases
 from rqlite_embedded import helper
 
 
-def test_requests_share_one_helper_until_a_pause(tmp_path) -> None:
+def test_requests_share_one_helper_and_each_leaves_a_complete_file(tmp_path) -> None:
     target = f"file:{tmp_path / 'app.db'}"
     handler = ConnectionHandler({"default": {"ENGINE": "django_rqlite", "NAME": target}})
 
     with (
         mock.patch.object(helper, "_spawn", wraps=helper._spawn) as spawn,
-        mock.patch.object(file_databases, "IDLE_SECONDS", 3600),
         closing(handler["default"]) as connection,
     ):
-        timers = []
         for number in range(3):
             with connection.cursor() as cursor:
                 cursor.execute(f"CREATE TABLE visit_{number} (day)")
             connection.close_if_unusable_or_obsolete()
             assert connection.connection is None
-            timers.append(file_databases._kept[target][1])
+            assert not (tmp_path / "app.db-wal").exists()
 
-        assert [timer.finished.is_set() for timer in timers] == [True, True, False]
         assert spawn.call_count == 1
-        assert (tmp_path / "app.db-wal").exists()
-
-        _, timer = file_databases._kept.pop(target)
-        assert timer.is_alive()
-        assert timer.daemon  # or it would delay the exit
-        timer.cancel()
-        timer.function()
-        assert not (tmp_path / "app.db-wal").exists()
 
 
 def test_persistent_connection_releases_its_file_when_it_closes(tmp_path) -> None:

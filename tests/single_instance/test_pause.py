@@ -32,14 +32,14 @@ with patch("os.kill", side_effect=PermissionError):
 SUPERVISOR = """
 import os, sys
 from pyrqlite._cli.single_instance.instance_lease import now
-from pyrqlite._cli.single_instance.supervisor import Supervisor
+from pyrqlite._cli.single_instance.lease_supervisor import LeaseSupervisor
 
 outage, *command = sys.argv[1:]
 
 def expiry():
     return now() - 1 if os.path.exists(outage) else now() + 60
 
-Supervisor(lambda: os.execvp(command[0], command), expiry).wait()
+LeaseSupervisor(lambda: os.execvp(command[0], command), expiry).wait_for_all()
 """
 
 

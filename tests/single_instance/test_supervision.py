@@ -17,7 +17,8 @@ import pytest
 import pyrqlite
 from pyrqlite._cli import process_tree
 from pyrqlite._cli.process_tree import descendants, read_process
-from pyrqlite._cli.single_instance import guard_process, instance_lease, lease_store, supervisor
+from pyrqlite._cli.single_instance import guard_process, instance_lease, lease_store
+from pyrqlite._cli.single_instance import lease_supervisor as supervisor
 from pyrqlite._cli.single_instance.command_process import run_single_instance
 from pyrqlite._cli.single_instance.instance_lease import InstanceLease, now
 from pyrqlite._cli.single_instance.shared_memory import shared
@@ -82,10 +83,10 @@ def supervise(fork, lease):
     def start(script, prepare=lambda: None):
         def main():
             signal.pthread_sigmask(signal.SIG_BLOCK, supervisor.FORWARDED_SIGNALS)
-            parent = supervisor.Supervisor(lambda: shell(script), lease.expiry)
+            parent = supervisor.LeaseSupervisor(lambda: shell(script), lease.expiry)
             prepare()
             try:
-                print("returned", parent.wait())
+                print("returned", parent.wait_for_all())
             except OSError as error:
                 print(f"{type(error).__name__}: {error}")
 

@@ -1,14 +1,11 @@
-"""Supervise a child and all of its descendants. The command and the guard both run this code."""
+"""Supervise all descendants under a lease. The command and the guard both run this code."""
 
 import ctypes
 import os
 import signal
 import time
-import traceback
 from collections.abc import Callable
-from typing import NoReturn
 
-from pyrqlite._cli.exit_codes import exit_code_of
 from pyrqlite._cli.process_tree import (
     Pause,
     Process,
@@ -18,10 +15,10 @@ from pyrqlite._cli.process_tree import (
     send_signal,
 )
 from pyrqlite._cli.single_instance.instance_lease import now
+from pyrqlite._cli.supervisor import Supervisor
 from pyrqlite._cli.terminal_text import tell_operator
 
 POLL_SECONDS = 0.1
-# A supervisor blocks these signals in all its threads, and takes them with `next_signal`.
 FORWARDED_SIGNALS = {
     signal.SIGHUP,
     signal.SIGINT,
@@ -57,28 +54,12 @@ _STUCK = (
 )
 
 
-def next_signal() -> signal.struct_siginfo | None:
-    """Take one of the pending FORWARDED_SIGNALS, without waiting."""
-    # With a timeout, sigtimedwait would invent a signal after SIGSTOP and SIGCONT.
-    return signal.sigtimedwait(FORWARDED_SIGNALS, 0)
-
-
 def die_with_parent() -> None:
     """Have the kernel kill this process when its parent ends."""
     _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
-def exit_with(code: int) -> NoReturn:
-    """End this process as a child has ended. A negative `code` is the number of a signal."""
-    # systemd takes these signals for a clean stop, unlike an exit code such as 143.
-    if -code in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
-        signal.signal(-code, signal.SIG_DFL)
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, [-code])
-        signal.raise_signal(-code)
-    os._exit(code if code >= 0 else 128 - code)
-
-
-class Supervisor:
+class LeaseSupervisor(Supervisor):
     """The parent of one child, and of each descendant whose own parent has ended.
 
     Args:
@@ -87,19 +68,19 @@ class Supervisor:
             be killed.
     """
 
+    _forwarded = FORWARDED_SIGNALS
+    _shares_group = False
+
     def __init__(self, main: Callable[[], int], expiry: Callable[[], float]) -> None:
         self._expiry = expiry
         self._pause = Pause(self._processes_to_pause)
-        self._exit_code: int | None = None
         self._is_stopping = False
         self._has_expired = False  # as of the last poll
 
         _prctl(_PR_SET_CHILD_SUBREAPER, 1)
-        self._child = os.fork()
-        if self._child == 0:
-            _run_in_child(main)
+        super().__init__(main)
 
-    def wait(self) -> int | None:
+    def wait_for_all(self) -> int | None:
         """Forward signals until the child ends, and return once no descendant is left.
 
         Return the child's exit code, or None if `expiry` made it necessary to kill the child.
@@ -108,7 +89,7 @@ class Supervisor:
         """
         try:
             while self._exit_code is None and self._may_live():
-                self._poll()
+                self._poll_lease()
             self._wait_for_orphans()
             exit_code = self._exit_code
 
@@ -128,7 +109,7 @@ class Supervisor:
         """Give the remaining processes time to end, and ask them to if the application is stopping."""
         deadline = now() + _LINGER_SECONDS
         while now() < deadline and self._may_live() and self._is_any_left():
-            self._poll()
+            self._poll_lease()
 
         # A shell script ends at once, without passing the signal on to the server that it started.
         deadline += _STOP_SECONDS
@@ -140,21 +121,13 @@ class Supervisor:
                 send_signal(orphans - told, signal.SIGTERM)
                 told = orphans
                 search_at = now() + _SEARCH_SECONDS
-            self._poll()
+            self._poll_lease()
 
-    def _poll(self) -> None:
-        """Wait briefly, and then pause or resume, forward signals and collect ended processes."""
+    def _poll_lease(self) -> None:
+        """Wait briefly for a signal, and then pause or resume."""
         remaining = self._expiry() - now()
-        time.sleep(remaining if 0 < remaining < POLL_SECONDS else POLL_SECONDS)
+        self._poll(remaining if 0 < remaining < POLL_SECONDS else POLL_SECONDS)
         self._pause_or_resume()
-
-        while received := next_signal():
-            if received.si_signo in (signal.SIGINT, signal.SIGTERM):
-                self._is_stopping = True
-            if self._exit_code is None:
-                self._forward(received)
-
-        self._reap()
 
     def _pause_or_resume(self) -> None:
         if now() < self._expiry():
@@ -173,19 +146,6 @@ class Supervisor:
             tell_operator("paused the application until the cluster confirms its lease")
         self._has_expired = True
 
-    def _reap(self) -> bool:
-        """Collect the processes that have ended, and return whether any child is left."""
-        while True:
-            try:
-                process, status = os.waitpid(-1, os.WNOHANG)
-            except ChildProcessError:
-                return False
-
-            if process == 0:
-                return True
-            if process == self._child and self._exit_code is None:
-                self._exit_code = os.waitstatus_to_exitcode(status)
-
     def _kill_descendants(self) -> None:
         deadline = now() + _KILL_SECONDS
         while self._is_any_left():
@@ -197,17 +157,26 @@ class Supervisor:
             if now() > deadline and self._is_any_left():
                 raise TimeoutError(_STUCK)
 
-    # The command's supervisor overrides the following methods.
+    def _forward(self, number: int) -> None:
+        if number in (signal.SIGINT, signal.SIGTERM):
+            self._is_stopping = True
 
-    def _forward(self, received: signal.struct_siginfo) -> None:
+        # A terminal sends Ctrl-C and Ctrl-\ to the whole group.
+        may_be_key = self._shares_group and number in (signal.SIGINT, signal.SIGQUIT)
+        if self._exit_code is not None or (may_be_key and self._is_broadcast(number)):
+            return
+
         try:
-            os.kill(self._child, received.si_signo)
+            os.kill(self._child, number)
         except PermissionError:
-            tell_operator(
-                f"cannot pass on {signal.Signals(received.si_signo).name} to another user"
-            )
+            tell_operator(f"cannot pass on {signal.Signals(number).name} to another user")
             if self._is_stopping:
                 raise PermissionError(_OUT_OF_REACH) from None
+
+    def _after_own_death(self) -> None:
+        """Spare the guard, which kills the application and its descendants."""
+
+    # The command's supervisor overrides the following methods.
 
     def _processes(self) -> list[Process]:
         """Return the processes that must not outlive this process, each after its parent."""
@@ -218,17 +187,6 @@ class Supervisor:
 
     def _is_any_left(self) -> bool:
         return self._reap()
-
-
-def _run_in_child(main: Callable[[], int]) -> NoReturn:
-    """Run a child's function, and never return to the code that its parent is running."""
-    code = 1
-    try:
-        code = exit_code_of(main)
-    except BaseException:
-        traceback.print_exc()
-    finally:
-        exit_with(code)
 
 
 def _prctl(option: int, value: int) -> None:
