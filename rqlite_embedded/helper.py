@@ -7,8 +7,7 @@ them all. A server in the application's process could therefore lose commits.
 | rule                                         | without it                                       |
 |----------------------------------------------|--------------------------------------------------|
 | the helper serves until a socket pair closes | it would outlive SIGKILL or `exec`               |
-| `close` waits until the file is closed       | the last rows could still be in the WAL          |
-| the process then lingers for a few seconds   | each web request would wait for Python's start   |
+| `close` waits for the helper's exit          | the last rows could still be in the WAL          |
 | the helper is not the application's child    | `os.wait()` would wait for it                    |
 | the helper has its own process group         | Ctrl+C would stop it before the application      |
 | the helper closes inherited descriptors      | it would keep a web server's port or a pipe open |
@@ -17,7 +16,6 @@ them all. A server in the application's process could therefore lose commits.
 The application imports this module instead of the server. The helper runs `local.serve`.
 """
 
-import _socket
 import json
 import os
 import socket
@@ -37,10 +35,6 @@ _PROGRAM = (
     "from rqlite_embedded.local import serve; gc.freeze(); gc.enable(); serve(*sys.argv[1:])"
 )
 _MAX_STARTS = 3
-_MAX_LINGERING = 4
-
-# The helpers that have closed their files, oldest first. Some may have ended since.
-_lingering: dict[tuple[object, ...], Helper] = {}
 
 
 class HelperUnsupported(RuntimeError):
@@ -55,8 +49,8 @@ class HelperError(RuntimeError):
         self.extendedresult = extendedresult
 
 
-def start_helper(path: str, settings: Mapping[str, Any]) -> Helper:
-    """Return a process that serves the file at `path`, until its `close` or this process's end.
+class Helper:
+    """A process that serves the file at `path`, until `close` is called or this process ends.
 
     `settings` are the keyword arguments of `open_database`.
 
@@ -66,134 +60,81 @@ def start_helper(path: str, settings: Mapping[str, Any]) -> Helper:
         HelperError: The file cannot be opened.
         HelperUnsupported: The application is frozen.
     """
-    # Raise DatabaseInUse without the cost of a process.
-    StateFile(f"{path}-lock", is_durable=False).close()
 
-    encoded = json.dumps(dict(settings), default=os.fspath)
-    key = (path, encoded, os.getpid(), os.geteuid())
-    for _ in range(_MAX_STARTS):
-        helper = _lingering.pop(key, None) or Helper(path, encoded, key)
-        try:
-            if helper.open():
-                return helper
-        except DatabaseInUse:
-            helper.close()
-            raise
-        except BaseException:
-            helper.stop()
-            raise
-        helper.stop()
+    def __init__(self, path: str, settings: Mapping[str, Any]) -> None:
+        # Raise DatabaseInUse without the cost of a process.
+        StateFile(f"{path}-lock", is_durable=False).close()
 
-    raise HelperError("the helper process has ended: see its error output")
-
-
-class Helper:
-    """A helper process. Each byte that it gets makes it open or close its file, and send a line."""
-
-    def __init__(self, path: str, settings: str, key: tuple[object, ...]) -> None:
-        self._path = path
-        self._key = key
         self._owner = os.getpid()
-        self._child, self._channel = _spawn(path, settings)
-        self._identity = os.fstat(self._channel)
-        self._is_new = True
+        for _ in range(_MAX_STARTS):
+            self._pid, self._channel = _spawn(path, json.dumps(dict(settings), default=os.fspath))
+            self._identity = os.fstat(self._channel)
+            try:
+                with open(self._channel, "rb", closefd=False) as channel:
+                    line = channel.readline()
+                if line:
+                    self.url, self.password = self._read_address(path, line)
+                    return
+            except BaseException:
+                self.close()
+                raise
+            self.close()  # it may have been killed
 
-    def open(self) -> bool:
-        """Open the database, or raise the helper's error. Return False if the helper has ended."""
-        if self._is_new:
-            self._is_new = False
-            process = self._ask(b"")
-            self._reap()
-            # A container's first process adopts all orphans, so the helper may be a child after all.
-            with suppress(ChildProcessError):
-                if process and os.waitpid(int(process), os.WNOHANG) == (0, 0):
-                    self._child = int(process)
+        raise HelperError("the helper process has ended: see its error output")
 
-        line = self._ask(b"o")
-        if not line:
-            return False
+    def _read_address(self, path: str, line: bytes) -> tuple[str, str]:
+        """Return the address that the helper has reported, or raise its error."""
+        pid, outcome, *details = json.loads(line)
+        self._reap()
+        # A container's first process adopts all orphans, so the helper may be a child after all.
+        with suppress(ChildProcessError):
+            if os.waitpid(pid, os.WNOHANG) == (0, 0):
+                self._pid = pid
 
-        outcome, *details = json.loads(line)
         if outcome == "in use":
-            raise DatabaseInUse(self._path, *details)
+            raise DatabaseInUse(path, *details)
         if outcome == "invalid":
             raise TypeError(*details)
         if outcome == "failed":
             raise HelperError(*details)
 
-        self.url, self.password = details
-        return True
+        url, password = details
+        return url, password
 
     def close(self) -> None:
-        """Wait until the database is closed, and leave the process to the next `start_helper`.
+        """Stop the helper, and wait until it has closed the database.
 
-        In a forked child, only close the inherited descriptor. Do not call this twice.
+        In a forked child, only close the inherited descriptor. A second call does nothing.
         """
-        is_kept = False
-        try:
-            if os.getpid() == self._owner and self._ask(b"c"):
-                is_kept = _lingering.setdefault(self._key, self) is self
-        finally:
-            if not is_kept:
-                self.stop()
-        _stop_lingering(keep=_MAX_LINGERING)
-
-    def stop(self) -> None:
-        """End the process, and wait for that. In a forked child, only close the descriptor."""
-        is_owner = os.getpid() == self._owner
-        if self._has_channel():
-            with suppress(OSError), socket.socket(fileno=self._channel) as channel:
-                if is_owner:  # a forked child may still have a copy
-                    channel.shutdown(socket.SHUT_WR)
-                    while channel.recv(1000):
-                        continue
-
+        descriptor = self._channel
         self._channel = -1
+        if descriptor < 0:
+            return
+
+        is_owner = os.getpid() == self._owner
+        # A daemon closes all descriptors, which stops the helper, and then reuses their numbers.
+        with suppress(OSError):
+            if os.path.samestat(os.fstat(descriptor), self._identity):
+                with socket.socket(fileno=descriptor) as channel:
+                    if is_owner:  # a forked child may still have a copy
+                        channel.shutdown(socket.SHUT_WR)
+                        os.set_blocking(descriptor, True)
+                        while os.read(descriptor, 1000):  # until the helper has ended
+                            continue
+
         if is_owner:
             self._reap()
 
-    def _ask(self, command: bytes) -> bytes:
-        """Send a command, and return the answer, which is empty if the helper has ended."""
-        if not self._has_channel():
-            return b""
-
-        channel = _socket.socket(fileno=self._channel)  # gevent's class would switch greenlets
-        try:
-            channel.setblocking(True)
-            channel.send(command, getattr(socket, "MSG_NOSIGNAL", 0))
-            with open(self._channel, "rb", closefd=False) as answers:
-                return answers.readline()
-        except ConnectionError:
-            return b""
-        finally:
-            channel.detach()
-
-    def _has_channel(self) -> bool:
-        # A daemon closes all descriptors, which stops the helper, and then reuses their numbers.
-        with suppress(OSError):
-            return os.path.samestat(os.fstat(self._channel), self._identity)
-        return False
-
     def _reap(self) -> None:
-        child = self._child
-        self._child = 0
+        child = self._pid
+        self._pid = 0
         if child:
             with suppress(ChildProcessError):  # the application reaps all of its children
                 os.waitpid(child, 0)
 
 
-def _stop_lingering(keep: int = 0) -> None:
-    for key in list(_lingering)[: -keep or None]:
-        if helper := _lingering.pop(key, None):
-            helper.stop()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_stop_lingering)
-
-
 def _spawn(path: str, settings: str) -> tuple[int, int]:
-    """Start the helper's first process. Return its ID and the descriptor of a socket to its stdin."""
+    """Start the helper's parent, and return its process ID and the descriptor of a socket to its stdin."""
     python = _interpreter()
     flags = "-SPE" if sys.flags.ignore_environment else "-SP"
 
@@ -217,7 +158,10 @@ def _spawn(path: str, settings: str) -> tuple[int, int]:
             setpgroup=0,
             setsigmask=(),
         )
-        return pid, ours.detach()
+        descriptor = ours.detach()
+
+    os.set_blocking(descriptor, True)
+    return pid, descriptor
 
 
 def _interpreter() -> str:

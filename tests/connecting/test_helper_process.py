@@ -251,6 +251,7 @@ def test_another_process_opens_the_file_while_the_helper_starts(
     monkeypatch.setattr(os, "posix_spawn", spawn_late)
     with ExitStack() as stack, closing(pyrqlite.connect("file:app.db")) as connection:
         assert connection.execute("SELECT 1").fetchall() == [(1,)]
+        assert helpers() == []
 
 
 def test_file_that_is_no_database_has_the_error_code_of_sqlite() -> None:
@@ -306,24 +307,18 @@ def test_helper_lingers_with_its_file_closed() -> None:
         before = helpers()
 
     shutil.copy("backup.db", "app.db")  # in place
-    with closing(pyrqlite.connect("file:app.db")) as connection:
+    with closing(pyrqlite.connect("file:app.db", autocommit=True)) as connection:
         assert connection.execute(NOTES).fetchall() == [("restored",)]
         assert helpers() == before
 
 
 def test_lingering_helper_ends_and_is_replaced(monkeypatch) -> None:
-    hurry = "sys.modules['rqlite_embedded.local'].LINGER_SECONDS = 0.01; serve(*"
+    hurry = "sys.modules['rqlite_embedded.local'].LINGER_SECONDS = 0.05; serve(*"
     monkeypatch.setattr(helper, "_PROGRAM", helper._PROGRAM.replace("serve(*", hurry))
     for _ in range(2):
-        pyrqlite.connect("file:app.db").close()
+        with closing(pyrqlite.connect("file:app.db")) as connection:
+            assert connection.execute("SELECT 1").fetchall() == [(1,)]
         wait_until(lambda: not helpers(), what="the helper has ended")
-
-
-def test_only_a_few_helpers_linger(monkeypatch) -> None:
-    monkeypatch.setattr(helper, "_MAX_LINGERING", 1)
-    for name in ("app.db", "other.db"):
-        pyrqlite.connect(f"file:{name}").close()
-    assert (len(helpers("app.db")), len(helpers("other.db"))) == (0, 1)
 
 
 def test_program_that_waits_for_all_its_children_ends() -> None:
@@ -341,9 +336,9 @@ except ChildProcessError:
 
 def test_process_that_adopts_orphans_is_left_no_zombie() -> None:
     script = f"""import ctypes; ctypes.CDLL(None).prctl(36, ctypes.c_ulong(1)){START}
-from rqlite_embedded import helper
+from pyrqlite._database.state.database import forget_clusters
 connection.close()
-helper._stop_lingering()
+forget_clusters()
 try:
     print(os.waitpid(-1, os.WNOHANG))
 except ChildProcessError:
