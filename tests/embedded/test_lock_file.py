@@ -135,3 +135,15 @@ def test_late_write_does_not_reach_a_file_that_has_reused_the_descriptor():
     with open("other", "wb"), pytest.raises(OSError, match="Bad file descriptor"):
         state.next_index()
     assert Path("other").read_bytes() == b""
+
+
+@pytest.mark.skipif(sys.platform == "win32" or os.geteuid() != 0, reason="needs root")
+@pytest.mark.parametrize("was_left_by_root", [False, True])
+def test_root_gives_the_file_to_the_owner_of_the_database(was_left_by_root):
+    if was_left_by_root:
+        LOCK.touch(0o600)
+    Path("app.db").touch()
+    os.chown("app.db", 65534, 65534)
+
+    open_database("app.db").close()
+    assert (LOCK.stat().st_uid, LOCK.stat().st_mode & 0o777) == (65534, 0o600)

@@ -1,0 +1,134 @@
+"""A `file:` database that is deleted, moved or replaced while it is open loses no commit."""
+
+import os
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import pyrqlite
+from rqlite_embedded import EmbeddedServer, open_database
+from tests.support.rqlited import wait_until
+
+pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="an open file cannot be moved")
+
+NOTES = "SELECT body FROM note"
+WRITE = "CREATE TABLE IF NOT EXISTS note (body); INSERT INTO note VALUES ('new')"
+
+
+@pytest.fixture
+def old(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with closing(pyrqlite.connect("file:app.db", autocommit=True)) as connection:
+        connection.executescript("CREATE TABLE note (body); INSERT INTO note VALUES ('old')")
+        yield connection
+
+
+def notes_in(path):
+    with closing(sqlite3.connect(path)) as file:
+        return [body for (body,) in file.execute(NOTES)]
+
+
+def delete_all():
+    for file in Path().glob("app.db*"):
+        file.unlink()
+
+
+def restore():
+    with closing(sqlite3.connect("backup.db")) as backup:
+        backup.executescript("CREATE TABLE note (body); INSERT INTO note VALUES ('restored')")
+    os.replace("backup.db", "app.db")
+
+
+def write_here():
+    with closing(pyrqlite.connect("file:app.db", autocommit=True)) as new:
+        new.executescript(WRITE)
+
+
+def write_elsewhere():
+    script = f"import pyrqlite; pyrqlite.connect('file:app.db').executescript({WRITE!r})"
+    script = script.replace("app.db'", "app.db', autocommit=True")
+    subprocess.run([sys.executable, "-c", script], check=True, timeout=120)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("change", "write", "expected"),
+    [
+        (delete_all, write_here, ["new"]),
+        (lambda: os.remove("app.db"), write_elsewhere, ["new"]),
+        (restore, write_here, ["restored", "new"]),
+    ],
+    ids=["all deleted", "deleted", "replaced"],
+)
+def test_new_connection_opens_what_is_at_the_path(old, change, write, expected):
+    change()
+    write()
+
+    assert old.execute(NOTES).fetchall() == [("old",)]
+    for options in ({}, {"queue": True}):
+        with pytest.raises(pyrqlite.OperationalError, match="was moved") as caught:
+            old.execute("INSERT INTO note VALUES ('lost')", **options)
+        assert caught.value.sqlite_errorname == "SQLITE_READONLY_DBMOVED"
+
+    old.close()
+    assert notes_in("app.db") == expected
+
+
+def test_moved_file_has_all_commits(old):
+    os.rename("app.db", "moved.db")
+    old.close()
+
+    assert notes_in("moved.db") == ["old"]
+    assert not list(Path().glob("app.db*"))
+
+
+def test_file_that_is_moved_back_serves_new_connections(old):
+    os.rename("app.db", "moved.db")
+    wait_until(lambda: not Path("app.db-lock").exists(), what="the server has left the path")
+    os.rename("moved.db", "app.db")
+
+    write_here()
+    assert notes_in("app.db") == ["old", "new"]
+
+
+def test_old_connection_does_not_follow_a_takeover_to_another_file(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with open_database("app.db"):
+        old = pyrqlite.connect("file:app.db", autocommit=True)
+    restore()
+
+    with closing(old), pytest.raises(pyrqlite.OperationalError, match="was moved"):
+        old.executescript(WRITE)
+    assert notes_in("app.db") == ["restored"]
+
+
+def test_server_refuses_writes_to_a_deleted_file(tmp_path):
+    with (
+        EmbeddedServer(tmp_path) as server,
+        closing(pyrqlite.connect(server.url, autocommit=True, retry_timeout=0)) as connection,
+    ):
+        connection.executescript(WRITE)
+        os.remove(tmp_path / "db.sqlite")
+        with pytest.raises(pyrqlite.Error, match="was moved"):
+            connection.execute("INSERT INTO note VALUES ('lost')")
+
+
+def test_closed_file_is_free_for_another_server_and_then_for_the_driver(old):
+    old.close()
+    with EmbeddedServer("file:app.db") as server:
+        with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
+            connection.execute("ALTER TABLE note ADD day DEFAULT 1")
+
+    with closing(pyrqlite.connect("file:app.db", autocommit=True)) as new:
+        new.execute("INSERT INTO note VALUES ('new', 2)")
+        assert new.execute("SELECT * FROM note").fetchall() == [("old", 1), ("new", 2)]
+
+
+def test_next_connection_gets_its_own_settings(old):
+    old.close()
+    with closing(pyrqlite.connect("file:app.db", embedded={"extensions": True})) as new:
+        assert new.execute("SELECT 'a' REGEXP 'a'").fetchall() == [(1,)]
