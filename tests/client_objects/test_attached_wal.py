@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-import pyrqlite
+import pyrqlite.sqlite3
 from pyrqlite._client_objects import wal_marks
 
 pytestmark = [
@@ -36,7 +36,7 @@ def count_after_a_crash():
 def connection(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     run_sqlite3("CREATE TABLE event (n)")
-    with closing(pyrqlite.connect(":memory:", autocommit=True)) as opened:
+    with closing(pyrqlite.sqlite3.connect(":memory:", isolation_level=None)) as opened:
         yield opened
 
 
@@ -79,7 +79,7 @@ def test_other_connections_and_files_keep_their_protection(connection):
     connection.execute("ATTACH 'log.db' AS log")
     connection.execute("ATTACH 'other.db' AS other")
     connection.execute("DETACH other")
-    with closing(pyrqlite.connect(":memory:", autocommit=True)) as second:
+    with closing(pyrqlite.sqlite3.connect(":memory:", isolation_level=None)) as second:
         second.execute("ATTACH 'log.db' AS log")
         second.execute(INSERT)
 

@@ -85,7 +85,7 @@ def test_file_is_opened_while_another_thread_closes_it(
             failed.append(error)
 
     thread = threading.Thread(target=open_again)
-    close = EmbeddedTransport.close
+    close = EmbeddedTransport.close_file
 
     def close_slowly(transport: EmbeddedTransport) -> None:
         if not is_opening.is_set():
@@ -93,7 +93,7 @@ def test_file_is_opened_while_another_thread_closes_it(
             is_opening.wait(20)
         close(transport)
 
-    monkeypatch.setattr(EmbeddedTransport, "close", close_slowly)
+    monkeypatch.setattr(EmbeddedTransport, "close_file", close_slowly)
     last.close()
     thread.join()
     assert failed == []

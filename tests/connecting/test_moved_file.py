@@ -109,7 +109,7 @@ def test_old_connection_does_not_follow_a_takeover_to_another_file(tmp_path, mon
 def test_server_refuses_writes_to_a_deleted_file(tmp_path):
     with (
         EmbeddedServer(tmp_path) as server,
-        closing(pyrqlite.connect(server.url, autocommit=True, retry_timeout=0)) as connection,
+        closing(pyrqlite.connect(server.url, autocommit=True)) as connection,
     ):
         connection.executescript(WRITE)
         os.remove(tmp_path / "db.sqlite")
@@ -119,9 +119,11 @@ def test_server_refuses_writes_to_a_deleted_file(tmp_path):
 
 def test_closed_file_is_free_for_another_server_and_then_for_the_driver(old):
     old.close()
-    with EmbeddedServer("file:app.db") as server:
-        with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
-            connection.execute("ALTER TABLE note ADD day DEFAULT 1")
+    with (
+        EmbeddedServer("file:app.db") as server,
+        closing(pyrqlite.connect(server.url, autocommit=True)) as connection,
+    ):
+        connection.execute("ALTER TABLE note ADD day DEFAULT 1")
 
     with closing(pyrqlite.connect("file:app.db", autocommit=True)) as new:
         new.execute("INSERT INTO note VALUES ('new', 2)")

@@ -45,14 +45,17 @@ def test_eviction_counts_against_no_waiter_of_the_process(connect, clock):
     thread = Thread(connect(lock_timeout=1), clock)
     clock.each_round = thread.wake
 
-    connect(lock_timeout=1).lock("job")
+    first = connect(lock_timeout=1)
+    first.lock("job")
     thread.wake()
     assert clock.now >= 3
     assert thread.gave_up_at is None
 
-    clock.now += 2
-    thread.wake()
-    assert thread.gave_up_at == clock.now
+    for _ in range(4):
+        clock.now += 0.5
+        keep(first)
+        thread.wake()
+    assert thread.gave_up_at == 4.5
 
 
 def test_living_holder_extends_no_timeout(connect, clock):
