@@ -34,6 +34,7 @@ class Mark:
     def __init__(self, path: str) -> None:
         self.users: WeakSet[object] = WeakSet()
         self._path = path
+        self._owner = os.getpid()  # a forked child shares the locks
         self._is_locked = False
         self._descriptors: dict[int, int] = {}  # by inode, because SQLite may replace the -shm file
         finalize(self, _close, self._descriptors).atexit = False
@@ -59,10 +60,13 @@ class Mark:
             ) from None
         self._is_locked = True
 
-    def unlock(self) -> None:
-        """Let the only user delete the WAL, unless another library has the file open."""
+    def unlock(self, user: object) -> None:
+        """Let `user` delete the WAL, unless another sandbox or library has the file open."""
+        if not self._is_locked or set(self.users) - {user} or os.getpid() != self._owner:
+            return
+
         # Each library has one descriptor of the -shm file, and the mark has another.
-        if self._is_locked and len(self.users) == 1 and count_descriptors(f"{self._path}-shm") <= 2:
+        if count_descriptors(f"{self._path}-shm") <= 2:
             self._is_locked = False
             for descriptor in self._descriptors.values():
                 _set_lock(descriptor, (0, 0), is_locked=False)

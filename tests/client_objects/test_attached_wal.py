@@ -3,6 +3,7 @@
 import os
 import shutil
 import sqlite3
+import subprocess
 import sys
 from contextlib import closing
 
@@ -72,6 +73,18 @@ def test_file_is_complete_and_unlocked_at_the_end(connection, end):
     assert run_sqlite3("PRAGMA journal_mode = DELETE") == ("delete",)
     run_sqlite3("INSERT INTO event VALUES (2)")
     assert count_after_a_crash() == 2
+
+
+def test_exit_without_close_leaves_a_complete_file(connection):
+    run_sqlite3("PRAGMA journal_mode = WAL")
+    script = f"""from pyrqlite import sqlite3
+connection = sqlite3.connect(":memory:", isolation_level=None)
+connection.execute("ATTACH 'log.db' AS log")
+connection.execute("{INSERT}")"""
+    done = subprocess.run([sys.executable, "-Wignore", "-c", script], capture_output=True)
+
+    assert (done.stderr, os.path.exists("log.db-wal")) == (b"", False)
+    assert count_after_a_crash() == 1
 
 
 def test_other_connections_and_files_keep_their_protection(connection):

@@ -113,7 +113,7 @@ def test_server_refuses_writes_to_a_deleted_file(tmp_path):
     ):
         connection.executescript(WRITE)
         os.remove(tmp_path / "db.sqlite")
-        with pytest.raises(pyrqlite.Error, match="was moved"):
+        with pytest.raises(pyrqlite.OperationalError, match="was moved"):
             connection.execute("INSERT INTO note VALUES ('lost')")
 
 
