@@ -553,3 +553,12 @@ def test_threads_and_processes_use_both_libraries_while_they_are_killed() -> Non
         assert stored >= set(acknowledged())
         moved = file.execute("SELECT sum(money), sum(abs(money)) FROM account").fetchone()
         assert moved == (0, 2 * len(stored))
+
+
+def test_last_process_to_close_completes_a_file_that_another_serves() -> None:
+    with closing(pyrqlite.connect("file:app.db", autocommit=True)) as connection:
+        connection.execute("CREATE TABLE first (a)")
+        python(START)  # it ends without `close`
+        assert not Path("app.db-wal").exists()
+        assert notes_in_a_copy() == ["kept"]
+        assert connection.execute(NOTES).fetchall() == [("kept",)]
