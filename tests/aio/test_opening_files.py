@@ -16,7 +16,7 @@ def test_other_tasks_run_while_a_file_opens(tmp_path, monkeypatch, is_cancelled)
     may_open = threading.Event()
     is_closed = threading.Event()
     open_file = EmbeddedTransport._open
-    close_file = EmbeddedTransport.close
+    close_file = EmbeddedTransport.close_file
 
     def open_later(transport):
         has_begun.set()
@@ -28,7 +28,7 @@ def test_other_tasks_run_while_a_file_opens(tmp_path, monkeypatch, is_cancelled)
         is_closed.set()
 
     monkeypatch.setattr(EmbeddedTransport, "_open", open_later)
-    monkeypatch.setattr(EmbeddedTransport, "close", close)
+    monkeypatch.setattr(EmbeddedTransport, "close_file", close)
 
     async def use_file():
         async with aio.connect(f"file:{tmp_path / 'app.db'}") as connection:
