@@ -44,9 +44,9 @@ def attach(
         with sandbox.opening_files():
             sandbox.execute(statement, values)
     except NotSupportedError:  # the file's WAL cannot be protected
-        for name in sandbox.files.keys() - before:
+        for alias in sandbox.files.keys() - before:
             with sandbox.opening_files():
-                sandbox.sqlite.execute("DETACH ?", [name])
+                sandbox.sqlite.execute("DETACH ?", [alias])
         raise
 
 

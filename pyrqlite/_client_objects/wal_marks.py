@@ -20,6 +20,9 @@ from weakref import WeakSet, WeakValueDictionary, finalize
 
 from pyrqlite.errors import NotSupportedError
 
+if sys.platform == "linux":
+    import fcntl
+
 _F_OFD_SETLK = 37  # builds of Python for an old glibc, such as conda's, lack the name
 # The bytes that an open connection locks: https://www.sqlite.org/walformat.html#locks
 _RANGES = {"": (0x40000002, 510), "-shm": (128, 1)}
@@ -86,8 +89,6 @@ def count_descriptors(path: str) -> int:
 
 def _set_lock(descriptor: int, span: tuple[int, int], *, is_locked: bool) -> None:
     """Take or release a read lock on a start and a length. The length 0 reaches to the end."""
-    import fcntl  # Windows lacks this module
-
     if sys.platform != "linux":
         raise OSError(f"this is {sys.platform}")
     kind = fcntl.F_RDLCK if is_locked else fcntl.F_UNLCK
