@@ -8,6 +8,7 @@ them all. A server in the application's process could therefore lose commits.
 |----------------------------------------------|--------------------------------------------------|
 | the helper serves until a socket pair closes | it would outlive SIGKILL or `exec`               |
 | `close` waits for the helper's exit          | the last rows could still be in the WAL          |
+| the helper is not the application's child    | `os.wait()` would wait for it                    |
 | the helper has its own process group         | Ctrl+C would stop it before the application      |
 | the helper closes inherited descriptors      | it would keep a web server's port or a pipe open |
 | Python starts without `site`                 | the application's startup hooks would run again  |
@@ -29,10 +30,11 @@ from rqlite_embedded._store.state_file import DatabaseInUse, StateFile
 _SEARCH_PATH = "RQLITE_EMBEDDED_SEARCH_PATH"
 # Garbage collection would take a third of the time that the imports and the exit need.
 _PROGRAM = (
-    "import gc, os, sys; gc.disable(); os.closerange(3, 4096); "
+    "import gc, os, sys; gc.disable(); os.closerange(3, 4096); os.fork() and os._exit(0); "
     f"sys.path += os.environ['{_SEARCH_PATH}'].split(':'); "
     "from rqlite_embedded.local import serve; gc.freeze(); gc.enable(); serve(*sys.argv[1:])"
 )
+_MAX_STARTS = 3
 
 
 class HelperUnsupported(RuntimeError):
@@ -64,22 +66,31 @@ class Helper:
         StateFile(f"{path}-lock", is_durable=False).close()
 
         self._owner = os.getpid()
-        self._pid, self._channel = _spawn(path, json.dumps(dict(settings), default=os.fspath))
-        self._identity = os.fstat(self._channel)
-        try:
-            self.url, self.password = self._read_address(path)
-        except BaseException:
-            self.close()
-            raise
+        for _ in range(_MAX_STARTS):
+            self._pid, self._channel = _spawn(path, json.dumps(dict(settings), default=os.fspath))
+            self._identity = os.fstat(self._channel)
+            try:
+                with open(self._channel, "rb", closefd=False) as channel:
+                    line = channel.readline()
+                if line:
+                    self.url, self.password = self._read_address(path, line)
+                    return
+            except BaseException:
+                self.close()
+                raise
+            self.close()  # it may have been killed
 
-    def _read_address(self, path: str) -> tuple[str, str]:
-        """Wait until the helper has opened the database, or raise its error."""
-        with open(self._channel, "rb", closefd=False) as channel:
-            line = channel.readline()
-        if not line:
-            raise HelperError("the helper process has ended: see its error output")
+        raise HelperError("the helper process has ended: see its error output")
 
-        outcome, *details = json.loads(line)
+    def _read_address(self, path: str, line: bytes) -> tuple[str, str]:
+        """Return the address that the helper has reported, or raise its error."""
+        pid, outcome, *details = json.loads(line)
+        self._reap()
+        # A container's first process adopts all orphans, so the helper may be a child after all.
+        with suppress(ChildProcessError):
+            if os.waitpid(pid, os.WNOHANG) == (0, 0):
+                self._pid = pid
+
         if outcome == "in use":
             raise DatabaseInUse(path, *details)
         if outcome == "invalid":
@@ -107,14 +118,23 @@ class Helper:
                 with socket.socket(fileno=descriptor) as channel:
                     if is_owner:  # a forked child may still have a copy
                         channel.shutdown(socket.SHUT_WR)
+                        os.set_blocking(descriptor, True)
+                        while os.read(descriptor, 1000):  # until the helper has ended
+                            continue
 
         if is_owner:
+            self._reap()
+
+    def _reap(self) -> None:
+        child = self._pid
+        self._pid = 0
+        if child:
             with suppress(ChildProcessError):  # the application reaps all of its children
-                os.waitpid(self._pid, 0)
+                os.waitpid(child, 0)
 
 
 def _spawn(path: str, settings: str) -> tuple[int, int]:
-    """Start the helper, and return its process ID and the descriptor of a socket to its stdin."""
+    """Start the helper's parent, and return its process ID and the descriptor of a socket to its stdin."""
     python = _interpreter()
     flags = "-SPE" if sys.flags.ignore_environment else "-SP"
 

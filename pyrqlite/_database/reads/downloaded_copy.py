@@ -3,7 +3,7 @@
 import os
 import tempfile
 import threading
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 
 from pyrqlite._cluster.failover import send_request
@@ -24,7 +24,7 @@ from pyrqlite._sql.pragmas.pragma_statements import pragma_name
 from pyrqlite._sql.statement import Statement
 from pyrqlite._transport.background import call_in_thread
 from pyrqlite._transport.sans_io import Flow
-from pyrqlite.errors import NotSupportedError
+from pyrqlite.errors import AccessDeniedError, NotSupportedError
 
 _STEPS_PER_CHECK = 100_000
 _NEEDS_EXTENSION = (
@@ -46,6 +46,16 @@ def read_denied(session: Session, pragma: Statement) -> Flow[WireResult]:
             f"{result.error.server} does not allow PRAGMA {pragma_name(pragma)}: run it on a backup"
         )
     return result
+
+
+def without_free_pages(session: Session, page_count: WireResult) -> Flow[WireResult]:
+    """Return the `page_count` that `auto_vacuum = FULL` would give. Caches evict by it."""
+    if session.may_send_writes and page_count.error is None:
+        with suppress(AccessDeniedError):  # a reader cannot set `auto_vacuum` in SQLite either
+            pragmas = ["PRAGMA freelist_count", "PRAGMA page_count"]
+            free, page_count = (yield from send_repeatable(session, pragmas, REQUEST)).results
+            page_count.check().values[0][0] -= free.check().values[0][0]
+    return page_count
 
 
 def run_on_copy(
