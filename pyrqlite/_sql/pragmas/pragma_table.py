@@ -101,7 +101,7 @@ PRAGMAS = {
     "index_xinfo": _SCHEMA_QUERY,
     "integrity_check": _INTEGRITY_CHECK,
     "module_list": _SERVER_QUERY,
-    "page_count": _SERVER_QUERY,
+    "page_count": Pragma(traits=Trait.SENT, hidden_columns=_SCHEMA),
     "pragma_list": _SERVER_QUERY,
     "quick_check": _INTEGRITY_CHECK,
     "schema_version": _SERVER_QUERY,
@@ -228,7 +228,7 @@ SETTING_TABLES = frozenset(
     f"pragma_{name}" for name in [*_REPORTED, "data_version"] if name != "mmap_size"
 )
 # A statement gets the rows of these tables from their PRAGMAs.
-EMULATED_TABLES = SETTING_TABLES | DENIED_TABLES | {"pragma_function_list"}
+EMULATED_TABLES = SETTING_TABLES | DENIED_TABLES | {"pragma_function_list", "pragma_page_count"}
 
 
 class Setting(NamedTuple):

@@ -20,6 +20,7 @@ def test_page_count_leaves_out_free_pages(other, connect, in_transaction):
     [(free,)] = query(other, "PRAGMA freelist_count")
     assert free > 200
     assert used == pages - free
+    assert query(cache, "SELECT * FROM pragma_page_count") == [(used,)]
 
     cache.execute("PRAGMA auto_vacuum = NONE")
     assert query(cache, "PRAGMA page_count") == [(pages,)]
