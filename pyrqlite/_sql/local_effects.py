@@ -4,6 +4,7 @@ A setting, attached database or TEMP object would be missing on other nodes, wou
 restart, and could affect other clients.
 """
 
+from pyrqlite._runtime.advice import Advice, with_advice
 from pyrqlite._sql import tree
 from pyrqlite._sql.pragmas.pragma_statements import pragma_kind, pragma_name
 from pyrqlite._sql.pragmas.pragma_table import PragmaKind
@@ -17,21 +18,22 @@ _EXPLAINABLE = (StatementKind.READ, StatementKind.WRITE, StatementKind.DDL, Stat
 def refuse(statement: Statement) -> None:
     """Raise NotSupportedError if the statement's effect would be local to a connection or node."""
     if statement.kind is StatementKind.ATTACHMENT:
-        raise NotSupportedError(
+        error = NotSupportedError(
             "ATTACH and DETACH are not supported because an rqlite cluster has only one database: "
-            "use a separate cluster for each database, or attach a local file with "
-            "pyrqlite.sqlite3"
+            + Advice.ATTACH
         )
+        raise with_advice(error, Advice.ATTACH)
 
     if (
         statement.verb == "VACUUM"
         and isinstance(statement.tree, tree.Maintenance)
         and statement.tree.into is not None
     ):
-        raise NotSupportedError(
+        error = NotSupportedError(
             "VACUUM INTO is not supported because it would write the file on every node instead "
-            "of on the client: use connection.admin.backup()"
+            f"of on the client: {Advice.BACKUP}"
         )
+        raise with_advice(error, Advice.BACKUP)
 
     if statement.kind is StatementKind.EXPLAIN and statement.explained_kind not in _EXPLAINABLE:
         raise NotSupportedError("EXPLAIN is supported only for queries, DML and DDL")

@@ -244,6 +244,8 @@ def test_large_dump_is_refused_before_its_end_is_read(
     Path("dump.sql").write_text(dump_of(1000) + "\n\0")
     assert main(["shell", "--file", "dump.sql"]) == 1
     assert "Split the script" in capsys.readouterr().err
+    assert main(["shell", ".read dump.sql"]) == 1
+    assert "Split the script" in capsys.readouterr().err
     assert query(db, "SELECT count(*) FROM star") == [(2,)]
 
     Path("updates.sql").write_text(f"UPDATE star SET magnitude = magnitude + 1 {' ' * 3000};\n" * 9)

@@ -4,6 +4,7 @@ import gc
 import gzip
 import io
 import json
+import random
 from contextlib import closing
 from pathlib import Path
 
@@ -70,9 +71,9 @@ def test_spellings_of_one_file(db, content, options):
         ("Stars\n" + CLEAN, "star", "line 2: the number of fields is 3, but the header has 1"),
         ("id,size\n1,2\n", "star", "line 1: star has no column 'size'"),
         ("Stars\n\n" + CLEAN, "new", "title"),
-        ("Stars,,\n" + CLEAN, "new", "line 2: this row has a value for which the header has no"),
-        ("Stars\nToday\na;b\n1;2\n", "new", "line 3: the header has one column"),
-        ("a|b\n1|2\n", "new", "line 2: the header has one column"),
+        ("Stars,,\n" + CLEAN, "new", "line 2: this row looks like a header"),
+        ("Stars\nToday\na;b\n1;2\n", "new", "the header has one column, but the file has a ';'"),
+        ("a|b\n1|2\n", "new", "State the .separator"),
         ("Stars\n" + CLEAN, "star --skip 1", "line 2: this is the header"),
         ("a,b\n1,2\n", "star --skip 1", "line 2: the number of fields is 2, but the table has 3"),
         ("id;magnitude\n1;1,2\n", "star", "line 2: '1,2' in the REAL column magnitude is not a"),
@@ -83,9 +84,9 @@ def test_spellings_of_one_file(db, content, options):
         ("id\n1.23457E+15\n", "star", "ambiguous"),
         ("id\n9223372036854775808\n", "star", "too many digits"),
         ("a;b,c\n1;2,5\n", "new", "could be commas or semicolons"),
-        ("a,A\n1,2\n", "new", "'A' twice"),
+        ("id,ID\n1,2\n", "star", "'ID' twice"),
         ('id," id"\n1,2\n', "star", "'id' twice"),
-        (",a\n1,2\n", "new", "column 1 has no name"),
+        (",id\n1,2\n", "star", "column 1 has no name"),
         ("Sales, March\nname,count\nbolt,3\n", "new", "line 2: this row looks like a header"),
         (gzip.compress(CLEAN.encode(), mtime=0), "new", "in the gzip format"),
         ("a\nb\nä\n".encode("cp1252"), "new", "line 3: the text is not utf-8"),
@@ -94,7 +95,7 @@ def test_spellings_of_one_file(db, content, options):
         (CLEAN, "new --skip -1", "usage: .import"),
         (CLEAN, "", "usage: .import"),
         ("", "new", "no header"),
-        (CLEAN + "3,007,1\n", "star", "UNIQUE constraint failed: star.name"),
+        (CLEAN + "3,007,1\n", "star", "line 4: UNIQUE constraint failed: star.name"),
     ],
 )
 def test_wrong_file_stores_nothing(db, capsys, content, arguments, message):
@@ -138,7 +139,7 @@ def test_decimal_column_takes_only_numbers(db):
     db.execute("CREATE TABLE sale (day DATE, price DECIMAL(5, 2))")
 
     assert run_import("day;price\n1.2.2020;1,5\n", "sale") == 1
-    assert run_import("day;price\n1.2.2020;1.234\n", "sale") == 0
+    assert run_import("day,price\n1.2.2020,1.234\n", "sale") == 0
     assert query(db, "SELECT * FROM sale") == [("1.2.2020", 1.234)]
 
 
@@ -176,7 +177,7 @@ def test_first_row_of_words_can_be_confirmed(db, capsys):
     assert "line 1 has named the columns" in capsys.readouterr().err
 
 
-def test_separator_is_followed_or_refused(db, capsys):
+def test_separator_is_followed(db, capsys):
     Path("in.csv").write_text("Doe, J;3\n")
     db.execute("CREATE TABLE person (name TEXT, age INT)")
     load = ".import --skip 0 in.csv person"
@@ -222,7 +223,7 @@ def test_failed_import_leaves_a_typed_transaction_open(db, capsys, monkeypatch, 
 
     assert main(["shell"]) == 0
 
-    assert "Error: UNIQUE constraint failed: star.name\n" in capsys.readouterr().err
+    assert "bad.csv, line 3: UNIQUE constraint failed: star.name\n" in capsys.readouterr().err
     assert query(db, "SELECT * FROM star") == ROWS
 
 
@@ -265,11 +266,11 @@ def import_locally(tmp_path, monkeypatch, capsys):
     """Import a file as the table `t` of a new database. Return its rows, or None, and the messages."""
     monkeypatch.chdir(tmp_path)
 
-    def run(content, columns="", options=""):
-        Path("in.csv").write_text(content)
+    def run(content, columns="", options="", before=()):
+        Path("in.csv").write_text(content, newline="")
         commands = [f"CREATE TABLE t ({columns})"] if columns else []
-        commands += [f".import in.csv t {options}", "SELECT * FROM t"]
-        code = main(["shell", ":memory:", "--json", *commands])
+        commands += [*before, f".import in.csv t {options}", ".mode json", "SELECT * FROM t"]
+        code = main(["shell", ":memory:", *commands])
 
         output, messages = capsys.readouterr()
         rows = None if code else [tuple(row.values()) for row in json.loads(output)]
@@ -287,10 +288,13 @@ def import_locally(tmp_path, monkeypatch, capsys):
         ('"a"\n1\n\n', "a, b", "", [(1, None)]),
         ('"a","b"\n1,2\n\n', "a, b", "", [(1, 2)]),
         ('"a","b"\n" ",\n', "a, b", "", [(" ", None)]),
-        ("1,2\n,\n", "a, b", "--skip 0", [("1", "2")]),
+        ("1,2\n,\n", "a, b", "--skip 0", [(1, 2)]),
         ('"x y",z\n,\n', "a, b", "--skip 0", [("x y", "z")]),
         # The first row is no second header.
-        ('"a","b"\n"x","y"\n"z",1\n', "", "", [("x", "y"), ("z", 1)]),
+        ("a,b\nx,NA\nz,1\n", "", "", [("x", "NA"), ("z", "1")]),
+        ("a,b\nx,SW1A 1AA\nz,1\n", "", "", [("x", "SW1A 1AA"), ("z", "1")]),
+        ("a;b\n2.1.2026;-4,50\nz;1\n", "", "", [("2.1.2026", "-4,50"), ("z", "1")]),
+        ("a,\n1,2\n", "", "", [("1", "2")]),
         ("a,b\n", "", "", []),
         ("a,b\nx,y\n", "", "", [("x", "y")]),
         ("a,b\n,y\nz,1\n", "", "", [(None, "y"), ("z", "1")]),
@@ -298,16 +302,16 @@ def import_locally(tmp_path, monkeypatch, capsys):
         ("a,b\nx,y\nz,w\n", "", "", [("x", "y"), ("z", "w")]),
         ("a,b\nx,y\nz,1\n", "a, b", "", [("x", "y"), ("z", "1")]),
         ("a,b\na,b\n", "a, b", "", [("a", "b")]),
-        (",1\n", "a, b", "--skip 0", [(None, "1")]),
+        (",1\n", "a, b", "--skip 0", [(None, 1)]),
         ("", "a, b", "--skip 0", []),
         # Other delimiters are text.
         ("a\nx|y\n", "a", "", [("x|y",)]),
         ("sep=;\na,b;c\n1,2;3\n", "", "", [("1,2", "3")]),
         ('"a\0"\n1\n', "b", "--skip 0", [("a\0",), (1,)]),
         # Only what an export writes becomes a number or a blob.
-        ("a,b\nX'41',7\n", "a, b", "", [({"base64": "QQ=="}, "7")]),
+        ("a,b\nX'41',7\n", "a, b", "", [({"base64": "QQ=="}, 7)]),
         ("a,b\nX'4',Xavier\n", "a, b", "", [("X'4'", "Xavier")]),
-        ("a, b\n1, \"X'41'\"\n", "a, b", "", [("1", "X'41'")]),
+        ("a, b\n1, \"X'41'\"\n", "a, b", "", [(1, "X'41'")]),
         ('"a"\n1e+20\n', "a TEXT", "", [("1e+20",)]),
         ("a\n9007199254740993\n", "a INTEGER", "", [(9007199254740993,)]),
         ("a,b\n,1\n 2 ,1\n", "a INTEGER, b INTEGER", "", [(None, 1), (2, 1)]),
@@ -322,7 +326,7 @@ def test_doubtful_file(import_locally, content, columns, options, rows):
     ("content", "columns", "message"),
     [
         ("a,b\n1,2\n", "a, b", ""),
-        ('"a","b"\n1,2\n', "", ""),
+        ('"a","b"\n1,2\n', "", 'in.csv: line 1 has named the columns of t: "a", "b"\n'),
         ("a,b\n1,2\n,\n", "a, b", "in.csv: empty rows that were left out: 1\n"),
         ('"a","b"\n1,2\n,\n', "a NOT NULL, b", "in.csv: empty rows that were left out: 1\n"),
         ('"a","b"\n" ",\n', "a, b", ""),
@@ -336,8 +340,8 @@ def test_remarks(import_locally, content, columns, message):
 @pytest.mark.parametrize(
     ("content", "columns", "message"),
     [
-        (",a\n0,2\n", "", "With pandas, write the file with index=False"),
-        ("a,b\n1,2,3\n", "", "Put quotes around a field that contains the delimiter"),
+        (",a\n0,2\n", "a", "like the index of R or pandas"),
+        ("a,b\n1,2,3\n", "", "Put quotes around a field that has the separator"),
         ("a\n1_0\n", "a REAL", "is not a number"),
         (f"a\n{'1' * 5000}\n", "a INTEGER", "has too many digits"),
     ],
@@ -370,3 +374,168 @@ def test_import_leaves_the_transactions_foreign_keys_immediate(tmp_path, monkeyp
 
     assert main(["shell", ":memory:", "--mode=list", "PRAGMA foreign_keys = ON", *script]) == 0
     assert capsys.readouterr().out == "0\n"
+
+
+TABS = [".mode tabs"]
+STRAY = 'a\tb\n1\t"Slow\n2\tmix 12"\n'
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("content", "columns", "before", "rows"),
+    [
+        ("a,b\nTRUE,f\n t,0\n,False\n", "a BOOLEAN, b bool", [], [(1, 0), (1, 0), (None, 0)]),
+        ("a,b\n1.5,2\n", "a MONEY, b NUMBER(10, 2)", [], [(1.5, 2)]),
+        ("a,b,c\n5 May,[1],a-1\n", "a DATETIME, b JSON, c UUID", [], [("5 May", "[1]", "a-1")]),
+        ("a,b\nX'41',X'41'\n", "a TEXT, b UUID", [], [("X'41'", {"base64": "QQ=="})]),
+        ("a\nX'41'\n", "", [], [("X'41'",)]),
+        # Nothing suggests that the point separates thousands.
+        ("a;b\n1.234;x\n0.5;1,5\n", "a REAL, b", [], [(1.234, "x"), (0.5, "1,5")]),
+        ("a;b\n1.234;x\n", "a REAL, b", [".separator ;"], [(1.234, "x")]),
+        ("a\tb\n1.234\tx\n", "a REAL, b", [], [(1.234, "x")]),
+        # Quotes among tabs
+        ('a\tb\n"Big" Joe\t\n"x"\ty\n', "", [], [('"Big" Joe', None), ('"x"', "y")]),
+        ('a\tb\n"x\ny"\t"5"" nail"\n', "", TABS, [("x\ny", '5" nail')]),
+        (STRAY, "", TABS, [("1", '"Slow'), ("2", 'mix 12"')]),
+        (STRAY, "", [".mode csv", r".separator \t"], [("1", "Slow\n2\tmix 12")]),
+        # NULL and empty fields
+        ('a,b\nNA,"NA"\n"NA",NA\n', "a TEXT, b INT", [".nullvalue NA"], [(None, None), ("NA", None)]),
+        ('"a"\n\\N\n5\n\n', "", [r".nullvalue \N"], [(None,), (5,)]),
+        ("a,b\nx,gap\ny,1\n", "", [".nullvalue gap"], [("x", None), ("y", "1")]),
+        ("a,b,c\n1,,\n", "a INT, b TEXT NOT NULL, c TEXT DEFAULT 'x'", [], [(1, "", None)]),
+        ("a,b\n,\"\"\nx,2\n", "a TEXT NOT NULL DEFAULT new, b INT NOT NULL DEFAULT (2 + 3)", [],
+         [("new", 5), ("x", 2)]),
+        # Separators
+        ("a,b,\n1,2\n", "", [], [("1", "2")]),
+        ("a,b\n1,2,\n3,,\n", "", [], [("1", "2"), ("3", None)]),
+        ("a|b\n1,5|2\n", "", [".separator |"], [("1,5", "2")]),
+        ("a\tb, c\n1\t2, 3\n", "", TABS, [("1", "2, 3")]),
+        ("a;b,c;d\nx;y,z;w\n", 'a, "b,c", d', [], [("x", "y,z", "w")]),
+        ("a\nx;y\n", "", [".separator ,"], [("x;y",)]),
+    ],
+)  # fmt: skip
+def test_file_loads(import_locally, content, columns, before, rows):
+    assert import_locally(content, columns, before=before)[0] == rows
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("content", "columns", "before", "message"),
+    [
+        ("a\nt\nyes\n", "a BOOLEAN", [], "line 3: 'yes' in the BOOLEAN column a is not one of"),
+        ("a\n2\n", "a BOOLEAN", [], "is not one of"),
+        ('a\n"1,234.50"\n', "a MONEY", [], "is not a number"),
+        ("a;b\n950;x\n1.234;y\n", "a REAL, b", [], "line 3: '1.234' in the REAL column a is ambig"),
+        ("a\tb\n1.234\t4,50\n", "a MONEY, b", TABS, "the point may separate thousands"),
+        (STRAY, "", [], "line 2: a quote would join several rows"),
+        ('"Sales","May"\n"name","count"\n"bolt",3\n', "", [], "line 2: this row looks like a"),
+        ("Sales,\nname,place\n", "", [], "line 2: this row looks like a header"),
+        ("a,b\n1,2\n3,4\nDoe, J,\n", "", [], "line 4: the number of fields is 3"),
+        ("a,b\n1,2,\n3,4,5\n", "", [], "line 3: the number of fields is 3"),
+        ("a,b\n1,2\n", "", TABS, "the header has one column, but the file has a ','"),
+        ("a,b\n1,2\n", "", [".separator ::"], "choose one character"),
+        ("a," * 2001 + '\n"', "", [], "over 2,000 columns"),
+    ],
+    ids=range(13),
+)
+def test_file_is_refused(import_locally, content, columns, before, message):
+    rows, messages = import_locally(content, columns, before=before)
+
+    assert rows is None
+    assert message in messages
+
+
+def test_generated_names_are_listed_and_match_again(db, capsys):
+    content = '"",id,ID,id\n1,2,3,4\n'
+
+    assert run_import(content, "new") == 0
+    assert '"column_1", "id", "ID_3", "id_4"' in capsys.readouterr().err
+    assert run_import(content, "new") == 0
+    assert query(db, "SELECT * FROM new") == [("1", "2", "3", "4")] * 2
+
+
+def test_each_empty_field_gets_its_own_default(db):
+    db.execute("CREATE TABLE tag (id TEXT NOT NULL UNIQUE DEFAULT (hex(randomblob(8))), name)")
+
+    assert run_import("id,name\n,a\n,b\nkey,c\n", "tag") == 0
+    assert query(db, "SELECT length(id) FROM tag ORDER BY name") == [(16,), (16,), (3,)]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("row", "message"),
+    [
+        ("7,x,1,1,a,", "UNIQUE constraint failed: part.id"),
+        ("900,n3,1,1,a,", "UNIQUE constraint failed: part.name"),
+        ("900,x,,1,a,", "NOT NULL constraint failed: part.size"),
+        ("900,x,0,1,a,", "CHECK constraint failed: positive for size"),
+        ("9.5,x,1,1,a,", "datatype mismatch for id"),
+        ("900,x,1,1,b,", "FOREIGN KEY constraint failed for shelf, bin"),
+        ("900,x,1,1,a,901", "FOREIGN KEY constraint failed for whole"),
+    ],
+)
+def test_constraint_error_names_the_line(fk_server, tmp_path, monkeypatch, capsys, row, message):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("RQLITE_URL", fk_server)
+    rows = [f"{number},n{number},1,1,a,599" for number in range(600)]
+    rows.insert(555, row)
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as db:
+        db.executescript("""
+            CREATE TABLE place (shelf INT, bin TEXT, PRIMARY KEY (shelf, bin));
+            INSERT INTO place VALUES (1, 'a');
+            CREATE TABLE part (
+                id INTEGER PRIMARY KEY, name TEXT UNIQUE ON CONFLICT ROLLBACK,
+                size INT NOT NULL CONSTRAINT positive CHECK (size > 0),
+                shelf TEXT, bin TEXT, whole INT REFERENCES part (id),
+                FOREIGN KEY (shelf, bin) REFERENCES place DEFERRABLE INITIALLY DEFERRED
+            );
+        """)
+
+        assert run_import("id,name,size,shelf,bin,whole\n\n" + "\n".join(rows), "part") == 1
+
+        assert f"in.csv, line 558: {message} (nothing" in capsys.readouterr().err
+        assert query(db, "SELECT * FROM part") == []
+
+
+def test_count_leaves_out_ignored_rows(db, capsys, monkeypatch):
+    db.execute("CREATE TABLE tag (name UNIQUE ON CONFLICT IGNORE)")
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+
+    assert run_import("name\na\na\nb\n", "tag") == 0
+    assert capsys.readouterr().out == "INSERT 2\n"
+
+
+def test_lack_of_memory_is_a_message(db, capsys, monkeypatch):
+    def fail(*_):
+        raise MemoryError
+
+    monkeypatch.setattr("pyrqlite._cli.shell.csv_import.values_of", fail)
+
+    assert run_import(CLEAN) == 1
+    assert "not enough memory to import in.csv: split the file" in capsys.readouterr().err
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("separator", [",", ";", r"\t", "|"])
+def test_random_exports_are_read_back(db, separator):
+    draw = random.Random(separator)
+    pieces = ['"', ",", ";", "\t", "|", "\n", "\r", " ", "7", "NA", "X'41'", "é"]
+
+    def value():
+        text = "".join(draw.choices(pieces, k=draw.randrange(4)))
+        return draw.choice([text, text, text.encode(), None, draw.randint(-9, 9), draw.random()])
+
+    for number, (null, target) in enumerate(
+        [("''", "new"), ("NA", "copy"), ("''", "copy --skip 1")]
+    ):
+        db.executescript("""
+            DROP TABLE IF EXISTS source; DROP TABLE IF EXISTS copy;
+            CREATE TABLE source (a, b, c); CREATE TABLE copy (a, b, c);
+        """)
+        rows = [(value(), value(), value()) for _ in range(300)]
+        db.executemany("INSERT INTO source VALUES (?, ?, ?)", rows)
+        settings = [".mode csv", f".separator {separator}", f".nullvalue {null}"]
+        export = [f".once {number}.csv", "SELECT * FROM source"]
+
+        assert main(["shell", *settings, *export, f".import {number}.csv {target}"]) == 0
+        assert repr(query(db, f"SELECT * FROM {target.split()[0]}")) == repr(rows)

@@ -91,6 +91,23 @@ def test_commands_of_psql_keep_their_meaning(type_lines):
     assert output == "CREATE TABLE topic (id INTEGER PRIMARY KEY);\norder\ntopic\n"
 
 
+def test_patterns_take_a_star_and_report_no_match(type_lines):
+    output, messages = type_lines(r"\dt to*", ".schema *pic", r"\d topics")
+
+    assert output == "topic\nCREATE TABLE topic (id INTEGER PRIMARY KEY);\n"
+    assert messages == "Nothing matches topics.\n\n"
+
+
+def test_advice_is_replaced_only_in_errors_with_its_code(type_lines):
+    _, messages = type_lines(
+        'SELECT * FROM "convert the time in Python";',
+        "INSERT INTO \"order\" (total) SELECT date(0, x) FROM (SELECT 'localtime' AS x);",
+    )
+
+    assert "no such table: convert the time in Python\n" in messages
+    assert "between nodes: write the offset from UTC instead\n" in messages
+
+
 def test_failed_command_has_no_line_number(type_lines):
     _, messages = type_lines(".import missing.csv topic")
 
@@ -140,14 +157,14 @@ def test_warnings_have_no_python_source(type_lines, caplog):
     def warn():
         logger.info("the leader is %s", "a")
         logger.warning("%s does not respond", "b")
-        warnings.warn("to be quick, commit the rows in smaller batches", stacklevel=1)
+        warnings.warn("the file is local", stacklevel=1)
         warnings.warn("use a join", pyrqlite.PerformanceWarning, stacklevel=1)
 
     with warnings.catch_warnings(action="always"):
         _, messages = type_lines(warn)
     logger.warning("the shell has ended")
 
-    assert messages == "warning: b does not respond\nwarning: to be quick, split the file\n\n"
+    assert messages == "warning: b does not respond\nwarning: the file is local\n\n"
     assert {"the leader is a", "the shell has ended"} <= set(caplog.messages)
 
 
@@ -189,7 +206,17 @@ def test_completions(type_lines, monkeypatch):
         'SELECT "to': ['"top price"', '"topic"', '"total"'],
         ".schema to": ["topic"],
         ".ti": ["timer"],
+        ".import pri": ["pri'ce list.csv'", "prices.csv"],
+        '.import --skip 1 "price l': ['list.csv"'],
+        ".import --encoding pri": [],
+        ".import prices.csv to": ["topic"],
+        ".read ": ["'price list.csv'", "old/", "prices.csv"],
+        ".once ~/old/a-b.": ["sql"],
+        ".output missing/": [],
     }
+    os.mkdir("old")
+    for name in ("prices.csv", "price list.csv", "old/a-b.sql"):
+        Path(name).touch()
     found = {}
 
     def press_tab():

@@ -1,221 +1,213 @@
-r"""Read a CSV file as columns of equal length, or say at which line that is impossible.
-
->>> file = CsvFile("stars.csv", 'name;note\r\nMira;\r\n;\r\nVega;""\r\n')
->>> file.header, file.columns(), file.line_of(1)
-(['name', 'note'], [['Mira', 'Vega'], [None, '']], 4)
-
-A row without values is ambiguous: spreadsheets write it for an empty row, and the shell for a row of
-NULLs. It is kept only if the file puts quotes around its text, as the shell's exports do.
-"""
+"""Read a CSV file as columns of equal length, or say at which line that is impossible."""
 
 import csv
 import io
 import os
 import re
-from collections import deque
-from collections.abc import Sequence
+from collections import Counter, deque
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from functools import cached_property, partial
 from itertools import islice
-from operator import itemgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 from pyrqlite.admin._sql_files.early_refusal import packed_format
 from pyrqlite.errors import DataError, ProgrammingError
 
-type Fields = list[str | None]  # an empty field without quotes is None
-type _Row = Sequence[str | None]
+type Fields = Sequence[str | None]  # an empty field without quotes is None
 
 # The rows are kept in memory, and are committed in one request.
 MAX_BYTES = 100_000_000
 MAX_LINES = 2_000_000
-
+MAX_COLUMNS = 2000  # as in SQLite
 TITLE_ADVICE = "If the file has a title above its header, leave the title out with --skip"
+_SEPARATORS = {",": "commas", ";": "semicolons", "\t": "tabs"}
+_WORD = re.compile(r" *(?!X'|inf$)[^\W\d]")
 
-_DELIMITERS = {",": "commas", ";": "semicolons", "\t": "tabs"}
-_SAMPLED_ROWS = 100
-_IN_QUOTES = r'"(?:[^"]++|"")*+"'
-# These patterns read the first rows, before the delimiter is known.
-_QUOTED = re.compile(rf"(?<![^,;\t\r\n]) *+{_IN_QUOTES}")
-_ROW = re.compile(rf"(?:{_QUOTED.pattern}|[^\r\n])*+(?:\r\n?|\n|\Z)")
-_QUOTED_ROW = re.compile(rf"(?:{_QUOTED.pattern}[,;\t]?)++[\r\n]*")
-_EXPORTED_ROW = re.compile(rf"(?:{_IN_QUOTES}|X'[0-9A-F]*+'|inf|[0-9.e+,-])*+[\r\n]*")
-_EXCEL_HINT = re.compile(r"sep=([,;\t])[\r\n]")
+
+class ImportOptions(NamedTuple):
+    encoding: str
+    skip: int | None
+    separator: str | None
+    null_value: str | None
+    mode: str | None  # of the shell, if it has a separator
 
 
 class CsvFile:
-    """The rows of a file's text, after the first `skip` rows.
+    """A file for a table of `width` columns (0 if it is new), which may take rows of NULLs."""
 
-    The first of them is the header, and gives the length of the others, unless `width` gives it.
-    Raises DataError for a wrong quote, or a row of another length.
+    def __init__(self, name: str, options: ImportOptions, width: int, takes_nulls: bool) -> None:
+        self.name = name
+        self.text = _read_text(name, options.encoding)
+        if hint := re.match(r'sep=([^"\r\n])[\r\n]', self.text):  # Excel's convention
+            options = options._replace(separator=hint[1])
+        self.options = options
+        self.notes: list[str] = []
+        self._stream = io.StringIO(self.text, newline="")
+        self._has_quotes = '"' in self.text
+        csv.field_size_limit(MAX_BYTES)
 
-    Attributes:
-        header: The names in the header, or none if there is a `width`.
-        quotes_text: Whether the header's names have quotes, so that text probably has them too.
-            Without a header, the first rows decide.
-        null_rows: The positions in the file of the rows without values that are kept.
-        empty_rows: The number of rows without values that were left out.
-    """
+        self.separator = options.separator or self._find_separator(width)
+        first, *_ = self._sample(self.separator) or [()]
+        if _used(first) > MAX_COLUMNS:
+            raise DataError(f"{name} has over {MAX_COLUMNS:,} columns, which no table can have")
+        self._skips_spaces = {field[0] for field in first[1:] if field} == {" "}
+        rows, starts = self._read()
 
-    def __init__(
-        self,
-        name: str,
-        text: str,
-        skip: int = 0,
-        width: int | None = None,
-        delimiter: str | None = None,
-    ) -> None:
-        self._name = name
-        hint = _EXCEL_HINT.match(text)
-        if hint:
-            skip = max(skip, 1)
+        index = next((index for index, row in enumerate(rows) if _used(row)), len(rows))
+        first = rows[index] if index < len(rows) else ()
+        self.first_line = _line_at(self.text, starts[index])
+        self.first_bare = [bare or "" for [bare] in self._bare(zip(first), [starts[index]])]
+        quotes_text = self._has_quotes and not any(map(_WORD.match, self.first_bare))
+        self.header = first if not width or options.skip is None else ()
+        if not first and (not width or options.skip is None):
+            raise DataError(f"{name} has no header")
+        if self.header:
+            del rows[: index + 1], starts[: index + 1]
 
-        rows = (match[0] for match in _ROW.finditer(text))
-        skipped = list(islice(rows, skip))
-        sample = list(islice((row for row in rows if row.strip(",; \t\r\n")), _SAMPLED_ROWS))
-        header = sample[:1] if width is None else skipped[-1:]
-        self.quotes_text = any(map(_QUOTED_ROW.fullmatch, header))
-        if not header:
-            self.quotes_text = all(map(_EXPORTED_ROW.fullmatch, sample)) and '"' in "".join(sample)
-
-        self.text = text.removeprefix("".join(skipped))
-        self._first_line = _line_ends("".join(skipped)) + 1
-        if sample and "\0" in sample[0] and not self.quotes_text:
-            problem = "the text has null characters. For UTF-16, add --encoding utf-16-le"
-            raise self.error(self._first_line, problem)
-        if delimiter not in (None, *_DELIMITERS):
-            problem = f"only commas, semicolons and tabs are read, but .separator is {delimiter!r}"
-            raise self.error(self._first_line, problem)
-        self._delimiter = hint[1] if hint else delimiter or self._find_delimiter(sample)
-
-        # Spaces are part of a value, unless the header too has one after each delimiter.
-        _, *names = re.sub(_IN_QUOTES, "", "".join(header)).split(self._delimiter)
-        self._skips_spaces = bool(names) and all(name.startswith(" ") for name in names)
-
-        self._rows = self._read_rows()
-
-        self.header: list[str] = []
-        self._header_index = -1
-        if width is None:
-            self._read_header()
-        self._width = width or len(self.header)
-
-        self.null_rows: set[int] = set()
-        self._kept = [
+        # Spreadsheets write an empty row exactly as the export writes a row of NULLs.
+        length = len(self.header) or width
+        is_export = takes_nulls and length >= width and quotes_text and not options.null_value
+        null_row = (None,) * length if is_export else None
+        kept = [
             index
-            for index, row in islice(enumerate(self._rows), self._header_index + 1, None)
-            if (len(row) == self._width and row[0] and row[0].strip()) or self._keeps(index)
+            for index, row in enumerate(rows)
+            if _used(row) or row == null_row or '"' in self.text[starts[index] : starts[index + 1]]
         ]
-        self.empty_rows = len(self._rows) - len(self._kept) - bool(self.header)
+        if len(kept) < len(rows):
+            self.notes.append(f"empty rows that were left out: {len(rows) - len(kept)}")
+        if null_row and (count := rows.count(null_row)):
+            self.notes.append(f"empty rows that were stored as rows of NULLs: {count}")
+        self._starts = [starts[index] for index in kept]
+        self.columns = self._transpose([rows[index] for index in kept], length)
+        self.header = self.header[: len(self.columns)]
 
-    @property
-    def header_line(self) -> int:
-        """The line at which the header begins."""
-        return self._line_of_row(self._header_index)
+    @cached_property
+    def bare_columns(self) -> list[Fields]:
+        """Like `columns`, but with None for each field that has quotes."""
+        return self._bare(self.columns, self._starts.copy()) if self._has_quotes else self.columns
 
     def line_of(self, position: int) -> int:
         """Return the line at which a row begins, given its position in the columns."""
-        return self._line_of_row(self._kept[position])
+        return _line_at(self.text, self._starts[position])
 
     def error(self, line: int, problem: str) -> DataError:
-        """Return the error for a problem at a line."""
-        return DataError(f"{self._name}, line {line}: {problem}")
+        return DataError(f"{self.name}, line {line}: {problem}")
 
-    def leave_out_null_rows(self) -> None:
-        """Treat the `null_rows` as empty rows."""
-        self._kept = [index for index in self._kept if index not in self.null_rows]
-        self.empty_rows += len(self.null_rows)
-        self.null_rows = set()
+    def _reader(self, separator: str, lines: Iterable[str], **dialect: Any) -> Any:
+        """Return a reader that stands after the skipped rows, whose quotes may be wrong."""
+        self._stream.seek(0)
+        skip = self.options.skip or int(self.text[:6].rstrip("\r\n") == f"sep={separator}")
+        # No text has a surrogate. QUOTE_NONE would not yield None for empty fields.
+        dialect |= {"delimiter": separator, "quotechar": '"' if self._has_quotes else "\ud800"}
+        deque(islice(csv.reader(self._stream, **dialect | {"strict": False}), skip), maxlen=0)
+        return csv.reader(lines, quoting=csv.QUOTE_NOTNULL, **dialect)
 
-    def columns(self) -> list[Fields]:
-        """Return the fields below the header."""
-        return self._transpose(self._rows)
-
-    def bare_columns(self) -> list[Fields]:
-        """Like `columns`, but with empty text for each field that has quotes."""
-        spaces = " *+" if self._skips_spaces else ""
-        text = re.sub(rf"(?<![^{self._delimiter}\r\n]){spaces}{_IN_QUOTES}", '""', self.text)
-        return self._transpose(list(self._reader(text)))
-
-    def _transpose(self, rows: list[_Row]) -> list[Fields]:
-        kept = [rows[index] or [None] for index in self._kept]
-        return [list(map(itemgetter(place), kept)) for place in range(self._width)]
-
-    def _reader(self, text: str) -> Any:  # the stubs do not know that a field can be None
-        csv.field_size_limit(MAX_BYTES)
-        return csv.reader(
-            io.StringIO(text, newline=""),
-            delimiter=self._delimiter,
-            quoting=csv.QUOTE_NOTNULL,
-            skipinitialspace=self._skips_spaces,
-            strict=True,
-        )
-
-    def _read_rows(self) -> list[_Row]:
-        rows: list[_Row] = []
-        try:
-            rows += map(tuple, self._reader(self.text))  # the garbage collector soon skips tuples
-        except csv.Error as error:
-            problem = f"a quote is not closed, or a quote inside a field is not doubled ({error})"
-            raise self.error(self._line_of_row(len(rows)), problem) from None
+    def _sample(self, separator: str) -> list[Fields]:
+        lines = iter(partial(self._stream.readline, 1_000_000), "")
+        rows: list[Fields] = []
+        with suppress(csv.Error):  # `_read` names the line
+            reader = self._reader(separator, lines, strict=separator in ",;")
+            rows += islice(filter(_used, reader), 100)
         return rows
 
-    def _line_of_row(self, index: int) -> int:
-        """Read the text again to find a row's first line, which only messages need."""
-        reader = self._reader(self.text)
-        deque(islice(reader, index), maxlen=0)
-        return self._first_line + int(reader.line_num)
+    def _find_separator(self, width: int) -> str:
+        faults = {}
+        for separator in _SEPARATORS:
+            if (rows := self._sample(separator)) and len(rows[0]) > 1:
+                shortest = min(map(len, rows))
+                is_ragged = max(map(_used, rows)) > shortest
+                quotes = sum(field.count('"') for row in rows for field in row if field)
+                faults[separator] = (is_ragged, quotes, width not in (shortest, _used(rows[0])))
 
-    def _read_header(self) -> None:
-        for index, row in enumerate(self._rows):
-            if not _is_blank(row):
-                self.header = [name or "" for name in row]
-                self._header_index = index
-                return
-        raise self.error(self._first_line, "the file has no header")
+        best = [separator for separator in faults if faults[separator] == min(faults.values())]
+        if len(best) > 1:
+            names = " or ".join(_SEPARATORS[separator] for separator in best)
+            problem = f"the separator could be {names}. State it first, as in `.separator ;`"
+            raise DataError(f"{self.name}: {problem}. {TITLE_ADVICE}")
+        return best[0] if best else ","
 
-    def _keeps(self, index: int) -> bool:
-        """Return whether a row counts. Raise DataError if it has values, but another length."""
-        row = self._rows[index] or [None]
-        if len(row) == self._width and self.quotes_text and set(row) == {None}:
-            self.null_rows.add(index)
-        if len(row) == self._width and (self.quotes_text or "" in row or not _is_blank(row)):
-            return True
-        if _is_blank(row):
-            return False
+    def _read(self) -> tuple[list[Fields], list[int]]:
+        """Return the rows, and the offset of each in the text, followed by the text's end."""
+        separator = self.separator
+        # Many programs write tabs and pipes without any quoting, as `.mode tabs` does.
+        doubts_quotes = self._has_quotes and separator not in ",;" and self.options.mode != "csv"
+        spaces = self._skips_spaces
+        reader = self._reader(separator, self._stream, strict=True, skipinitialspace=spaces)
+        rows: list[Fields] = []
+        starts = [self._stream.tell()]
+        problem = "a quote would join several rows. If quotes are text, run `.mode tabs` first"
+        try:
+            for row in reader:
+                end = self._stream.tell()
+                if doubts_quotes and _joins_rows(self.text[starts[-1] : end], separator, len(row)):
+                    doubts_quotes = self.options.mode == "tabs"
+                    break
+                rows.append(tuple(row) or (None,))
+                starts.append(end)
+            else:
+                return rows, starts
+        except csv.Error as error:
+            problem = f"a quote is not closed, or a quote inside a field is not doubled ({error})"
 
-        model = "the header" if self.header else "the table"
-        problem = f"the number of fields is {len(row)}, but {model} has {self._width}"
-        if len(row) > self._width:
-            problem += f". Put quotes around a field that contains the delimiter. {TITLE_ADVICE}"
-        raise self.error(self._line_of_row(index), problem)
+        line = _line_at(self.text, starts[-1])
+        if not doubts_quotes:
+            raise self.error(line, problem)
+        self.notes.append(f"line {line} has a stray quote, so all quotes were read as text")
+        self._has_quotes = False
+        return self._read()
 
-    def _find_delimiter(self, sample: list[str]) -> str:
-        bare_rows = [_QUOTED.sub("", row) for row in sample]
-        found = [delimiter for delimiter in _DELIMITERS if bare_rows and delimiter in bare_rows[0]]
-        if len(found) <= 1:
-            return found[0] if found else ","
+    def _transpose(self, rows: list[Fields], width: int) -> list[Fields]:
+        """Return the columns, without those that trailing separators have added."""
+        needed = _used(self.header) or width
+        # If only some rows are longer, a separator inside a field may have shifted their values.
+        lengths = Counter(length for length in map(len, rows) if length >= needed)
+        usual = max([width, *lengths], key=lambda length: lengths[length])
+        for position, row in enumerate(rows):
+            if len(row) != usual or (usual > width and _used(row) > width):
+                model = "the header has" if self.header else "the table has"
+                expected = f"{model} {width}" if len(row) != width else f"most rows have {usual}"
+                raise self.error(
+                    self.line_of(position),
+                    f"the number of fields is {len(row)}, but {expected}. Put quotes around a field "
+                    f"that has the separator, or state the right one with .separator. {TITLE_ADVICE}",
+                )
 
-        regular = [
-            delimiter
-            for delimiter in found
-            if len({row.count(delimiter) for row in bare_rows}) == 1
-        ]
-        if len(regular) != 1:
-            names = " or ".join(_DELIMITERS[delimiter] for delimiter in found)
-            raise self.error(
-                self._first_line,
-                f"the delimiter could be {names}. Put "
-                f"quotes around the fields that contain one, or begin the file with a line such as "
-                f"sep=;. {TITLE_ADVICE}",
-            )
-        return regular[0]
+        columns: list[Fields] = [[row[place] for row in rows] for place in range(min(usual, width))]
+        while len(columns) > needed and not _used(columns[-1]):
+            columns.pop()
+        return columns
+
+    def _bare(self, columns: Iterable[Fields], offsets: list[int]) -> list[Fields]:
+        """Blank the fields that have quotes. `csv` does not tell, but their lengths locate them."""
+        bare_columns = [list(fields) for fields in columns]
+        for fields in bare_columns:
+            for position, field in enumerate(fields):
+                offset = offsets[position]
+                while self._skips_spaces and self.text.startswith(" ", offset):
+                    offset += 1
+                if field is not None and self._has_quotes and self.text[offset] == '"':
+                    fields[position] = None
+                    offset += 2 + field.count('"')
+                offsets[position] = offset + len(field or "") + 1
+        return list(bare_columns)
 
 
-def _is_blank(row: _Row) -> bool:
-    return not "".join(filter(None, row)).strip()
+def _joins_rows(written: str, separator: str, width: int) -> bool:
+    """Return whether a row has several lines, whose first and last are whole rows by themselves."""
+    first, *others = written.replace("\r", "\n").strip("\n").split("\n")
+    return bool(others) and min(first.count(separator), others[-1].count(separator)) >= width - 1
 
 
-def read_text(name: str, encoding: str) -> str:
-    """Read and decode a file. Raise DataError if it is too large, or has another encoding."""
+def _used(fields: Fields) -> int:
+    """Return the number of fields up to the last that is not blank."""
+    count = len(fields)
+    while count and not (fields[count - 1] or "").strip():
+        count -= 1
+    return count
+
+
+def _read_text(name: str, encoding: str) -> str:
     try:
         with open(os.path.expanduser(name), "rb") as file:
             data = file.read(MAX_BYTES + 1)
@@ -236,13 +228,13 @@ def read_text(name: str, encoding: str) -> str:
     except LookupError:
         raise ProgrammingError(f"{encoding} is not a known text encoding") from None
     except UnicodeDecodeError as error:
-        line = _line_ends(data[: error.start].decode(encoding, "replace")) + 1
-        raise DataError(
-            f"{name}, line {line}: the text is not {encoding}. Name its encoding, as in "
-            "--encoding cp1252 or --encoding utf-16"
-        ) from None
+        line = _line_at(data[: error.start].decode(encoding, "replace"))
+        advice = "Name its encoding, as in --encoding cp1252 or --encoding utf-16"
+        raise DataError(f"{name}, line {line}: the text is not {encoding}. {advice}") from None
+    if "\0" in text[:2]:
+        raise DataError(f"{name} has null characters. For UTF-16, add --encoding utf-16-le")
     return text.removeprefix("\N{BYTE ORDER MARK}")
 
 
-def _line_ends(text: str) -> int:
-    return text.count("\n") + text.count("\r") - text.count("\r\n")
+def _line_at(text: str, end: int | None = None) -> int:
+    return text.count("\n", 0, end) + text.count("\r", 0, end) - text.count("\r\n", 0, end) + 1

@@ -1,23 +1,27 @@
 """The shell's commands that are not SQL. The script reader handles `.quit`."""
 
 import argparse
+import math
 import os
 import shlex
 import sys
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 
 from pyrqlite._cli.shell.csv_import import import_csv
-from pyrqlite._cli.shell.result_formats import FORMATS, Printer
+from pyrqlite._cli.shell.csv_reader import ImportOptions
+from pyrqlite._cli.shell.result_formats import FORMATS, Printer, check_separator
 from pyrqlite._cli.terminal_text import report
 from pyrqlite._sql.schema import INTERNAL_PREFIX
 from pyrqlite._sql.statement_text import with_semicolon
-from pyrqlite.admin._sql_files.script_reader import Command, read_commands
+from pyrqlite.admin._sql_files.pipe_input import file_parts
+from pyrqlite.admin._sql_files.script_reader import Command
 from pyrqlite.connection import Connection
 from pyrqlite.errors import ProgrammingError
 
 # The arguments of each command, and its line in `.help`.
 COMMANDS = {
-    ".tables": ("[PATTERN]", "list the tables and views; PATTERN is as for LIKE"),
+    ".tables": ("[PATTERN]", "list the tables and views; PATTERN is as for LIKE, with * or %"),
     ".schema": ("[PATTERN]", "show the definitions of tables, their indexes and triggers"),
     ".indexes": ("[PATTERN]", "list the indexes of tables"),
     ".read": ("FILE", "run a file"),
@@ -27,8 +31,8 @@ COMMANDS = {
     ),
     ".mode": ("[MODE]", f"show or set the format: {', '.join(FORMATS)}"),
     ".headers": ("on|off", "show or hide the names of the columns"),
-    ".nullvalue": ("TEXT", "show NULL as TEXT"),
-    ".separator": ("TEXT", "separate values with TEXT, until the next .mode"),
+    ".nullvalue": ("TEXT", "write NULL as TEXT, and import TEXT as NULL"),
+    ".separator": ("TEXT", "separate values with TEXT, also in .import, until the next .mode"),
     ".output": ("[FILE]", "write results to a file, or to the screen again"),
     ".once": ("FILE", "write the next result to a file"),
     ".timer": ("on|off", "show how long each statement takes"),
@@ -64,10 +68,13 @@ _LISTS = {
 }
 
 
-def expand(commands: Iterable[Command], reading: Sequence[str] = ()) -> Iterator[Command]:
+def expand(
+    commands: Iterable[Command], max_bytes: float = math.inf, reading: Sequence[str] = ()
+) -> Iterator[Command]:
     """Check the dot commands, and replace each `.read` with the commands of its file.
 
-    `reading` has the real paths of the files whose `.read` has led here.
+    A dump of more than `max_bytes` is refused. `reading` has the real paths of the files whose
+    `.read` has led here.
     """
     for command in commands:
         if not command.is_dot_command:
@@ -88,25 +95,29 @@ def expand(commands: Iterable[Command], reading: Sequence[str] = ()) -> Iterator
             raise ProgrammingError(f"{command.place}: {file_name} reads itself")
         try:
             with open(path, "rb") as file:
-                included = list(read_commands(file, file_name))
+                included = list(chain.from_iterable(file_parts(file, file_name, max_bytes)))
         except OSError as error:
             raise ProgrammingError(
                 f"{command.place}: cannot read {file_name}: {error.strerror}"
             ) from error
-        yield from expand(included, [*reading, path])
+        yield from expand(included, max_bytes, [*reading, path])
 
 
-def parse_dot_command(command: Command) -> tuple[str, list[str]]:
-    """Return a dot command's name and its arguments. Raise ProgrammingError if they are wrong."""
-    words = shlex.shlex(command.text.decode(), posix=True)
+def split_words(line: str) -> list[str]:
+    """Return the words of a dot command. Raise ProgrammingError if a quote is not closed."""
+    words = shlex.shlex(line, posix=True)
     words.whitespace_split = True
     words.commenters = ""
     words.escape = ""  # Windows paths have backslashes
     try:
-        name, *arguments = words
+        return list(words)
     except ValueError as error:
         raise ProgrammingError(str(error)) from None
 
+
+def parse_dot_command(command: Command) -> tuple[str, list[str]]:
+    """Return a dot command's name and its arguments. Raise ProgrammingError if they are wrong."""
+    name, *arguments = split_words(command.text.decode())
     if name == ".header":
         name = ".headers"
     if name in _ELSEWHERE:
@@ -147,7 +158,7 @@ def _import_options(arguments: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(".import", add_help=False, exit_on_error=False)
     parser.add_argument("file")
     parser.add_argument("table")
-    parser.add_argument("--csv", "-csv", action="store_true")  # there is no other format
+    parser.add_argument("--csv", "-csv", action="store_true")
     parser.add_argument("--skip", "-skip", type=int)
     parser.add_argument("--encoding", default="utf-8")
 
@@ -161,21 +172,25 @@ def _import_options(arguments: list[str]) -> argparse.Namespace:
     return options
 
 
+def _import(connection: Connection, printer: Printer, given: argparse.Namespace) -> int:
+    mode = "csv" if given.csv else printer.mode
+    separator = printer.separator
+    if separator is None and mode == "tabs":
+        separator = "\t"
+    if separator is not None:
+        check_separator(separator)
+
+    stated_mode = mode if separator else None
+    options = ImportOptions(given.encoding, given.skip, separator, printer.null_value, stated_mode)
+    return import_csv(connection, given.file, given.table, options)
+
+
 def run_dot_command(connection: Connection, printer: Printer, command: Command) -> None:
     """Run a dot command other than `.read`."""
     name, arguments = parse_dot_command(command)
     match name, arguments:
         case ".import", _:
-            options = _import_options(arguments)
-            count = import_csv(
-                connection,
-                options.file,
-                options.table,
-                encoding=options.encoding,
-                skip=options.skip,
-                delimiter=printer.separator,
-            )
-            printer.print_count("INSERT", count)
+            printer.print_count("INSERT", _import(connection, printer, _import_options(arguments)))
         case ".mode", []:
             printer.print_lines([printer.mode])
         case ".mode", [mode, *_] if mode in _MISSING_MODES:
@@ -202,5 +217,9 @@ def run_dot_command(connection: Connection, printer: Printer, command: Command) 
                 f"{f'{name} {usage}':20} {text}" for name, (usage, text) in COMMANDS.items()
             )
         case _:
-            texts = [text for (text,) in connection.execute(_LISTS[name], arguments or ["%"])]
+            [pattern] = arguments or ["%"]
+            rows = connection.execute(_LISTS[name], [pattern.replace("*", "%")])
+            texts = [text for (text,) in rows]
+            if arguments and not texts:
+                report(f"Nothing matches {pattern}.")
             printer.print_lines(map(with_semicolon, texts) if name == ".schema" else texts)

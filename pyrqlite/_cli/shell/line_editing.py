@@ -7,18 +7,19 @@ cannot hold a line break, so this module reads and writes the file itself.
 import os
 import readline
 import select
+import shlex
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import apsw
 
-from pyrqlite._cli.shell.dot_commands import COMMANDS, OBJECTS
+from pyrqlite._cli.shell.dot_commands import COMMANDS, OBJECTS, split_words
 from pyrqlite._cli.terminal_text import report
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite.connection import Connection
-from pyrqlite.errors import Error
+from pyrqlite.errors import Error, ProgrammingError
 
 _HISTORY = "~/.pyrqlite_history"
 _HISTORY_ENTRIES = 1000
@@ -28,6 +29,8 @@ _VERBS = """
     ROLLBACK SAVEPOINT SELECT UPDATE VACUUM WITH
 """
 _BEFORE_TABLE = ("FROM", "JOIN", "INTO", "UPDATE", "TABLE")
+_TAKE_FILE = (".import", ".read", ".once", ".output", r"\i", r"\o")
+_TAKE_VALUE = ("--skip", "-skip", "--encoding")
 _TABLES = f"SELECT name {OBJECTS} AND type IN ('table', 'view')"
 # A view whose table is missing would fail the whole query.
 _COLUMNS = f"""
@@ -96,6 +99,8 @@ class _Completer:
             return [f"{word}\t"]
         if before == ".":
             return [name[1:] for name in COMMANDS if name[1:].startswith(word)]
+        if (files := _file_names(word, before + word)) is not None:
+            return files
 
         previous = "".join(before.split()[-1:]).upper()
         wants_table = before.startswith(".") or previous in _BEFORE_TABLE
@@ -116,6 +121,39 @@ class _Completer:
         matches = [word + name[len(word) :] for name in plain if _starts_with(name, word)]
         word = word.removeprefix('"')
         return matches or [quote_name(name) for name in names if _starts_with(name, word)]
+
+
+def _file_names(word: str, line: str) -> list[str] | None:
+    """Return the completions of `word`, or None if `line` does not end in a file's name."""
+    if not line.lstrip().startswith(_TAKE_FILE):
+        return None
+
+    # The null character stands for the cursor, so that an empty argument is a word too.
+    for quote in ("", '"', "'"):
+        with suppress(ProgrammingError):
+            name, *arguments = split_words(f"{line}\0{quote}")
+            break
+    else:
+        return None
+    options = [each for each in arguments if each.startswith("-")]
+    values = [each for each in options if each in _TAKE_VALUE]
+    if name not in _TAKE_FILE or len(arguments) - len(options) - len(values) != 1:
+        return None
+
+    folder, start = os.path.split(arguments[-1].removesuffix("\0"))
+    matches = []
+    with suppress(OSError), os.scandir(os.path.expanduser(folder) or ".") as entries:
+        for entry in entries:
+            is_shown = entry.name.isprintable() and (start or not entry.name.startswith("."))
+            if not (is_shown and entry.name.startswith(start)):
+                continue
+
+            # Readline replaces only `word`, so quotes can enclose only the rest of the name.
+            rest = entry.name.removeprefix(start)
+            if not quote and any(character in rest for character in " '\""):
+                rest = shlex.quote(rest)
+            matches.append(word + rest + ("/" if entry.is_dir() else quote))
+    return sorted(matches)
 
 
 def _starts_with(name: str, word: str) -> bool:

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 
 from pyrqlite._cli.shell.result_formats import Printer
-from pyrqlite._cli.shell.shell_messages import for_shell
+from pyrqlite._cli.shell.shell_messages import reword_for_shell
 from pyrqlite._cli.shell.shell_runner import ShellRunner
 from pyrqlite._cli.terminal_text import report
 from pyrqlite.admin._sql_files.script_reader import Command, ScriptReader
@@ -54,7 +54,8 @@ def interact(connection: Connection, printer: Printer, warnings: list[str]) -> N
             except EOFError:
                 break
             except Error as error:
-                report(f"Error: {for_shell(str(error))}")
+                reword_for_shell(error)
+                report(f"Error: {error}")
             except KeyboardInterrupt as interrupt:
                 report("\nInterrupted.", interrupt)
                 if connection.in_transaction:

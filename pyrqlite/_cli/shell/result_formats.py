@@ -187,10 +187,14 @@ def _table_cell(value: object) -> str:
     return one_line(value)
 
 
-def _csv(columns: Sequence[str], rows: Iterator[Row], separator: str = ",") -> Iterator[str]:
+def check_separator(separator: str) -> None:
+    """Raise ProgrammingError if CSV cannot have `separator`."""
     if len(separator) != 1 or separator in '"\r\n':
         raise ProgrammingError(f"CSV cannot have the separator {separator!r}: choose one character")
 
+
+def _csv(columns: Sequence[str], rows: Iterator[Row], separator: str = ",") -> Iterator[str]:
+    check_separator(separator)
     for row in chain([columns], rows):
         fields = [UserString(_plain(value)) if isinstance(value, bytes) else value for value in row]
         line = io.StringIO()

@@ -5,30 +5,30 @@ import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-# Advice that only a Python program can follow, and the shell's equivalent.
-_ADVICE = {
-    "use connection.admin.backup()": "use `pyrqlite backup URL FILE`",
-    ", or attach a local file with pyrqlite.sqlite3": "",
-    "Run it with executescript(), which commits first and returns no rows": (
-        "Put it in a file, and run that with `pyrqlite load URL FILE`"
-    ),
-    "insert them with executemany()": "insert them with .import",
-    "It also omits per-row counts for executemany(). Use cursor.rowcount": "Use RETURNING",
-    "Sum cursor.rowcount instead": "Use RETURNING",
-    "executemany() sends all rows": ".import sends all rows",
-    "commit the rows in smaller batches": "split the file",
-    "convert the time in Python": "write the offset from UTC instead",
-    "The server cannot call Python functions or collations. Do this work in the application, or": (
-        "If the name is right,"
-    ),
+from pyrqlite._runtime.advice import Advice, advice_of
+from pyrqlite.errors import Error
+
+_IN_SHELL = {
+    Advice.BACKUP: "use `pyrqlite backup URL FILE`",
+    Advice.ATTACH: "use a separate cluster for each database",
+    Advice.SCRIPT: "Put it in a file, and run that with `pyrqlite load URL FILE`",
+    Advice.INSERT_ROWS: "insert them with .import",
+    Advice.CHANGES: "Use RETURNING",
+    Advice.TOTAL_CHANGES: "Use RETURNING",
+    Advice.SMALLER_BATCHES: "split the file",
+    Advice.TIME_ZONE: "write the offset from UTC instead",
+    Advice.PYTHON_FUNCTION: "If the name is right,",
+    Advice.FORCE_LOAD: "use `pyrqlite load` with --force",
 }
 
 
-def for_shell(message: str) -> str:
-    """Return an error's message without advice about Python calls."""
-    for advice, replacement in _ADVICE.items():
-        message = message.replace(advice, replacement)
-    return message
+def reword_for_shell(error: Error) -> None:
+    """Replace the advice about Python calls in an error's message and notes."""
+    if advice := advice_of(error):
+        replacement = _IN_SHELL[advice]
+        error.args = (str(error).replace(advice, replacement),)
+        notes = getattr(error, "__notes__", [])
+        error.__notes__ = [note.replace(advice, replacement) for note in notes]
 
 
 @contextmanager
@@ -49,7 +49,7 @@ def redirect_warnings(show: Callable[[str], None]) -> Iterator[None]:
     logger.addFilter(take)
     try:
         with warnings.catch_warnings():
-            warnings.showwarning = lambda message, *_: show(f"warning: {for_shell(str(message))}")
+            warnings.showwarning = lambda message, *_: show(f"warning: {message}")
             yield
     finally:
         logger.removeFilter(take)

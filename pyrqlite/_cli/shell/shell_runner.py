@@ -1,11 +1,13 @@
 """Give the runner of SQL files the shell's dot commands and output, and the means to load a dump."""
 
 import io
+import math
 import os
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import chain, islice
+from typing import Any
 
 from pyrqlite._cli.shell.dot_commands import (
     expand,
@@ -29,6 +31,7 @@ from pyrqlite.admin._sql_files.script_reader import Command
 from pyrqlite.admin._sql_files.script_runner import ScriptRunner, can_load, has_output
 from pyrqlite.connection import Connection
 from pyrqlite.errors import AccessDeniedError, OperationalError, ProgrammingError
+from pyrqlite.options import Options
 
 _VERBS = {tree.Insert: "INSERT", tree.Update: "UPDATE", tree.Delete: "DELETE"}
 _PLAN_COLUMNS = ["id", "parent", "notused", "detail"]
@@ -64,7 +67,7 @@ class ShellRunner(ScriptRunner):
             raise
 
     def _expand(self, commands: Iterable[Command]) -> Iterator[Command]:
-        for command in expand(commands):
+        for command in expand(commands, max_dump_bytes(self._connection._session.options)):
             if self._is_atomic and imported_table(command) is not None:
                 # The single transaction begins only at the first SQL statement.
                 yield command._replace(text=b"SAVEPOINT import")
@@ -160,6 +163,11 @@ class ShellRunner(ScriptRunner):
         source = SourceFile(io.BytesIO(), name, byte_size(script.steps), script)
         self._connection._run(backup_and_load.load(session, FileUpload(source, None), DEFAULT))
         self._connection._run(raft_log.drop_loaded_file_or_warn(session, source, DEFAULT))
+
+
+def max_dump_bytes(options: Options[Any]) -> float:
+    """Return the size above which a dump is refused before it is read."""
+    return math.inf if options.is_embedded else raft_log.MAX_LOAD_BYTES
 
 
 def _with_effect(step: Step) -> Step:

@@ -2,7 +2,6 @@
 
 import argparse
 import io
-import math
 import os
 import sys
 import warnings
@@ -13,12 +12,11 @@ from typing import Any
 
 from pyrqlite._cli.shell.prompt import interact
 from pyrqlite._cli.shell.result_formats import Printer
-from pyrqlite._cli.shell.shell_messages import for_shell, redirect_warnings
-from pyrqlite._cli.shell.shell_runner import ShellRunner
+from pyrqlite._cli.shell.shell_messages import redirect_warnings, reword_for_shell
+from pyrqlite._cli.shell.shell_runner import ShellRunner, max_dump_bytes
 from pyrqlite._cli.terminal_text import report
 from pyrqlite._cli.termination import interrupt_on_termination
 from pyrqlite._runtime.frames import hides_locals
-from pyrqlite.admin._backup import raft_log
 from pyrqlite.admin._sql_files.pipe_input import file_parts, input_parts
 from pyrqlite.admin._sql_files.script_reader import Command, read_commands
 from pyrqlite.connection import Connection
@@ -73,7 +71,7 @@ def run_shell(options: Options[Any], arguments: argparse.Namespace) -> None:
     if arguments.readonly and path is not None and not os.path.exists(path):
         raise OperationalError(f"{path} does not exist, and --readonly cannot create it")
 
-    max_bytes = math.inf if options.resolved().is_embedded else raft_log.MAX_LOAD_BYTES
+    max_bytes = max_dump_bytes(options.resolved())
     with ExitStack() as stack:
         parts: Iterable[Iterable[Command]] | None = None
         if texts:
@@ -101,8 +99,7 @@ def run_shell(options: Options[Any], arguments: argparse.Namespace) -> None:
                 runner = ShellRunner(connection, printer)
                 runner.run_file(parts, is_atomic=arguments.single_transaction)
         except Error as error:
-            error.args = (for_shell(str(error)),)
-            error.__notes__ = [for_shell(note) for note in getattr(error, "__notes__", [])]
+            reword_for_shell(error)
             raise
 
 

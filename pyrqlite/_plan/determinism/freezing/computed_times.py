@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping
 
 from pyrqlite._plan.determinism.freezing.indexed_calls import indexed_calls
 from pyrqlite._protocol.error_mapping import refuse_with
+from pyrqlite._runtime.advice import Advice
 from pyrqlite._sql import tree
 from pyrqlite._sql.column_names import keep_names, unnamed_results
 from pyrqlite._sql.schema import Schema
@@ -38,7 +39,8 @@ _NOW = "strftime('%Y-%m-%d %H:%M:%fZ')"
 _NO_SUBSEC = refuse_with("subsec cannot be a computed time value: use a literal or bind it")
 _NO_ZONE = refuse_with(
     "a computed date modifier uses the local time zone, which can differ between nodes: "
-    "convert the time in Python"
+    + Advice.TIME_ZONE,
+    Advice.TIME_ZONE,
 )
 # Like the date functions, printf stops at a NUL. The trailing dot keeps `freeze` from treating
 # these strings as time values.
