@@ -5,7 +5,6 @@ import re
 import sys
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
-from types import NoneType
 
 from pyrqlite._cli.progress import step
 from pyrqlite._cli.shell.csv_reader import TITLE_ADVICE, CsvFile, ImportOptions
@@ -65,8 +64,8 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     try:
         with _progress(f"Storing {len(rows):,} rows"), transaction:
             if not known:
-                types = (f"{quote_name(c.name)} {c.declared_type}".rstrip() for c in columns)
-                connection.execute(f"CREATE TABLE {quote_name(table)} ({', '.join(types)})")
+                types = ", ".join(_definition(column, values[column]) for column in values)
+                connection.execute(f"CREATE TABLE {quote_name(table)} ({types})")
             if defers_keys:
                 connection.execute("PRAGMA defer_foreign_keys = ON")
             count = connection.executemany(insert, rows).rowcount
@@ -128,15 +127,17 @@ def _new_columns(file: CsvFile) -> list[Column]:
             problem = f"the header has one column, but the file has a {other[0]!r}"
             raise file.error(file.first_line, f"{problem}. State the .separator. {TITLE_ADVICE}")
     elif file.options.skip != 0 and _has_second_header(file):
-        problem = f"this row looks like a header. {TITLE_ADVICE}. If not, give --skip 0"
+        remedy = "create the table first" if file.options.skip else "give --skip 0"
+        problem = f"this row looks like a header. {TITLE_ADVICE}. If not, {remedy}"
         raise file.error(file.line_of(0), problem)
 
     # A program that puts quotes around all names also tells text from numbers that way.
-    columns = []
-    for place, name in enumerate(_names_in(file)):
-        values = () if any(file.first_bare) else values_of(file, place, Column(name, ""))
-        columns.append(Column(name, "TEXT" if set(map(type, values)) <= {str, NoneType} else ""))
-    return columns
+    return [Column(name, "TEXT" if any(file.first_bare) else "") for name in _names_in(file)]
+
+
+def _definition(column: Column, values: Sequence[Value]) -> str:
+    is_text = {int, float, bytes}.isdisjoint(map(type, values))
+    return quote_name(column.name) + (" TEXT" if is_text else "")
 
 
 def _has_second_header(file: CsvFile) -> bool:

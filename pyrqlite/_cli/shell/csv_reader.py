@@ -94,14 +94,14 @@ class CsvFile:
     def error(self, line: int, problem: str) -> DataError:
         return DataError(f"{self.name}, line {line}: {problem}")
 
-    def _reader(self, separator: str, lines: Iterable[str], **dialect: Any) -> Any:
+    def _reader(self, separator: str, lines: Iterable[str], strict: bool, **dialect: Any) -> Any:
         """Return a reader that stands after the skipped rows, whose quotes may be wrong."""
         self._stream.seek(0)
         skip = self.options.skip or int(self.text[:6].rstrip("\r\n") == f"sep={separator}")
         # No text has a surrogate. QUOTE_NONE would not yield None for empty fields.
         dialect |= {"delimiter": separator, "quotechar": '"' if self._has_quotes else "\ud800"}
-        deque(islice(csv.reader(self._stream, **dialect | {"strict": False}), skip), maxlen=0)
-        return csv.reader(lines, quoting=csv.QUOTE_NOTNULL, **dialect)
+        deque(islice(csv.reader(self._stream, **dialect), skip), maxlen=0)
+        return csv.reader(lines, quoting=csv.QUOTE_NOTNULL, strict=strict, **dialect)
 
     def _sample(self, separator: str) -> list[Fields]:
         lines = iter(partial(self._stream.readline, 1_000_000), "")

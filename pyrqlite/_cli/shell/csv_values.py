@@ -39,7 +39,7 @@ def values_of(file: CsvFile, place: int, column: Column) -> Sequence[Value]:
 
 def _exported(text: str) -> Value:
     """Return the number or blob that the shell exports as `text`, or raise ValueError."""
-    if blob := _BLOB.fullmatch(text):
+    if text[0] == "X" and (blob := _BLOB.fullmatch(text)):
         return bytes.fromhex(blob[1])
     if str(number := _number(text)) != text:
         raise ValueError(text)
@@ -60,10 +60,11 @@ def _numbers(file: CsvFile, fields: Fields, column: Column) -> Sequence[Value]:
 
     with suppress(ValueError):  # the loop below names the line
         if kind != "BOOLEAN" and re.fullmatch("[0-9.eE+-]*", characters):
-            if kind == "REAL" and not doubts_points:
-                return [float(field) if field else None for field in fields]
-            if max(map(len, texts), default=0) <= 18:  # such a number fits into 64 bits
-                return [int(field) if field else None for field in fields]
+            is_short = max(map(len, texts), default=0) <= 15  # so a float holds it exactly
+            if kind == "REAL" or is_short:
+                convert = float if "." in characters or kind == "REAL" else int
+                if convert is int or not doubts_points:
+                    return [convert(field) if field else None for field in fields]
 
     numbers: dict[str | None, Value] = dict.fromkeys(fields)
     for field in filter(None, numbers):
