@@ -30,6 +30,5 @@ def with_advice[E: Exception](error: E, advice: Advice | None) -> E:
 
 def advice_of(error: BaseException) -> Advice | None:
     """Return the code of an error, or of the error whose message it repeats."""
-    advice: Advice | None = getattr(error, "_advice", None)
-    cause = error.__cause__ or error.__context__
-    return advice_of(cause) if advice is None and cause is not None else advice
+    source = error if hasattr(error, "_advice") else error.__cause__ or error.__context__
+    return getattr(source, "_advice", None)

@@ -205,11 +205,12 @@ def test_large_file_is_refused(db, capsys, monkeypatch, limit):
 
 @pytest.mark.every_case
 @pytest.mark.parametrize("conflict", ["ABORT", "FAIL", "ROLLBACK"])
-def test_error_in_the_last_row_stores_nothing(db, conflict):
+def test_error_in_the_last_row_stores_nothing(db, capsys, conflict):
     names = "".join(f"{number}\n" for number in range(2500))
     db.execute(f"CREATE TABLE tag (name UNIQUE ON CONFLICT {conflict})")
 
     assert run_import(f"name\n{names}0\n", "tag") == 1
+    assert "in.csv, line 2502: UNIQUE constraint failed: tag.name" in capsys.readouterr().err
     assert query(db, "SELECT * FROM tag") == []
 
 
@@ -495,6 +496,20 @@ def test_constraint_error_names_the_line(fk_server, tmp_path, monkeypatch, capsy
 
         assert f"in.csv, line 558: {message} (nothing" in capsys.readouterr().err
         assert query(db, "SELECT * FROM part") == []
+
+
+def test_trigger_error_names_the_line_and_keeps_the_index_empty(db, capsys):
+    db.executescript("""
+        CREATE VIRTUAL TABLE search USING fts5(name);
+        CREATE TRIGGER added AFTER INSERT ON star BEGIN
+            INSERT INTO search VALUES (new.name);
+            SELECT RAISE(ABORT, 'too faint') WHERE new.magnitude > 6;
+        END;
+    """)
+
+    assert run_import(CLEAN + "3,Proxima,11\n4,Deneb,1\n") == 1
+    assert "in.csv, line 4: too faint" in capsys.readouterr().err
+    assert query(db, "SELECT * FROM search") == []
 
 
 def test_count_leaves_out_ignored_rows(db, capsys, monkeypatch):

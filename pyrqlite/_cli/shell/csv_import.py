@@ -73,7 +73,7 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
         if isinstance(error, IntegrityError) or isinstance(error.__cause__, IntegrityError):
             by_name = {fold(column.name): values[column] for column in values}
             with suppress(DatabaseError):  # the first error matters more than its line
-                row, detail = find_failed_row(connection, str(error), table, insert, by_name)
+                row, detail = find_failed_row(connection, error, table, insert, by_name)
                 line = "" if row is None else f", line {file.line_of(row)}"
                 error.args = (f"{name}{line}: {error}{detail}",)
         raise

@@ -9,30 +9,31 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import ForeignKey, Table
 from pyrqlite.connection import Connection
-from pyrqlite.errors import IntegrityError, NotSupportedError
+from pyrqlite.errors import Error, IntegrityError, NotSupportedError
 
 type Columns = Mapping[str, Sequence[Any]]  # by folded name
 
 
 def find_failed_row(
-    connection: Connection, message: str, name: str, insert: str, values: Columns
+    connection: Connection, error: Error, name: str, insert: str, values: Columns
 ) -> tuple[int | None, str]:
-    """Return the position of the row, and text that names the columns if `message` does not."""
+    """Return the position of the row, and text that names the columns if `error` does not."""
     schema = connection._run(visible_schema(connection._session))
     table = schema.table(name) if schema else None
-    if schema and table and message.startswith("FOREIGN KEY"):  # a commit may check the key
-        for key in table.foreign_keys:
+    if schema and table and error.sqlite_errorname == "SQLITE_CONSTRAINT_FOREIGNKEY":
+        for key in table.foreign_keys:  # bisection cannot see those that only a commit checks
             parent = schema.table(key.parent)
             position = _find_orphan(connection, key, parent, table, values) if parent else None
             if position is not None:
                 return position, f" for {', '.join(key.columns)}"
         return None, ""
 
-    names = [c.name for c in table.primary_key] if table and message == "datatype mismatch" else []
+    is_wrong_rowid = error.sqlite_errorname == "SQLITE_MISMATCH"
+    names = [column.name for column in table.primary_key] if table and is_wrong_rowid else []
     for label, check in pairwise(table.definition.walk(tree.Constraint) if table else ()):
-        if isinstance(label, tree.ConstraintName) and message.endswith(f": {label.name.text}"):
+        if isinstance(label, tree.ConstraintName) and str(error).endswith(f": {label.name.text}"):
             names = sorted({reference.name.text for reference in check.walk(tree.Reference)})
-    position = _bisect(connection, message, insert, list(zip(*values.values(), strict=True)))
+    position = _bisect(connection, str(error), insert, list(zip(*values.values(), strict=True)))
     return position, f" for {', '.join(names)}" if names else ""
 
 
