@@ -394,6 +394,7 @@ STRAY = 'a\tb\n1\t"Slow\n2\tmix 12"\n'
         ("a;b\n1.234;x\n0.5;1,5\n", "a REAL, b", [], [(1.234, "x"), (0.5, "1,5")]),
         ("a;b\n1.234;x\n", "a REAL, b", [".separator ;"], [(1.234, "x")]),
         ("a\tb\n1.234\tx\n", "a REAL, b", [], [(1.234, "x")]),
+        ('a,b\n1.234,"4,50"\n2,\n', "a REAL, b", [], [(1.234, "4,50"), (2, None)]),
         # Quotes among tabs
         ('a\tb\n"Big" Joe\t\n"x"\ty\n', "", [], [('"Big" Joe', None), ('"x"', "y")]),
         ('a\tb\n"x\ny"\t"5"" nail"\n', "", TABS, [("x\ny", '5" nail')]),
