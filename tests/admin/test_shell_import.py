@@ -159,6 +159,31 @@ def test_export_is_read_back(db, columns, target):
     assert repr(copied) == repr(query(db, f"SELECT {columns} FROM source"))
 
 
+@pytest.mark.every_case
+@pytest.mark.parametrize("separator", [",", ";", r"\t"])
+@pytest.mark.parametrize("target", ["new", "copy"])
+@pytest.mark.parametrize(
+    ("columns", "rows"),
+    [
+        ("a REAL, b DECIMAL, c TEXT", [(1.234, 12.345, "4,50")]),
+        ("a ENUM, b NUM", [("red", 7), ("v1", "none"), ("", None)]),
+        ("a ENUM, b NUM", [("", " "), (None, 2)]),
+        ("a BINARY(16), b BOOLEAN", [(b"\xff", -1), (b"", 2)]),
+        ("a REAL, b", [(float("inf"), b"\xff"), (1.5, 2)]),
+        ("a TEXT, b TEXT", [("x", "y\nz\tw")]),
+    ],
+)
+def test_typed_export_is_read_back(db, columns, rows, target, separator):
+    db.executescript(f"CREATE TABLE source ({columns}); CREATE TABLE copy ({columns})")
+    db.executemany(f"INSERT INTO source VALUES ({', '.join('?' * len(rows[0]))})", rows)
+
+    export = [".mode csv", f".separator {separator}", ".once out.csv", "SELECT * FROM source"]
+    assert main(["shell", *export]) == 0
+    assert main(["shell", f".import out.csv {target}"]) == 0
+
+    assert repr(query(db, f"SELECT * FROM {target}")) == repr(rows)
+
+
 def test_export_without_a_header_keeps_its_null_rows(db, capsys):
     db.execute("CREATE TABLE tag (name)")
 
@@ -394,7 +419,9 @@ STRAY = 'a\tb\n1\t"Slow\n2\tmix 12"\n'
         ("a;b\n1.234;x\n0.5;1,5\n", "a REAL, b", [], [(1.234, "x"), (0.5, "1,5")]),
         ("a;b\n1.234;x\n", "a REAL, b", [".separator ;"], [(1.234, "x")]),
         ("a\tb\n1.234\tx\n", "a REAL, b", [], [(1.234, "x")]),
-        ('a,b\n1.234,"4,50"\n2,\n', "a REAL, b", [], [(1.234, "4,50"), (2, None)]),
+        ('a,b\n1.234,"4,500"\n2,\n', "a REAL, b", [], [(1.234, "4,500"), (2, None)]),
+        ("a;b\n1.234;4,50\n", "a, b", [], [("1.234", "4,50")]),
+        ('"a";"b"\n1.234;4,50\n', "", [], [("1.234", "4,50")]),
         # Quotes among tabs
         ('a\tb\n"Big" Joe\t\n"x"\ty\n', "", [], [('"Big" Joe', None), ('"x"', "y")]),
         ('a\tb\n"x\ny"\t"5"" nail"\n', "", TABS, [("x\ny", '5" nail')]),
@@ -429,6 +456,16 @@ def test_file_loads(import_locally, content, columns, before, rows):
         ('a\n"1,234.50"\n', "a MONEY", [], "is not a number"),
         ("a;b\n950;x\n1.234;y\n", "a REAL, b", [], "line 3: '1.234' in the REAL column a is ambig"),
         ("a\tb\n1.234\t4,50\n", "a MONEY, b", TABS, "the point may separate thousands"),
+        ('a,b\n1.234,"4,50"\n', "a REAL, b", [], "the point may separate thousands"),
+        ('"a";"b"\n"1.234";"4,50"\n', "a REAL, b", [], "the point may separate thousands"),
+        ('"a";"b"\n1.234;4,50\n', "a NUM, b", [], "the point may separate thousands"),
+        ('"a"\n1.234\n', "a INT", [], "the point may separate thousands"),
+        ('"a"\n"$5"\n', "a CURRENCY", [], "is not a number"),
+        ('"a"\n"free"\n', "a MONEY", [], "is not a number"),
+        ('"a"\n"yes"\n', "a BOOLEAN", [], "is not one of"),
+        ('"a"\nred\n', "a ENUM", [], "is not a number"),
+        ('"a"\t"b"\n"5\\" nail"\t1\n', "", [], "line 2: a quote is not closed"),
+        ("Bank;7;\nFrom;May;\nday;text;sum\n1.5.;rent;4,50\n", "", [], "line 3: this row looks"),
         (STRAY, "", [], "line 2: a quote would join several rows"),
         ('"Sales","May"\n"name","count"\n"bolt",3\n', "", [], "line 2: this row looks like a"),
         ("Sales,\nname,place\n", "", [], "line 2: this row looks like a header"),
@@ -438,7 +475,7 @@ def test_file_loads(import_locally, content, columns, before, rows):
         ("a,b\n1,2\n", "", [".separator ::"], "choose one character"),
         ("a," * 2001 + '\n"', "", [], "over 2,000 columns"),
     ],
-    ids=range(13),
+    ids=range(23),
 )
 def test_file_is_refused(import_locally, content, columns, before, message):
     rows, messages = import_locally(content, columns, before=before)

@@ -4,7 +4,8 @@ import gc
 import re
 import sys
 from collections.abc import Sequence
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import nullcontext, suppress
+from itertools import islice
 
 from pyrqlite._cli.progress import step
 from pyrqlite._cli.shell.csv_reader import TITLE_ADVICE, CsvFile, ImportOptions
@@ -39,7 +40,8 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     stored = [column for column in known if not column.generated]
     takes_nulls = not any(column.not_null or column.primary_key for column in stored)
 
-    with _progress(f"Reading {name}"):
+    progress = step if sys.stderr.isatty() else nullcontext
+    with progress(printable(f"Reading {name}")):
         file = CsvFile(name, options, len(stored), takes_nulls)
         if file.header:
             columns = _named_columns(file, known, table) if known else _new_columns(file)
@@ -62,10 +64,11 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     # `executemany` is atomic by itself, and a transaction would run it twice.
     transaction = connection.transaction() if not known or defers_keys else nullcontext()
     try:
-        with _progress(f"Storing {len(rows):,} rows"), transaction:
+        with progress(f"Storing {len(rows):,} rows"), transaction:
             if not known:
-                types = ", ".join(_definition(column, values[column]) for column in values)
-                connection.execute(f"CREATE TABLE {quote_name(table)} ({types})")
+                mixed = {c for c in values if {int, float, bytes} & set(map(type, values[c]))}
+                types = (quote_name(c.name) + ("" if c in mixed else " TEXT") for c in values)
+                connection.execute(f"CREATE TABLE {quote_name(table)} ({', '.join(types)})")
             if defers_keys:
                 connection.execute("PRAGMA defer_foreign_keys = ON")
             count = connection.executemany(insert, rows).rowcount
@@ -78,15 +81,10 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
                 error.args = (f"{name}{line}: {error}{detail}",)
         raise
 
-    if not known:
-        report(f"{name}: line {file.first_line} has named the columns of {table}: {names}")
-    for note in file.notes:
+    named = [] if known else [f"line {file.first_line} has named the columns of {table}: {names}"]
+    for note in named + file.notes:
         report(f"{name}: {note}")
     return count
-
-
-def _progress(title: str) -> AbstractContextManager[object]:
-    return step(printable(title)) if sys.stderr.isatty() else nullcontext()
 
 
 def _names_in(file: CsvFile) -> list[str]:
@@ -126,32 +124,30 @@ def _new_columns(file: CsvFile) -> list[Column]:
         if other := re.search(r"[,;\t|]", "".join(filter(None, fields))):
             problem = f"the header has one column, but the file has a {other[0]!r}"
             raise file.error(file.first_line, f"{problem}. State the .separator. {TITLE_ADVICE}")
-    elif file.options.skip != 0 and _has_second_header(file):
+    elif file.options.skip != 0 and (position := _find_second_header(file)) is not None:
         remedy = "create the table first" if file.options.skip else "give --skip 0"
         problem = f"this row looks like a header. {TITLE_ADVICE}. If not, {remedy}"
-        raise file.error(file.line_of(0), problem)
+        raise file.error(file.line_of(position), problem)
 
     # A program that puts quotes around all names also tells text from numbers that way.
     return [Column(name, "TEXT" if any(file.first_bare) else "") for name in _names_in(file)]
 
 
-def _definition(column: Column, values: Sequence[Value]) -> str:
-    is_text = {int, float, bytes}.isdisjoint(map(type, values))
-    return quote_name(column.name) + (" TEXT" if is_text else "")
-
-
-def _has_second_header(file: CsvFile) -> bool:
-    """Return whether the first row seems to name the columns better than the header does."""
-    tops = [field or "" for fields in file.columns for field in fields[:1]]
-    has_only_words = bool(tops) and not any(re.match(r"\W*(\d|$)", top) for top in tops)
+def _find_second_header(file: CsvFile) -> int | None:
+    """Return the position of a row that seems to name the columns better than the header does."""
+    rows = list(islice(zip(*file.columns, strict=True), 1000))
+    full = (position for position, row in enumerate(rows) if all(row))
+    position = 0 if file.header[-1] else next(full, 0)  # a title may have several short rows
+    tops = [field or "" for field in rows[position]] if rows else []
+    has_only_words = bool(tops) and not any(re.match(r"\W*(\d|$|inf$|X')", top) for top in tops)
     if file.header[0] and not any(file.header[1:]):
-        return has_only_words or len(tops) > 2
-    for top, fields in zip(tops, file.columns, strict=False):
+        return position if has_only_words or len(tops) > 2 else None
+    for place, top in enumerate(tops):
         if has_only_words and top != file.options.null_value and not _NO_NAME.fullmatch(top):
-            below = [field for field in fields[1:1000] if field]
+            below = [field for row in rows[position + 1 :] if (field := row[place])]
             if below and all(re.fullmatch(r" *[+-]?\d[\d.,]* *", field) for field in below):
-                return True
-    return False
+                return position
+    return None
 
 
 def _placeholder(column: Column, values: Sequence[Value]) -> str:

@@ -39,26 +39,24 @@ class CsvFile:
     def __init__(self, name: str, options: ImportOptions, width: int, takes_nulls: bool) -> None:
         self.name = name
         self.text = _read_text(name, options.encoding)
-        if hint := re.match(r'sep=([^"\r\n])[\r\n]', self.text):  # Excel's convention
-            options = options._replace(separator=hint[1])
-        self.options = options
+        hint = re.match(r'sep=([^"\r\n])[\r\n]', self.text)  # Excel's convention
+        self.options = options._replace(separator=hint[1]) if hint else options
         self.notes: list[str] = []
         self._stream = io.StringIO(self.text, newline="")
         self._has_quotes = '"' in self.text
         csv.field_size_limit(MAX_BYTES)
 
-        self.separator = options.separator or self._find_separator(width)
+        self.separator = self.options.separator or self._find_separator(width)
         first, *_ = self._sample(self.separator) or [()]
         if _used(first) > MAX_COLUMNS:
             raise DataError(f"{name} has over {MAX_COLUMNS:,} columns, which no table can have")
         self._skips_spaces = {field[0] for field in first[1:] if field} == {" "}
         rows, starts = self._read()
 
-        index = next((index for index, row in enumerate(rows) if _used(row)), len(rows))
-        first = rows[index] if index < len(rows) else ()
+        index, first = next((pair for pair in enumerate(rows) if _used(pair[1])), (len(rows), ()))
         self.first_line = _line_at(self.text, starts[index])
         self.first_bare = [bare or "" for [bare] in self._bare(zip(first), [starts[index]])]
-        quotes_text = self._has_quotes and not any(map(_WORD.match, self.first_bare))
+        self.quotes_text = self._has_quotes and not any(map(_WORD.match, self.first_bare))
         self.header = first if not width or options.skip is None else ()
         if not first and (not width or options.skip is None):
             raise DataError(f"{name} has no header")
@@ -67,19 +65,15 @@ class CsvFile:
 
         # Spreadsheets write an empty row exactly as the export writes a row of NULLs.
         length = len(self.header) or width
-        is_export = takes_nulls and length >= width and quotes_text and not options.null_value
-        null_row = (None,) * length if is_export else None
-        kept = [
-            index
-            for index, row in enumerate(rows)
-            if _used(row) or row == null_row or '"' in self.text[starts[index] : starts[index + 1]]
-        ]
-        if len(kept) < len(rows):
-            self.notes.append(f"empty rows that were left out: {len(rows) - len(kept)}")
+        is_export = takes_nulls and length >= width and self.quotes_text
+        null_row = (None,) * length if is_export and not options.null_value else None
+        blank = (at for at, row in enumerate(rows) if not _used(row) and row != null_row)
+        if empty := {at for at in blank if '"' not in self.text[starts[at] : starts[at + 1]]}:
+            self.notes.append(f"empty rows that were left out: {len(empty)}")
         if null_row and (count := rows.count(null_row)):
             self.notes.append(f"empty rows that were stored as rows of NULLs: {count}")
-        self._starts = [starts[index] for index in kept]
-        self.columns = self._transpose([rows[index] for index in kept], length)
+        self._starts = [start for at, start in enumerate(starts[:-1]) if at not in empty]
+        self.columns = self._transpose([r for at, r in enumerate(rows) if at not in empty], length)
         self.header = self.header[: len(self.columns)]
 
     @cached_property
@@ -122,18 +116,18 @@ class CsvFile:
 
         best = [separator for separator in faults if faults[separator] == min(faults.values())]
         if len(best) > 1:
-            names = " or ".join(_SEPARATORS[separator] for separator in best)
-            problem = f"the separator could be {names}. State it first, as in `.separator ;`"
-            raise DataError(f"{self.name}: {problem}. {TITLE_ADVICE}")
+            problem = f"the separator could be {' or '.join(_SEPARATORS[s] for s in best)}"
+            raise DataError(f"{self.name}: {problem}. State the .separator first. {TITLE_ADVICE}")
         return best[0] if best else ","
 
     def _read(self) -> tuple[list[Fields], list[int]]:
         """Return the rows, and the offset of each in the text, followed by the text's end."""
         separator = self.separator
         # Many programs write tabs and pipes without any quoting, as `.mode tabs` does.
-        doubts_quotes = self._has_quotes and separator not in ",;" and self.options.mode != "csv"
-        spaces = self._skips_spaces
-        reader = self._reader(separator, self._stream, strict=True, skipinitialspace=spaces)
+        quotes_names = self.options.skip != 0 and re.match(r'"[^\r\n]*"[\r\n]', self.text)
+        is_csv = separator in ",;" or self.options.mode == "csv" or quotes_names
+        doubts_quotes = self._has_quotes and not is_csv
+        reader = self._reader(separator, self._stream, True, skipinitialspace=self._skips_spaces)
         rows: list[Fields] = []
         starts = [self._stream.tell()]
         problem = "a quote would join several rows. If quotes are text, run `.mode tabs` first"
@@ -165,13 +159,11 @@ class CsvFile:
         usual = max([width, *lengths], key=lambda length: lengths[length])
         for position, row in enumerate(rows):
             if len(row) != usual or (usual > width and _used(row) > width):
-                model = "the header has" if self.header else "the table has"
-                expected = f"{model} {width}" if len(row) != width else f"most rows have {usual}"
-                raise self.error(
-                    self.line_of(position),
-                    f"the number of fields is {len(row)}, but {expected}. Put quotes around a field "
-                    f"that has the separator, or state the right one with .separator. {TITLE_ADVICE}",
-                )
+                model = f"the {'header' if self.header else 'table'} has {width}"
+                expected = model if len(row) != width else f"most rows have {usual}"
+                problem = f"the number of fields is {len(row)}, but {expected}"
+                advice = "Put quotes around a field that has the separator, or state the .separator"
+                raise self.error(self.line_of(position), f"{problem}. {advice}. {TITLE_ADVICE}")
 
         columns: list[Fields] = [[row[place] for row in rows] for place in range(min(usual, width))]
         while len(columns) > needed and not _used(columns[-1]):
@@ -217,11 +209,9 @@ def _read_text(name: str, encoding: str) -> str:
     if packed := packed_format(data[:1000]):
         raise DataError(f"{name} is in the {packed} format: unpack it, or save it as CSV")
     if len(data) > MAX_BYTES or max(data.count(b"\n"), data.count(b"\r")) > MAX_LINES:
-        raise DataError(
-            f"{name} has more than {MAX_BYTES:,} bytes or {MAX_LINES:,} lines, which is too much "
-            "for one transaction. Split it, or import it into a SQLite file with the sqlite3 shell "
-            "and start a new cluster from that file with `pyrqlite boot`"
-        )
+        limit = f"{MAX_BYTES:,} bytes or {MAX_LINES:,} lines"
+        advice = "Split it, or import it with the sqlite3 shell and `pyrqlite boot` a new cluster"
+        raise DataError(f"{name} has more than {limit}, too much for one transaction. {advice}")
 
     try:
         text = data.decode(encoding)

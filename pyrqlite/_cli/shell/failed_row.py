@@ -7,26 +7,22 @@ from typing import Any
 from pyrqlite._engine.batch_lookups import visible_schema
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
-from pyrqlite._sql.schema import ForeignKey, Table
+from pyrqlite._sql.schema import Schema, Table
 from pyrqlite.connection import Connection
 from pyrqlite.errors import Error, IntegrityError, NotSupportedError
 
 type Columns = Mapping[str, Sequence[Any]]  # by folded name
+type Place = tuple[int | None, str]  # a row's position, and text that names its columns
 
 
 def find_failed_row(
     connection: Connection, error: Error, name: str, insert: str, values: Columns
-) -> tuple[int | None, str]:
-    """Return the position of the row, and text that names the columns if `error` does not."""
+) -> Place:
+    """Return the place of `error`. Its text is empty if `error` already names the columns."""
     schema = connection._run(visible_schema(connection._session))
     table = schema.table(name) if schema else None
     if schema and table and error.sqlite_errorname == "SQLITE_CONSTRAINT_FOREIGNKEY":
-        for key in table.foreign_keys:  # bisection cannot see those that only a commit checks
-            parent = schema.table(key.parent)
-            position = _find_orphan(connection, key, parent, table, values) if parent else None
-            if position is not None:
-                return position, f" for {', '.join(key.columns)}"
-        return None, ""
+        return _find_orphan(connection, schema, table, values)  # only a commit checks some keys
 
     is_wrong_rowid = error.sqlite_errorname == "SQLITE_MISMATCH"
     names = [column.name for column in table.primary_key] if table and is_wrong_rowid else []
@@ -37,21 +33,21 @@ def find_failed_row(
     return position, f" for {', '.join(names)}" if names else ""
 
 
-def _find_orphan(
-    connection: Connection, key: ForeignKey, parent: Table, table: Table, values: Columns
-) -> int | None:
-    names = key.parent_columns or [fold(column.name) for column in parent.primary_key]
-    keys = list(zip(*(values.get(name, ()) for name in key.columns), strict=False))
-    own = set(zip(*(values.get(name, ()) for name in names if parent is table), strict=False))
-    equal = (f"{quote_name(name)} = given.column{place}" for place, name in enumerate(names, 2))
-    lookup = f"SELECT 1 FROM {quote_name(parent.name)} WHERE {' AND '.join(equal)}"
-    distinct = (each for each in dict.fromkeys(keys) if None not in each and each not in own)
-    for part in batched(distinct, 500, strict=False):
-        rows = ", ".join(f"({index}{', ?' * len(names)})" for index in range(len(part)))
-        query = f"SELECT column1 FROM (VALUES {rows}) AS given WHERE NOT EXISTS ({lookup}) LIMIT 1"
-        for (index,) in connection.execute(query, list(chain(*part))):
-            return keys.index(part[index])
-    return None
+def _find_orphan(connection: Connection, schema: Schema, table: Table, values: Columns) -> Place:
+    for key in table.foreign_keys:
+        parent = schema.table(key.parent) or table  # without a parent, the INSERT fails earlier
+        names = key.parent_columns or [fold(column.name) for column in parent.primary_key]
+        keys = list(zip(*(values.get(name, ()) for name in key.columns), strict=False))
+        own = set(zip(*(values.get(name, ()) for name in names if parent is table), strict=False))
+        equal = (f"{quote_name(name)} = given.column{place}" for place, name in enumerate(names, 2))
+        lookup = f"SELECT 1 FROM {quote_name(parent.name)} WHERE {' AND '.join(equal)}"
+        distinct = (each for each in dict.fromkeys(keys) if None not in each and each not in own)
+        for part in batched(distinct, 500, strict=False):
+            rows = ", ".join(f"({index}{', ?' * len(names)})" for index in range(len(part)))
+            query = f"SELECT column1 FROM (VALUES {rows}) AS given WHERE NOT EXISTS ({lookup})"
+            for (index,) in connection.execute(f"{query} LIMIT 1", list(chain(*part))):
+                return keys.index(part[index]), f" for {', '.join(key.columns)}"
+    return None, ""
 
 
 def _bisect(connection: Connection, message: str, insert: str, rows: list[Any]) -> int | None:
