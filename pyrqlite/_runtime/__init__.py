@@ -1,4 +1,4 @@
-"""Services that any layer may use: caches, logging, the clock, forks, advice and shell quoting.
+"""Services for any layer: caches, logging, the clock, forks, the exit, advice and shell quoting.
 
 Threads, greenlets and event loops share the state below. An *interrupt* is an exception that a
 signal handler or `gevent.Timeout` raises in the driver's code. The mutexes are reentrant, so they

@@ -5,6 +5,7 @@ import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from pyrqlite._database.state.lock_queue import STILL_HELD, WAS_HELD
 from pyrqlite._runtime.advice import Advice, advice_of
 from pyrqlite.errors import Error
 
@@ -39,7 +40,7 @@ def redirect_warnings(show: Callable[[str], None]) -> Iterator[None]:
         if record.levelno < logging.WARNING:
             return True
 
-        if "held the database lock for" in record.msg and isinstance(record.args, tuple):
+        if record.msg in (STILL_HELD, WAS_HELD) and isinstance(record.args, tuple):
             # The other arguments describe the Python caller.
             record.args = ("this session", record.args[1], "")
         show(f"warning: {record.getMessage().rstrip()}")
