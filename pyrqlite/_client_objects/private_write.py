@@ -21,6 +21,7 @@ from pyrqlite._engine.implicit_transaction import in_own_transaction
 from pyrqlite._plan.binding.statement_shape import begins_with_cte
 from pyrqlite._plan.effects.change_counters import NO_ROWID
 from pyrqlite._plan.fallback import NeedsServer
+from pyrqlite._plan.locked_subquery import query_of_tables
 from pyrqlite._plan.replaced_builtins import operations_in
 from pyrqlite._plan.stable_column_names import arranged, rewrite
 from pyrqlite._runtime.frames import warn
@@ -157,6 +158,10 @@ class PrivateWrite:
         placement = yield from place(self._session, self._client, write)
         schema = yield from self._queries.schema_for(placement)
         reads_cluster = schema is not None and not placement.shared.isdisjoint(schema.objects)
+        if schema is not None and reads_cluster and write.locking.is_nested:
+            lock = query_of_tables(write, placement.shared & schema.objects.keys())
+            yield from self._queries.send(lock, ())
+
         if len(parameter_sets) > 1 and (reads_cluster or write.has_returning):
             return (
                 yield from atomically(

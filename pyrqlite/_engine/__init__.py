@@ -13,6 +13,7 @@ functions return flows, which are generators that yield requests for the sync or
 | statement_steps       | the steps that those two share, such as finding a transaction  |
 | engine_session        | a connection's open transaction and client objects             |
 | transaction_control   | BEGIN, COMMIT, savepoints and `with` blocks                    |
+| open_blocks           | a connection's open `with` blocks, and who belongs to them     |
 | pragmas/              | per-connection PRAGMAs; BEGIN asks it about deferred keys      |
 
 Special cases, which an ordinary transaction does not use:
@@ -21,6 +22,7 @@ Special cases, which an ordinary transaction does not use:
 |-----------------------|----------------------------------------------------------------|
 | implicit_transaction  | transactions that the driver begins for a statement or script  |
 | script/               | `executescript`                                                |
+| script_in_block       | `executescript` inside a `transaction()` block                 |
 | script_position       | how much of a script has taken effect                          |
 | failed_calls          | the rules for batches and scripts that fail as on a file       |
 | partial_script        | `executescript` that keeps the statements before an error      |

@@ -9,10 +9,11 @@ the SQL text, and a name is inserted only as a complete quoted identifier.
 """
 
 import json
+import re
 from collections.abc import Collection, Iterator, Mapping
 from itertools import pairwise
 from string.templatelib import Interpolation, Template
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from pyrqlite import types
 from pyrqlite._runtime.cache import sized_cache
@@ -29,6 +30,7 @@ _MAX_LISTED = 10_000
 _JSON_LIST = (
     "(SELECT CASE type WHEN 'array' THEN unhex(value->>0) ELSE value END FROM temp.json_each(?))"
 )
+_WORD_CHARACTER = re.compile(r"[\w$\x80-\U0010ffff]")
 
 
 class _Field(NamedTuple):
@@ -136,7 +138,8 @@ def _render(template: Template) -> tuple[str, list[_Field], _Layout]:
     if layout.misplaced is not None:
         raise ProgrammingError(
             f"{{{fields[layout.misplaced].source.expression}}} cannot appear in quotes, in a "
-            "comment, or as part of a longer word: write it on its own, without quotes"
+            "comment, or as part of a longer word: write it on its own, without quotes. Build a "
+            "longer name in Python, as in {table + '_old':i}"
         )
     return sql, fields, layout
 
@@ -209,6 +212,11 @@ def _layout(sql: str, fields: tuple[tuple[int, str], ...]) -> _Layout:
         if token is None or token.text != text:
             return _Layout(misplaced=index)
 
+        # SQLite would read the word beside a quoted name as another name, usually an alias.
+        neighbors = sql[start - 1 : start] + sql[token.end : token.end + 1]
+        if text != "?" and _WORD_CHARACTER.search(neighbors):
+            return _Layout(misplaced=index)
+
     return _Layout(
         has_own_placeholders=any(token.kind is TokenKind.PARAMETER for token in unclaimed.values()),
         lists=frozenset(start for start, text in fields if text == "?" and start in after_in),
@@ -219,11 +227,31 @@ def _items(field: Interpolation[object]) -> list[object]:
     """Return the values for IN. An iterator is refused, because a retry would find it empty."""
     items = field.value
     is_one_value = isinstance(items, str | bytes | bytearray | memoryview | Mapping)
-    if is_one_value or not isinstance(items, Collection):
+    is_table = len(getattr(items, "shape", [0])) != 1  # a data frame would yield its column names
+    if is_one_value or is_table or not isinstance(items, Collection):
         raise ProgrammingError(
             f"IN {{{field.expression}}} needs a list, tuple or set, not {type(items).__name__}"
         )
-    return list(items)
+    return [item if type(item) in types.NATIVE_TYPES else _python_value(item) for item in items]
+
+
+def _python_value(item: Any) -> object:
+    """Unwrap a scalar of NumPy or Arrow, which would be bound as a blob, unless it has an adapter."""
+    if type(item) in types.adapters or types.fallback_adapter(item):
+        return item
+    if hasattr(item, "as_py"):
+        return item.as_py()
+    if not hasattr(item, "dtype") or not hasattr(item, "tolist"):
+        return item
+
+    # A time may become a count of nanoseconds, and a `longdouble` remains a NumPy value.
+    value = item.tolist()
+    if item.dtype.kind in "mM" or type(value) is type(item):
+        raise ProgrammingError(
+            f"a list after IN cannot hold {type(item).__name__} values: convert them to the type "
+            "that the column stores"
+        )
+    return value
 
 
 def _to_json(items: list[object], adapt: Adapt) -> _Json:

@@ -1,16 +1,14 @@
 """Control which tasks may use a connection while a `transaction()` block is open.
 
 Statements from unrelated tasks are rejected, because they could report success and then be undone
-by the block's rollback. Membership is stored in a context variable, so tasks created inside a block
-inherit it, as `asyncio.wait_for` requires.
+by the block's rollback. Tasks that are created inside a block belong to it, as `asyncio.wait_for`
+requires. See `_engine/open_blocks.py`.
 """
 
-import asyncio
-from contextvars import ContextVar
+from collections.abc import Sequence
 
-from pyrqlite.errors import OperationalError, ProgrammingError
-
-_joined: ContextVar[tuple[Block, ...]] = ContextVar("pyrqlite_blocks", default=())
+from pyrqlite._engine.open_blocks import Block
+from pyrqlite.errors import ProgrammingError
 
 
 def other_task_error() -> ProgrammingError:
@@ -21,63 +19,23 @@ def other_task_error() -> ProgrammingError:
     )
 
 
-class Block:
-    """An open transaction block, and the task that opened it."""
+def _has_current_task(block: Block) -> bool:
+    task = block.task
+    if task is None or block.is_joined:
+        return True
 
-    def __init__(self) -> None:
-        self.opener = asyncio.current_task()
-        # True if another task exited the enclosing block while this block was still open.
-        self.is_orphaned = False
-
-    def join(self) -> None:
-        """Allow the current task to use the connection while this block is open.
-
-        Tasks that it creates from now on inherit this permission.
-        """
-        still_open = [block for block in _joined.get() if block.opener is not None]
-        _joined.set((*still_open, self))
-
-    def admits_current_task(self) -> bool:
-        """Return whether this block allows the current task to use the connection."""
-        opener = self.opener
-        if opener is None or self.is_orphaned or self in _joined.get():
-            return True
-
-        # An async pytest fixture opens a block in one task, and leaves it open for the test's task.
-        return opener.done() and not opener.cancelled() and opener.exception() is None
+    # An async pytest fixture opens a block in one task, and leaves it open for the test's task.
+    return task.done() and not task.cancelled() and task.exception() is None
 
 
-class OpenBlocks(list[Block]):
-    """A connection's open blocks, outermost first."""
+def admit_current_task(blocks: Sequence[Block]) -> bool:
+    """Return whether all open blocks allow the current task to use the connection."""
+    return all(block.is_orphaned or _has_current_task(block) for block in blocks)
 
-    def admit_current_task(self) -> bool:
-        """Return whether all open blocks allow the current task to use the connection."""
-        return all(block.admits_current_task() for block in self)
 
-    def check(self) -> None:
-        """Raise an error unless the current task may use the connection."""
-        if any(block.is_orphaned and block in _joined.get() for block in self):
-            # Otherwise the rest of the block would run outside any transaction.
-            raise OperationalError(
-                "another task has ended the enclosing transaction block: wait for child tasks "
-                "before leaving a block"
-            )
-
-        if not self.admit_current_task():
-            raise other_task_error()
-
-    def open(self) -> Block:
-        """Add a block that belongs to the current task."""
-        block = Block()
-        block.join()
-        self.append(block)
-        return block
-
-    def close(self, block: Block) -> None:
-        """Remove a block, and mark the blocks still open inside it as orphaned."""
-        if not block.is_orphaned:
-            for inner in self[self.index(block) + 1 :]:
-                inner.is_orphaned = True
-
-        self.remove(block)
-        block.opener = None  # contexts may outlive the block, and must not keep its task alive
+def check_task(blocks: Sequence[Block]) -> None:
+    """Raise an error unless the current task may use the connection."""
+    for block in filter(_has_current_task, blocks):
+        block.check_active()
+    if not admit_current_task(blocks):
+        raise other_task_error()

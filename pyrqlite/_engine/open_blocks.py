@@ -1,0 +1,71 @@
+"""Track a connection's `transaction()` blocks. A block that does not end normally stores nothing.
+
+| rule                                                   | without it                           |
+|--------------------------------------------------------|--------------------------------------|
+| only the block ends its transaction or savepoint       | its rollback would miss some writes  |
+| a block that has been undone takes no more statements  | they would run outside a transaction |
+| a block that is left before an inner block is undone   | it would commit half of that block   |
+| an unrelated thread cannot open a block inside a block | each could undo the other's writes   |
+
+`transaction_control.py` enforces the first rule, and `aio/_blocks.py` has the rules for tasks.
+Membership of a block is stored in a context variable, so the tasks that are created inside it
+inherit it, as do the threads of `asyncio.to_thread`.
+"""
+
+import threading
+import weakref
+from contextvars import ContextVar
+from typing import Any
+
+from pyrqlite._transaction.transaction import Transaction
+from pyrqlite.errors import OperationalError, ProgrammingError
+
+_joined: ContextVar[tuple[weakref.ref[Block], ...]] = ContextVar("pyrqlite_blocks", default=())
+
+
+class Block:
+    """One use of a context manager that `transaction()` has returned."""
+
+    def __init__(self, manager: object, transaction: Transaction, savepoint: str | None) -> None:
+        self.manager = weakref.ref(manager)
+        self.transaction = transaction
+        # None if the block owns the transaction.
+        self.savepoint = savepoint
+        # The number of savepoints that the block's statements must leave in place.
+        self.depth = len(transaction.log.savepoints)
+        self.thread = threading.get_ident()
+        self.task: Any = None  # on an asyncio connection, the task that opened the block
+        # True if an enclosing block was left, and so undone, while this block was open.
+        self.is_orphaned = False
+        self.join()
+
+    def join(self) -> None:
+        """Make the current context, and those that are copied from it, members of this block."""
+        alive = [joined for joined in _joined.get() if joined() is not None]
+        _joined.set((*alive, weakref.ref(self)))
+
+    @property
+    def is_joined(self) -> bool:
+        """Whether the current context is a member of this block."""
+        return weakref.ref(self) in _joined.get()
+
+    def check_active(self) -> None:
+        """Raise OperationalError if the block's changes have already been undone."""
+        if self.is_orphaned:
+            raise OperationalError(
+                "the enclosing transaction block has ended: leave inner blocks, and wait for child "
+                "tasks, before leaving a block"
+            )
+        if self.transaction.is_cleaned_up:
+            raise OperationalError(
+                "the transaction has been rolled back: leave its transaction() block before you "
+                "run another statement"
+            )
+
+    def check_thread(self) -> None:
+        """Raise ProgrammingError unless the current thread may open a block inside this block."""
+        if self.thread != threading.get_ident() and not self.is_joined:
+            raise ProgrammingError(
+                "another thread has a transaction() block open on this connection: open a "
+                "connection for each thread"
+            )
