@@ -129,10 +129,14 @@ def _map_values(function: Callable[[object], object], parameters: Any) -> Any:
 
 
 def sqlite3_converter(
-    name: str, declared: str, detect_types: int, defaults: Mapping[str, Converter]
+    name: str,
+    declared: str,
+    detect_types: int,
+    defaults: Mapping[str, Converter],
+    registry: Callable[[], Mapping[str, Converter]] = application_converters,
 ) -> Converter | None:
     """Return a column's converter, or None. As in `sqlite3`, an empty value converts to None."""
-    converters = application_converters()
+    converters = registry()
     for type_name in types.converter_names(name, declared, detect_types):
         converter = converters.get(type_name) or defaults.get(type_name)
         if converter is not None:

@@ -51,15 +51,10 @@ class Block:
 
     def check_active(self) -> None:
         """Raise OperationalError if the block's changes have already been undone."""
-        if self.is_orphaned:
+        if self.is_orphaned or self.transaction.is_cleaned_up:
             raise OperationalError(
-                "the enclosing transaction block has ended: leave inner blocks, and wait for child "
-                "tasks, before leaving a block"
-            )
-        if self.transaction.is_cleaned_up:
-            raise OperationalError(
-                "the transaction has been rolled back: leave its transaction() block before you "
-                "run another statement"
+                "this transaction() block has been rolled back: leave it before you run another "
+                "statement, and wait for child tasks before you leave an enclosing block"
             )
 
     def check_thread(self) -> None:

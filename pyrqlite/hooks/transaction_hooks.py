@@ -63,11 +63,6 @@ def lock_every_transaction(connection: BaseConnection[Any]) -> None:
     connection._session.always_locks = True
 
 
-def outlast_savepoints(connection: BaseConnection[Any]) -> None:
-    """Keep the writes of a released savepoint uncommitted, even if it began the transaction."""
-    connection._session.outlasts_savepoints = True
-
-
 def allow_lock_lapse(connection: BaseConnection[Any], enabled: bool) -> None:
     """Set whether the database lock lapses once its transaction has been idle for ten seconds.
 

@@ -73,12 +73,32 @@ def test_own_converter_for_a_name_that_libraries_use(server: RunningServer, name
         assert value_of(server.url, name, "soon") == b"SOON"
 
 
-def test_drivers_converter_precedes_the_standard_modules(server: RunningServer) -> None:
-    with mock.patch.dict(sqlite3.converters):
+class Point:
+    pass
+
+
+@both_engines
+def test_drivers_entries_precede_the_standard_modules(server: RunningServer, create: Any) -> None:
+    def work(engine: Engine) -> None:
+        with engine.begin() as connection:
+            run = connection.exec_driver_sql
+            run("CREATE TABLE shape (value json)")
+            run("INSERT INTO shape VALUES (?)", (Point(),))
+            run("INSERT INTO shape VALUES (?)", [(Point(),), (datetime.time(12),)])
+            assert run("SELECT * FROM shape").scalars().all() == ["driver", "driver", "12:00:00"]
+
+    def of_pandas(time: datetime.time) -> str:
+        return time.isoformat("microseconds")
+
+    of_pandas.__module__ = "pandas.io.sql"
+    with mock.patch.dict(sqlite3.adapters), mock.patch.dict(sqlite3.converters):
+        sqlite3.register_adapter(datetime.time, of_pandas)
+        sqlite3.register_adapter(Point, lambda _: "sqlite3")
+        pyrqlite.register_adapter(Point, lambda _: "driver")
         sqlite3.register_converter("json", bytes.upper)
         pyrqlite.register_converter("json", bytes.decode)
 
-        assert value_of(server.url, "json", '["a"]') == '["a"]'
+        with_engine(create, server.url, work, **OPTIONS)
 
 
 def test_adapter_for_another_protocol_is_ignored(server: RunningServer) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from sqlalchemy import Engine, create_engine, event, make_url
+from sqlalchemy import Engine, create_engine, make_url
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
 from sqlalchemy.util import greenlet_spawn
@@ -26,7 +26,11 @@ from tests.support.servers import RunningServer
 
 CLIENTS = 4
 SALES = 3
-CURES = ["with_for_update=True", "run_transaction(sessionmaker(engine), add_sale)", '"BEGIN"']
+CURES = [
+    "with_for_update=True",
+    "run_transaction(sessionmaker(engine), add_sale)",
+    "autocommit=false",
+]
 
 
 class Base(DeclarativeBase):
@@ -114,33 +118,41 @@ def test_tasks_lose_no_update(
 
 
 @both_engines
-@pytest.mark.parametrize("level", ["", None])
-def test_begin_hook_keeps_autocommit_writes_and_still_begins(
-    server: RunningServer, database: pyrqlite.Connection, create: Any, level: str | None
+def test_row_lock_refreshes_a_loaded_object(
+    server: RunningServer, database: pyrqlite.Connection, create: Any
 ) -> None:
-    sell = "UPDATE stock SET sold = sold + 1"
+    def use(engine: Engine) -> None:
+        names = load_cure(CURES[0], server.url, lambda _: engine)
+        with Session(engine, expire_on_commit=False) as session:
+            loaded = session.get_one(Stock, 1)
+            session.commit()
+            names["sell"]()
+
+            names["Session"] = lambda _: session
+            names["sell"]()
+            assert loaded.sold == 2
+
+    with_engine(create, server.url, use)
+    assert database.execute("SELECT sold FROM stock").fetchall() == [(2,)]
+
+
+@both_engines
+@pytest.mark.parametrize("is_of_engine", [True, False])
+def test_immediate_transactions_keep_autocommit_writes(
+    server: RunningServer, database: pyrqlite.Connection, create: Any, is_of_engine: bool
+) -> None:
+    option = {"isolation_level": "AUTOCOMMIT"}
 
     def use(engine: Engine) -> None:
-        load_cure('"BEGIN"', server.url, lambda _: engine)
-
-        @event.listens_for(engine, "connect")
-        def set_level(connection: Any, record: object) -> None:
-            connection.isolation_level = level
-
-        for sold in (0, 2, 4):
+        for _ in range(2):
             with engine.connect() as connection:
-                assert connection.exec_driver_sql("SELECT sold FROM stock").scalar() == sold
-                driver: Any = connection.connection.driver_connection
-                assert driver.in_transaction
-                connection.exec_driver_sql(sell)  # rolled back
+                if not is_of_engine:
+                    connection.execution_options(**option)
+                connection.exec_driver_sql("UPDATE stock SET sold = sold + 1")
 
-            with engine.connect().execution_options(isolation_level="AUTOCOMMIT") as connection:
-                connection.exec_driver_sql(sell)
-            with engine.execution_options(isolation_level="AUTOCOMMIT").connect() as connection:
-                connection.exec_driver_sql(sell)
-
-    with_engine(create, f"{server.url}?transaction_mode=IMMEDIATE", use)
-    assert database.execute("SELECT sold FROM stock").fetchall() == [(6,)]
+    url = load_cure(CURES[2], server.url, str)["engine"].replace("sqlite+rqlite", "http")
+    with_engine(create, url, use, **(option if is_of_engine else {}))
+    assert database.execute("SELECT sold FROM stock").fetchall() == [(2,)]
 
 
 ENVIRONMENT = """

@@ -165,3 +165,15 @@ def test_sqlite3_interface_adapts_the_items_of_a_list(monkeypatch):
     with closing(pyrqlite.sqlite3.connect(":memory:")) as connection:
         query = t"SELECT 7 IN {[uuid.UUID(int=7)]}, 7 IN {[math.nan]}"
         assert connection.execute(query).fetchall() == [(1, None)]
+
+
+def test_name_that_touches_a_word_is_refused(connection):
+    """SQLite would read the table `sale` under the alias `_old`."""
+    table = "sale"
+    connection.executescript("CREATE TABLE sale (a); CREATE TABLE sale_old (b)")
+    for name in (t"{table:i}_old", t"{table:i}2", t"{table:i}€", t"{table:i}$a", t"old_{table:i}"):
+        with pytest.raises(pyrqlite.ProgrammingError, match="Build a longer name in Python"):
+            connection.execute(t"SELECT * FROM {name:q}")
+
+    cursor = connection.execute(t"SELECT * FROM main.{table + '_old':i},{table:i} LIMIT{1}")
+    assert cursor.column_names == ("b", "a")

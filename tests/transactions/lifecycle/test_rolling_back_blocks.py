@@ -118,20 +118,21 @@ def test_block_can_decide_later_to_roll_back(connection):
     [
         lambda connection: connection.commit(),
         lambda connection: connection.execute("COMMIT"),
-        lambda connection: connection.executescript("INSERT INTO star VALUES ('b')"),
+        lambda connection: connection.executescript("INSERT INTO star VALUES ('b'); COMMIT"),
         lambda connection: connection.rollback(),
         lambda connection: connection.execute("ROLLBACK"),
     ],
     ids=["commit", "COMMIT", "executescript", "rollback", "ROLLBACK"],
 )
-def test_only_the_block_ends_a_forced_rollback(connection, end):
-    with connection.transaction(force_rollback=True):
+@pytest.mark.parametrize("is_forced", [True, False])
+def test_only_the_block_ends_its_transaction(connection, end, is_forced):
+    with connection.transaction(force_rollback=is_forced):
         with connection.transaction():
             add(connection, "a")
-        with pytest.raises(pyrqlite.ProgrammingError, match="force_rollback"):
+        with pytest.raises(pyrqlite.ProgrammingError, match="inside a transaction"):
             end(connection)
         assert names(connection) == "a"
-    assert stored(connection) == ""
+    assert stored(connection) == ("" if is_forced else "a")
 
 
 def test_forced_rollback_releases_locks(connection, target):
@@ -141,7 +142,7 @@ def test_forced_rollback_releases_locks(connection, target):
         assert other.lock("report", wait=False)
 
 
-def test_rollback_is_allowed_once_sqlite_has_ended_the_forced_transaction(target):
+def test_block_takes_no_write_once_sqlite_has_ended_its_transaction(target):
     with closing(pyrqlite.connect(target, isolation_level=None)) as connection:
         connection.execute("CREATE TABLE star (name TEXT PRIMARY KEY)")
         connection.execute("BEGIN")
@@ -149,6 +150,7 @@ def test_rollback_is_allowed_once_sqlite_has_ended_the_forced_transaction(target
             add(connection, "a")
             with pytest.raises(pyrqlite.IntegrityError):
                 connection.execute("INSERT OR ROLLBACK INTO star VALUES ('a')")
-            connection.rollback()
+            with pytest.raises(pyrqlite.OperationalError, match="has been rolled back"):
+                add(connection, "b")
 
         assert names(connection) == ""
