@@ -2,8 +2,11 @@
 
 Usage: adapt the URL, the table's name, its new definition and the copied columns, and run the script.
 
-In autocommit mode, write `with connection.transaction(), connection.migration():` instead. Two checks
-cancel the rebuild. After an IntegrityError, call `rollback()` before you use the connection again.
+In autocommit mode, write `with connection.transaction(), connection.migration():` instead, and remove
+the call of `rollback()` from that block.
+
+Two checks cancel the rebuild. After an IntegrityError, call `rollback()` before you use the
+connection again.
 
 - IntegrityError about `changed_rows`: a value differs, because the INSERT omits its column, or a new
   type converts it, as from '007' to 7. If you mean that, add the column's name to `changed`.

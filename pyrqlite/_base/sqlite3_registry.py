@@ -129,16 +129,18 @@ def _map_values(function: Callable[[object], object], parameters: Any) -> Any:
 
 
 def sqlite3_converter(
-    name: str,
-    declared: str,
-    detect_types: int,
-    defaults: Mapping[str, Converter],
-    registry: Callable[[], Mapping[str, Converter]] = application_converters,
+    name: str, declared: str, detect_types: int, defaults: Mapping[str, Converter]
+) -> Converter | None:
+    """Return a column's converter, or None. The application's converters precede `defaults`."""
+    return converter_in({**defaults, **application_converters()}, name, declared, detect_types)
+
+
+def converter_in(
+    converters: Mapping[str, Converter], name: str, declared: str, detect_types: int
 ) -> Converter | None:
     """Return a column's converter, or None. As in `sqlite3`, an empty value converts to None."""
-    converters = registry()
     for type_name in types.converter_names(name, declared, detect_types):
-        converter = converters.get(type_name) or defaults.get(type_name)
+        converter = converters.get(type_name)
         if converter is not None:
             return partial(_convert_unless_empty, converter)
     return None

@@ -8,8 +8,7 @@
 | an unrelated thread cannot open a block inside a block | each could undo the other's writes   |
 
 `transaction_control.py` enforces the first rule, and `aio/_blocks.py` has the rules for tasks.
-Membership of a block is stored in a context variable, so the tasks that are created inside it
-inherit it, as do the threads of `asyncio.to_thread`.
+A context variable holds membership, so a block's tasks and `asyncio.to_thread` inherit it.
 """
 
 import threading
