@@ -47,7 +47,7 @@ FORMS = {
 
 
 def execute(connection, sql):
-    connection.execute(sql, VALUES).fetchall()
+    connection.execute(sql, VALUES)
 
 
 def executemany(connection, sql):
