@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from copy import copy
+from functools import partial
 from typing import TYPE_CHECKING
 
 from pyrqlite._client_objects.client_query import ClientQueries, Fetched, searches_index
@@ -158,16 +159,15 @@ class PrivateWrite:
         placement = yield from place(self._session, self._client, write)
         schema = yield from self._queries.schema_for(placement)
         reads_cluster = schema is not None and not placement.shared.isdisjoint(schema.objects)
-        if schema is not None and reads_cluster and write.locking.is_nested:
+        locks = reads_cluster and write.locking.is_nested
+        is_batch = len(parameter_sets) > 1 and (reads_cluster or write.has_returning)
+        if is_batch or (locks and session.transaction is None):
+            write_each = partial(self._write_each, write, parameter_sets, sandbox)
+            return (yield from atomically(session, write_each))
+
+        if schema is not None and locks:
             lock = query_of_tables(write, placement.shared & schema.objects.keys())
             yield from self._queries.send(lock, ())
-
-        if len(parameter_sets) > 1 and (reads_cluster or write.has_returning):
-            return (
-                yield from atomically(
-                    session, lambda: self._write_each(write, parameter_sets, sandbox)
-                )
-            )
 
         source = yield from self._source_on_server(write, parameter_sets, placement, schema)
         fetched: Fetched = []

@@ -40,6 +40,7 @@ FORMS = {
     "subquery": f"SELECT id FROM job WHERE {{}} AND id IN (SELECT 1) AND id IN ({LOCKED})",
     "insert": f"INSERT INTO done (job) SELECT 1 WHERE {{}} AND 1 IN ({LOCKED})",
     "returning": f"INSERT INTO done (job) SELECT 1 WHERE {{}} AND 1 IN ({LOCKED}) RETURNING id",
+    "one row": f"INSERT INTO done (job) VALUES ({{}} AND 1 IN ({LOCKED})) RETURNING id",
     "update": f"UPDATE job SET name = 'sent' WHERE {{}} AND id IN ({LOCKED})",
     "insert into TEMP": f"INSERT INTO wanted SELECT 1 WHERE {{}} AND 1 IN ({LOCKED})",
     "update of TEMP": f"UPDATE wanted SET id = 1 WHERE {{}} AND id IN ({LOCKED})",
@@ -47,6 +48,11 @@ FORMS = {
 
 
 def execute(connection, sql):
+    connection.execute(sql, VALUES)
+
+
+def in_autocommit_mode(connection, sql):
+    connection.autocommit = True
     connection.execute(sql, VALUES)
 
 
@@ -75,6 +81,7 @@ def in_script(connection, sql):
 CALLS = [
     *((execute, form) for form in FORMS),
     *((executemany, form) for form in ("returning", "insert into TEMP")),
+    *((in_autocommit_mode, form) for form in ("one row", "insert into TEMP")),
     (with_result_sets, "returning"),
     (in_pipeline, "returning"),
     (stream, "query"),
@@ -136,4 +143,10 @@ def test_copy_into_a_temporary_table_keeps_its_lock(server, source):
         with pytest.raises(OperationalError, match="database is locked"):
             rival.execute(LOCKED)
         worker.commit()
+        assert rival.execute(LOCKED).fetchall() == [(1,)]
+
+        rival.rollback()
+        worker.autocommit = True
+        assert worker.execute(f"{copy} RETURNING id").fetchall() != []
+        assert not worker.in_transaction
         assert rival.execute(LOCKED).fetchall() == [(1,)]
