@@ -12,41 +12,39 @@ A context variable holds membership, so a block's tasks and `asyncio.to_thread` 
 """
 
 import threading
-import weakref
 from contextvars import ContextVar
 from typing import Any
+from weakref import ref
 
 from pyrqlite._transaction.transaction import Transaction
 from pyrqlite.errors import OperationalError, ProgrammingError
 
-_joined: ContextVar[tuple[weakref.ref[Block], ...]] = ContextVar("pyrqlite_blocks", default=())
+_joined: ContextVar[tuple[ref[Block], ...]] = ContextVar("pyrqlite_blocks", default=())
 
 
 class Block:
     """One use of a context manager that `transaction()` has returned."""
 
-    def __init__(self, manager: object, transaction: Transaction, savepoint: str | None) -> None:
-        self.manager = weakref.ref(manager)
+    def __init__(self, manager: ref[object], transaction: Transaction, savepoint: str | None):
+        self.manager = manager  # weak, so that `rollback()` can tell if it will never exit
         self.transaction = transaction
-        # None if the block owns the transaction.
-        self.savepoint = savepoint
+        self.savepoint = savepoint  # None if the block owns the transaction
         # The number of savepoints that the block's statements must leave in place.
         self.depth = len(transaction.log.savepoints)
         self.thread = threading.get_ident()
         self.task: Any = None  # on an asyncio connection, the task that opened the block
-        # True if an enclosing block was left, and so undone, while this block was open.
-        self.is_orphaned = False
+        self.is_orphaned = False  # an enclosing block has been left, and has undone this one
         self.join()
 
     def join(self) -> None:
         """Make the current context, and those that are copied from it, members of this block."""
         alive = [joined for joined in _joined.get() if joined() is not None]
-        _joined.set((*alive, weakref.ref(self)))
+        _joined.set((*alive, ref(self)))
 
     @property
     def is_joined(self) -> bool:
         """Whether the current context is a member of this block."""
-        return weakref.ref(self) in _joined.get()
+        return ref(self) in _joined.get()
 
     def check_active(self) -> None:
         """Raise OperationalError if the block's changes have already been undone."""
