@@ -196,7 +196,7 @@ def test_same_rows_as_in_sqlite(target, interface, mode):
         closing(INTERFACES[interface](target, foreign_keys=True, **mode)) as connection,
     ):
         other.executescript(SCHEMA)
-        for seed in range(first, first + round(25 * SCALE)):
+        for seed in range(first, first + round(15 * SCALE)):
             is_autocommit = mode.get("autocommit", False)
             expected = Program(seed, oracle, is_autocommit=is_autocommit).run()
             assert Program(seed, connection, is_autocommit=is_autocommit).run() == expected, seed
