@@ -55,3 +55,11 @@ def test_negative_sizes(connections):
     assert cursor.fetchmany() == [(1,)]
     cursor.arraysize = 2
     assert cursor.fetchmany() == [(2,), (3,)]
+
+
+def test_exhausted_autoincrement(connections):
+    for connection in connections:
+        connection.executescript("INSERT INTO item (id) VALUES (9223372036854775807)")
+        with pytest.raises(sqlite3.OperationalError) as raised:
+            connection.execute("INSERT INTO item (id) VALUES (NULL)")
+        assert raised.value.sqlite_errorname == "SQLITE_FULL"
