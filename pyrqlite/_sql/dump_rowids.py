@@ -27,22 +27,32 @@ class DumpRowids:
     def __init__(self) -> None:
         self._rows = Counter[str]()  # by table, those that have no explicit rowid
         self._indexed: dict[str, float] = {}  # by index, the rows that would give it its rowids
+        self._table = ""  # of the last INSERT, or "" if that lists its rowids
+        self._head = b""  # its text before the rows, if they only need counting
+
+    def add_similar(self, sql: bytes) -> bool:
+        """Count a statement if it adds one row as the last INSERT did. Return whether it does."""
+        if not (self._head and sql.startswith(self._head)) or _NEXT_ROW.search(sql):
+            return False
+        self._rows[self._table] += 1
+        return True
 
     def add(self, table: str, insert: bytes, start: int) -> bool:
         """Record an INSERT, whose table name ends at `start`. Return whether it is a 'rebuild'."""
-        values = _VALUES.match(insert, start)
-        if values is None or (values[1] and _ROWID.search(values[1])):
+        self._head = b""
+        if not (values := _VALUES.match(insert, start)):
             return False
+        self._table = table = "" if values[1] and _ROWID.search(values[1]) else table
         if values[1] and values[2] and self._indexed.pop(table, None):
             return True
 
         if (index := table.removesuffix("_docsize")) != table:
             for rowid in map(int, _FIRST_VALUE.findall(insert, start)):
                 self._indexed[index] = max(self._indexed.get(index, 0), rowid if rowid > 0 else inf)
+        elif table not in self._indexed:
+            self._head = insert[: values.end()]
 
-        self._rows[table] += 1
-        if _NEXT_ROW.search(insert):
-            self._rows[table] += len(_NEXT_ROW.findall(re.sub(rb"'[^']*'", b"", insert)))
+        self._rows[table] += 1 + len(_NEXT_ROW.findall(re.sub(rb"'[^']*'", b"", insert)))
         return False
 
     def check(self, index: tree.CreateVirtualTable, tables: dict[str, str], end: str) -> None:

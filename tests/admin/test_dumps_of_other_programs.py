@@ -10,6 +10,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import apsw
 import apsw.shell
@@ -19,6 +20,7 @@ import pyrqlite
 import pyrqlite.sqlite3
 from pyrqlite import Connection, dbshell
 from pyrqlite._cli import main
+from pyrqlite._sql import dump_forms
 from pyrqlite._sql.dump_forms import DumpReader, split_dump
 from pyrqlite._sql.statement import split
 from pyrqlite.admin._sql_files.script_file import without_dump_forms
@@ -451,6 +453,9 @@ def test_only_lost_rowids_are_refused(program: str, script: str, loses_rowids: b
         ("page VALUES('a'), ('b),(c')", True),
         ("page(rowid, body) VALUES(3, 'a')", False),
         ("page(body) VALUES('a')", True),
+        ("page VALUES('a'); INSERT INTO page VALUES('b')", True),
+        ("page VALUES('a'); INSERT INTO page VALUES('b'), ('c')", False),
+        ("page VALUES('a'); INSERT INTO page VALUES('b'); INSERT INTO page VALUES('c')", False),
     ],
 )
 def test_rows_of_an_unfinished_dump_are_counted(rows: str, is_refused: bool) -> None:
@@ -464,3 +469,12 @@ def test_rows_of_an_unfinished_dump_are_counted(rows: str, is_refused: bool) -> 
             split_dump(dump)
     else:
         assert split_dump(dump) == split(dump)
+
+
+@pytest.mark.parametrize("columns", ["", "(rowid, a)"])
+def test_similar_rows_are_not_examined_again(columns: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(dump_forms, "unquote", unquote := Mock(wraps=dump_forms.unquote))
+    rows = [f"INSERT INTO t{columns} VALUES({n},{'Inf' if n == 50 else 0})" for n in range(100)]
+
+    assert split_dump(";".join(rows)) == [row.replace("Inf", "9e999") for row in rows]
+    assert unquote.call_count == 3  # the first row, the infinity, and the row after it
