@@ -164,6 +164,7 @@ class History:
                 (self.key(), f"{self.random.choice(['', 'NOT'])} EXISTS (SELECT 1 {rows})"),
                 (self.key(), f"2 IN (SELECT id {rows} LIMIT {self.key()})"),
                 (f"(SELECT count(*) {rows})", "1"),
+                (f"({_CTE} SELECT id FROM near WHERE high > {low})", "1"),
             ]
         )
         return cte + self.random.choice(

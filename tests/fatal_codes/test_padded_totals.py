@@ -109,6 +109,13 @@ def test_changes_ignores_the_pad(other, run):
     assert_as_in_sqlite(other, statements)
 
 
+@pytest.mark.parametrize("run", [one_by_one, by_script, by_file])
+def test_changes_counts_the_rows_of_a_padded_write(other, run):
+    run(other, ["DELETE FROM doc WHERE id > 2", "INSERT INTO log VALUES (changes())"])
+
+    assert query(other, "SELECT * FROM log") == [(3,)]
+
+
 def test_a_file_keeps_what_sqlite_keeps(other):
     kept = ["UPDATE doc SET body = 'tea' WHERE id = 5", "UPDATE doc SET slug = 'a' WHERE id = 1"]
     statements = [kept[0], "UPDATE OR FAIL doc SET slug = 'a'", "DELETE FROM doc"]
@@ -170,6 +177,10 @@ def test_a_write_cannot_both_rank_and_remove(other):
         [
             "ALTER TABLE doc ADD score",
             "UPDATE doc SET rank = 1, score = 2 WHERE id IN (SELECT rowid FROM search('tea'))",
+        ],
+        [
+            "CREATE TABLE copy AS SELECT * FROM doc",
+            "INSERT INTO log SELECT rank FROM search('tea')",
         ],
         [
             "DROP TRIGGER changed",

@@ -43,7 +43,7 @@ def finish_scans(statement: Statement, schema: Schema) -> Statement:
 
         # A query that compiles on its own is uncorrelated. A recursive one may have no end.
         sql = statement.text_of(query)
-        if outer := _outer_tables([query], root):
+        if outer := _outer_tables(query, [query], root):
             sql = f"WITH {', '.join(map(statement.text_of, outer))} SELECT * FROM ({sql})"
         alone = parse_once(sql)
         if used_tables(alone, schema) is None or is_recursive(alone.tree, schema):
@@ -59,15 +59,22 @@ def _scanned(query: tree.Query, root: tree.AstNode, schema: Schema) -> set[str]:
     """Return the tables that a query reads in its WITH and FROM clauses, also through views."""
     clauses = [query.with_, *(core.from_ for core in query.cores if isinstance(core, tree.Select))]
     nodes: list[tree.AstNode] = [clause for clause in clauses if clause is not None]
-    nodes += _outer_tables(nodes, root)
+    nodes += _outer_tables(query, nodes, root)
     nodes += [view.definition for view in views_in(nodes, schema)]
     return set().union(*map(relations_in, nodes))
 
 
-def _outer_tables(nodes: Sequence[tree.AstNode], root: tree.AstNode) -> list[tree.CTE]:
-    """Return the CTEs of a statement that these parts of it may use, directly or indirectly."""
+def _outer_tables(
+    query: tree.Query, parts: Sequence[tree.AstNode], root: tree.AstNode
+) -> list[tree.CTE]:
+    """Return the CTEs around a query that these parts of it may use, directly or indirectly."""
+    visible: dict[str, tree.CTE] = {}
+    for owner in root.walk(tree.AstNode):  # an inner name hides an outer one
+        is_around = owner is not query and owner.start <= query.start < owner.stop
+        if is_around and isinstance(owner, tree.Query | tree.Write) and owner.with_:
+            visible |= {table.name.folded: table for table in owner.with_.tables}
 
     def named(node: tree.AstNode) -> list[tree.CTE]:
-        return [table for table in root.walk(tree.CTE) if table.name.folded in relations_in(node)]
+        return [visible[name] for name in sorted(relations_in(node)) if name in visible]
 
-    return reachable([table for node in nodes for table in named(node)], named)
+    return reachable([table for part in parts for table in named(part)], named)

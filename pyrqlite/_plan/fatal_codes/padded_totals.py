@@ -37,11 +37,12 @@ _IS_PADDED = f"hex(block) GLOB '8[78]{'[89A-F]?' * 5}*'"
 _SAVED = f"temp.{INTERNAL_PREFIX}changes"
 # Only a write can set `changes()`, so the second one changes as many rows as the first has noted.
 _SAVE_CHANGES = (
-    f"CREATE TABLE {_SAVED} (n PRIMARY KEY) WITHOUT ROWID; INSERT INTO {_SAVED} VALUES (changes())"
+    f"CREATE TABLE IF NOT EXISTS {_SAVED} (id PRIMARY KEY, n) WITHOUT ROWID;"
+    f" REPLACE INTO {_SAVED} VALUES (0, changes())"
 )
 _RESTORE_CHANGES = (
     f"WITH RECURSIVE r(i) AS (SELECT n FROM {_SAVED} WHERE n UNION ALL SELECT i - 1 FROM r"
-    f" WHERE i > 1) REPLACE INTO {_SAVED} SELECT 0 FROM r; DROP TABLE {_SAVED}"
+    f" WHERE i > 1) REPLACE INTO {_SAVED} SELECT 0, 0 FROM r"
 )
 
 
@@ -115,15 +116,19 @@ def pad_use(
 def may_rank(nodes: Sequence[tree.AstNode], schema: Schema) -> bool:
     """Return whether the names in some SQL suggest that it ranks a search of a loose index."""
     read = (table.name.folded for node in nodes for table in node.walk(tree.TableRef))
-    loose = indexes_of(schema).loose
-    if not loose or loose.keys().isdisjoint(read):
+    if indexes_of(schema).loose.keys().isdisjoint(read):
         return False
     return any(names_in(node) & {"rank", "bm25"} for node in nodes)
 
 
-def keeping_changes(statements: Sequence[str]) -> Sequence[str]:
-    """Make the steps of `Padding` leave `changes()` as it is."""
-    return [_SAVE_CHANGES, *statements, _RESTORE_CHANGES] if statements else ()
+def keeping_changes(statements: Sequence[str], *, is_last: bool = True) -> Sequence[str]:
+    """Make the steps of `Padding` leave `changes()` as it is.
+
+    Creating the table for this makes FTS5 write its pending entries, which itself sets `changes()`.
+    So the steps before a write can leave the table for those after it.
+    """
+    drop = [f"DROP TABLE {_SAVED}"] if is_last else []
+    return [_SAVE_CHANGES, *statements, _RESTORE_CHANGES, *drop] if statements else ()
 
 
 def _removed_from(node: tree.AstNode) -> Iterator[str]:

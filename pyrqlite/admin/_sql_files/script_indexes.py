@@ -64,8 +64,8 @@ class IndexGuards:
         uses = filter(None, (self._uses.get(id(step.statement)) for step in steps))
         return UNPADDED.next(PadUse(frozenset().union(*(use.needed for use in uses)), frozenset()))
 
-    def join(self, statements: Sequence[str]) -> bytes:
+    def join(self, statements: Sequence[str], *, is_last: bool = True) -> bytes:
         """Return the SQL for a pad's statements, which leaves `changes()` alone if it is read."""
         if self._reads_changes:
-            statements = keeping_changes(statements)
+            statements = keeping_changes(statements, is_last=is_last)
         return ";".join(statements).encode()

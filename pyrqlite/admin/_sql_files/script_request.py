@@ -87,7 +87,8 @@ def _alone(step: Step, guards: IndexGuards) -> Chunk:
 def _padded(sql: bytes, padding: Padding, guards: IndexGuards) -> bytes:
     if not padding.padded:
         return sql
-    return b"%s;%s\n;%s" % (guards.join(padding.statements), sql, guards.join(padding.closing))
+    opening = guards.join(padding.statements, is_last=False)
+    return b"%s;%s\n;%s" % (opening, sql, guards.join(padding.closing))
 
 
 def _batches(
