@@ -58,6 +58,6 @@ class Block:
         """Raise ProgrammingError unless the current thread may open a block inside this block."""
         if self.thread != threading.get_ident() and not self.is_joined:
             raise ProgrammingError(
-                "another thread has a transaction() block open on this connection: open a "
-                "connection for each thread"
+                "another thread has a transaction() block open on this connection: give each thread "
+                "a connection, or replace the outer block with BEGIN and commit()"
             )

@@ -136,6 +136,19 @@ def test_only_a_thread_of_the_block_can_nest_another(target, stored):
     assert stored() == "bcde"
 
 
+def test_any_thread_can_nest_a_block_after_begin(target, stored):
+    def add_in_block(name):
+        with connection.transaction():
+            connection.execute(ADD, [name])
+
+    with closing(pyrqlite.connect(target)) as connection, ThreadPoolExecutor(1) as pool:
+        for name, end in (("a", connection.rollback), ("b", connection.commit)):
+            connection.execute("BEGIN")
+            pool.submit(contextvars.Context().run, add_in_block, name).result()
+            end()
+    assert stored() == "b"
+
+
 @pytest.mark.parametrize("connect", [pyrqlite.connect, pyrqlite.sqlite3.connect])
 def test_script_cannot_rely_on_a_pragma_that_the_block_ignores(target, stored, connect):
     with closing(connect(target, foreign_keys=True)) as connection, connection.transaction():
@@ -147,6 +160,34 @@ def test_script_cannot_rely_on_a_pragma_that_the_block_ignores(target, stored, c
             "PRAGMA foreign_keys = ON; PRAGMA foreign_keys; INSERT INTO star VALUES ('a')"
         )
     assert stored() == "a"
+
+
+@pytest.mark.parametrize("connect", [pyrqlite.connect, pyrqlite.sqlite3.connect])
+def test_script_that_begins_a_block_can_turn_foreign_keys_on(target, stored, connect):
+    script = """
+        PRAGMA journal_mode = WAL;
+        PRAGMA foreign_keys = ON;
+        CREATE TABLE planet (star REFERENCES star ON DELETE CASCADE);
+        INSERT INTO star VALUES ('a'), ('b');
+        INSERT INTO planet VALUES ('a');
+        DELETE FROM star WHERE name = 'a';
+    """
+    with closing(connect(target, foreign_keys=False)) as connection:
+        with connection.transaction(force_rollback=True):
+            connection.execute(ADD, ["c"])
+            with pytest.raises(pyrqlite.NotSupportedError, match="foreign keys"):
+                connection.executescript(script)
+
+        with connection.transaction():
+            for refused in (f"{script} PRAGMA foreign_keys = OFF", f"DELETE FROM star; {script}"):
+                with pytest.raises(ProgrammingError, match="foreign_keys"):
+                    connection.executescript(refused)
+            connection.executescript(script)
+
+        assert connection.execute("SELECT * FROM planet").fetchall() == []
+        with pytest.raises(pyrqlite.IntegrityError):
+            connection.execute("INSERT INTO planet VALUES ('z')")
+    assert stored() == "b"
 
 
 def test_schema_script_is_undone_with_its_block(connection):
