@@ -10,7 +10,7 @@ the SQL text, and a name is inserted only as a complete quoted identifier.
 
 import json
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sized
 from itertools import pairwise
 from string.templatelib import Interpolation, Template
 from typing import Any, NamedTuple
@@ -227,8 +227,9 @@ def _items(field: Interpolation[object]) -> list[object]:
     """Return the values for IN. An iterator is refused, because a retry would find it empty."""
     items = field.value
     is_one_value = isinstance(items, str | bytes | bytearray | memoryview | Mapping)
-    is_table = len(getattr(items, "shape", [0])) != 1  # a data frame would yield its column names
-    if is_one_value or is_table or not isinstance(items, Collection):
+    shape = getattr(items, "shape", None)
+    is_table = isinstance(shape, tuple) and len(shape) != 1  # it might yield its column names
+    if is_one_value or is_table or not (isinstance(items, Sized) and isinstance(items, Iterable)):
         raise ProgrammingError(
             f"IN {{{field.expression}}} needs a list, tuple or set, not {type(items).__name__}"
         )
@@ -241,7 +242,7 @@ def _python_value(item: Any) -> object:
         return item
     if hasattr(item, "as_py"):
         return item.as_py()
-    if not hasattr(item, "dtype") or not hasattr(item, "tolist"):
+    if isinstance(item, str | bytes) or not (hasattr(item, "dtype") and hasattr(item, "tolist")):
         return item
 
     # A time may become a count of nanoseconds, and a `longdouble` remains a NumPy value.

@@ -1,6 +1,7 @@
 """After IN, the arrays of NumPy, pandas, Polars and Arrow give Python values, or are refused."""
 
 import datetime
+import enum
 import sqlite3
 from contextlib import closing
 from unittest import mock
@@ -35,7 +36,11 @@ ARRAYS = [
     (polars.Series(KEYS), KEYS),
     (polars.Series([DAY]), ["2026-03-01"]),
     (list(pyarrow.array(KEYS)), KEYS),
-    (list(pyarrow.array(NAMES)), NAMES),
+    (pyarrow.array([*NAMES, None]), NAMES),
+    (pyarrow.array(NAMES).dictionary_encode(), NAMES),
+    (pyarrow.chunked_array([[1], [2]]), KEYS),
+    (pyarrow.array([DAY]), ["2026-03-01"]),
+    (enum.IntEnum("Property", "color shape"), KEYS),
 ]
 REFUSED = [
     numpy.array(1),
@@ -48,8 +53,9 @@ REFUSED = [
     pandas.Series([1, None], dtype="Int64"),
     polars.DataFrame({"id": KEYS}),
     polars.Series([[1], [2]]),
-    pyarrow.array(NAMES),
-    pyarrow.chunked_array([NAMES]),
+    pyarrow.array([[1], [2]]),
+    pyarrow.array([{"id": 1}]),
+    pyarrow.record_batch({"id": KEYS}),
     pyarrow.table({"id": KEYS}),
 ]
 
@@ -73,6 +79,11 @@ def test_python_values(connection, monkeypatch, most_listed):
     monkeypatch.setattr("pyrqlite._sql.template._MAX_LISTED", most_listed)
     for values, expected in ARRAYS:
         assert found(connection, values) == expected, values
+
+
+def test_numpy_bytes_keep_their_trailing_zeros(connection):
+    connection.execute("INSERT INTO item VALUES (x'6100'), (x'61')")
+    assert found(connection, [numpy.bytes_(b"a\0")]) == [b"a\0"]
 
 
 def test_other_arrays_delete_nothing(connection):
