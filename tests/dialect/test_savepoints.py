@@ -112,3 +112,14 @@ def test_release_commits_without_sqlalchemy(server, other):
         for sql in ("SAVEPOINT a", ADD.text, "RELEASE a"):
             connection.execute(sql)
         assert other.execute(COUNT).fetchone() == (1,)
+
+
+@pytest.mark.parametrize("scheme", ["rqlite", "sqlite+rqlite"])
+def test_invalidated_connection_is_closed_despite_a_block(server, scheme):
+    engine = create_engine(f"{scheme}://{server.url.partition('://')[2]}")
+    connection = engine.connect()
+    driver = connection.connection.driver_connection
+    with pytest.raises(pyrqlite.ProgrammingError, match="closed"), driver.transaction():
+        connection.invalidate()
+    assert driver.closed
+    engine.dialect.do_close(driver)
