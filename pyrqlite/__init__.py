@@ -7,7 +7,6 @@ Start with `connect`. This package also exports the exceptions, row factories an
 
 from typing import TYPE_CHECKING
 
-from pyrqlite._runtime import exit_handlers as _exit_handlers  # noqa: F401  (it registers first)
 from pyrqlite._runtime.fork_safety import fork_barrier as _fork_barrier
 
 # Names are imported lazily, because every pytest run imports this package to load its plugin.

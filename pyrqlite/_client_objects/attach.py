@@ -9,12 +9,10 @@ Two kinds of target are rejected:
 
 from __future__ import annotations
 
-import os
 from typing import TYPE_CHECKING
-from urllib.parse import unquote, urlsplit
 
 from pyrqlite._client_objects.client_state import ClientState
-from pyrqlite._client_objects.wal_marks import count_descriptors, marks
+from pyrqlite._client_objects.wal_marks import count_descriptors, marks, path_of
 from pyrqlite._options.schemes import is_url
 from pyrqlite._plan.stable_column_names import arranged, with_numbers
 from pyrqlite._sql import tree
@@ -57,13 +55,8 @@ def _check_file(client: ClientState, name: str) -> None:
             "connection to it"
         )
 
-    path = name
-    if name.startswith("file:"):
-        path = unquote(urlsplit(name).path)
-    path = os.path.realpath(path)
-
-    # Two SQLite libraries in one process ignore each other's locks and may delete each other's WAL.
-    if (os.getpid(), path) not in marks and count_descriptors(f"{path}-shm"):
+    path = path_of(name)
+    if path not in marks and count_descriptors(f"{path}-shm"):
         raise NotSupportedError(
             f"cannot attach {name} because it is in WAL mode and is already open in this process: "
             "close the other connection first"

@@ -1,59 +1,65 @@
-"""Keep the WAL of an attached file when another SQLite library in this process opens the file.
+"""Protect an attached file from another SQLite library in this process, such as `sqlite3`'s.
 
-SQLite deletes the WAL when a connection closes and finds no locks on the file. Two libraries in one
-process cannot see each other's POSIX locks, but both see Linux's open file description (OFD) locks.
-The sandboxes that have a file attached share one *mark*, which holds those locks.
+Two libraries in one process cannot see each other's POSIX locks, but both see Linux's open file
+description (OFD) locks. The sandboxes that have a file attached share one *mark*, which holds those.
 
 | rule                                              | without it                                  |
 |---------------------------------------------------|---------------------------------------------|
-| look for a WAL after each statement               | a later change to WAL mode would be missed  |
+| mark a WAL as open, after each statement          | the other library's close would delete it   |
 | unlock before the file is closed or changes mode  | the last rows would stay in the WAL         |
 | but not while anything else has the file open     | its later commits would be lost             |
+| while one library writes, lock the writer's byte  | both would write, and lose a commit         |
+| refuse `sqlite3` in other threads                 | it could write during a statement           |
 | close the descriptors after the last detachment   | that would release SQLite's POSIX locks     |
+| a forked child closes its copies                  | the locks could outlive the parent          |
 """
 
 import os
 import struct
 import sys
 from contextlib import suppress
-from weakref import WeakSet, WeakValueDictionary, finalize
+from functools import cache
+from threading import RLock, get_ident
+from urllib.parse import unquote, urlsplit
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from pyrqlite.errors import NotSupportedError
 
 if sys.platform == "linux":
     import fcntl
 
-_F_OFD_SETLK = 37  # builds of Python for an old glibc, such as conda's, lack the name
-# The bytes that an open connection locks: https://www.sqlite.org/walformat.html#locks
-_RANGES = {"": (0x40000002, 510), "-shm": (128, 1)}
+# Linux's numbers. Builds of Python for an old glibc, such as conda's, lack some of the names.
+_POSIX_SET, _OFD_GET, _OFD_SET = 6, 36, 37
+_READ, _WRITE, _UNLOCK = 0, 1, 2
+_FLOCK = struct.Struct("hhqqi4x")
+# The bytes that a connection and a writer lock: https://www.sqlite.org/walformat.html#locks
+_OPEN_RANGES = {"": (0x40000002, 510), "-shm": (128, 1)}
+_WRITE_BYTES = {"": 0x40000001, "-shm": 120}
 
-# By process and path. A mark ends with the last sandbox that refers to it.
-marks: WeakValueDictionary[tuple[int, str], Mark] = WeakValueDictionary()
+marks: WeakValueDictionary[str, Mark] = WeakValueDictionary()  # by path
 
 
 class Mark:
-    """The locks on one attached file, and the sandboxes that use it."""
+    """The locks on one attached file. It ends with the last sandbox that refers to it."""
 
     def __init__(self, path: str) -> None:
-        self.users: WeakSet[object] = WeakSet()
+        self.users: WeakKeyDictionary[object, int] = WeakKeyDictionary()  # and their last threads
+        self.is_locked = False
         self._path = path
-        self._owner = os.getpid()  # a forked child shares the locks
-        self._is_locked = False
         self._descriptors: dict[int, int] = {}  # by inode, because SQLite may replace the -shm file
-        finalize(self, _close, self._descriptors).atexit = False
+        self._mutex = RLock()
+        self._running: set[int] = set()  # the `id()` of each user that is in a statement
+        self._blocker: tuple[int, int, int] | None = None  # a user's `id()`, a descriptor, a byte
 
     def lock(self) -> None:
-        """Take the locks if the file is in WAL mode. Raise NotSupportedError if that fails."""
+        """Mark the file as open if it is in WAL mode. Raise NotSupportedError if that fails."""
         # On Windows, locks belong to a handle.
-        if self._is_locked or os.name == "nt" or not os.path.exists(f"{self._path}-shm"):
+        if self.is_locked or os.name == "nt" or not os.path.exists(f"{self._path}-shm"):
             return
 
         try:
-            for suffix, span in _RANGES.items():
-                inode = os.stat(self._path + suffix).st_ino
-                if inode not in self._descriptors:
-                    self._descriptors[inode] = os.open(self._path + suffix, os.O_RDONLY)
-                _set_lock(self._descriptors[inode], span, is_locked=True)
+            for suffix, span in _OPEN_RANGES.items():
+                _control(self._descriptor(suffix), _OFD_SET, _READ, *span)
         except FileNotFoundError, BlockingIOError:  # another process is deleting the WAL
             return
         except OSError as error:
@@ -61,18 +67,74 @@ class Mark:
                 f"cannot attach {self._path} in WAL mode without Linux's OFD locks ({error}): "
                 "use sqlite3 to set its journal_mode to DELETE"
             ) from None
-        self._is_locked = True
+        self.is_locked = True
+        _watch_sqlite3()
 
     def unlock(self, user: object) -> None:
         """Let `user` delete the WAL, unless another sandbox or library has the file open."""
-        if not self._is_locked or set(self.users) - {user} or os.getpid() != self._owner:
-            return
-
+        self.after_statement(user, is_writing=False)
         # Each library has one descriptor of the -shm file, and the mark has another.
-        if count_descriptors(f"{self._path}-shm") <= 2:
-            self._is_locked = False
+        is_last = self.is_locked and not set(self.users) - {user}
+        if is_last and count_descriptors(f"{self._path}-shm") <= 2:
+            self.is_locked = False
             for descriptor in self._descriptors.values():
-                _set_lock(descriptor, (0, 0), is_locked=False)
+                _control(descriptor, _OFD_SET, _UNLOCK, 0, 0)
+
+    def before_statement(self, user: object) -> None:
+        """If the other library is writing, keep the statement from writing too."""
+        with self._mutex:
+            self.users[user] = get_ident()
+            if not self._running and not self._blocker:
+                self._block_writers(user)
+            self._running.add(id(user))
+
+    def after_statement(self, user: object, *, is_writing: bool) -> None:
+        """Keep the other library from writing for as long as `user` is."""
+        with self._mutex:
+            self._running.discard(id(user))
+            if is_writing and not self._blocker:
+                self._block_writers(user)
+            elif not is_writing and self._blocker and self._blocker[0] == id(user):
+                _control(self._blocker[1], _OFD_SET, _UNLOCK, self._blocker[2])
+                self._blocker = None
+
+    def _block_writers(self, user: object) -> None:
+        """If this process is writing, weaken its lock, so that an OFD lock can join it."""
+        suffix = "-shm" if self.is_locked else ""
+        byte = _WRITE_BYTES[suffix]
+        with suppress(OSError):  # the file is gone, or the system lacks these locks
+            descriptor = self._descriptor(suffix)
+            is_held = _control(descriptor, _OFD_GET, _WRITE, byte) == os.getpid()
+            if is_held:
+                _control(descriptor, _POSIX_SET, _READ, byte)
+
+            # Without a WAL, the end of any read releases the writer's lock, but not its journal.
+            if is_held or count_descriptors(f"{self._path}-journal"):
+                _control(descriptor, _OFD_SET, _READ, byte)
+                self._blocker = (id(user), descriptor, byte)
+
+    def _descriptor(self, suffix: str) -> int:
+        if sys.platform != "linux":
+            raise OSError(f"this is {sys.platform}")
+        inode = os.stat(self._path + suffix).st_ino
+        if inode not in self._descriptors:
+            self._descriptors[inode] = os.open(self._path + suffix, os.O_RDONLY)
+        return self._descriptors[inode]
+
+    def close(self) -> None:
+        self._mutex = RLock()  # another thread may have held it at a fork
+        self._blocker = None
+        while self._descriptors:
+            os.close(self._descriptors.popitem()[1])
+
+    __del__ = close
+
+
+def _control(descriptor: int, command: int, kind: int, start: int, length: int = 1) -> int:
+    """Run a lock command, and return the holder that it finds. The length 0 reaches to the end."""
+    assert sys.platform == "linux"
+    reply = fcntl.fcntl(descriptor, command, _FLOCK.pack(kind, os.SEEK_SET, start, length, 0))
+    return int(_FLOCK.unpack(reply)[-1])
 
 
 def count_descriptors(path: str) -> int:
@@ -87,14 +149,30 @@ def count_descriptors(path: str) -> int:
     return count
 
 
-def _set_lock(descriptor: int, span: tuple[int, int], *, is_locked: bool) -> None:
-    """Take or release a read lock on a start and a length. The length 0 reaches to the end."""
-    if sys.platform != "linux":
-        raise OSError(f"this is {sys.platform}")
-    kind = fcntl.F_RDLCK if is_locked else fcntl.F_UNLCK
-    fcntl.fcntl(descriptor, _F_OFD_SETLK, struct.pack("hhqqi4x", kind, os.SEEK_SET, *span, 0))
+def path_of(name: str) -> str:
+    """Return the real path that a file name or `file:` URI refers to."""
+    return os.path.realpath(unquote(urlsplit(name).path) if name.startswith("file:") else name)
 
 
-def _close(descriptors: dict[int, int]) -> None:
-    for descriptor in descriptors.values():
-        os.close(descriptor)
+@cache
+def _watch_sqlite3() -> None:
+    sys.addaudithook(_refuse_other_threads)
+
+
+def _refuse_other_threads(event: str, arguments: tuple[str, ...]) -> None:
+    if event == "sqlite3.connect" and marks:
+        mark = marks.get(path_of(os.fsdecode(arguments[0])))
+        if mark and mark.is_locked and set(mark.users.values()) - {get_ident()}:
+            raise NotSupportedError(
+                f"sqlite3 cannot open {arguments[0]} while another thread has it attached in WAL "
+                "mode: attach it in this thread too"
+            )
+
+
+def _after_fork() -> None:
+    while marks:
+        marks.popitem()[1].close()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

@@ -5,6 +5,7 @@ import shutil
 import sqlite3
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -37,7 +38,7 @@ def count_after_a_crash():
 def connection(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     run_sqlite3("CREATE TABLE event (n)")
-    with closing(pyrqlite.sqlite3.connect(":memory:", isolation_level=None)) as opened:
+    with closing(pyrqlite.sqlite3.connect(":memory:", timeout=0, isolation_level=None)) as opened:
         yield opened
 
 
@@ -125,3 +126,52 @@ def test_system_without_the_locks_refuses_only_wal_mode(connection, monkeypatch)
     with pytest.raises(pyrqlite.NotSupportedError, match="journal_mode to DELETE"):
         connection.execute("ATTACH 'log.db' AS log")
     assert [name for _, name, _ in connection.execute("PRAGMA database_list")] == ["main"]
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("mode", ["WAL", "DELETE"])
+@pytest.mark.parametrize("first", ["driver", "sqlite3"])
+@pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
+def test_the_libraries_cannot_write_at_once(connection, mode, first, end):
+    run_sqlite3(f"PRAGMA journal_mode = {mode}")
+    connection.execute("ATTACH 'log.db' AS Log")
+    insert = "INSERT INTO event VALUES (1)"
+
+    with closing(sqlite3.connect("log.db", isolation_level=None, timeout=0)) as file:
+        writer, rival = (connection, file) if first == "driver" else (file, connection)
+        writer.execute("BEGIN")
+        writer.execute(insert)
+        for _ in range(2):
+            assert rival.execute("SELECT count(*) FROM event").fetchall() == [(0,)]
+            with pytest.raises((sqlite3.Error, pyrqlite.Error), match="database is locked"):
+                rival.execute(insert)
+            writer.execute(insert)
+
+        writer.execute(end)
+        rival.execute(insert)
+        writer.execute(insert)
+    assert count_after_a_crash() == (5 if end == "COMMIT" else 2)
+
+
+def test_closing_in_a_transaction_frees_the_write_lock(connection):
+    run_sqlite3("PRAGMA journal_mode = WAL")
+    connection.execute("ATTACH 'log.db' AS log")
+    with closing(pyrqlite.sqlite3.connect(":memory:")) as second:
+        second.execute("ATTACH 'log.db' AS log")
+        second.execute(INSERT)
+
+    connection.execute(INSERT)
+    assert count_after_a_crash() == 1
+
+
+def test_sqlite3_cannot_open_the_file_in_another_thread(connection):
+    run_sqlite3("PRAGMA journal_mode = WAL")
+    connection.execute("ATTACH 'log.db' AS log")
+
+    with ThreadPoolExecutor() as pool:
+        with pytest.raises(pyrqlite.NotSupportedError, match="another thread has it attached"):
+            pool.submit(run_sqlite3, "SELECT 1").result()
+        assert pool.submit(run_sqlite3, "SELECT 1", "other.db").result() == (1,)
+
+        connection.execute("DETACH log")
+        assert pool.submit(run_sqlite3, "SELECT 1").result() == (1,)

@@ -31,7 +31,6 @@ def test_the_plugins_import_only_themselves() -> None:
     # `fork_safety` guards lazy imports against forks, so it cannot be lazy.
     assert set(loaded) == plugins | packages | {
         "pyrqlite._runtime",
-        "pyrqlite._runtime.exit_handlers",
         "pyrqlite._runtime.fork_safety",
     }
 
