@@ -79,7 +79,7 @@ def test_holder_that_dies_during_the_wait_is_evicted(connect, clock):
 
 
 EXITS = """
-import atexit, multiprocessing, sys, threading, time, pyrqlite
+import atexit, multiprocessing, sys, threading, time
 
 def hold(name):
     global holder
@@ -90,6 +90,8 @@ def hold(name):
 def commit():
     late.execute("INSERT INTO u(name) VALUES ('late')")
     late.commit()
+
+import pyrqlite  # after the handler, which therefore runs after any of the driver's
 
 late = pyrqlite.connect(sys.argv[1])
 late.lock("late")
