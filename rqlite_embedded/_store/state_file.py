@@ -106,6 +106,7 @@ class StateFile:
         """Store the current index and release the lock."""
         with self._lock:
             self.write_address("")
+            self._is_durable = False  # the disk already has this index, or a higher one
             self._reserve(self.index)
             # Invalidate the descriptor, so a late write cannot reach a file that reuses it.
             file = self._file

@@ -1,15 +1,19 @@
 """A `file:` database that is deleted, moved or replaced while it is open loses no commit."""
 
 import os
+import shutil
 import sqlite3
 import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 import pyrqlite
+from pyrqlite._database import schema_loader
+from pyrqlite._transport import embedded
 from rqlite_embedded import EmbeddedServer, open_database
 from tests.support.rqlited import wait_until
 
@@ -134,3 +138,25 @@ def test_next_connection_gets_its_own_settings(old):
     old.close()
     with closing(pyrqlite.connect("file:app.db", embedded={"extensions": True})) as new:
         assert new.execute("SELECT 'a' REGEXP 'a'").fetchall() == [(1,)]
+
+
+@pytest.mark.parametrize("age", ["recent", "old"])
+def test_schema_is_checked_only_if_the_closed_file_may_have_changed(tmp_path, monkeypatch, age):
+    monkeypatch.chdir(tmp_path)
+
+    def read():
+        with closing(pyrqlite.connect("file:app.db")) as connection:
+            return connection.execute("SELECT * FROM t WHERE id = 1").description[1][0]
+
+    for name, column in (("app.db", "a"), ("backup.db", "b")):
+        with closing(sqlite3.connect(name)) as file:
+            file.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, {column})")
+    monkeypatch.setattr(embedded, "_TICK_SECONDS", -1 if age == "old" else 3600)
+    assert read() == "a"
+
+    with mock.patch.object(schema_loader, "send_query", wraps=schema_loader.send_query) as check:
+        assert read() == "a"
+    assert check.called is (age == "recent")
+
+    shutil.copyfile("backup.db", "app.db")  # in place, and with the same schema_version
+    assert read() == "b"

@@ -10,6 +10,7 @@ from filelock import lock_descriptor
 
 from rqlite_embedded import DatabaseInUse, EmbeddedServer, open_database
 from rqlite_embedded._store import state_file
+from rqlite_embedded._store.database import EmbeddedDatabase
 from tests.embedded.api_client import in_process
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX permissions")
@@ -147,3 +148,14 @@ def test_root_gives_the_file_to_the_owner_of_the_database(was_left_by_root):
 
     open_database("app.db").close()
     assert (LOCK.stat().st_uid, LOCK.stat().st_mode & 0o777) == (65534, 0o600)
+
+
+@pytest.mark.parametrize("syncs_index", [True, False])
+def test_only_a_new_reservation_is_synced(monkeypatch, syncs_index):
+    synced = []
+    monkeypatch.setattr(state_file.os, "fsync", synced.append)
+    database = EmbeddedDatabase("app.db", syncs_index=syncs_index)
+    database.next_index()
+    database.close()
+
+    assert len(synced) == syncs_index
