@@ -10,7 +10,9 @@ from pkgutil import resolve_name, walk_packages
 import pytest
 
 import pyrqlite
+import rqlite_embedded
 from pyrqlite import aio
+from tests.docs.page_lists import DOCS, ROOT
 
 PAGE = (Path(__file__).parents[2] / "docs/api.md").read_text()
 DOCUMENTED = re.findall(r"^(?:\.\. \w+::| +) (pyrqlite\.[\w.]+)$", PAGE, re.MULTILINE)
@@ -59,6 +61,37 @@ def test_page_lists_all_framework_exports(framework: str) -> None:
     module = import_module(package)
     own = {name for name in module.__all__ if getattr(module, name).__module__.startswith(package)}
     assert set(re.findall(rf":: {package}\.(\w+)$", PAGE, re.MULTILINE)) == own
+
+
+def test_page_lists_the_embedded_servers_exports() -> None:
+    documented = re.findall(r":: rqlite_embedded\.(\w+)(?:\(\))?$", PAGE, re.MULTILINE)
+    assert set(documented) == set(rqlite_embedded.__all__)
+
+
+def test_page_has_every_name_that_the_manual_uses() -> None:
+    package = r"(?:pyrqlite|rqlite_embedded|django_rqlite|sqlalchemy_rqlite)"
+    documented = set(re.findall(rf"^(?:\.\. \w+::| +) ({package}[\w.]+)", PAGE, re.MULTILINE))
+    pages = {ROOT / "README.md", *DOCS.glob("*.md")} - {DOCS / "api.md", DOCS / "upgrade-from-2.md"}
+    manual = "\n".join(page.read_text(encoding="utf-8") for page in pages)
+
+    used = set(re.findall(rf"\b{package}(?:\.\w+)+", manual))
+    for module, names in re.findall(rf"^from ({package}[\w.]*) import ([\w, ]+)", manual, re.M):
+        used |= {f"{module}.{name.strip()}" for name in names.split(",")}
+    for module in ("pyrqlite.pytest_plugin", "rqlite_embedded.pytest_plugin"):
+        fixtures = [name for name in vars(import_module(module)) if name.startswith("rqlite_")]
+        used |= {f"{module}.{name}" for name in fixtures}
+
+    # A name counts if it is documented, or is a module or a member of something that is.
+    missing = {
+        name
+        for name in used
+        if not any(
+            f"{known}.".startswith(f"{name}.") or name.startswith(f"{known}.")
+            for known in documented
+        )
+    }
+    # These are two Django backends and a logger, which users name but do not call.
+    assert missing == {"django_rqlite.base", "django_rqlite.sqlite3", "rqlite_embedded.fatal"}
 
 
 def test_connections_expose_only_the_documented_api() -> None:

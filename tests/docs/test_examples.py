@@ -1,6 +1,7 @@
 """Run the documentation's examples, and check its options table against the driver."""
 
 import dataclasses
+import os
 import re
 import subprocess
 import sys
@@ -105,3 +106,34 @@ def test_options_are_documented() -> None:
     table = page.partition("<!-- options -->\n")[2].partition("<!-- end of options -->")[0]
     rows = [line for line in table.splitlines() if line.startswith("| `")]
     assert sorted(rows) == sorted(option_rows().splitlines())
+
+
+def test_options_of_the_frameworks_are_documented() -> None:
+    pytest.importorskip("django")
+    from django_rqlite.settings import BACKEND_OPTIONS, TRANSACTION_MODES
+
+    page = (ROOT / "docs" / "connecting.md").read_text()
+    section = page.partition("### Options of the frameworks")[2].partition("\n## ")[0]
+    first_cells = " ".join(re.findall(r"^\| (`.*?`) \|", section, re.MULTILINE))
+    assert set(re.findall(r"\w+", first_cells)) == {*BACKEND_OPTIONS, *TRANSACTION_MODES}
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("scheme", ["sqlite+rqlite", "rqlite"])
+def test_sqlalchemy_fixture_isolates_tests(scheme: str, tmp_path: Path) -> None:
+    pytest.importorskip("sqlalchemy")
+    [example] = [
+        step for step in steps(ROOT / "docs" / "recipes.md") if step.file == "test_authors.py"
+    ]
+    (tmp_path / "test_authors.py").write_text(example.text.replace("sqlite+rqlite", scheme))
+
+    finished = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", "-W", "error", "test_authors.py"],
+        cwd=tmp_path,
+        env={**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        capture_output=True,
+        text=True,
+        timeout=120,
+    )
+
+    assert "2 passed" in finished.stdout, finished.stdout + finished.stderr
