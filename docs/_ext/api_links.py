@@ -8,10 +8,15 @@ from typing import Any
 from sphinx.addnodes import desc_signature
 from sphinx.application import Sphinx
 
-_OWN_PACKAGES = ("pyrqlite.", "sqlalchemy_rqlite.", "django_rqlite.")
-# Applications get these objects from a connection, so their constructors are private.
+_OWN_PACKAGES = (
+    "pyrqlite.",
+    "rqlite_embedded.",
+    "sqlalchemy_rqlite.",
+    "django_rqlite.",
+)
+# Applications get these objects from a connection or a function, so their constructors are private.
 _PRIVATE_CONSTRUCTOR = re.compile(
-    r".*\.(Async)?(Cursor|Stream|Feed|ReplicaStatus|Admin)"
+    r".*\.(Async)?(Cursor|Stream|Feed|ReplicaStatus|Admin|Handler)"
 )
 # Annotations name the module that defines a class, but inventories list its public location.
 _DEFINING_MODULE = re.compile(

@@ -64,7 +64,7 @@ def test_page_lists_all_framework_exports(framework: str) -> None:
 
 
 def test_page_lists_the_embedded_servers_exports() -> None:
-    documented = re.findall(r":: rqlite_embedded\.(\w+)(?:\(\))?$", PAGE, re.MULTILINE)
+    documented = re.findall(r":: rqlite_embedded\.(\w+)$", PAGE, re.MULTILINE)
     assert set(documented) == set(rqlite_embedded.__all__)
 
 
@@ -90,8 +90,12 @@ def test_page_has_every_name_that_the_manual_uses() -> None:
             for known in documented
         )
     }
-    # These are two Django backends and a logger, which users name but do not call.
-    assert missing == {"django_rqlite.base", "django_rqlite.sqlite3", "rqlite_embedded.fatal"}
+    assert missing == {
+        "django_rqlite.base",  # a Django backend
+        "django_rqlite.sqlite3",  # another
+        "pyrqlite.dbapi2",  # it has a page of its own
+        "rqlite_embedded.fatal",  # a logger
+    }
 
 
 def test_connections_expose_only_the_documented_api() -> None:
