@@ -11,6 +11,7 @@ each statement.
     conflicts/           read sets and write sets
     determinism/         rewrites that make a statement produce the same result on every node
     effects/             side effects of writes: counters, foreign keys, ON CONFLICT, PRAGMAs
+    fatal_codes/         keeps full-text tables and R*Trees from stopping the nodes
     guards/              SQL that makes an unsafe write fail on all nodes
     keys/                primary key allocation for new rows
     packing/             lossless JSON encoding of parameters and results
@@ -23,7 +24,6 @@ Special cases, which an ordinary transaction does not use:
     locked_subquery      turns FOR UPDATE in a subquery into a query of its own
     locked_values        the values of locked rows, which the commit compares
     row_locks            lock names, and the queries behind SKIP LOCKED and NOWAIT
-    fatal_codes/         keeps full-text tables and R*Trees from stopping the nodes
     volatile_columns     the data that a trigger's time or random number can reach
     replaced_builtins    functions and collations overridden by a server extension
     version_dependence   the writes that two versions of SQLite may run differently

@@ -285,7 +285,7 @@ class History:
             self.outcomes["equal"] += 1
         elif isinstance(error, StaleIndexError):
             assert not self.is_careful
-            assert "index search" in str(error)
+            assert 'index "search"' in str(error)
             self.outcomes["stale"] += 1
             if route == "file" and not isinstance(failure, apsw.CorruptError):
                 self.follows_plain = False  # it has stopped earlier than SQLite

@@ -3,8 +3,10 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from pyrqlite._protocol.error_mapping import STALE_INDEX
+from pyrqlite._protocol.sql_errors import fail_with_value
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import fold, quote_name
+from pyrqlite._sql.identifiers import fold, quote_name, quote_string
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.shadow_tables import FULL_TEXT_MODULES, RTREE_MODULES, options_of, shadow_names
 
@@ -21,6 +23,11 @@ class LooseIndex(NamedTuple):
     has_positions: bool = True  # otherwise, ranking reads the content
     has_trigrams: bool = False  # so LIKE and GLOB search it
     subtracts: bool = True  # removing an entry subtracts the given text's length from the totals
+
+    @property
+    def fail(self) -> str:
+        """An SQL expression that raises StaleIndexError."""
+        return fail_with_value(quote_string(STALE_INDEX + quote_name(self.name)))
 
     def shadow(self, suffix: str) -> str:
         """Return the SQL name of a shadow table."""

@@ -10,6 +10,7 @@ A correlated subquery stays as it is, because finishing its scan for each row wo
 
 from collections.abc import Sequence
 
+from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.used_tables import is_recursive, relations_in, used_tables, views_in
 from pyrqlite._plan.determinism.evaluated_parts import all_changes
 from pyrqlite._plan.fatal_codes.indexes import indexes_of
@@ -26,7 +27,7 @@ def finish_scans(statement: Statement, schema: Schema) -> Statement:
     """Rewrite a write so that it finishes its scans of the R*Trees that it may change."""
     root = statement.tree
     rtrees = indexes_of(schema).rtrees
-    if not (rtrees and isinstance(root, tree.Write)) or _ROWS in statement.text:
+    if not (rtrees and isinstance(root, tree.Write)) or _ROWS in names_in(root):
         return statement
 
     changed = rtrees & {change.table for change in all_changes(statement, schema)}

@@ -23,7 +23,6 @@ from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.statement_shape import dropped_table
 from pyrqlite._plan.binding.used_tables import reach, read_columns
 from pyrqlite._plan.fatal_codes.indexes import LooseIndex, indexes_of
-from pyrqlite._protocol.error_mapping import fail_as_stale
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES, Schema
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -189,7 +188,7 @@ def _add(index: LooseIndex) -> str:
         for length in range(1, 7)
     )
     is_inside = "key AND substr(block, key, 1) > x'7F'"
-    prefix = f"CASE WHEN {is_inside} THEN '' {by_length} ELSE {fail_as_stale(index.name)} END"
+    prefix = f"CASE WHEN {is_inside} THEN '' {by_length} ELSE {index.fail} END"
     padded = _joined(f"{prefix} || hex(substr(block, key + 1, 1))", "length(block)")
 
     zeros = _PADDED_ZERO * (len(index.columns) + 1)  # a new index has an empty record
@@ -206,7 +205,7 @@ def _subtract(index: LooseIndex) -> str:
 
     digits = "hex(substr(block, 7 * key + 2, 6))"
     shortest = f"replace(ltrim(replace({digits}, '80', 'x'), 'x'), 'x', '80')"
-    total = f"iif({is_wrong}, {fail_as_stale(index.name)}, {shortest})"
+    total = f"iif({is_wrong}, {index.fail}, {shortest})"
     return _update(index, _joined(total, "length(block) / 7"), f"id = 1 AND {_IS_PADDED}")
 
 

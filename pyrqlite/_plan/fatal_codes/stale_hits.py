@@ -21,7 +21,6 @@ from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.used_tables import read_columns
 from pyrqlite._plan.fatal_codes.indexes import LooseIndex, indexes_of
 from pyrqlite._plan.stable_column_names import rewrite
-from pyrqlite._protocol.error_mapping import fail_as_stale
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.parameters import numbering
@@ -47,7 +46,7 @@ def check_hits(statement: Statement, schema: Schema | None) -> Statement:
     indexes = indexes_of(schema).loose
     root = statement.tree
     is_run = isinstance(root, tree.Query | tree.Write | tree.CreateTableAs)
-    if schema is None or not indexes or not is_run or _TEXT in statement.text:
+    if schema is None or not indexes or not is_run or _TEXT in names_in(root):
         return statement
 
     searches = [
@@ -90,7 +89,7 @@ def _only_rowid(scope: tree.AstNode, statement: Statement) -> str:
 
 def _wrap(search: _Search, faults: Sequence[str], rowid: str) -> list[Edit]:
     index, column, operator, text = search
-    is_sound = f"iif({' OR '.join(faults)}, {fail_as_stale(index.name)}, 0)"
+    is_sound = f"iif({' OR '.join(faults)}, {index.fail}, 0)"
     # SQLite tests LIKE again on the column, which is the fatal step. It tests the terms that have
     # correlated subqueries in their order, so the first term here keeps it from getting that far.
     condition = f"{is_sound} AND {_HIT}.{quote_name(column)} {operator} (SELECT {_TEXT})"
