@@ -22,7 +22,7 @@ Special cases, which an ordinary transaction does not use:
 |-----------------------|----------------------------------------------------------------|
 | implicit_transaction  | transactions that the driver begins for a statement or script  |
 | script/               | `executescript`                                                |
-| script_in_block       | `executescript` inside a `transaction()` block                 |
+| script_routes         | the entry point of `executescript`, and scripts inside a block |
 | script_position       | how much of a script has taken effect                          |
 | failed_calls          | the rules for batches and scripts that fail as on a file       |
 | partial_script        | `executescript` that keeps the statements before an error      |

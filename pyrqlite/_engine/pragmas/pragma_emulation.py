@@ -15,7 +15,7 @@ from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.pragmas.deferred_foreign_keys import DEFER_FOREIGN_KEYS
 from pyrqlite._engine.pragmas.foreign_keys_pragma import set_foreign_keys
 from pyrqlite._engine.pragmas.integrity_checks import check_integrity
-from pyrqlite._sql.pragmas.pragma_settings import boolean, integer
+from pyrqlite._sql.pragmas.pragma_settings import boolean, canonical, integer
 from pyrqlite._sql.pragmas.pragma_statements import (
     has_trait,
     is_for_main,
@@ -23,7 +23,6 @@ from pyrqlite._sql.pragmas.pragma_statements import (
     pragma_kind,
     pragma_name,
     pragma_row,
-    requested_setting,
     stays_in_client,
 )
 from pyrqlite._sql.pragmas.pragma_table import PragmaKind, Trait, emulated_setting
@@ -66,7 +65,7 @@ def accept_setting(
 
     if name == "encoding" and argument is not None:
         current = yield from _read_setting(session, statement, options)
-        return [str(cell).lower() for (cell,) in current.rows] == [requested_setting(statement)]
+        return [str(cell).lower() for (cell,) in current.rows] == [canonical(argument)]
 
     return name in _ANSWERS or stays_in_client(statement)
 

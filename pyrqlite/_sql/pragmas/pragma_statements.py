@@ -75,14 +75,8 @@ def stays_in_client(statement: Statement) -> bool:
     if kind is PragmaKind.READ:
         return Trait.SENT not in row.traits
     if kind is PragmaKind.CONNECTION and row.fixed is not None:
-        return requested_setting(statement) == str(row.fixed)
+        return canonical(pragma_argument(statement) or "") == str(row.fixed)
     return kind is PragmaKind.TUNING or Trait.SKIPPED in row.traits
-
-
-def requested_setting(statement: Statement) -> str | None:
-    """Return the value that a PRAGMA assigns, if any, as SQLite would report the setting."""
-    argument = pragma_argument(statement)
-    return None if argument is None else canonical(argument)
 
 
 def assigned(name: str, statement: Statement) -> bool | None:
