@@ -22,6 +22,7 @@ from typing import NamedTuple
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.statement_shape import dropped_table
 from pyrqlite._plan.binding.used_tables import reach, read_columns
+from pyrqlite._plan.determinism.script_definitions import ScriptDefinitions
 from pyrqlite._plan.fatal_codes.indexes import LooseIndex, indexes_of
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES, Schema
@@ -112,10 +113,12 @@ def pad_use(
     )
 
 
-def may_rank(nodes: Sequence[tree.AstNode], schema: Schema) -> bool:
-    """Return whether the names in some SQL suggest that it ranks a search of a loose index."""
+def may_rank(write: Statement, definitions: ScriptDefinitions) -> bool:
+    """Return whether a write after DDL may rank a search. Outdated triggers could get it refused."""
+    loose = indexes_of(definitions.stored).loose
+    nodes = [write.tree, *definitions.changed_code(write)] if loose else []
     read = (table.name.folded for node in nodes for table in node.walk(tree.TableRef))
-    if indexes_of(schema).loose.keys().isdisjoint(read):
+    if loose.keys().isdisjoint(read):
         return False
     return any(names_in(node) & {"rank", "bm25"} for node in nodes)
 
