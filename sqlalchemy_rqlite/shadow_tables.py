@@ -38,8 +38,8 @@ def add_dependencies(table: Table, info_cache: Mapping[Any, Any]) -> None:
     if not own_pairs:
         return
 
-    siblings = (each for each in table.metadata.tables.values() if each.schema == table.schema)
-    tables = {fold(each.name): each for each in siblings}
+    siblings = (other for other in table.metadata.tables.values() if other.schema == table.schema)
+    tables = {fold(sibling.name): sibling for sibling in siblings}
     for writer, index in own_pairs:
         if writer in tables and index in tables:
             tables[writer].add_is_dependent_on(tables[index])

@@ -71,7 +71,7 @@ def prepare_block(session: EngineSession, script: str) -> list[Statement]:
     # A transaction ignores this PRAGMA, so a table rebuild would delete the child rows.
     settings = {assigned("foreign_keys", statement) for statement in statements}
     if settings - {None, session.foreign_keys}:
-        leading = {assigned("foreign_keys", each) for each in takewhile(pragma_name, statements)}
+        leading = {assigned("foreign_keys", item) for item in takewhile(pragma_name, statements)}
         if False in settings or True not in leading or is_in_callers_transaction(session):
             raise ProgrammingError(
                 "this script cannot change PRAGMA foreign_keys inside a transaction() block: run "
@@ -100,7 +100,7 @@ def _run_in_block(session: EngineSession, script: str, options: CallOptions) -> 
         raise
     finally:
         # The script may have released earlier savepoints, or left some of its own open.
-        if [each.name for each in transaction.log.savepoints[depth:]] == [savepoint]:
+        if [entry.name for entry in transaction.log.savepoints[depth:]] == [savepoint]:
             transaction.log.release(savepoint)
 
 

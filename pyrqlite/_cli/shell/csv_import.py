@@ -105,7 +105,7 @@ def _named_columns(file: CsvFile, known: list[Column], table: str) -> list[Colum
     for name, written in zip(_names_in(file), file.header, strict=True):
         column = by_name.get(name) or by_name.get(name.strip().casefold())
         if column is None or column in columns:
-            names = ", ".join(each.name for each in known)
+            names = ", ".join(candidate.name for candidate in known)
             problem = f"{table} has no column {name[:100]!r}. Its columns are {names}"
             if not written:
                 problem = f"column {len(columns) + 1} has no name, like the index of R or pandas"

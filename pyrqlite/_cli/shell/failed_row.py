@@ -41,7 +41,7 @@ def _find_orphan(connection: Connection, schema: Schema, table: Table, values: C
         own = set(zip(*(values.get(name, ()) for name in names if parent is table), strict=False))
         equal = (f"{quote_name(name)} = given.column{place}" for place, name in enumerate(names, 2))
         lookup = f"SELECT 1 FROM {quote_name(parent.name)} WHERE {' AND '.join(equal)}"
-        distinct = (each for each in dict.fromkeys(keys) if None not in each and each not in own)
+        distinct = (row for row in dict.fromkeys(keys) if None not in row and row not in own)
         for part in batched(distinct, 500, strict=False):
             rows = ", ".join(f"({index}{', ?' * len(names)})" for index in range(len(part)))
             query = f"SELECT column1 FROM (VALUES {rows}) AS given WHERE NOT EXISTS ({lookup})"

@@ -135,8 +135,8 @@ def _file_names(word: str, line: str) -> list[str] | None:
             break
     else:
         return None
-    options = [each for each in arguments if each.startswith("-")]
-    values = [each for each in options if each in _TAKE_VALUE]
+    options = [argument for argument in arguments if argument.startswith("-")]
+    values = [option for option in options if option in _TAKE_VALUE]
     if name not in _TAKE_FILE or len(arguments) - len(options) - len(values) != 1:
         return None
 

@@ -51,7 +51,10 @@ class PaddedRun:
         self._own: list[int] = []  # the place of each requested statement
         self._stops: list[int] = []  # the place after its last step
 
-        uses = [each.use if isinstance(each, PaddedStatement) else None for each in requested]
+        uses = [
+            statement.use if isinstance(statement, PaddedStatement) else None
+            for statement in requested
+        ]
         padding = UNPADDED
         for statement, use, following in zip(requested, uses, [*uses[1:], None], strict=False):
             padding = padding.next(use)

@@ -31,10 +31,12 @@ def finish_scans(statement: Statement, schema: Schema) -> Statement:
         return statement
 
     changed = rtrees & {change.table for change in all_changes(statement, schema)}
-    read_to_end: list[tree.AstNode] = [each.among for each in root.walk(tree.In)]
+    read_to_end: list[tree.AstNode] = [test.among for test in root.walk(tree.In)]
     read_to_end += (source.relation for source in root.walk(tree.Source))
     read_to_end += (table.subquery for table in root.walk(tree.CTE))
-    single_rows = {each.query for each in root.walk(tree.Subquery) if each not in read_to_end}
+    single_rows = {
+        subquery.query for subquery in root.walk(tree.Subquery) if subquery not in read_to_end
+    }
 
     edits = []
     for query in root.walk(tree.Query):

@@ -50,7 +50,7 @@ def check_hits(statement: Statement, schema: Schema | None) -> Statement:
         return statement
 
     searches = [
-        (scope, each) for scope in root.walk(tree.AstNode) for each in _searches(scope, schema)
+        (scope, search) for scope in root.walk(tree.AstNode) for search in _searches(scope, schema)
     ]
     columns = read_columns(statement, schema) if searches else None
     edits = []
