@@ -13,13 +13,11 @@ from typing import TYPE_CHECKING, Any, overload
 from pyrqlite._base.connection_base import BaseConnection
 from pyrqlite._database.state.session import Revision
 from pyrqlite._engine import table_change
+from pyrqlite._plan.fatal_codes.indexes import find_indexes
 from pyrqlite._plan.migrations.dependents import application_objects
 from pyrqlite._plan.migrations.in_place import Tolerance
-from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import SchemaObject
-from pyrqlite._sql.shadow_tables import shadow_names
-from pyrqlite._sql.statement import parse
 from pyrqlite._transaction.migrations import reflection
 from pyrqlite._transaction.migrations.local_reflection import may_copy_schema
 
@@ -196,21 +194,7 @@ def copy_warning(connection: Connection[Any] | AsyncConnection[Any], table: str)
     return connection._run(table_change.copy_warning(connection._session, table))
 
 
-def describe_indexes(definitions: Iterable[str]) -> tuple[set[str], set[tuple[str, str]]]:
-    """Examine the SQL of virtual tables and triggers, and return folded names.
-
-    Returns:
-        The shadow tables of the full-text tables and R*Trees, and a (table, index) pair for each of
-        these that a table's triggers write.
-    """
-    nodes = [parse(sql).tree for sql in definitions]
-    virtual = [node for node in nodes if isinstance(node, tree.CreateVirtualTable)]
-    shadows = {node.name.folded: shadow_names(node) for node in virtual}
-    writers = {
-        (node.table.folded, target.name.folded)
-        for node in nodes
-        if isinstance(node, tree.CreateTrigger)
-        for target in node.walk(tree.Target)
-        if shadows.get(target.name.folded)
-    }
-    return set().union(*shadows.values()), writers
+def shadow_tables(definitions: Iterable[str]) -> dict[str, str]:
+    """Map the shadow tables of these virtual tables to their owners. The names are folded."""
+    indexes = find_indexes(definitions)
+    return {f"{name}_{suffix}": name for name in indexes for suffix in indexes[name].suffixes}

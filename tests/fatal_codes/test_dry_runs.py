@@ -7,9 +7,9 @@ import pytest
 
 import pyrqlite
 from pyrqlite._database.delivery.dry_run import dry_run
-from pyrqlite._database.delivery.dry_run_steps import definitions_to_check
 from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._plan.binding.system_table_names import PREAMBLE
+from pyrqlite._plan.conflicts.schema_fingerprint import fingerprint
 from pyrqlite._transport.sans_io import NotSent, ResponseLost
 from tests.fatal_codes.documents import RANKS, Logged
 from tests.support.clients import count_requests, query
@@ -27,7 +27,7 @@ LATER = [
 
 def results_of(connection, statements):
     session = connection._session
-    expected = definitions_to_check(connection._run(current_schema(session)), ["doc"])
+    expected = fingerprint(connection._run(current_schema(session)), frozenset(["doc"]))
     flow = dry_run(session, statements, reason="", ends_at_error=False, expected=expected)
     return connection._run(flow).results
 
@@ -57,7 +57,7 @@ def test_nothing_runs_with_a_stale_schema(client, server):
     with pytest.raises(pyrqlite.SerializationError, match="changed the schema"):
         client.execute("SELECT rowid FROM search('tea')")
 
-    [request] = [each for each in transport.requests if each.path == "/db/request"]
+    [request] = [sent for sent in transport.requests if sent.path == "/db/request"]
     assert "it has run" not in str(post(server.url, "/db/request", json.loads(request.body)))
 
 

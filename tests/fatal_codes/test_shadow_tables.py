@@ -103,11 +103,13 @@ def test_a_known_ordinary_table_costs_no_request(other):
 def test_check_reports_a_trigger(other, server):
     post(server.url, "/db/execute", [IDLE_TRIGGER])
 
-    [finding] = [each for each in check(server.url).errors if each.kind == "shadow-trigger"]
+    [finding] = [error for error in check(server.url).errors if error.kind == "shadow-trigger"]
     assert "idle is on search_config" in finding.problem
 
     other.execute(finding.remedy.split("`")[1])
-    assert "shadow-trigger" not in [each.kind for each in check(server.url, probes=False).findings]
+    assert "shadow-trigger" not in [
+        found.kind for found in check(server.url, probes=False).findings
+    ]
 
 
 @pytest.mark.parametrize("suffix", ["db", "sql"])

@@ -10,26 +10,22 @@ A failing statement would not do: of a text that returns rows, a server may run 
 """
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from pyrqlite._plan.binding.system_table_names import PREAMBLE
-from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint, fingerprint
-from pyrqlite._plan.fatal_codes.indexes import NO_INDEXES, indexes_of
-from pyrqlite._plan.fatal_codes.padded_totals import UNPADDED, PadUse
+from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
+from pyrqlite._plan.fatal_codes.padded_totals import NO_PAD, UNPADDED, PadUse
 from pyrqlite._plan.fatal_codes.stale_hits import check_hits
 from pyrqlite._protocol.foreign_keys import AS_WRITE, FAIL
 from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._sql.statement import StatementKind, parse
 
-_VIEW = f"temp.{INTERNAL_PREFIX}stop"
-_STOP = f"CREATE VIEW {_VIEW} AS SELECT 1"
-_UNLESS_STOPPED = f"DROP TABLE IF EXISTS {_VIEW};"
-# It succeeds only if an error has ended the transaction.
-BEGIN_AND_STOP = f"BEGIN IMMEDIATE; {_STOP}"
+STOP_VIEW = f"{INTERNAL_PREFIX}stop"
+_STOP = f"CREATE TEMP VIEW {STOP_VIEW} AS SELECT 1"
+_UNLESS_STOPPED = f"DROP TABLE IF EXISTS temp.{STOP_VIEW};"
 _VERB = re.compile(r"(?:[\s;]+|--[^\n]*|/\*.*?\*/)*+(\w*)", re.DOTALL)
-_HARMLESS = ("EXPLAIN", "PRAGMA", "RELEASE", "ROLLBACK", "SAVEPOINT")
 
 
 class PaddedStatement(list[Any]):
@@ -41,85 +37,68 @@ class PaddedStatement(list[Any]):
 
 
 class PaddedRun:
-    """Wire statements with the steps that add and remove their pads.
-
-    Consecutive writes share a pad. If a step fails, so does the statement that it belongs to.
-    """
+    """Wire statements with the steps that add and remove their pads."""
 
     def __init__(self, requested: Sequence[WireStatement]) -> None:
         self.wire_statements: list[WireStatement] = []
-        self._own: list[int] = []  # the place of each requested statement
-        self._stops: list[int] = []  # the place after its last step
+        self._places: list[tuple[int, slice]] = []  # of each statement, alone and with its steps
 
-        uses = [
-            statement.use if isinstance(statement, PaddedStatement) else None
-            for statement in requested
-        ]
+        uses = [sent.use if isinstance(sent, PaddedStatement) else NO_PAD for sent in requested]
         padding = UNPADDED
-        for statement, use, following in zip(requested, uses, [*uses[1:], None], strict=False):
+        for statement, use, following in zip(requested, uses, [*uses[1:], NO_PAD], strict=False):
             padding = padding.next(use)
-            self._add_step(padding.statements)
-            self._own.append(len(self.wire_statements))
-            self.wire_statements.append(statement if use is None else list(statement))
-
-            if following is None or following.ended:
+            start = len(self.wire_statements)
+            own = self._add_step(padding.statements)
+            self.wire_statements.append(statement if use is NO_PAD else list(statement))
+            if not following.shares:
                 self._add_step(padding.closing)
                 padding = UNPADDED
-            self._stops.append(len(self.wire_statements))
+            self._places.append((own, slice(start, len(self.wire_statements))))
 
-    def _add_step(self, statements: Sequence[str]) -> None:
+    def _add_step(self, statements: Sequence[str]) -> int:
         if statements:
             self.wire_statements.append("; ".join([AS_WRITE, *statements]))
+        return len(self.wire_statements)
 
-    def results(self, results: Sequence[WireResult]) -> list[WireResult]:
-        """Return a result for each requested statement that `results` reach."""
-        own = []
-        for start, place, stop in zip([0, *self._stops], self._own, self._stops, strict=False):
-            if start < len(results):
-                failed = [result for result in results[start:stop] if result.error is not None]
-                own.append(failed[0] if failed else results[place])
-        return own
-
-
-def definitions_to_check(schema: Schema | None, names: Iterable[str]) -> Fingerprint | None:
-    """Return the fingerprint for a dry run that uses these names, or None if it need not stop."""
-    if schema is None or indexes_of(schema) is NO_INDEXES:
-        return None
-    return fingerprint(schema, frozenset(names))
+    def results(self, results: Sequence[WireResult]) -> Iterator[WireResult]:
+        """Yield a result for each statement that has run. It fails if one of its steps has."""
+        for own, steps in self._places:
+            if failed := [result for result in results[steps] if result.error is not None]:
+                yield failed[0]
+            elif own < len(results):
+                yield results[own]
 
 
-def stop_if_changed(expected: Fingerprint) -> WireStatement:
-    """Return a step that succeeds only if the definitions have changed."""
-    return [f"{AS_WRITE}; {FAIL} WHERE NOT ({expected.differs}); {_STOP}", *expected.values]
+def in_stopping_transaction(
+    wire_statements: Sequence[WireStatement], expected: Fingerprint
+) -> Iterator[WireStatement]:
+    """Like `in_transaction`, but the statements fail after a change of schema or a rollback."""
+    check = f"{AS_WRITE}; SAVEPOINT run; {FAIL} WHERE NOT ({expected.differs}); {_STOP}"
+    for place, statement in enumerate(wire_statements):
+        # BEGIN succeeds only if an error has ended the transaction.
+        yield f"BEGIN IMMEDIATE; {_STOP}" if place else [check, *expected.values]
+        yield with_text(statement, _unless_stopped(text_of(statement)))
 
 
-def unless_stopped(statement: WireStatement) -> WireStatement:
-    """Make a statement fail if the dry run has stopped. The first one decides how a server runs it."""
-    text = text_of(statement)
-    match = _VERB.match(text)
-    assert match is not None
-    verb = match[1].upper()
-
-    if verb in _HARMLESS:
-        return statement
+def _unless_stopped(text: str) -> str:
+    """Add the prefix. The first statement of a text decides how a server runs it."""
     if text.startswith(PREAMBLE):
-        return with_text(statement, f"{PREAMBLE}{_UNLESS_STOPPED}{text.removeprefix(PREAMBLE)}")
+        return f"{PREAMBLE}{_UNLESS_STOPPED}{text.removeprefix(PREAMBLE)}"
+
+    start = next(_VERB.finditer(text))
+    verb = start[1].upper()
+    if verb in ("EXPLAIN", "PRAGMA", "RELEASE", "ROLLBACK", "SAVEPOINT"):
+        return text
 
     is_query = verb in ("SELECT", "VALUES")
     if verb == "WITH":
-        is_query = parse(text[match.start(1) :]).kind is StatementKind.READ
-    return with_text(statement, f";{'SELECT 1;' if is_query else ''}{_UNLESS_STOPPED}{text}")
+        is_query = parse(text[start.start(1) :]).kind is StatementKind.READ
+    return f";{'SELECT 1;' if is_query else ''}{_UNLESS_STOPPED}{text}"
 
 
-def with_checked_hits(statement: WireStatement, schema: Schema | None) -> WireStatement:
-    """Return the form of a query for a dry run. On a read connection, it needs no such check."""
-    if not indexes_of(schema).loose:
-        return statement
-
-    query = parse(text_of(statement))
-    if query.kind is not StatementKind.READ:  # a write has the check in its plan
-        return statement
-    return with_text(statement, check_hits(query, schema).text)
+def with_checked_hits(query: WireStatement, schema: Schema | None) -> WireStatement:
+    """Return the form of a search for a dry run. On a read connection, it needs no such check."""
+    return with_text(query, check_hits(parse(text_of(query)), schema).text) if schema else query
 
 
 def text_of(statement: WireStatement) -> str:

@@ -7,12 +7,10 @@ A *loose index* is an FTS4 or FTS5 table with external content or none, which th
 keep in step with its rows. If it has not done so, the index is *stale*.
 
     indexes        finds a schema's full-text tables and R*Trees
-    safe_writes    applies the rewrites and refusals to a write
+    safe_writes    keeps integrity checks out of a write, and finishes its scans of an R*Tree
     shadow_writes  refuses changes to the tables in which they store their data
     padded_totals  turns the removal of an entry that a stale index lacks into an ordinary error
     stale_hits     does the same for a search that finds a row which is gone
-    open_scans     finishes a write's scans of an R*Tree that it changes
-    commands       keeps a full-text table's own integrity check out of the log
 
 `_database/delivery/dry_run_steps.py` keeps a dry run from going on where these no longer hold.
 """

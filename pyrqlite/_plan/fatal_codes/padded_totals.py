@@ -15,15 +15,14 @@ ordinary error if a total is then negative.
 | The varints get their shortest form again | the record would differ from a file's |
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence, Set
 from functools import lru_cache
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.statement_shape import dropped_table
-from pyrqlite._plan.binding.used_tables import reach, read_columns
-from pyrqlite._plan.determinism.script_definitions import ScriptDefinitions
-from pyrqlite._plan.fatal_codes.indexes import LooseIndex, indexes_of
+from pyrqlite._plan.binding.used_tables import reach, read_columns, relations_in
+from pyrqlite._plan.fatal_codes.indexes import Index, indexes_of
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES, Schema
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -49,78 +48,68 @@ _RESTORE_CHANGES = (
 class PadUse(NamedTuple):
     """What a statement needs of the pads."""
 
-    needed: frozenset[LooseIndex]  # it may remove entries from these indexes
-    ended: frozenset[LooseIndex]  # their pads must not outlast the statements before it, or itself
+    needed: frozenset[Index] = frozenset()  # it may remove entries from these indexes
+    shares: bool = False  # it may have the same pads as the statements around it
 
 
 class Padding(NamedTuple):
     """The pads of a request, as of one statement."""
 
     statements: Sequence[str] = ()  # to run before that statement
-    padded: frozenset[LooseIndex] = frozenset()
-    lasting: frozenset[LooseIndex] = frozenset()  # the next statement may use these pads too
+    padded: frozenset[Index] = frozenset()
+    shares: bool = False
 
     @property
     def closing(self) -> list[str]:
         """The statements to run after the request's last write."""
         return [_subtract(index) for index in sorted(self.padded)]
 
-    def next(self, use: PadUse | None) -> Padding:
-        """Return the pads for the next statement. None ends them all."""
-        if use is None:
-            return Padding(self.closing) if self.padded else UNPADDED
+    def next(self, use: PadUse) -> Padding:
+        """Return the pads for the next statement."""
+        if not (self.padded or use.needed):
+            return UNPADDED
 
-        kept = self.lasting - use.ended
+        kept = self.padded if self.shares and use.shares else frozenset()
         statements = [_subtract(index) for index in sorted(self.padded - kept)]
         statements += [_add(index) for index in sorted(use.needed - kept)]
-        padded = kept | use.needed
-        return Padding(statements, padded, padded - use.ended)
+        return Padding(statements, kept | use.needed, use.shares)
 
 
+NO_PAD = PadUse()
 UNPADDED = Padding()
 
 
-def pad_use(
-    statement: Statement, schema: Schema | None, added: Sequence[tree.AstNode] = ()
-) -> PadUse | None:
-    """Return what a statement needs of the pads, or None if it is best run without any.
-
-    `added` lists the triggers and views that it may run, and that `schema` does not show. Raises
-    NotSupportedError if it both needs a pad and would see it.
-    """
-    loose = indexes_of(schema).loose
-    indexes = {name: index for name, index in loose.items() if index.subtracts}
-    is_drop = bool(dropped_table(statement))  # its cascades can fire triggers
+def pad_use(statement: Statement, schema: Schema | None) -> PadUse:
+    """Return what a statement needs of the pads. Refuse one that would see its own pad."""
+    indexes = {name: index for name, index in indexes_of(schema).items() if _subtracts(index)}
     uses_rows = statement.is_dml or statement.kind is StatementKind.READ
-    if schema is None or not indexes or not (uses_rows or is_drop):
-        return None
+    # The cascades of DROP TABLE can fire triggers.
+    if schema is None or not indexes or not (uses_rows or dropped_table(statement)):
+        return NO_PAD
 
-    nodes = [statement.tree, *reach(statement, schema).definitions, *added]
-    removed = indexes.keys() & {name for node in nodes for name in _removed_from(node)}
-    ranked = _ranked(statement, schema, nodes, added)
+    nodes = [statement.tree, *reach(statement, schema).definitions]
+    removed = set()
+    commanded: set[str] = set()
+    for part in (part for node in nodes for part in node.walk(tree.AstNode)):
+        match part:
+            case tree.Unknown():
+                removed |= names_in(part)
+            case tree.Update(target=target) | tree.Delete(target=target):
+                removed.add(target.name.folded)
+            case tree.Insert(target=target, columns=tree.NameList(folded=names), commands=[_, *_]):
+                is_delete = not set(names).isdisjoint(ROWID_NAMES)  # no other command takes a rowid
+                (removed if is_delete else commanded).add(target.name.folded)
+
+    ranked = _ranked(statement, schema, nodes) & indexes.keys()
     if both := removed & ranked:
         raise NotSupportedError(
             f"one statement cannot both rank a search of {min(both)} and remove entries from it: "
             "run the search as a query, and bind its results"
         )
 
-    ended = ranked | {name for node in nodes for name in _commanded(node)}
-    read = {table.name.folded for table in statement.tree.walk(tree.TableRef)}
-    ended |= {name for name in indexes if is_drop or f"{name}_data" in read}
-    return PadUse(
-        frozenset(indexes[name] for name in removed),
-        frozenset(indexes[name] for name in ended if name in indexes),
-    )
-
-
-def may_rank(write: Statement, definitions: ScriptDefinitions) -> bool:
-    """Return whether a write after DDL may rank a search. Outdated triggers could get it refused."""
-    loose = indexes_of(definitions.stored).loose
-    nodes = [write.tree, *definitions.changed_code(write)] if loose else []
-    read = (table.name.folded for node in nodes for table in node.walk(tree.TableRef))
-    if loose.keys().isdisjoint(read):
-        return False
-    return any(names_in(node) & {"rank", "bm25"} for node in nodes)
+    reads_totals = any(f"{name}_data" in relations_in(statement.tree) for name in indexes)
+    shares = uses_rows and not (ranked or reads_totals or commanded & indexes.keys())
+    return PadUse(frozenset(indexes[name] for name in removed if name in indexes), shares)
 
 
 def keeping_changes(statements: Sequence[str], *, is_last: bool = True) -> Sequence[str]:
@@ -133,57 +122,31 @@ def keeping_changes(statements: Sequence[str], *, is_last: bool = True) -> Seque
     return [_SAVE_CHANGES, *statements, _RESTORE_CHANGES, *drop] if statements else ()
 
 
-def _removed_from(node: tree.AstNode) -> Iterator[str]:
-    """Yield the tables that lose entries if they are indexes. Only 'delete' takes a rowid."""
-    if isinstance(node, tree.Unknown):
-        yield from names_in(node)
-    for write in node.walk(tree.AstNode):
-        if isinstance(write, tree.Update | tree.Delete):
-            yield write.target.name.folded
-        elif isinstance(write, tree.Insert) and write.commands and _has_rowid(write):
-            yield write.target.name.folded
+def _subtracts(index: Index) -> bool:
+    """Return whether removing an entry subtracts the length of a text that may be the wrong one."""
+    is_exact = index.options.get("contentless_delete") == "1"
+    return index.module == "fts5" and index.is_loose and not is_exact
 
 
-def _commanded(node: tree.AstNode) -> Iterator[str]:
-    """Yield the tables that get another command, which may compute their totals again."""
-    for insert in node.walk(tree.Insert):
-        if insert.commands and not _has_rowid(insert):
-            yield insert.target.name.folded
-
-
-def _has_rowid(insert: tree.Insert) -> bool:
-    return insert.columns is not None and any(name in ROWID_NAMES for name in insert.columns.folded)
-
-
-def _ranked(
-    statement: Statement,
-    schema: Schema,
-    nodes: Sequence[tree.AstNode],
-    added: Sequence[tree.AstNode],
-) -> set[str]:
+def _ranked(statement: Statement, schema: Schema, nodes: Sequence[tree.AstNode]) -> Set[str]:
     """Return the tables whose totals a statement may read."""
     searched = {table.name.folded for node in nodes for table in node.walk(tree.TableRef)}
     ranked = set()
-    for node in nodes:
-        for call in node.walk(tree.FunctionCall):
-            if call.function == "bm25":
-                ranked |= names_in(call) & schema.tables.keys() or searched
-
-    with_rank = [node for node in nodes if "rank" in names_in(node)]
-    if not with_rank:
+    for call in (call for node in nodes for call in node.walk(tree.FunctionCall)):
+        if call.function == "bm25":
+            ranked |= names_in(call) & searched or searched
+    if not any("rank" in names_in(node) for node in nodes):
         return ranked
 
     # The application's tables can have a column of that name, so ask SQLite where possible.
     columns = read_columns(statement, schema, with_triggers=True)
-    ranked |= {table for table, column in columns or () if column == "rank"}
-    for node in with_rank:
-        if columns is None or node in added:
-            ranked |= {table.name.folded for table in node.walk(tree.TableRef)}
-    return ranked
+    if columns is None:
+        return searched
+    return ranked | {table for table, column in columns if column == "rank"}
 
 
 @lru_cache(64)
-def _add(index: LooseIndex) -> str:
+def _add(index: Index) -> str:
     """Return SQL that puts the pad's leading bytes before each varint, such as 05 or 8105."""
     # A byte under 80 ends a varint. One of over six bytes is a total that is already negative.
     by_length = " ".join(
@@ -199,10 +162,10 @@ def _add(index: LooseIndex) -> str:
 
 
 @lru_cache(64)
-def _subtract(index: LooseIndex) -> str:
+def _subtract(index: Index) -> str:
     """Return SQL that removes the 88 of each total, and the bytes 80 that follow it."""
     is_wrong = "substr(block, 7 * key + 1, 1) != x'88'"
-    if index.has_sizes:  # an UPDATE of an index that was never filled leaves this state
+    if "docsize" in index.suffixes:  # an UPDATE of an index that was never filled leaves this state
         has_no_rows = f"substr(block, 1, 7) = x'{_PADDED_ZERO}'"
         is_wrong += f" OR {has_no_rows} AND EXISTS (SELECT 1 FROM {index.shadow('docsize')})"
 
@@ -219,5 +182,5 @@ def _joined(part: str, count: str) -> str:
     return f"(SELECT unhex(group_concat({part}, '')) FROM {keys})"
 
 
-def _update(index: LooseIndex, record: str, condition: str) -> str:
+def _update(index: Index, record: str, condition: str) -> str:
     return f"{_FLUSH}; UPDATE {index.shadow('data')} SET block = {record} WHERE {condition}"

@@ -19,55 +19,37 @@ class ShadowTableError(OperationalError):
 
 
 class ShadowTables:
-    """Follows the committed shadow tables through uncommitted DDL. Names are folded."""
+    """Follows the committed indexes through uncommitted DDL."""
 
     def __init__(self, stored: Schema | None) -> None:
-        self._owners = indexes_of(stored).shadows
-        self._all_owners = self._owners  # under every name that they have had
+        self._stored = indexes_of(stored)
+        self._indexes = dict(self._stored)
 
-    def add(self, node: tree.AstNode) -> None:
-        """Record a statement that has passed `check`."""
-        owners = self._owners
-        match node:
-            case tree.Drop(kind="table", name=name):
-                self._owners = {
-                    table: owner for table, owner in owners.items() if owner != name.folded
-                }
-            case tree.AlterTable(action="RENAME TO", name=old, new=tree.Name() as new):
-                self._owners = {}
-                for table, owner in owners.items():
-                    if owner == old.folded:
-                        table = new.folded + table.removeprefix(owner)
-                        owner = new.folded
-                    self._owners[table] = owner
-                self._all_owners = {**self._all_owners, **self._owners}
-            case tree.Rollback():
-                self._owners = self._all_owners
-
-    def check(self, statement: Statement, schema: Schema | None) -> None:
-        """Raise an error if a statement, or a trigger in `schema`, changes one of them."""
-        if not self._owners:
-            return
-
-        for table in changed_tables(statement, schema):
-            if owner := self._owners.get(table):
+    def add(self, statement: Statement, schema: Schema | None = None) -> None:
+        """Refuse the next statement if it changes a shadow table, even by a trigger in `schema`."""
+        for table in changed_tables(statement, schema) if self._indexes else ():
+            owner, _, suffix = table.rpartition("_")
+            if owner in self._indexes and suffix in self._indexes[owner].suffixes:
                 raise ShadowTableError(
                     f"table {table} may not be modified, because the virtual table {owner} stores "
                     f"its data there: change or drop {owner} instead"
                 )
 
+        match statement.tree:
+            case tree.Drop(kind="table", name=name):
+                self._indexes.pop(name.folded, None)
+            case tree.AlterTable(old, "RENAME TO", new=tree.Name(folded=new)):
+                if old.folded in self._indexes:
+                    self._indexes[new] = self._indexes.pop(old.folded)
+            case tree.Rollback():
+                self._indexes |= self._stored
+
 
 def changed_tables(statement: Statement, schema: Schema | None) -> list[str]:
     """Return the tables with a name like a shadow table's that a statement may change."""
+    changes = all_changes(statement, schema) if schema and indexes_of(schema) else []
+    names = [change.table for change in changes]
     match statement.tree:
-        case (
-            tree.AlterTable(name=name)
-            | tree.Drop(kind="table", name=name)
-            | tree.CreateTrigger(table=name)
-        ):
+        case tree.AlterTable(name) | tree.Drop("table", name=name) | tree.CreateTrigger(table=name):
             names = [name.folded]
-        case _ if schema is not None:
-            names = [change.table for change in all_changes(statement, schema)]
-        case _:
-            names = []
     return list(filter(has_shadow_suffix, names))

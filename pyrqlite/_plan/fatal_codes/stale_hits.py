@@ -14,15 +14,16 @@ The searches of views and triggers cannot be rewritten. They are not refused eit
 would also affect sound indexes.
 """
 
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.used_tables import read_columns
-from pyrqlite._plan.fatal_codes.indexes import LooseIndex, indexes_of
+from pyrqlite._plan.binding.where_terms import equalities, with_inner
+from pyrqlite._plan.fatal_codes.indexes import Index, indexes_of
 from pyrqlite._plan.stable_column_names import rewrite
 from pyrqlite._sql import tree
-from pyrqlite._sql.identifiers import quote_name
+from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.parameters import numbering
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._sql.statement import Statement
@@ -35,7 +36,7 @@ _USES_INDEX = {"LIKE": "'*[^%_][^%_][^%_]*'", "GLOB": "'*[^*?][^*?][^*?]*'"}
 
 
 class _Search(NamedTuple):
-    table: LooseIndex
+    table: Index
     column: str
     operator: str  # MATCH, LIKE or GLOB
     text: tree.Expression
@@ -43,47 +44,33 @@ class _Search(NamedTuple):
 
 def check_hits(statement: Statement, schema: Schema | None) -> Statement:
     """Rewrite a statement so that its searches of loose indexes first check their hits."""
-    indexes = indexes_of(schema).loose
     root = statement.tree
     is_run = isinstance(root, tree.Query | tree.Write | tree.CreateTableAs)
-    if schema is None or not indexes or not is_run or _TEXT in names_in(root):
+    if schema is None or not indexes_of(schema) or not is_run or _TEXT in names_in(root):
         return statement
 
-    searches = [
-        (scope, search) for scope in root.walk(tree.AstNode) for search in _searches(scope, schema)
-    ]
-    columns = read_columns(statement, schema) if searches else None
     edits = []
-    repeats_parameter = False
-    for scope, search in searches:
-        if faults := _faults(search.table, _uses(search.table, root, columns)):
-            rowid = _only_rowid(scope, statement)
-            repeats_parameter |= rowid.startswith("?")
-            edits += _wrap(search, faults, rowid)
+    for scope in root.walk(tree.AstNode):
+        for search in _searches(scope, schema):
+            if faults := _faults(search.table, _uses(search.table, statement, schema)):
+                edits += _wrap(search, faults, _only_rowid(scope, statement))
 
-    if repeats_parameter:
-        edits += numbering(statement.placeholders.all)
-    return rewrite(statement, edits)
+    # A check may repeat a parameter.
+    return rewrite(statement, edits and edits + numbering(statement.placeholders.all))
 
 
 def _only_rowid(scope: tree.AstNode, statement: Statement) -> str:
     """Return SQL for the one rowid that a SELECT of a single table can find, or else ""."""
-    if not (isinstance(scope, tree.Select) and scope.from_):
-        return ""
-
-    source, *joined = _sources(scope.from_)
-    terms = [term for term in tree.conjuncts(scope.where) if isinstance(term, tree.Binary)]
-    for column, _, value in _comparisons([term for term in terms if term.operator == "="]):
-        is_own = column.table is None or column.table.folded == source.qualifier
-        if joined or not is_own or column.name.folded != "rowid":
-            continue
-
-        if isinstance(value, tree.Parameter):
-            return f"?{value.number}"
-        if isinstance(value, tree.Literal | tree.Reference) and _is_outside(
-            value, source.qualifier
-        ):
-            return statement.text_of(value)
+    match scope:
+        case tree.Select(from_=tree.From([source])):
+            for column, values, _ in equalities(scope.where):
+                is_rowid = isinstance(column, tree.Reference) and column.name.folded == "rowid"
+                match values if is_rowid and not _is_outside(column, source.qualifier) else ():
+                    case [tree.Parameter(number)]:
+                        return f"?{number}"
+                    case [tree.Literal() | tree.Reference() as value]:
+                        if _is_outside(value, source.qualifier):
+                            return statement.text_of(value)
     return ""
 
 
@@ -110,65 +97,56 @@ def _searches(scope: tree.AstNode, schema: Schema) -> Iterator[_Search]:
     if not isinstance(scope, tree.Select | tree.Update | tree.Delete):
         return
 
-    indexes = indexes_of(schema).loose
-    sources = [] if isinstance(scope, tree.Delete) else list(_sources(scope.from_))
-    visible = {}  # the indexes by the names that qualify their columns
-    if not isinstance(scope, tree.Select) and scope.target.name.folded in indexes:
-        target = scope.target
-        visible[(target.alias or target.name).folded] = indexes[target.name.folded]
+    joins = (part for part in scope.children() if isinstance(part, tree.From))
+    sources = list(with_inner(source for join in joins for source in join.sources))
+    conditions = [scope.where, *(source.on for source in sources)]
+    if not isinstance(scope, tree.Select):
+        sources.append(tree.Source((), tree.TableRef(scope.target.name, None), scope.target.alias))
 
     for source in sources:
         table = source.relation
-        if isinstance(table, tree.TableRef) and (index := indexes.get(table.name.folded)):
-            visible[source.qualifier] = index
-            if table.arguments and table.arguments.items:
-                yield _Search(index, index.name, "MATCH", table.arguments.items[0])
+        if not isinstance(table, tree.TableRef):
+            continue
+        index = indexes_of(schema).get(table.name.folded)
+        if index is None or not index.is_loose:
+            continue
 
-    conditions = [scope.where, *(source.on for source in sources)] if visible else []
-    for column, operator, text in _comparisons(conditions):
-        for qualifier, index in visible.items():
-            if column.table is not None and column.table.folded != qualifier:
+        if table.arguments and table.arguments.items:
+            yield _Search(index, index.name, "MATCH", table.arguments.items[0])
+        has_trigrams = "trigram" in fold(index.options.get("tokenize", ""))
+        for column, operator, text in _comparisons(conditions):
+            name = column.name.folded
+            if _is_outside(column, source.qualifier):
                 continue
 
-            name = column.name.folded
-            if name == index.name and operator in ("MATCH", "="):
+            if name == table.name.folded and operator in ("MATCH", "="):
                 yield _Search(index, name, "MATCH", text)
             elif name in index.columns and operator == "MATCH":
                 yield _Search(index, name, operator, text)
-            elif name in index.columns and operator in _USES_INDEX and index.has_trigrams:
+            elif name in index.columns and operator in _USES_INDEX and has_trigrams:
                 # A pattern from the same row cannot use the index, and would be checked for each row.
-                if names_in(text).isdisjoint(index.columns) or _is_outside(text, qualifier):
+                if names_in(text).isdisjoint(index.columns) or _is_outside(text, source.qualifier):
                     yield _Search(index, name, operator, text)
 
 
-def _is_outside(text: tree.Expression, qualifier: str) -> bool:
-    tables = [column.table for column in text.walk(tree.Reference)]
+def _is_outside(expression: tree.Expression, qualifier: str) -> bool:
+    tables = [column.table for column in expression.walk(tree.Reference)]
     return all(table is not None and table.folded != qualifier for table in tables)
-
-
-def _sources(clause: tree.From | None) -> Iterator[tree.Source]:
-    for source in clause.sources if clause else ():
-        yield source
-        if isinstance(source.relation, tree.From):
-            yield from _sources(source.relation)
 
 
 def _comparisons(
     conditions: Sequence[tree.Expression | None],
 ) -> Iterator[tuple[tree.Reference, str, tree.Expression]]:
     """Yield the column, operator and other operand of each term that an index could answer."""
-    waiting = [condition for condition in conditions if condition is not None]
+    waiting = [term for condition in conditions for term in tree.conjuncts(condition)]
     while waiting:
-        sides: list[tuple[tree.Expression, str, tree.Expression]] = []
-        match tree.unwrap(waiting.pop()):
-            case tree.Binary(left, "AND" | "OR", right):
-                waiting += (left, right)
-            case tree.Binary(left, "=", right):
-                sides = [(left, "=", right), (right, "=", left)]
+        term = waiting.pop()
+        sides = [(left, "=", right) for left, values, _ in equalities(term) for right in values]
+        match term:
+            case tree.Binary(left, "OR", right):
+                waiting += (*tree.conjuncts(left), *tree.conjuncts(right))
             case tree.Like(operand, False, operator, pattern, None):
                 sides = [(operand, operator, pattern)]
-            case tree.In(operand, False, tree.Parentheses(items)):
-                sides = [(operand, "=", item) for item in items]
             case tree.FunctionCall("match" | "like" | "glob" as function, _, [pattern, operand]):
                 sides = [(operand, function.upper(), pattern)]
 
@@ -177,50 +155,47 @@ def _comparisons(
                 yield column, operator, text
 
 
-def _uses(index: LooseIndex, root: tree.AstNode, read: Set[tuple[str, str]] | None) -> set[str]:
+def _uses(index: Index, statement: Statement, schema: Schema) -> set[str]:
     """Return the functions that a statement calls on an index, with "rank" and "column" if read."""
+    root = statement.tree
+    name = fold(index.name)
     calls = (call for call in root.walk(tree.FunctionCall) if call.arguments)
-    uses = {call.function for call in calls if index.name in names_in(call.arguments[0])}
+    uses = {call.function for call in calls if name in names_in(call.arguments[0])}
 
+    read = read_columns(statement, schema)
+    columns = {column for table, column in read or () if table == name}
     if read is None:  # the client's SQLite cannot compile the statement
-        columns = set(names_in(root))
-        if root.has(tree.Star):
-            uses.add("column")
-    else:
-        columns = {column for table, column in read if table == index.name}
-
+        columns = {*names_in(root), *(index.columns if root.has(tree.Star) else ())}
     for source in root.walk(tree.Source):  # SQLite does not report the columns of these joins
         columns.update(source.using.folded if source.using else ())
         columns.update(index.columns if "NATURAL" in source.join else ())
 
-    is_updated = isinstance(root, tree.Update) and root.target.name.folded == index.name
+    is_updated = isinstance(root, tree.Update) and root.target.name.folded == name
     if is_updated or not columns.isdisjoint(index.columns):
         uses.add("column")
-    if "rank" in columns:
-        uses.add("rank")
-    return uses
+    return uses | (columns & {"rank"})
 
 
-def _faults(index: LooseIndex, uses: Set[str]) -> list[str]:
+def _faults(index: Index, uses: set[str]) -> list[str]:
     """Return the conditions under which reading a hit would fail."""
-    if index.is_fts5:
-        reads_sizes = not uses.isdisjoint({"bm25", "rank", "snippet"})
-        reads_text = not uses.isdisjoint({"column", "highlight", "snippet"})
-        reads_text |= reads_sizes and not (index.has_sizes and index.has_positions)
-    else:
-        reads_sizes = "matchinfo" in uses
-        reads_text = False
+    is_fts5 = index.module == "fts5"
+    has_sizes = "docsize" in index.suffixes
+    reads_sizes = bool(uses & ({"bm25", "rank", "snippet"} if is_fts5 else {"matchinfo"}))
+    has_positions = "full".startswith(fold(index.options.get("detail", "full")))
+    reads_text = bool(uses & {"column", "highlight", "snippet"})
+    reads_text |= reads_sizes and not (has_sizes and has_positions)
 
     faults = []
-    if reads_text and index.content:
-        row = f"main.{quote_name(index.content)} AS c WHERE c.{quote_name(index.key)}"
+    if is_fts5 and reads_text and (content := index.options["content"]):
+        key = quote_name(index.options.get("content_rowid", "rowid"))
+        row = f"main.{quote_name(content)} AS c WHERE c.{key}"
         faults.append(f"NOT EXISTS (SELECT 1 FROM {row} = +{_HIT}.rowid)")
-    if reads_sizes and index.has_sizes:
+    if reads_sizes and has_sizes:
         row = f"{index.shadow('docsize')} AS s WHERE s.rowid"
         faults.append(f"NOT EXISTS (SELECT 1 FROM {row} = {_HIT}.rowid)")
 
     # FTS5 may have newer totals in memory, but the pad keeps its row total from becoming 0.
-    if reads_sizes and not index.is_fts5:
+    if reads_sizes and not is_fts5:
         totals = f"SELECT value FROM {index.shadow('stat')} WHERE id = 0"
         faults.append(f"hex(substr(({totals}), 1, 1)) IN ('', '00')")
     return faults

@@ -3,15 +3,8 @@
 from collections.abc import Container, Set
 
 from pyrqlite._sql import tree
-from pyrqlite._sql.pragmas.pragma_statements import checked_index
-from pyrqlite._sql.pragmas.pragma_table import UNLOGGED_TABLES
-from pyrqlite._sql.schema import Schema, reachable
-from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite._sql.table_references import stored_references
 from pyrqlite._sql.text_edits import Edit
-from pyrqlite.errors import NotSupportedError
-
-_RELATIONS = (tree.CreateView, tree.CreateTable, tree.CreateTableAs, tree.CreateVirtualTable)
 
 
 def pragma_references(
@@ -28,52 +21,6 @@ def pragma_references(
         for table in named
         if (table.name.schema or table in unhidden) and table.name.folded not in stored
     ]
-
-
-class LoggedScript:
-    """Follows a script's DDL, and refuses what must stay out of the Raft log.
-
-    That is a query that reads UNLOGGED_TABLES, and the integrity check of a full-text table.
-    `determinism/unknown_sources.py` refuses a write that reads those tables.
-    """
-
-    def __init__(self, schema: Schema) -> None:
-        self._schema = schema
-        self._created: dict[str, tree.Create] = {}
-
-    def add(self, statement: Statement) -> None:
-        """Examine the next statement."""
-        if statement.kind is StatementKind.DDL:
-            node = statement.tree
-            if isinstance(node, _RELATIONS):
-                self._created[node.name.folded] = node
-        elif statement.kind is StatementKind.READ:
-            names = reachable(_relations(statement.tree), self._read_by)
-            for name in sorted(UNLOGGED_TABLES.intersection(names)):
-                if name not in self._created and name not in self._schema.objects:
-                    raise NotSupportedError(
-                        f"every node would run this query, which reads {name}: run the PRAGMA "
-                        "separately"
-                    )
-        elif statement.is_dml and (index := checked_index(statement, [])):
-            table = self._schema.tables.get(index)
-            is_stored = table is not None and table.kind == "virtual"
-            if is_stored or isinstance(self._created.get(index), tree.CreateVirtualTable):
-                raise NotSupportedError(
-                    f"every node would run the integrity check of {index}: run it separately"
-                )
-
-    def _read_by(self, name: str) -> list[str]:
-        names = []
-        if isinstance(created := self._created.get(name), tree.CreateView):
-            names += _relations(created)
-        if view := self._schema.views.get(name):  # it stays after CREATE VIEW IF NOT EXISTS
-            names += _relations(view.definition)
-        return names
-
-
-def _relations(node: tree.AstNode) -> list[str]:
-    return [table.name.folded for table in stored_references(node)]
 
 
 def replace_reference(root: tree.AstNode, table: tree.TableRef, select: str) -> list[Edit]:

@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import BinaryIO
 
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS, POSITION
+from pyrqlite._plan.fatal_codes.indexes import find_indexes
 from pyrqlite._sql.schema import INTERNAL_PREFIX, REPLICA_ID
 from pyrqlite.admin._backup.file_access import open_database, temporary_copy
 from pyrqlite.admin._backup.full_text import StaleIndex, examine_indexes, full_text_indexes
@@ -132,9 +133,9 @@ def check_system_tables(path: str, name: str) -> None:
 
 def find_stale_indexes(file: BinaryIO) -> list[StaleIndex]:
     """Examine the indexes with external content, which `PRAGMA quick_check` does not compare."""
-    query = "SELECT name, sql FROM sqlite_schema WHERE sql LIKE 'CREATE VIRTUAL %content%'"
+    query = "SELECT sql FROM sqlite_schema WHERE sql LIKE 'CREATE VIRTUAL %content%'"
     with open_database(file.name) as database:
-        indexes = full_text_indexes(database.execute(query))
+        indexes = full_text_indexes(find_indexes(str(sql) for [sql] in database.execute(query)))
     if not indexes:
         return []
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from pyrqlite._plan.fatal_codes.indexes import indexes_of
 from pyrqlite.admin._backup.file_access import temporary_file
 from pyrqlite.admin._backup.full_text import examine_indexes, full_text_indexes, shadow_triggers
 from pyrqlite.admin._diagnosis.findings import Finding, abbreviate
@@ -9,20 +10,13 @@ from pyrqlite.admin._diagnosis.survey import Survey
 from pyrqlite.errors import Error
 
 
-def find_shadow_triggers(survey: Survey) -> Iterator[Finding]:
-    """Yield a finding for each trigger on a shadow table."""
+def find_stale_indexes(survey: Survey) -> Iterator[Finding]:
+    """Yield a finding for each stale index or shadow trigger, and advice about unexamined indexes."""
     for trigger in shadow_triggers(survey.schema) if survey.schema else ():
         yield Finding("shadow-trigger", trigger.problem, trigger.repair)
 
-
-def find_stale_indexes(survey: Survey) -> Iterator[Finding]:
-    """Yield a finding for each stale index, and advice about the indexes that were not examined."""
-    if survey.gateway is None or survey.schema is None or survey.blocked:
-        return
-
-    virtual = [table for table in survey.schema.tables.values() if table.kind == "virtual"]
-    indexes = full_text_indexes((table.name, table.sql) for table in virtual)
-    if not indexes:
+    indexes = full_text_indexes(indexes_of(survey.schema))
+    if not indexes or survey.gateway is None or survey.blocked:
         return
 
     try:

@@ -15,7 +15,6 @@ from hashlib import blake2s
 from itertools import groupby
 from typing import NamedTuple
 
-from pyrqlite._plan.fatal_codes.padded_totals import Padding
 from pyrqlite._protocol.chained_transactions import FLAGGED
 from pyrqlite._protocol.foreign_keys import AS_WRITE
 from pyrqlite._sql.statement import parse_once
@@ -52,10 +51,13 @@ def pack(steps: Sequence[Step], guards: IndexGuards, *, merges_rows: bool) -> It
             else:
                 sql = b";".join(_text(step, guards) for step in batch)
 
-            sql = _padded(sql, guards.padding(batch), guards)
+            text = sql.decode()
+            opening, closing = guards.pads(batch)
+            if opening:
+                text = f"{opening};{text}\n;{closing}"
             if not is_transaction:
-                sql = b"SAVEPOINT chunk;%s;RELEASE chunk" % sql
-            yield Chunk(chained(sql.decode()), batch)
+                text = f"SAVEPOINT chunk;{text};RELEASE chunk"
+            yield Chunk(chained(text), batch)
 
 
 def one_by_one(steps: Iterable[Step], guards: IndexGuards) -> list[Chunk]:
@@ -71,24 +73,16 @@ def chained(sql: str) -> str:
 
 def _alone(step: Step, guards: IndexGuards) -> Chunk:
     """Return the chunk for a step that may be outside a transaction."""
-    padding = guards.padding([step])
-    sql = _padded(_text(step, guards), padding, guards).decode()
-    if not padding.padded:
+    sql = _text(step, guards).decode()
+    opening, closing = guards.pads([step])
+    if not opening:
         return Chunk(chained(sql), [step])
 
     # The cleanup keeps the rows that FAIL has left. After a success, it finds a new savepoint.
     # It must not release that of an earlier step, whose other pads may still be in place.
-    name = f"padded_{blake2s(' '.join(padding.closing).encode(), digest_size=8).hexdigest()}"
-    sql = f"SAVEPOINT {name};{sql};RELEASE {name};SAVEPOINT {name}"
-    cleanup = f"{AS_WRITE};{guards.join(padding.closing).decode()};RELEASE {name}"
-    return Chunk(chained(sql), [step], cleanup)
-
-
-def _padded(sql: bytes, padding: Padding, guards: IndexGuards) -> bytes:
-    if not padding.padded:
-        return sql
-    opening = guards.join(padding.statements, is_last=False)
-    return b"%s;%s\n;%s" % (opening, sql, guards.join(padding.closing))
+    name = f"padded_{blake2s(closing.encode(), digest_size=8).hexdigest()}"
+    sql = f"SAVEPOINT {name};{opening};{sql}\n;{closing};RELEASE {name};SAVEPOINT {name}"
+    return Chunk(chained(sql), [step], f"{AS_WRITE};{closing};RELEASE {name}")
 
 
 def _batches(
@@ -99,12 +93,8 @@ def _batches(
     count = 0
     last_kind = None
     for step in steps:
-        kind = None
-        if guards.may_share(step, is_in_transaction=is_in_transaction):
-            kind = "shares a pad"  # which costs more than the copying of a long wire statement
-        elif guards.is_plain(step):
-            kind = "plain"
-
+        kind = guards.kind(step, is_in_transaction=is_in_transaction)
+        # A pad costs more than the copying of a long wire statement.
         is_full = size >= _MAX_BYTES or (kind == "plain" and count >= _MAX_STATEMENTS)
         if batch and (is_full or kind is None or kind != last_kind):
             yield batch

@@ -14,8 +14,9 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._cli import main
+from pyrqlite._plan.fatal_codes.indexes import find_indexes
 from pyrqlite.admin import Finding, check
-from pyrqlite.admin._backup.full_text import FullTextIndex, _describe, full_text_indexes
+from pyrqlite.admin._backup.full_text import _describe, full_text_indexes
 from pyrqlite.admin._diagnosis.stale_indexes import find_stale_indexes
 from pyrqlite.admin._diagnosis.survey import take_survey
 from rqlite_embedded import EmbeddedServer, Options
@@ -109,11 +110,8 @@ def test_only_full_text_modules_are_examined() -> None:
         "e": "rtree(id, low, high)",
         "f": "(newer syntax)",
     }
-    definitions = [
-        (name, f"CREATE VIRTUAL TABLE {name} USING {arguments[name]}") for name in arguments
-    ]
-    expected = [("a", True, True), ("b", True, False), ("c", False, False)]
-    assert full_text_indexes(definitions) == expected
+    definitions = [f"CREATE VIRTUAL TABLE {name} USING {arguments[name]}" for name in arguments]
+    assert [index.name for index in full_text_indexes(find_indexes(definitions))] == ["a", "b", "c"]
 
 
 def test_user_without_the_backup_permission(tmp_path: Path) -> None:
@@ -182,6 +180,7 @@ def test_load_examines_the_result_of_a_script_that_runs_singly(
 
 
 def test_contentless_index_is_not_rebuilt() -> None:
-    repair = _describe(FullTextIndex("bare", is_fts5=True, is_contentless=True)).repair
+    indexes = find_indexes(["CREATE VIRTUAL TABLE bare USING fts5(body, content='')"])
+    repair = _describe(indexes["bare"]).repair
     assert "'delete-all'" in repair
     assert "'rebuild'" not in repair
