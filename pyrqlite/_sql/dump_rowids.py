@@ -2,7 +2,8 @@
 
 Most dumps omit hidden rowids, so a table's rows are numbered from 1 again. An external index keeps
 the old rowids, which its `_docsize` table lists. It would find the wrong rows, and SQLite treats a
-later change of such a row as corruption.
+later change of such a row as corruption. Without that table, or if the content is a view, the dump
+does not show whether the rowids fit, so the index is rebuilt.
 """
 
 import re
@@ -12,6 +13,7 @@ from math import inf
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
 from pyrqlite._sql.schema import ROWID_NAMES
+from pyrqlite._sql.shadow_tables import options_of, own_suffixes
 from pyrqlite._sql.statement import parse_once
 from pyrqlite.errors import NotSupportedError
 
@@ -29,6 +31,11 @@ class DumpRowids:
         self._indexed: dict[str, float] = {}  # by index, the rows that would give it its rowids
         self._table = ""  # of the last INSERT, or "" if that lists its rowids
         self._head = b""  # its text before the rows, if they only need counting
+        self._has_view = False  # of a rowid
+
+    def add_view(self, sql: bytes) -> None:
+        """Record a CREATE VIEW statement."""
+        self._has_view |= bool(_ROWID.search(sql))
 
     def add_similar(self, sql: bytes) -> bool:
         """Count a statement if it adds one row as the last INSERT did. Return whether it does."""
@@ -55,22 +62,34 @@ class DumpRowids:
         self._rows[table] += 1 + len(_NEXT_ROW.findall(re.sub(rb"'[^']*'", b"", insert)))
         return False
 
-    def check(self, index: tree.CreateVirtualTable, tables: dict[str, str], end: str) -> None:
-        """Check an index at the statement `end`. `tables` has the definitions after CREATE TABLE."""
-        content = fold(index.options.get("content", ""))
-        if content in tables and 0 < self._rows[content] < self._indexed.get(index.name.folded, 0):
-            table = parse_once(f"CREATE TABLE {tables[content]}").tree
-            if _is_renumbered(fold(index.options.get("content_rowid", "rowid")), table):
-                name = quote_name(index.name.name.text)
-                raise NotSupportedError(
-                    f"the dump omits the rowids of table {content}, so the full-text index {name} "
-                    f"would find the wrong rows: load the SQLite file, or add `INSERT INTO {name} "
-                    f"({name}) VALUES ('rebuild');` before the dump's {end}"
-                )
+    def check(self, index: tree.CreateVirtualTable, tables: dict[str, str], end: str) -> list[str]:
+        """Return the statements that an index needs before `end`, or raise NotSupportedError.
+
+        `tables` has the definitions after CREATE TABLE.
+        """
+        content = fold(options_of(index).get("content", ""))
+        key = fold(options_of(index).get("content_rowid", "rowid"))
+        keys = dict.fromkeys(tables if content and self._has_view else (), "rowid")
+        if content in tables:
+            keys = {content: key}
+        if not any(self._rows[name] and _is_renumbered(keys[name], tables[name]) for name in keys):
+            return []
+
+        name = quote_name(index.name.name.text)
+        rebuild = f"INSERT INTO {name} ({name}) VALUES ('rebuild')"
+        if content not in tables or "docsize" not in own_suffixes(index):
+            return [rebuild]
+        if self._rows[content] < self._indexed.get(index.name.folded, 0):
+            raise NotSupportedError(
+                f"the dump omits the rowids of table {content}, so the full-text index {name} would "
+                f"find the wrong rows: load the SQLite file, or add `{rebuild};` before the dump's {end}"
+            )
+        return []
 
 
-def _is_renumbered(name: str, table: tree.AstNode) -> bool:
-    """Return whether a name refers to a rowid that is not among the table's columns."""
+def _is_renumbered(name: str, definition: str) -> bool:
+    """Return whether a name refers to a rowid that is not among a table's columns."""
+    table = parse_once(f"CREATE TABLE {definition}").tree
     columns = list(table.walk(tree.ColumnDefinition))
     for key in table.walk(tree.PrimaryKey):
         listed = [part.folded for term in key.columns for part in term.walk(tree.Name)]

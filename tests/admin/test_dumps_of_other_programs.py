@@ -412,6 +412,37 @@ def test_index_for_other_rowids_is_refused_until_it_is_rebuilt(
 
 
 @pytest.mark.every_case
+@pytest.mark.parametrize("route", slow_except(ROUTES, "executescript", "pipe"))
+@pytest.mark.parametrize(
+    "index",
+    [
+        "fts5(body, content=page, columnsize=0)",
+        "fts4(body, content=page, matchinfo=fts3)",
+        "fts5(body, content=shown, content_rowid=id)",
+    ],
+)
+def test_index_that_hides_its_rowids_is_rebuilt(
+    fk_server: str, db: Connection, route: str, index: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    view = "CREATE VIEW shown AS SELECT rowid AS id, body FROM page;"
+    load_by(
+        route, fk_server, dump_by("iterdump", "", view + indexed_pages(index=index)), monkeypatch
+    )
+
+    for word in ("tea", "jam"):
+        found = db.execute("SELECT body FROM search WHERE search MATCH ?", [word]).fetchall()
+        assert found == [(word,)]
+
+
+def test_index_without_sizes_stays_if_its_rowids_do() -> None:
+    script = indexed_pages(
+        "slug INTEGER PRIMARY KEY, body", "fts5(body, content=page, columnsize=0)"
+    )
+
+    assert not any("rebuild" in sql for sql in split_dump(dump_by("iterdump", "", script)))
+
+
+@pytest.mark.every_case
 @pytest.mark.parametrize("program", ["iterdump", "apsw"])
 @pytest.mark.parametrize(
     ("script", "loses_rowids"),
