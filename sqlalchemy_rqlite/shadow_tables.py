@@ -33,8 +33,13 @@ def without_shadows(connection: Any, names: list[str], info_cache: Any) -> list[
 def add_dependencies(table: Table, info_cache: Mapping[Any, Any]) -> None:
     """Make the ordinary tables that have been reflected so far depend on the indexes."""
     indexes = info_cache.get(_INDEXES, ())
-    for other in table.metadata.tables.values() if indexes else ():
-        if other.name in indexes and table.name not in indexes:
-            table.add_is_dependent_on(other)
-        elif table.name in indexes and other.name not in indexes:
-            other.add_is_dependent_on(table)
+    tables = table.metadata.tables
+    if table.name in indexes:
+        for other in tables.values():
+            if other.name not in indexes:
+                other.add_is_dependent_on(table)
+        return
+
+    for key in (f"{table.schema}.{name}" if table.schema else name for name in indexes):
+        if key in tables:
+            table.add_is_dependent_on(tables[key])

@@ -194,6 +194,28 @@ def test_a_search_for_one_row_checks_only_that_hit(client, sql, parameters, chec
     assert set(found) == {checked} - {None}
 
 
+def test_a_search_of_a_column_that_fts4_takes_from_its_content_checks_its_hits(other):
+    other.executescript("""
+        CREATE VIRTUAL TABLE old USING fts4(content=doc); INSERT INTO old (old) VALUES ('rebuild');
+    """)
+    logged = Logged(other)
+
+    cursor = other.execute("INSERT INTO log SELECT matchinfo(old) FROM old WHERE body MATCH 'tea'")
+
+    assert cursor.rowcount == 2
+    assert "_pyrqlite_hit" in logged.requests[-1]
+
+
+def test_an_option_without_a_value_is_empty(other):
+    other.executescript("""
+        CREATE VIRTUAL TABLE bare USING fts5(body, content=); INSERT INTO bare VALUES ('tea');
+    """)
+
+    other.execute("INSERT INTO log SELECT body FROM bare('tea')")
+
+    assert query(other, "SELECT * FROM log") == [(None,)]
+
+
 def test_a_query_of_a_scripts_own_index_checks_its_hits(other):
     logged = Logged(other)
 

@@ -19,6 +19,7 @@ from tests.fatal_codes.documents import (
 from tests.support.clients import query
 
 UPDATES = [f"UPDATE doc SET body = 'tea {'x ' * n}' WHERE id = {n % 5 + 1}" for n in range(150)]
+UNPREDICTABLE = "CREATE TABLE copy AS SELECT * FROM doc"  # only a server knows its columns
 
 
 def assert_as_in_sqlite(connection, statements):
@@ -82,8 +83,10 @@ def test_the_pad_ends_before(other, run, between):
 
 
 @pytest.mark.parametrize("run", [by_script, by_file])
-def test_a_trigger_that_the_script_has_moved_is_padded(other, run):
+@pytest.mark.parametrize("before", [[], [UNPREDICTABLE]])
+def test_a_trigger_that_the_script_has_moved_is_padded(other, run, before):
     statements = [
+        *before,
         "CREATE TRIGGER relay AFTER INSERT ON log BEGIN DELETE FROM doc WHERE id = new.value; END",
         "INSERT INTO log VALUES (2)",
     ]
@@ -126,6 +129,35 @@ def test_a_file_keeps_what_sqlite_keeps(other):
     assert_as_in_sqlite(other, kept)
 
 
+def test_other_ddl_does_not_give_each_write_of_a_file_its_own_pad(connect):
+    connection = connect(autocommit=True, foreign_keys=True)
+    connection.execute("CREATE TABLE tag (doc REFERENCES doc)")
+    statements = [f"DELETE FROM doc WHERE id = {key}" for key in (1, 3, 5)]
+    logged = Logged(connection)
+
+    by_file(connection, ["CREATE TABLE unrelated (a)", *statements])
+
+    assert logged.pads == [1]
+    assert_as_in_sqlite(connection, statements)
+
+
+@pytest.mark.parametrize("run", [by_transaction, by_script])
+def test_drop_table_fires_a_new_trigger(connect, run):
+    connection = connect(autocommit=True, foreign_keys=True)
+    connection.executescript("""
+        CREATE TABLE shelf (id PRIMARY KEY); INSERT INTO shelf VALUES (1);
+        CREATE TABLE box (shelf REFERENCES shelf ON DELETE CASCADE); INSERT INTO box VALUES (1);
+    """)
+    delete = "DELETE FROM doc WHERE id = 1"
+    trigger = f"CREATE TRIGGER relay AFTER DELETE ON box BEGIN {delete}; END"
+    logged = Logged(connection)
+
+    run(connection, [trigger, "DROP TABLE shelf"])
+
+    assert set(logged.pads) == {1}
+    assert_as_in_sqlite(connection, [delete])
+
+
 def test_a_file_checks_deferred_keys_after_each_statement(connect):
     connection = connect(autocommit=True, foreign_keys=True)
     connection.executescript("""
@@ -138,6 +170,20 @@ def test_a_file_checks_deferred_keys_after_each_statement(connect):
         by_file(connection, statements)
 
     assert_as_in_sqlite(connection, statements[:1])
+
+
+def test_a_file_checks_its_own_deferred_keys_after_each_statement(connect):
+    connection = connect(autocommit=True, foreign_keys=True)
+    statements = [
+        "CREATE TABLE tag (doc REFERENCES doc DEFERRABLE INITIALLY DEFERRED)",
+        "INSERT INTO tag VALUES (2)",
+        "DELETE FROM doc WHERE id = 2",
+        "DELETE FROM tag",
+    ]
+    with pytest.raises(pyrqlite.IntegrityError, match="line 3"):
+        by_file(connection, statements)
+
+    assert_as_in_sqlite(connection, [])
 
 
 @pytest.mark.parametrize("has_keys", [False, True])
@@ -179,8 +225,12 @@ def test_a_write_cannot_both_rank_and_remove(other):
             "UPDATE doc SET rank = 1, score = 2 WHERE id IN (SELECT rowid FROM search('tea'))",
         ],
         [
-            "CREATE TABLE copy AS SELECT * FROM doc",
+            UNPREDICTABLE,
             "INSERT INTO log SELECT rank FROM search('tea')",
+        ],
+        [
+            UNPREDICTABLE,
+            "UPDATE doc SET rank = 1 WHERE id IN (SELECT rowid FROM search('tea'))",
         ],
         [
             "DROP TRIGGER changed",
@@ -192,6 +242,23 @@ def test_a_write_after_ddl_may_rank_or_remove(other, run, statements):
     run(other, statements)
 
     assert_as_in_sqlite(other, statements)
+
+
+def test_the_pad_ends_before_a_files_new_trigger_ranks(other):
+    earlier = [
+        "CREATE VIEW best AS SELECT round(rank, 9) FROM search('tea')",
+        "INSERT INTO log VALUES (0)",
+    ]
+    statements = [
+        UNPREDICTABLE,
+        "CREATE TRIGGER new DELETE ON copy BEGIN UPDATE log SET value = (SELECT * FROM best); END",
+        UPDATES[0],
+        "DELETE FROM copy",
+    ]
+    one_by_one(other, earlier)
+    by_file(other, statements)
+
+    assert_as_in_sqlite(other, earlier + statements)
 
 
 @pytest.mark.parametrize("run", [by_transaction, by_script, by_file])

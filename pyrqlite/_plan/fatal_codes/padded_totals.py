@@ -28,6 +28,8 @@ from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES, Schema
 from pyrqlite._sql.statement import Statement, StatementKind
 from pyrqlite.errors import NotSupportedError
 
+type _Nodes = Sequence[tree.AstNode]
+
 _FLUSH = f"SAVEPOINT {INTERNAL_PREFIX}pad; RELEASE {INTERNAL_PREFIX}pad"
 # The pad is 2^45. Every padded total then has seven bytes, and begins with 88 unless it is negative.
 _PADDED_ZERO = "88808080808000"
@@ -79,15 +81,18 @@ NO_PAD = PadUse()
 UNPADDED = Padding()
 
 
-def pad_use(statement: Statement, schema: Schema | None) -> PadUse:
-    """Return what a statement needs of the pads. Refuse one that would see its own pad."""
+def pad_use(statement: Statement, schema: Schema | None, added: _Nodes = ()) -> PadUse:
+    """Return what a statement needs of the pads. Refuse one that would see its own pad.
+
+    `added` has the triggers and views that it may run, if `schema` does not show them.
+    """
     indexes = {name: index for name, index in indexes_of(schema).items() if _subtracts(index)}
     uses_rows = statement.is_dml or statement.kind is StatementKind.READ
     # The cascades of DROP TABLE can fire triggers.
     if schema is None or not indexes or not (uses_rows or dropped_table(statement)):
         return NO_PAD
 
-    nodes = [statement.tree, *reach(statement, schema).definitions]
+    nodes = [statement.tree, *reach(statement, schema).definitions, *added]
     removed = set()
     commanded: set[str] = set()
     for part in (part for node in nodes for part in node.walk(tree.AstNode)):
@@ -100,7 +105,7 @@ def pad_use(statement: Statement, schema: Schema | None) -> PadUse:
                 is_delete = not set(names).isdisjoint(ROWID_NAMES)  # no other command takes a rowid
                 (removed if is_delete else commanded).add(target.name.folded)
 
-    ranked = _ranked(statement, schema, nodes) & indexes.keys()
+    ranked = _ranked(statement, schema, nodes, added) & indexes.keys()
     if both := removed & ranked:
         raise NotSupportedError(
             f"one statement cannot both rank a search of {min(both)} and remove entries from it: "
@@ -128,7 +133,7 @@ def _subtracts(index: Index) -> bool:
     return index.module == "fts5" and index.is_loose and not is_exact
 
 
-def _ranked(statement: Statement, schema: Schema, nodes: Sequence[tree.AstNode]) -> Set[str]:
+def _ranked(statement: Statement, schema: Schema, nodes: _Nodes, added: _Nodes) -> Set[str]:
     """Return the tables whose totals a statement may read."""
     searched = {table.name.folded for node in nodes for table in node.walk(tree.TableRef)}
     ranked = set()
@@ -140,7 +145,7 @@ def _ranked(statement: Statement, schema: Schema, nodes: Sequence[tree.AstNode])
 
     # The application's tables can have a column of that name, so ask SQLite where possible.
     columns = read_columns(statement, schema, with_triggers=True)
-    if columns is None:
+    if columns is None or any("rank" in names_in(node) for node in added):
         return searched
     return ranked | {table for table, column in columns if column == "rank"}
 

@@ -113,6 +113,10 @@ def _searches(scope: tree.AstNode, schema: Schema) -> Iterator[_Search]:
 
         if table.arguments and table.arguments.items:
             yield _Search(index, index.name, "MATCH", table.arguments.items[0])
+        # If FTS4 lists no columns, it takes those of its content.
+        content = schema.table(fold(index.options["content"]))
+        inherited = [fold(column.name) for column in content.columns] if content else []
+        columns = index.columns or inherited
         has_trigrams = "trigram" in fold(index.options.get("tokenize", ""))
         for column, operator, text in _comparisons(conditions):
             name = column.name.folded
@@ -121,11 +125,11 @@ def _searches(scope: tree.AstNode, schema: Schema) -> Iterator[_Search]:
 
             if name == table.name.folded and operator in ("MATCH", "="):
                 yield _Search(index, name, "MATCH", text)
-            elif name in index.columns and operator == "MATCH":
+            elif name in columns and operator == "MATCH":
                 yield _Search(index, name, operator, text)
-            elif name in index.columns and operator in _USES_INDEX and has_trigrams:
+            elif name in columns and operator in _USES_INDEX and has_trigrams:
                 # A pattern from the same row cannot use the index, and would be checked for each row.
-                if names_in(text).isdisjoint(index.columns) or _is_outside(text, source.qualifier):
+                if names_in(text).isdisjoint(columns) or _is_outside(text, source.qualifier):
                     yield _Search(index, name, operator, text)
 
 

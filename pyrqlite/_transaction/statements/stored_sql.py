@@ -16,8 +16,10 @@ def with_stored_sql(transaction: Transaction, planned: Plan) -> Flow[Plan]:
         log.schema.use(names_reached_by_drop(statement, schema), schema)
 
     definitions = transaction.definitions
-    if log.changes_schema and definitions is not None and definitions.affects(statement):
-        schema = yield from transaction.own_schema()
+    if log.changes_schema and definitions is not None:
+        may_need_pad = statement.verb == "DROP" and definitions.affects_index(statement)
+        if may_need_pad or definitions.affects(statement):
+            schema = yield from transaction.own_schema()
 
     check_unplanned(transaction.session, statement, schema)
     return plan(statement, schema)

@@ -7,7 +7,9 @@ a pad also share a chunk, which is atomic. If it fails, the load repeats its ste
 from collections import defaultdict
 from collections.abc import Sequence
 
+from pyrqlite._plan.determinism.script_definitions import ScriptDefinitions
 from pyrqlite._plan.effects.foreign_key_uses import may_use_foreign_keys
+from pyrqlite._plan.fatal_codes.indexes import indexes_of
 from pyrqlite._plan.fatal_codes.padded_totals import UNPADDED, PadUse, keeping_changes, pad_use
 from pyrqlite._plan.fatal_codes.safe_writes import without_fatal_codes
 from pyrqlite._sql.schema import Schema
@@ -18,25 +20,29 @@ from pyrqlite.admin._sql_files.script_digest import Step
 class IndexGuards:
     """The pads and rewrites that a file's statements need."""
 
-    def __init__(self) -> None:
+    def __init__(self, definitions: ScriptDefinitions) -> None:
+        self._definitions = definitions
         self._uses = defaultdict[int, PadUse](PadUse)  # like the next two, by a statement's `id`
         self._rewritten: dict[int, Schema] = {}
         self._commit_alone: set[int] = set()  # a deferred violation fails only at its own commit
         self._has_pads = False
         self._reads_changes = False
+        keys = (key for table in definitions.stored.tables.values() for key in table.foreign_keys)
+        self._has_deferred_key = any(key.is_deferred for key in keys)
 
     def add(self, statement: Statement, schema: Schema, *, is_current: bool) -> None:
-        """Record a query or write. Unless `schema` is current, the file may have added foreign keys."""
-        use = self._uses[id(statement)] = pad_use(statement, schema)
+        """Record a query or write. `schema` may lack the file's DDL, unless it `is_current`."""
+        is_outdated = not is_current and indexes_of(schema)
+        added = self._definitions.changed_code(statement) if is_outdated else []
+        use = self._uses[id(statement)] = pad_use(statement, schema, added)
         self._has_pads |= bool(use.needed)
         self._reads_changes |= statement.calls_state
         if without_fatal_codes(statement, schema) is not statement:
             self._rewritten[id(statement)] = schema
 
-        keys = (key for table in schema.tables.values() for key in table.foreign_keys)
-        if use.shares and may_use_foreign_keys([statement], schema):
-            if not is_current or any(key.is_deferred for key in keys):
-                self._commit_alone.add(id(statement))
+        may_defer = self._has_deferred_key or self._definitions.has_deferred_key
+        if use.shares and may_defer and may_use_foreign_keys([statement], schema):
+            self._commit_alone.add(id(statement))
 
     def kind(self, step: Step, *, is_in_transaction: bool) -> str | None:
         """Return "padded" or "plain" if a step may share a chunk with others of that kind."""
