@@ -31,11 +31,14 @@ class DumpRowids:
         self._indexed: dict[str, float] = {}  # by index, the rows that would give it its rowids
         self._table = ""  # of the last INSERT, or "" if that lists its rowids
         self._head = b""  # its text before the rows, if they only need counting
-        self._has_view = False  # of a rowid
+        self._views: set[str] = set()
+        self._has_rowid_view = False
 
     def add_view(self, sql: bytes) -> None:
         """Record a CREATE VIEW statement."""
-        self._has_view |= bool(_ROWID.search(sql))
+        self._has_rowid_view |= bool(_ROWID.search(sql))
+        if isinstance(view := parse_once(sql.decode()).tree, tree.CreateView):
+            self._views.add(view.name.folded)
 
     def add_similar(self, sql: bytes) -> bool:
         """Count a statement if it adds one row as the last INSERT did. Return whether it does."""
@@ -69,7 +72,8 @@ class DumpRowids:
         """
         content = fold(options_of(index).get("content", ""))
         key = fold(options_of(index).get("content_rowid", "rowid"))
-        keys = dict.fromkeys(tables if content and self._has_view else (), "rowid")
+        may_show_rowids = content in self._views and self._has_rowid_view
+        keys = dict.fromkeys(tables if may_show_rowids else (), "rowid")
         if content in tables:
             keys = {content: key}
         if not any(self._rows[name] and _is_renumbered(keys[name], tables[name]) for name in keys):

@@ -434,6 +434,14 @@ def test_index_that_hides_its_rowids_is_rebuilt(
         assert found == [(word,)]
 
 
+def test_index_whose_content_is_gone_is_not_rebuilt() -> None:
+    script = indexed_pages(index="fts5(body, content=shown, content_rowid=id)")
+    view = "CREATE VIEW shown AS SELECT rowid AS id, body FROM page;"
+    dump = dump_by("iterdump", "", view + script).replace("CREATE VIEW shown", "CREATE VIEW other")
+
+    assert not any("rebuild" in sql for sql in split_dump(dump))
+
+
 def test_index_without_sizes_stays_if_its_rowids_do() -> None:
     script = indexed_pages(
         "slug INTEGER PRIMARY KEY, body", "fts5(body, content=page, columnsize=0)"
