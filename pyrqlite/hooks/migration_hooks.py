@@ -42,7 +42,7 @@ def last_migration_step(connection: BaseConnection[Any]) -> object:
     transaction = connection._transaction
     if transaction is None or not reflects_on_copy(connection):
         return None
-    return transaction.log.last_ddl
+    return transaction.log.ddl[-1]
 
 
 def describe_tables(

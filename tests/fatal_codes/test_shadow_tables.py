@@ -13,6 +13,7 @@ from alembic.migration import MigrationContext
 
 import pyrqlite
 from pyrqlite._cli import main
+from pyrqlite._plan.fatal_codes.shadow_writes import ShadowTables
 from pyrqlite.admin import check
 from tests.fatal_codes.documents import DOCUMENTS, by_file, by_script, by_transaction, one_by_one
 from tests.support.clients import count_requests, query
@@ -98,6 +99,17 @@ def test_a_known_ordinary_table_costs_no_request(other):
 
     transport = count_requests(other)
     assert requests("doc_data") == requests("log")
+
+
+def test_a_write_after_ddl_does_not_examine_all_earlier_writes(client, monkeypatch):
+    examined = []
+    monkeypatch.setattr(ShadowTables, "add", lambda *arguments: examined.append(arguments))
+
+    client.execute("CREATE TABLE user_data (id INTEGER PRIMARY KEY)")
+    for key in range(50):
+        client.execute("INSERT INTO user_data VALUES (?)", [key])
+
+    assert len(examined) <= 2 * 50
 
 
 def test_check_reports_a_trigger(other, server):
