@@ -5,7 +5,7 @@ in a let-expression. It reads a CTE that holds the arguments only once, and not 
 clause: SQLite copies the CTE for each such use, so nested calls would multiply.
 
 Some functions have no plain SQL equivalent. rqlite's SQLite build lacks math functions, REGEXP and
-hashes, so these require server extensions. On a server that has `tan()`, `COT(angle)` becomes:
+hashes, so an extension or the client computes these (see `client_functions`). `COT(angle)` becomes:
 
 >>> template_of("COT", {"tan"}) % {"expressions": "angle"}
 '(1.0/tan(angle))'
@@ -18,8 +18,7 @@ time zone, and 18 kB for `Sqrt` without the extension.
 """
 
 import math
-import re
-from collections.abc import Container
+from collections.abc import Callable, Container
 from itertools import batched
 from typing import NamedTuple
 
@@ -353,66 +352,38 @@ SUBQUERY_AGGREGATES = frozenset(
 AGGREGATES = SUBQUERY_AGGREGATES | {"ANY_VALUE"}
 MATH = frozenset({*OF_NUMBERS, *_ON_SERVER, "PI", "MOD", "SQRT", "COT", "SIGN", "POWER"})
 RANDOM = frozenset({"RAND", "UUIDV4", "UUIDV7"})
-_EXTENSIONS = {
-    "REGEXP": "regexp",
-    **dict.fromkeys(("MD5", "SHA1", "SHA256", "SHA384", "SHA512"), "crypto"),
-}
 
 
-def is_available(name: str, functions: Container[str]) -> bool:
-    """Return whether the SQL function `name` can be used on a server that has `functions`.
-
-    `name` is either a key of TEMPLATES or "REGEXP".
-    """
-    if name == "REGEXP":
-        return "regexp" in functions
-    return any(_has_all(functions, template) for template in TEMPLATES[name])
+class MissingFunctionError(NotSupportedError):
+    """The client cannot stand in for an SQL function that the server needs."""
 
 
-def missing_extensions(functions: Container[str]) -> dict[str, list[str]]:
-    """Map each missing sqlean extension to the Django functions that require it."""
-    missing: dict[str, list[str]] = {}
-    for name in sorted({"REGEXP", *TEMPLATES} - {"SHA224"}):  # sqlean has no SHA-224
-        if not is_available(name, functions):
-            extension = _EXTENSIONS.get(name, "math")
-            missing.setdefault(extension, []).append(name)
-    return missing
-
-
-def _has_all(functions: Container[str], template: FunctionTemplate) -> bool:
-    return all(need in functions for need in template.needs)
-
-
-def template_of(name: str, functions: Container[str], *, loops: bool = True) -> str:
+def template_of(
+    name: str,
+    functions: Container[str],
+    *,
+    loops: bool = True,
+    is_on_client: Callable[[str], bool] = lambda _: False,
+) -> str:
     """Return the first SQL template for `name` that the server's `functions` support.
 
-    Raises NotSupportedError if no template is usable. If `loops` is false, recursive templates are
-    skipped, so the caller must use `reverse_without_loop` for REVERSE.
+    If there is none, return the first whose functions the client computes, or raise
+    MissingFunctionError. If `loops` is false, recursive templates are skipped, so the caller must
+    use `reverse_without_loop` for REVERSE.
     """
-    for template in TEMPLATES[name]:
-        if _has_all(functions, template) and (loops or not template.has_loop):
-            return template.sql
+    for is_usable in (functions.__contains__, is_on_client):
+        for template in TEMPLATES[name]:
+            if all(map(is_usable, template.needs)) and (loops or not template.has_loop):
+                return template.sql
 
-    needed = [f"{need}()" for template in TEMPLATES[name] for need in template.needs]
-    raise missing_function(name, " or ".join(needed))
+    raise missing_function(name, min(TEMPLATES[name][0].needs))
 
 
-def missing_function(name: str, functions: str) -> NotSupportedError:
-    """Return the error for a function that the server lacks."""
-    if name == "SHA224":
-        extension = "an extension"
-    else:
-        extension = f"an extension such as sqlean's {_EXTENSIONS.get(name, 'math')!r}"
-
-    return NotSupportedError(
-        f"{name} needs the SQL function {functions}, which is missing or incompatible on the "
-        f"server: start every rqlited with -extensions-path and {extension} that provides it. "
+def missing_function(user: str, function: str) -> MissingFunctionError:
+    """Return the error for a `function` that the server lacks, and that `user` needs there."""
+    return MissingFunctionError(
+        f"{user} needs the SQL function {function}(), which is missing or incompatible on the "
+        "server: start every rqlited with -extensions-path and an extension that provides it, such "
+        "as sqlean's 'math', 'crypto' or 'regexp'. "
         'For a cluster in use, follow "Add an extension to a cluster" in the manual'
     )
-
-
-def regexp(pattern: str | None, value: object) -> bool | None:
-    """Evaluate `value REGEXP pattern` on the client, for a server without that function."""
-    if pattern is None or value is None:
-        return None
-    return re.search(pattern, str(value)) is not None

@@ -31,6 +31,7 @@ from pyrqlite._options.sqlite3_arguments import allow_foreign_keys, sqlite3_time
 from pyrqlite._options.values import Secret, is_database_name, suggest
 from pyrqlite._plan.migrations.in_place import Tolerance
 from pyrqlite._plan.migrations.type_changes import conversion_sql
+from pyrqlite._protocol.error_mapping import MATH_FUNCTIONS
 from pyrqlite._runtime.context import set_temporarily
 from pyrqlite._runtime.frames import hides_locals, warn
 from pyrqlite._sql.identifiers import fold
@@ -39,6 +40,7 @@ from pyrqlite._sql.table_clauses import TableClauses, has_custom_order, parse_cl
 
 __all__ = [
     "INTERNAL_PREFIX",
+    "MATH_FUNCTIONS",
     "Attempts",
     "Revision",
     "SchemaObject",

@@ -6,7 +6,7 @@ from django.apps.registry import Apps
 from django.db import models
 
 
-def model(apps: Apps, name: str, **fields: Any) -> Any:
+def model(apps: Apps, name: str, /, **fields: Any) -> Any:
     meta = type("Meta", (), {"app_label": "shop", "apps": apps})
     return type(name, (models.Model,), {"__module__": "shop", "Meta": meta, **fields})
 

@@ -1,6 +1,7 @@
 """The backend detects and uses the functions of an extension loaded into a real rqlited."""
 
 from collections.abc import Iterator
+from hashlib import md5
 from pathlib import Path
 from typing import Any
 
@@ -102,8 +103,7 @@ def test_functions_of_an_extension() -> None:
         assert Customer.objects.filter(name__regex="^ann").update(balance=1) == 2
         assert Customer.objects.filter(name__regex="a$").delete()[0] == 1
     assert Customer.objects.filter(balance=1).get().name == "ann"
-    with pytest.raises(NotSupportedError, match=r"MD5 needs .*crypto_md5.*-extensions-path"):
-        Customer.objects.annotate(hash=MD5("name")).first()
+    assert Customer.objects.values_list(MD5("name")).first() == (md5(b"ann").hexdigest(),)
 
 
 @pytest.mark.usefixtures("shop_with_extension")
@@ -115,11 +115,6 @@ def test_functions_with_another_meaning_are_not_used() -> None:
         Customer.objects.values_list(Log(2, 8)).get()
 
 
-def test_check_names_only_unusable_functions(shop_with_extension: Any) -> None:
-    [message] = [
-        warning.msg
-        for warning in shop_with_extension.validation.check()
-        if warning.id == "rqlite.W002"
-    ]
-    assert "LOG" in message
-    assert "REGEXP" not in message
+def test_raw_sql_keeps_a_function_with_another_meaning(shop_with_extension: Any) -> None:
+    with shop_with_extension.cursor() as cursor:
+        assert cursor.execute("SELECT log(8, 2)").fetchone() == (3,)

@@ -73,11 +73,8 @@ def compile_for_an_open_cursor() -> None:
 @pytest.mark.every_case
 @pytest.mark.parametrize("block", [nullcontext, transaction.atomic])
 @pytest.mark.parametrize("write", [create, bulk_create, update, compile_for_an_open_cursor])
-def test_first_lookup(
-    write: Callable[[], None], block: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_first_lookup(write: Callable[[], None], block: Any) -> None:
     connection.close()
-    monkeypatch.setattr(connection, "needs_regexp", False)
 
     with block():
         write()
