@@ -13,6 +13,7 @@ from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._protocol.spool import Spool
 from pyrqlite._runtime.logging import in_listener, logger
 from pyrqlite._sql.in_lists import parse_padded
+from pyrqlite._sql.statement_text import normalize
 from pyrqlite._transport.sans_io import Flow, Response, Send, SendAll, SendResult, Sleep
 from pyrqlite.errors import Error, SerializationError
 from pyrqlite.events import Call, SentRequest, listeners, running_call
@@ -52,6 +53,7 @@ def observed[T](flow: Flow[T], nodes: NodePool) -> Flow[T]:
         if call.statement is not None or call.requests or call.commits or call.lock_seconds:
             call.leader_changes = nodes.take_leader_changes()
             call.operation = _operation(call)
+            call.normalized = normalize(call.statement or call.operation)
             _report(call)
 
 

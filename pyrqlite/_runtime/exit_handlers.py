@@ -2,7 +2,9 @@
 
 import atexit
 import os
+import signal
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache
 
 at_exit: list[Callable[[], None]] = []  # the last one runs first
@@ -26,6 +28,21 @@ class _AfterAllHandlers:
 def register_in(process: int) -> None:
     """Register the cleanup once. A child of `multiprocessing` drops the handlers it inherits."""
     atexit.register(_AfterAllHandlers())
+
+
+def before_sigterm(callback: Callable[[], None]) -> None:
+    """Run `callback` before SIGTERM ends the process, which skips all `atexit` handlers."""
+
+    def handle(*_: object) -> None:
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        try:
+            callback()
+        finally:
+            signal.raise_signal(signal.SIGTERM)
+
+    if signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
+        with suppress(ValueError):  # only the main thread can set a handler
+            signal.signal(signal.SIGTERM, handle)
 
 
 register_in(os.getpid())

@@ -1,15 +1,20 @@
-"""Examine and complete the text of a single statement, for SQL files and dumps."""
+"""Examine and complete the text of a single statement, for SQL files, dumps and profiles."""
 
 import re
 from contextlib import closing
 
+from pyrqlite._runtime.cache import sized_cache
 from pyrqlite._sql.statement import Statement, parse_once
-from pyrqlite._sql.tokenizer import TokenKind
+from pyrqlite._sql.tokenizer import TokenKind, significant
 
 SYNTAX_ERRORS = ("near ", "unrecognized token", "incomplete input", "all VALUES must have")
 _MAY_TAKE_EFFECT = re.compile("PRAGMA|EXPLAIN", re.IGNORECASE)
 # SQLite looks a few tokens ahead, so an error this close to a cut may be due to the cut.
 _CUT_MARGIN = 100
+_MAX_NORMALIZED = 20_000  # characters; a script can have many megabytes
+# A string that is cut, or was never closed, is an illegal token.
+_VALUES = (TokenKind.STRING, TokenKind.BLOB, TokenKind.NUMBER, TokenKind.ILLEGAL)
+_LIST = re.compile(r"\?(?:(?:, ?|\), ?\()\?)++")
 
 
 def syntax_error(sql: str, *, is_cut: bool = False) -> str | None:
@@ -80,3 +85,24 @@ def with_if_not_exists(sql: str) -> str:
     'CREATE TABLE IF NOT EXISTS t (a)'
     """
     return "CREATE TABLE IF NOT EXISTS" + sql.removeprefix("CREATE TABLE")
+
+
+@sized_cache
+def normalize(sql: str) -> str:
+    """Replace literals with placeholders, shorten lists, and drop comments and savepoint names.
+
+    >>> normalize("SELECT a  FROM t WHERE b = 'secret' AND c IN (1, 2, 3) -- for Ann")
+    'SELECT a FROM t WHERE b = ? AND c IN (?, ...)'
+    """
+    tokens = significant(sql[:_MAX_NORMALIZED])
+    if tokens and tokens[0].keyword in ("SAVEPOINT", "RELEASE", "ROLLBACK"):
+        return tokens[0].keyword  # frameworks generate a new name each time
+
+    parts: list[str] = []
+    end = 0
+    for token in tokens:
+        if parts and token.start > end:
+            parts.append(" ")
+        parts.append("?" if token.kind in _VALUES else token.text)
+        end = token.end
+    return _LIST.sub("?, ...", "".join(parts))

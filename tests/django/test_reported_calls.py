@@ -6,12 +6,14 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
+from asgiref.sync import async_to_sync, sync_to_async
 from django.db import models, transaction
 from django.test.utils import isolate_apps
 from django.utils import timezone
 
 from pyrqlite import events
 from tests.support.django_project.shop.models import Customer
+from tests.support.profiles import counted
 
 # Subclasses come before their bases.
 SAMPLES = {
@@ -110,3 +112,22 @@ def test_lock_wait_is_logged(shop: Any, caplog: pytest.LogCaptureFixture) -> Non
         events.listeners.remove(listener)
     [message] = (message for message in caplog.messages if "s waiting for a lock" in message)
     assert message.startswith("LOCK took ")
+
+
+def test_profile_of_an_asynchronous_view(shop: Any) -> None:
+    @transaction.atomic
+    def add(name: str) -> None:
+        with transaction.atomic():
+            Customer.objects.create(name=name)
+
+    async def view() -> events.Profile:
+        with events.profile() as report:
+            for number in range(3):
+                await sync_to_async(add)(f"secret {number}")
+        return report
+
+    report = async_to_sync(view)()
+
+    found = {statement.split()[0]: calls for statement, calls in counted(report).items()}
+    assert found == dict.fromkeys(["BEGIN", "SAVEPOINT", "LOCK", "INSERT", "RELEASE", "COMMIT"], 3)
+    assert "secret" not in str(report)

@@ -1,9 +1,9 @@
 """The example in "What a transaction costs" finds the dry runs of an application."""
 
+import re
 import subprocess
 import sys
 
-from tests.docs.examples import blocks
 from tests.docs.page_lists import ROOT
 from tests.support.servers import RunningServer
 
@@ -19,19 +19,27 @@ connection.executescript('''
     CREATE VIRTUAL TABLE search USING fts5(body);
     CREATE TRIGGER indexed AFTER INSERT ON note BEGIN INSERT INTO search VALUES (new.body); END;
 ''')
-for number in range(50):
-    connection.execute("INSERT INTO note (body) VALUES (?)", [f"note {number}"])
-    connection.execute("SELECT count(*) FROM search WHERE search MATCH ?", ["note"])
-connection.rollback()
-connection.close()
+
+def slow_page():
+    for number in range(50):
+        connection.execute("INSERT INTO note (body) VALUES (?)", [f"note {number}"])
+        connection.execute("SELECT count(*) FROM search WHERE search MATCH ?", ["note"])
+    connection.commit()
+
 """
 
 
-def test_report_is_as_shown(server: RunningServer) -> None:
-    [example] = blocks(PAGE)
-    shown = PAGE.read_text(encoding="utf-8").partition("```text\n")[2].partition("```")[0]
+def without_measurements(report: str) -> set[str]:
+    """Return the lines without their times and requests, which vary and determine the order."""
+    return {re.sub(r" +\d+\.\d+( +\d+ (?= ))?", "", line) for line in report.splitlines()}
 
-    command = [sys.executable, "-c", example + APPLICATION, server.url]
+
+def test_report_is_as_shown(server: RunningServer) -> None:
+    text = PAGE.read_text(encoding="utf-8")
+    example = text.partition("```py\n")[2].partition("```")[0]
+    shown = text.partition("```text\n")[2].partition("```")[0]
+
+    command = [sys.executable, "-c", APPLICATION + example, server.url]
     printed = subprocess.check_output(command, text=True, cwd=ROOT)
 
-    assert printed == shown
+    assert without_measurements(printed) == without_measurements(shown)

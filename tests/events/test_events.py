@@ -6,6 +6,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import events
+from pyrqlite._runtime.logging import emit_pending_records
 from pyrqlite.events import Call
 from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer
@@ -87,3 +88,18 @@ def test_slow_calls(sql: bool, is_shown: bool, caplog: pytest.LogCaptureFixture)
     (record,) = (entry for entry in caplog.records if entry.levelno == logging.WARNING)
     assert record.getMessage().startswith("SELECT took 0.")
     assert ("secret" in record.getMessage()) == is_shown
+
+
+def test_slow_call_names_retries_and_leader_changes(caplog: pytest.LogCaptureFixture) -> None:
+    log = events.log_slow_calls(1)
+    events.listeners.remove(log)
+    log(Call(0, seconds=2, retries=3))
+    log(Call(0, seconds=2, leader_changes=1))
+    log(Call(0, seconds=2))
+    emit_pending_records()
+
+    assert caplog.messages == [
+        "a call took 2.000 s on this machine: 0 requests, 0 conflicts, 3 retries, 0 leader changes",
+        "a call took 2.000 s on this machine: 0 requests, 0 conflicts, 0 retries, 1 leader changes",
+        "a call took 2.000 s on this machine: 0 requests, 0 conflicts",
+    ]

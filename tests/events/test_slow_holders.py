@@ -11,6 +11,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 import pyrqlite
 from pyrqlite._database.state import lock_queue
+from pyrqlite.events import Call
 from tests.support.log_handlers import Writer
 from tests.support.servers import RunningServer
 
@@ -101,6 +102,32 @@ def test_warning_explains_escalation(
         holder.rollback()
 
     assert ("after ten row locks" in caplog.messages[-1]) == (begin == "BEGIN")
+
+
+@pytest.mark.parametrize("begin", ["BEGIN", "BEGIN IMMEDIATE"])
+def test_work_of_the_transaction_is_counted(
+    server: RunningServer,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    calls: list[Call],
+    begin: str,
+) -> None:
+    with closing(pyrqlite.connect(server.url, isolation_level="DEFERRED")) as holder:
+        holder.executescript("CREATE VIRTUAL TABLE log USING fts5(line)")
+        for _ in range(2):  # each transaction starts at zero
+            calls.clear()
+            holder.execute(begin)
+            holder.execute(INSERT, ["word"])
+            for _ in range(3):
+                holder.execute("SELECT * FROM log WHERE log MATCH 'word'")
+            requests = sum(len(call.requests) for call in calls)
+            dry_runs = sum(len(call.dry_runs) for call in calls)
+            with monkeypatch.context() as patch:
+                patch.setattr(lock_queue, "SLOW_SECONDS", 0)
+                holder.rollback()
+
+    assert dry_runs >= 3
+    assert f"It ran 4 statements ({requests} requests, {dry_runs} dry runs)." in caplog.messages[-1]
 
 
 def test_long_statement_is_shortened(
