@@ -11,6 +11,8 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Table
 
+type ColumnSet = frozenset[tuple[str, str]]  # folded (table, column) pairs
+
 LARGE_BYTES = 8192
 # Random, so that no stored value is equal. The text is valid JSON, and never converts to a number.
 _TEXT = f'"{os.urandom(8).hex()}"'
@@ -18,8 +20,8 @@ _BLOB = os.urandom(8)
 STAND_INS = (_TEXT, _BLOB)
 
 
-def omittable_columns(table: Table) -> frozenset[str]:
-    """Return the folded names of the columns that no key, index, CHECK or generated column uses."""
+def omittable_columns(table: Table) -> set[tuple[str, str]]:
+    """Return the table's columns that no key, index, CHECK or generated column uses."""
     used = {fold(column.name) for column in table.primary_key}
     used.update(*map(table.depends_on, table.indexes))
     used.update(*(key.columns for key in table.foreign_keys))
@@ -28,7 +30,8 @@ def omittable_columns(table: Table) -> frozenset[str]:
         if table.strict or not _accepts_any_json(check):
             used |= names_in(check)
 
-    return frozenset(fold(column.name) for column in table.insertable) - used
+    names = {fold(column.name) for column in table.insertable} - used
+    return {(fold(table.name), name) for name in names}
 
 
 def with_stand_in(table: Table, name: str, value: str) -> str:
