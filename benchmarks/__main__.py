@@ -8,6 +8,7 @@ from benchmarks.cold import compare as cold
 from benchmarks.jobs import compare as jobs
 from benchmarks.latency import compare as latency
 from benchmarks.maintenance import compare as maintenance
+from benchmarks.operations import compare as operations
 from benchmarks.postgres import compare
 from benchmarks.regions import compare as regions
 from benchmarks.replica import compare as replica
@@ -17,6 +18,7 @@ BENCHMARKS = {
     "scale": scale,
     "everyday": everyday,
     "postgres": compare,
+    "operations": operations,
     "imports": imports,
     "sql_dump": sql_dump,
     "jobs": jobs,

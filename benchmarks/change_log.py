@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pyrqlite
 from benchmarks.ratios import times_faster
+from benchmarks.servers import cpu_seconds
 from pyrqlite.local_cluster import find_rqlited
 from tests.support.rqlited import NodeOptions, running_node
 
@@ -24,12 +25,6 @@ WRITES: dict[str, Callable[[pyrqlite.Connection], object]] = {
     "executemany of 5,000 rows": lambda connection: connection.executemany(INSERT, zip(MANY)),
     "an UPDATE of 5,000 rows": lambda connection: connection.execute(UPDATE),
 }
-
-
-def cpu_seconds(pid: int) -> float:
-    """Return a process's CPU time in seconds, or 0 on systems other than Linux."""
-    threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
-    return sum(int(thread.read_text().split()[0]) for thread in threads) / 1e9
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

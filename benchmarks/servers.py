@@ -3,9 +3,11 @@
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+
+import psutil
 
 from pyrqlite.local_cluster import find_rqlited, how_to_install
 from tests.support.plain_http import send_once
@@ -75,6 +77,20 @@ def require_both_servers() -> tuple[Path, Path]:
     if programs is None:
         sys.exit("This benchmark needs PostgreSQL.")
     return binary, programs
+
+
+def cpu_seconds(pid: int) -> float:
+    """Return the CPU time of a process and its children, or almost 0 on systems other than Linux."""
+    process = psutil.Process(pid)
+    ended = process.cpu_times()
+    seconds = ended.children_user + ended.children_system
+
+    # Unlike `cpu_times`, the scheduler's statistics are not rounded to 10 ms.
+    for running in [process, *process.children()]:
+        for thread in Path(f"/proc/{running.pid}/task").glob("*/schedstat"):
+            with suppress(FileNotFoundError, ProcessLookupError):  # it has just ended
+                seconds += int(thread.read_text().split()[0]) / 1e9
+    return seconds
 
 
 def url_of(cluster: RqlitedCluster) -> str:

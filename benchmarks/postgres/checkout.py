@@ -1,13 +1,15 @@
 """Choose the checkout from which a child process imports the driver."""
 
 import sys
+from importlib import import_module
 from pathlib import Path
 
 
-def import_driver(tree: Path) -> None:
-    """Import pyrqlite from the checkout at `tree`. Call this first in a new process."""
+def import_driver(tree: Path, *packages: str) -> None:
+    """Import pyrqlite and `packages` from the checkout at `tree`. Call this first in a new process."""
     sys.path.insert(0, str(tree))
-    import pyrqlite
-
+    modules = [import_module(name) for name in ("pyrqlite", *packages)]
     sys.path.remove(str(tree))  # its benchmarks and tests must not replace ours
-    assert Path(pyrqlite.__file__).is_relative_to(tree), "another driver was imported too early"
+
+    for module in modules:
+        assert Path(module.__file__).is_relative_to(tree), "another driver was imported too early"

@@ -18,8 +18,7 @@ import psycopg
 from benchmarks.replica.proxy import with_latency
 
 _HOST = "127.0.0.1"
-_STANDBYS = 2
-_HAS_QUORUM = f"SELECT count(*) = {_STANDBYS} FROM pg_stat_replication WHERE sync_state = 'quorum'"
+_HAS_QUORUM = "SELECT count(*) = {} FROM pg_stat_replication WHERE sync_state = 'quorum'"
 
 
 def find_programs() -> Path | None:
@@ -33,9 +32,10 @@ def find_programs() -> Path | None:
 
 @contextmanager
 def postgres(programs: Path, delays: Sequence[float] = (0, 0)) -> Iterator[str]:
-    """Start the three servers, and yield the URL of the primary.
+    """Start the servers, and yield the URL of the primary.
 
-    `delays` holds the round trip time between each standby and the primary, in seconds.
+    `delays` holds the round trip time between each standby and the primary, in seconds. If it is
+    empty, the primary runs alone.
     """
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="postgres-")))
@@ -53,9 +53,10 @@ def postgres(programs: Path, delays: Sequence[float] = (0, 0)) -> Iterator[str]:
                 f"--port={port}",
                 f"--listen_addresses={_HOST}",
                 "--unix_socket_directories=",
-                "--synchronous_standby_names=ANY 1 (*)",
                 "--log_min_messages=panic",
             ]
+            if delays:
+                settings.append("--synchronous_standby_names=ANY 1 (*)")
             process = subprocess.Popen([programs / "postgres", f"-D{port}", *settings], **options)
             stack.enter_context(process)
             stack.callback(process.send_signal, signal.SIGQUIT)
@@ -67,7 +68,7 @@ def postgres(programs: Path, delays: Sequence[float] = (0, 0)) -> Iterator[str]:
         for delay in delays:
             source = stack.enter_context(with_latency(primary, delay)) if delay else primary
             start("pg_basebackup", "-d", source, "--write-recovery-conf", "--checkpoint=fast")
-        _wait_until(primary, _HAS_QUORUM)
+        _wait_until(primary, _HAS_QUORUM.format(len(delays)))
         yield primary
 
 

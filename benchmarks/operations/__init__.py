@@ -1,0 +1,1 @@
+"""About a hundred everyday operations, with a module for each interface."""

@@ -1,0 +1,1 @@
+"""The Django application on which the operations run."""
