@@ -1,7 +1,8 @@
 """Bind the literals of `INSERT ... VALUES`, so that INSERTs with different values share one plan.
 
 A file of INSERTs, or a program that formats values into its SQL, has a new text for each row.
-Parsing and planning a text takes about eight times as long as running it.
+Parsing and planning a text takes about eight times as long as running it. A script also shares the
+plans of UPDATE and DELETE, with `bind_repeated`.
 
     rule                                            without it
     bind only whole values of a VALUES row, and     a string, a comment or a result column's name
@@ -28,23 +29,24 @@ MAX_AS_WRITTEN = 32
 # A longer statement could exceed SQLite's limit on placeholders, or take much memory to copy.
 _MAX_LENGTH = 16_384
 _HEAD = re.compile(r"\s*(?:INSERT|REPLACE)\s[^;?]*?\bVALUES\b", re.IGNORECASE | re.ASCII)
-_VALUE = re.compile(
-    r"""
-    (?P<before> [(,][ \t\r\n]*+ )
+_LITERAL = r"""
     (?: (?P<string>  '[^']*+(?:''[^']*+)*+' )
       | (?P<integer> -?[0-9]{1,18} )
       | (?P<real>    -?[0-9]{1,18}\.[0-9]{1,24}(?:e[-+]?[0-9]{1,2})? )
       | x'(?P<blob>  (?:[0-9a-f]{2})*+ )'
       | NULL
-    ) (?=[ \t\r\n]*+[,)])
-    | \w[ ]*+\( (?:[^()']++|'[^']*+')*+ \)  # a function call, whose arguments stay
-    """,
-    re.VERBOSE | re.IGNORECASE | re.ASCII,
+    )
+"""
+_CALL = r"\w[ ]*+\((?:[^()']++|'[^']*+')*+\)"  # a function call, whose arguments stay
+_FLAGS = re.VERBOSE | re.IGNORECASE | re.ASCII
+_VALUE = re.compile(
+    rf"(?P<before>[(,][ \t\r\n]*+) {_LITERAL} (?=[ \t\r\n]*+[,)]) | {_CALL}", _FLAGS
 )
+_OPERAND = re.compile(rf"(?P<before>[-+*|<=>][ ]*+) {_LITERAL} (?=[\s,)]|\Z) | {_CALL}", _FLAGS)
 
 
 class BoundLiterals(NamedTuple):
-    """An INSERT with placeholders, and the literals that they replace."""
+    """A write with placeholders, and the literals that they replace."""
 
     statement: Statement
     values: list[Value]
@@ -70,6 +72,32 @@ def bind_literals(sql: str, as_written: set[str] | None = None) -> BoundLiterals
             return None
 
     check_text(sql)
+    text, values = _with_placeholders(sql, head.end(), _VALUE)
+    return _verified(text, values)
+
+
+def bind_repeated(write: Statement, forms: set[str]) -> BoundLiterals | None:
+    """Bind a write's literals if it differs only in them from one of `forms`, to which it is added.
+
+    >>> forms = set()
+    >>> bind_repeated(parse("UPDATE t SET a = a || 'x' WHERE id = 1"), forms)
+    >>> bind_repeated(parse("UPDATE t SET a = a || 'y' WHERE id = 2"), forms).statement.text
+    'UPDATE t SET a = a || ? WHERE id = ?'
+    """
+    if not write.is_dml or len(write.text) > _MAX_LENGTH:
+        return None
+
+    if head := _HEAD.match(write.text):
+        text, values = _with_placeholders(write.text, head.end(), _VALUE)
+    else:
+        text, values = _with_placeholders(write.text, 0, _OPERAND)
+    if text in forms:
+        return _verified(text, values)
+    forms.add(text)
+    return None
+
+
+def _with_placeholders(sql: str, start: int, pattern: re.Pattern[str]) -> tuple[str, list[Value]]:
     values: list[Value] = []
 
     def replace(match: re.Match[str]) -> str:
@@ -88,7 +116,10 @@ def bind_literals(sql: str, as_written: set[str] | None = None) -> BoundLiterals
                 return match[0]
         return f"{match['before']}?"
 
-    text = head[0] + _VALUE.sub(replace, sql[head.end() :])
+    return sql[:start] + pattern.sub(replace, sql[start:]), values
+
+
+def _verified(text: str, values: list[Value]) -> BoundLiterals | None:
     if not values or text.count("?") != len(values):
         return None
 
@@ -98,11 +129,14 @@ def bind_literals(sql: str, as_written: set[str] | None = None) -> BoundLiterals
 
 @sized_cache
 def _with_bound_cells(text: str) -> Statement | None:
-    """Parse an INSERT. Return None unless each `?` in its text is a whole value of a VALUES row."""
+    """Parse a write. Return None unless each `?` is a placeholder, and in an INSERT a whole value."""
     try:
         statement = parse(text)
     except ProgrammingError:  # the original text decides whether this is an error
         return None
+
+    if isinstance(statement.tree, tree.Update | tree.Delete):
+        return statement if statement.placeholders.count == text.count("?") else None
 
     insert = statement.tree
     if not isinstance(insert, tree.Insert) or statement.placeholders.has_names:
