@@ -5,10 +5,9 @@ from itertools import takewhile
 
 from pyrqlite._database.state.call_options import CallOptions
 from pyrqlite._engine.engine_session import EngineSession
-from pyrqlite._engine.partial_script import run_parts
 from pyrqlite._engine.pragmas.deferred_foreign_keys import take_deferral
 from pyrqlite._engine.pragmas.foreign_keys_pragma import configure_foreign_keys
-from pyrqlite._engine.script.executescript import run_statements
+from pyrqlite._engine.script.executescript import run_parts, run_statements
 from pyrqlite._engine.script.script_inserts import run_next
 from pyrqlite._engine.script_position import ScriptPosition
 from pyrqlite._engine.transaction_control import check_no_block, commit_open

@@ -16,7 +16,8 @@ from typing import Any
 
 from pyrqlite._database.state.call_options import CallOptions
 from pyrqlite._engine.engine_session import EngineSession
-from pyrqlite._engine.partial_script import run_parts, run_singly
+from pyrqlite._engine.partial_script import run_singly
+from pyrqlite._engine.script.executescript import run_parts
 from pyrqlite._engine.script_position import ScriptPosition
 from pyrqlite._facade.authorizer import StatementChecks
 from pyrqlite._facade.interrupts import ProgressMonitor
@@ -62,7 +63,7 @@ def run_checked(
     if (yield from passing_until(count)) == count:
         yield from monitor.watch(run_parts(session, progress, count, options))
     else:
-        yield from run_singly(session, progress, run_one, run_some)
+        yield from run_singly(session, progress, count, run_one, run_some)
 
 
 def _runs_alone(statement: Statement, checks: StatementChecks) -> bool:

@@ -14,6 +14,8 @@ plans of UPDATE and DELETE, with `bind_repeated`.
 """
 
 import re
+from collections import Counter
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from pyrqlite._runtime.cache import sized_cache
@@ -61,8 +63,7 @@ def bind_literals(sql: str, as_written: set[str] | None = None) -> BoundLiterals
     >>> statement.text, values
     ('INSERT INTO t VALUES (?, ?, ?, ?, hex(7))', [-1, "it's", 2.5, None])
     """
-    head = _HEAD.match(sql) if len(sql) <= _MAX_LENGTH else None
-    if head is None:
+    if len(sql) > _MAX_LENGTH or not _HEAD.match(sql):
         return None
 
     if as_written is not None:
@@ -72,32 +73,31 @@ def bind_literals(sql: str, as_written: set[str] | None = None) -> BoundLiterals
             return None
 
     check_text(sql)
-    text, values = _with_placeholders(sql, head.end(), _VALUE)
-    return _verified(text, values)
+    return _verified(*_with_placeholders(sql))
 
 
-def bind_repeated(write: Statement, forms: set[str]) -> BoundLiterals | None:
-    """Bind a write's literals if it differs only in them from one of `forms`, to which it is added.
+def bind_repeated(statements: Sequence[Statement]) -> list[BoundLiterals]:
+    """Bind the literals of the writes that differ only in them. Other statements get no values.
 
-    >>> forms = set()
-    >>> bind_repeated(parse("UPDATE t SET a = a || 'x' WHERE id = 1"), forms)
-    >>> bind_repeated(parse("UPDATE t SET a = a || 'y' WHERE id = 2"), forms).statement.text
-    'UPDATE t SET a = a || ? WHERE id = ?'
+    >>> script = [parse(f"UPDATE t SET a = a || 'x' WHERE id = {key}") for key in (1, 2)]
+    >>> statement, values = bind_repeated(script)[1]
+    >>> statement.text, values
+    ('UPDATE t SET a = a || ? WHERE id = ?', ['x', 2])
     """
-    if not write.is_dml or len(write.text) > _MAX_LENGTH:
-        return None
+    forms = [_with_placeholders(item.text if item.is_dml else "") for item in statements]
+    counts = Counter(text for text, _ in forms)
 
-    if head := _HEAD.match(write.text):
-        text, values = _with_placeholders(write.text, head.end(), _VALUE)
-    else:
-        text, values = _with_placeholders(write.text, 0, _OPERAND)
-    if text in forms:
-        return _verified(text, values)
-    forms.add(text)
-    return None
+    bound = []
+    for statement, (text, values) in zip(statements, forms, strict=True):
+        shared = _verified(text, values) if counts[text] > 1 else None
+        bound.append(shared or BoundLiterals(statement, []))
+    return bound
 
 
-def _with_placeholders(sql: str, start: int, pattern: re.Pattern[str]) -> tuple[str, list[Value]]:
+def _with_placeholders(sql: str) -> tuple[str, list[Value]]:
+    """Replace an INSERT's whole values, or another write's operands. `_verified` must follow."""
+    if len(sql) > _MAX_LENGTH:
+        return sql, []
     values: list[Value] = []
 
     def replace(match: re.Match[str]) -> str:
@@ -116,7 +116,9 @@ def _with_placeholders(sql: str, start: int, pattern: re.Pattern[str]) -> tuple[
                 return match[0]
         return f"{match['before']}?"
 
-    return sql[:start] + pattern.sub(replace, sql[start:]), values
+    if head := _HEAD.match(sql):
+        return head[0] + _VALUE.sub(replace, sql[head.end() :]), values
+    return _OPERAND.sub(replace, sql), values
 
 
 def _verified(text: str, values: list[Value]) -> BoundLiterals | None:

@@ -1,163 +1,317 @@
-"""Statements share a plan across IN list lengths and comments, and still give SQLite's results."""
+"""Writes that share a plan have SQLite's results: rows with expressions, upserts, and scripts."""
 
-import re
+import random
 import sqlite3
 from contextlib import closing
-from typing import Any
 
 import pytest
 
 import pyrqlite
 import pyrqlite.sqlite3
-from pyrqlite import events
-from pyrqlite._sql.in_lists import pad_lists, parse_padded
-from pyrqlite._sql.statement import parse
+from pyrqlite._plan import plan as plan_module
+from pyrqlite._sql import statement as statement_module
+from tests.support import io_modes
+from tests.support.simulated_processes import as_process
 
-SCHEMA = """
-CREATE TABLE book (id INTEGER PRIMARY KEY, pages INT CHECK (pages >= 0), sequel INT REFERENCES book);
-WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 90)
-INSERT INTO book SELECT i, i, nullif(i - 1, 0) FROM n;
-"""
-MARKS, KEYS = ", ".join("?" * 33), list(range(1, 34))
-STATEMENTS: list[tuple[str, list[Any]]] = [
-    (f"SELECT id FROM book WHERE id IN ({MARKS}) LIMIT ? /* trace */", [*KEYS, 40]),
-    (
-        f"SELECT id FROM book WHERE id IN ({MARKS}) AND pages + ? NOT IN ({MARKS})",
-        [*KEYS, 5, *KEYS],
-    ),
-    (f"SELECT id FROM book WHERE id NOT IN ({MARKS})", [*KEYS[1:], None]),
-    (f"SELECT * FROM (SELECT id in ({MARKS}) FROM book)", KEYS),
-    (f"SELECT ' IN ({MARKS})' AS a, ?34 AS b", [*KEYS, 7]),
-    (f"SELECT min({MARKS}) AS a", KEYS),
-    (f"SELECT name FROM sqlite_master WHERE name IN ({MARKS})", [*KEYS[1:], "book"]),
-    (f"SELECT id FROM book WHERE id IN ({MARKS})", KEYS[1:]),
-    (f"UPDATE book SET pages = pages + ? WHERE id IN ({MARKS})", [1, *KEYS]),
-    (f"UPDATE book SET pages = -1 WHERE id IN ({MARKS})", KEYS),
-    (f"DELETE FROM book WHERE id IN ({MARKS})", KEYS),
-    (f"DELETE FROM book WHERE id NOT IN ({MARKS}) RETURNING id", KEYS),
-    ("SELECT * FROM book", []),
+UUID = "(lower(hex(randomblob(6)) || substr('89ab', 1 + (random() & 3), 1)))"
+NOW = "(strftime('%Y-%m-%d %H:%M:%f', 'NOW'))"
+STAMPS = f"token UNIQUE DEFAULT {UUID}, at DEFAULT {NOW}"
+TABLES = [
+    f"(id INTEGER PRIMARY KEY, a UNIQUE, b REFERENCES parent, {STAMPS})",
+    f"(id INTEGER PRIMARY KEY AUTOINCREMENT, a UNIQUE, b NOT NULL, {STAMPS})",
+    f"(a TEXT PRIMARY KEY, b CHECK (b < 900), {STAMPS})",
+    f"(a, b, {STAMPS}, PRIMARY KEY (a)) WITHOUT ROWID",
+    f"(a INTEGER PRIMARY KEY, b REFERENCES t, {STAMPS})",
+    "(id INTEGER PRIMARY KEY, a UNIQUE, b, token DEFAULT (random()), at DEFAULT (CAST(unixepoch() AS TEXT)))",
+]
+ROWS = [
+    "(?, ?)",
+    "(?, ?)",
+    "(abs(?), CAST(? AS INTEGER))",
+    "(?, ? + length(hex(randomblob(4))) + (random() & 0))",
+    "(?, length(CURRENT_TIMESTAMP) + ?)",
+    "(?, length(date(2460000 + ?)))",
+    "(?, (SELECT count(*) + ? FROM t))",
+    "(?, length('), (' || ?))",
+    "(?, ? = 1)",
+]
+FORMS = [
+    ("INSERT", ""),
+    ("INSERT OR IGNORE", ""),
+    ("REPLACE", ""),
+    ("INSERT", "ON CONFLICT DO NOTHING"),
+    ("INSERT", "ON CONFLICT (a) DO UPDATE SET b = excluded.b + t.b, at = CURRENT_TIMESTAMP"),
+    ("INSERT", "ON CONFLICT (a) DO UPDATE SET b = 2 WHERE t.a > 5"),
+]
+ROUNDS = 25
+
+
+@pytest.fixture(params=["sync", "asyncio", "sqlite3"])
+def db(request, url):
+    connect = {
+        "sync": pyrqlite.connect,
+        "asyncio": io_modes.connect,
+        "sqlite3": pyrqlite.sqlite3.connect,
+    }[request.param]
+    with closing(connect(url, autocommit=True)) as connection:
+        yield connection
+
+
+@pytest.fixture
+def oracle():
+    with closing(sqlite3.connect(":memory:", autocommit=True)) as connection:
+        yield connection
+
+
+def create(db, table, *, has_keys=False):
+    db.execute("PRAGMA foreign_keys = OFF")
+    db.executescript(
+        "CREATE TABLE IF NOT EXISTS parent(id INTEGER PRIMARY KEY);"
+        "REPLACE INTO parent VALUES (1), (2), (9), (10), (20);"
+        f"DROP TABLE IF EXISTS t; CREATE TABLE t{table}; INSERT INTO t(a, b) VALUES (1, 1), (7, 1)"
+    )
+    db.execute(f"PRAGMA foreign_keys = {has_keys}")
+
+
+def many(row, count):
+    return ", ".join([row] * count)
+
+
+def observe(db, sql, values, *, begins, has_rowid):
+    if begins:
+        db.execute("BEGIN")
+    try:
+        cursor = db.execute(sql, values)
+        returned = cursor.fetchall() if "RETURNING" in sql else []
+        seen = [[row[:2] for row in returned], cursor.rowcount]
+        seen += db.execute("SELECT changes()").fetchall()
+        # In autocommit mode, the last rowid is refused after an upsert with RETURNING.
+        if has_rowid and not ("DO UPDATE" in sql and "RETURNING" in sql):
+            seen += db.execute("SELECT a FROM t WHERE rowid = last_insert_rowid()").fetchall()
+    except (sqlite3.IntegrityError, pyrqlite.IntegrityError) as error:
+        returned = []
+        seen = [str(error)]
+    if begins:
+        db.execute("COMMIT")
+
+    stored = db.execute("SELECT a, b, token, at FROM t ORDER BY a").fetchall()
+    assert len({row[2] for row in stored}) == len(stored)
+    assert all(row[3] for row in stored)
+    assert {row[0]: row for row in returned}.items() <= {row[0]: row for row in stored}.items()
+    return [*seen, [row[:2] for row in stored]]
+
+
+def compare_inserts(db, oracle, seed):
+    draw = random.Random(seed)
+    for _ in range(ROUNDS):
+        table = draw.choice(TABLES)
+        verb, clause = draw.choice(FORMS)
+        count = draw.choice([1, 40, 40, 45])
+        keys = draw.choice([range(10, 10 + count), draw.choices(range(1, 30), k=count)])
+        others = draw.choice([[1], [1, 2], [1] * 30 + [999, None]])
+        values = [value for key in keys for value in (key, draw.choice(others))]
+        returning = draw.choice(["", "RETURNING a, b, token, at"])
+        sql = f"{verb} INTO t(a, b) VALUES {many(draw.choice(ROWS), count)} {clause} {returning}"
+        begins = draw.random() < 0.5
+        has_keys = draw.random() < 0.5
+
+        seen = []
+        for connection in (db, oracle):
+            create(connection, table, has_keys=has_keys)
+            has_rowid = "WITHOUT" not in table
+            seen.append(observe(connection, sql, values, begins=begins, has_rowid=has_rowid))
+        assert seen[0] == seen[1], (table, sql, begins, has_keys)
+
+
+@pytest.mark.every_case
+@pytest.mark.filterwarnings("ignore::pyrqlite.PerformanceWarning")
+def test_inserts_match_sqlite(db, oracle):
+    compare_inserts(db, oracle, type(db).__module__)
+
+
+@pytest.mark.filterwarnings("ignore::pyrqlite.PerformanceWarning")
+def test_inserts_match_sqlite_with_the_fk_flag(fk_server, io_mode, oracle):
+    with closing(io_mode.connect(fk_server, autocommit=True)) as db:
+        compare_inserts(db, oracle, io_mode.name)
+
+
+@pytest.fixture
+def parsed(monkeypatch):
+    """The SQL that the driver has tokenized."""
+    texts = []
+    significant = statement_module.significant
+    monkeypatch.setattr(
+        statement_module, "significant", lambda sql: texts.append(sql) or significant(sql)
+    )
+    return texts
+
+
+@pytest.fixture
+def planned(monkeypatch):
+    """The statements whose determinism the driver has analyzed."""
+    statements = []
+    plan_constants = plan_module.plan_constants
+
+    def record(statement, *arguments):
+        statements.append(statement)
+        return plan_constants(statement, *arguments)
+
+    monkeypatch.setattr(plan_module, "plan_constants", record)
+    return statements
+
+
+def sent_bytes(calls):
+    return sum(request.sent_bytes for call in calls for request in call.requests)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("begins", [False, True])
+def test_rows_are_neither_parsed_nor_sent_as_sql(url, calls, parsed, begins):
+    with closing(pyrqlite.connect(url, autocommit=True)) as db:
+        for table in (TABLES[0], TABLES[5]):
+            create(db, table)
+            for number, (verb, clause) in enumerate(FORMS):
+                rows = many(ROWS[number % 5], 300)
+                calls.clear()
+                if begins:
+                    db.execute("BEGIN")
+                sql = f"{verb} INTO t(a, b) VALUES {rows} {clause} RETURNING token"
+                tokens = db.execute(sql, list(range(1000 * number + 10, 1000 * number + 610)))
+                db.commit()
+
+                assert len(set(tokens.fetchall())) == 300
+                assert sent_bytes(calls) < 300 * 120, (verb, clause)
+    assert max(sql.count("?") for sql in parsed) < 100
+
+
+@pytest.mark.parametrize("begins", [False, True])
+def test_loop_with_random_and_clock_defaults_keeps_its_plan(url, parsed, begins):
+    with closing(pyrqlite.connect(url, autocommit=True)) as db:
+        create(db, TABLES[0])
+        if begins:
+            db.execute("BEGIN")
+        parsed.clear()
+        sql = "INSERT INTO t(a, b) VALUES (?, 1) RETURNING token, at"
+        returned = [db.execute(sql, (key,)).fetchone() for key in range(10, 70)]
+        db.commit()
+
+        assert len(parsed) < 30
+        assert len({token for token, _ in returned}) == 60
+        assert db.execute("SELECT token, at FROM t WHERE a >= 10 ORDER BY a").fetchall() == returned
+
+
+def test_random_size_of_a_blob_is_refused(url):
+    with closing(pyrqlite.connect(url, autocommit=True)) as db:
+        create(db, "(a, b)")
+        with pytest.raises(pyrqlite.NotSupportedError, match="randomblob"):
+            db.execute("INSERT INTO t VALUES (?, randomblob(random() & 7))", (1,))
+
+
+@pytest.mark.parametrize("like", ["? LIKE 'A'", "like('A', ?)"])
+def test_rows_follow_case_sensitive_like(url, like):
+    with closing(pyrqlite.connect(url, autocommit=True)) as db:
+        db.execute("CREATE TABLE t(a)")
+        db.execute("PRAGMA case_sensitive_like = ON")
+        db.execute(f"INSERT INTO t VALUES {many(f'({like})', 80)}", ["a", "A"] * 40)
+
+        assert db.execute("SELECT sum(a) FROM t").fetchone() == (40,)
+
+
+def test_one_row_can_ask_for_subseconds(url):
+    with closing(pyrqlite.connect(url, autocommit=True)) as db:
+        db.execute("CREATE TABLE t(a)")
+        db.execute(f"INSERT INTO t VALUES {many('(datetime(?))', 80)}", ["subsec", "now"] * 40)
+
+        assert db.execute("SELECT length(a) FROM t").fetchall() == [(23,), (19,)] * 40
+
+
+@pytest.mark.parametrize("verb, clause", FORMS[1:5])
+@pytest.mark.parametrize("table", TABLES[:2])
+def test_upsert_spares_a_row_that_took_its_key(url, table, verb, clause):
+    with (
+        closing(pyrqlite.connect(url, autocommit=True)) as db,
+        closing(pyrqlite.connect(url, autocommit=True, **as_process(1))) as other,
+    ):
+        create(db, table)
+        db.execute("BEGIN")
+        sql = f"{verb} INTO t(a, b) VALUES {many('(?, ?)', 40)} {clause} RETURNING id"
+        [key] = db.execute(sql, list(range(100, 180))).fetchall()[20]
+        other.execute("INSERT INTO t(id, a, b) VALUES (?, 'other', 1)", (key,))
+        with pytest.raises(pyrqlite.SerializationError):
+            db.commit()
+
+        assert other.execute("SELECT id, a FROM t WHERE id > 2").fetchall() == [(key, "other")]
+
+
+# Scripts
+
+LITERALS = ["1", "-7", "0.1", "1e3", "NULL", "x'00ff'", "'it''s'", "'x''00'''", "'a = 1 ?'", "'é'"]
+WRITES = [
+    "INSERT INTO t(a, b) VALUES ({key}, {value})",
+    "INSERT OR IGNORE INTO t(id, a, b) VALUES (NULL, {key}, {value})",
+    "REPLACE INTO t(id, a, b) VALUES ({key} + 500, -{key}, {value})",
+    "UPDATE t SET b = {value} WHERE a = {key} - 1",
+    "UPDATE t SET b = quote(b) || {value}, at = CURRENT_TIMESTAMP WHERE a > {key} - 3",
+    "UPDATE t SET b = length('a=' || 'b') -{key} /* = 1 */ WHERE a <= 7",
+    "DELETE FROM t WHERE a = {key} - 9 AND b <> {value}",
 ]
 
 
-def results(connection: Any, *, foreign_keys: bool) -> list[object]:
-    found: list[object] = []
-    with closing(connection):
-        if foreign_keys:
-            connection.execute("PRAGMA foreign_keys = ON")
-        connection.executescript(SCHEMA)
-        for sql, values in STATEMENTS:
-            try:
-                cursor = connection.execute(sql, values)
-            except (sqlite3.Error, pyrqlite.Error) as error:
-                found.append(str(error))
-            else:
-                names = [column[0] for column in cursor.description or ()]
-                found.append((names, cursor.fetchall()) if names else cursor.rowcount)
-        connection.commit()
-    return found
+@pytest.mark.parametrize("table", [TABLES[0], "(id INTEGER PRIMARY KEY, a, b, token, at)"])
+def test_script_matches_sqlite(db, oracle, table):
+    draw = random.Random(table)
+    writes = [
+        draw.choice(WRITES).format(key=key, value=draw.choice(LITERALS)) for key in range(10, 200)
+    ]
+    for connection in (db, oracle):
+        create(connection, table)
+        connection.executescript(";".join(writes))
+
+    for query in (
+        "SELECT id, a, b, typeof(b) FROM t ORDER BY id",
+        "SELECT count(DISTINCT token), count(at), changes(), last_insert_rowid() FROM t",
+    ):
+        assert db.execute(query).fetchall() == oracle.execute(query).fetchall()
 
 
-def test_results_in_autocommit_mode(url: str) -> None:
-    expected = results(sqlite3.connect(":memory:"), foreign_keys=False)
-    connection = pyrqlite.connect(url, autocommit=True)
-    assert results(connection, foreign_keys=False) == expected
+def test_script_plans_each_form_once(db, planned):
+    create(db, TABLES[0])
+    planned.clear()
+    db.executescript(
+        "".join(
+            f"INSERT INTO t(a, b) VALUES ({key}, 'x{key}'); UPDATE t SET b = b || 'y' WHERE a = {key};"
+            f"DELETE FROM t WHERE a = {key - 2};"
+            for key in range(10, 110)
+        )
+    )
+
+    assert len(planned) < 10
+    assert db.execute("SELECT b FROM t WHERE a > 7").fetchall() == [("x108y",), ("x109y",)]
 
 
-def test_results_of_the_sqlite3_interface_with_foreign_keys(fk_server: str) -> None:
-    expected = results(sqlite3.connect(":memory:"), foreign_keys=True)
-    assert results(pyrqlite.sqlite3.connect(fk_server), foreign_keys=True) == expected
+def test_script_keeps_the_literals_that_an_index_or_a_default_needs(db):
+    db.executescript(
+        "CREATE TABLE t(a, b NOT NULL DEFAULT (random())); INSERT INTO t VALUES (1, 0), (2, 0);"
+        "CREATE INDEX small ON t(a) WHERE a < 9"
+    )
+    db.executescript(
+        "UPDATE OR REPLACE t SET b = 5 WHERE a = 1; UPDATE OR REPLACE t SET b = 6 WHERE a = 2;"
+        + "UPDATE t INDEXED BY small SET b = b + 1 WHERE a < 9;" * 2
+    )
+
+    assert db.execute("SELECT b FROM t ORDER BY a").fetchall() == [(7,), (8,)]
 
 
-def test_events_and_conflicts_show_the_original_sql(
-    url: str, connection: pyrqlite.Connection
-) -> None:
-    connection.executescript(SCHEMA)
-    sql, calls = f"SELECT pages FROM book WHERE id IN ({MARKS})", list[events.Call]()
-    with closing(pyrqlite.connect(url)) as reader:
-        events.listeners.append(calls.append)
-        try:
-            reader.execute(sql, KEYS)
-        finally:
-            events.listeners.remove(calls.append)
-        reader.execute("UPDATE book SET pages = 0 WHERE id = 90")
-        connection.execute("UPDATE book SET pages = 0 WHERE id = 33")
-        with pytest.raises(pyrqlite.SerializationError) as caught:
-            reader.commit()
-    assert calls[-1].statement == caught.value.statement == sql
+def test_script_avoids_reserved_keys(url):
+    with (
+        closing(pyrqlite.connect(url, autocommit=True)) as db,
+        closing(pyrqlite.connect(url, **as_process(1))) as other,
+    ):
+        db.execute("CREATE TABLE t(id INTEGER PRIMARY KEY, a)")
+        other.execute("INSERT INTO t(a) VALUES (0)")
+        db.executescript(
+            "".join(f"INSERT INTO t VALUES ({key}, 1);" for key in ("NULL", 99, "NULL"))
+        )
+        other.commit()
 
-
-def test_similar_lengths_share_a_statement() -> None:
-    texts = (f"DELETE FROM book WHERE id in ({','.join('?' * n)})" for n in range(128, 256))
-    assert len(set(map(parse_padded, texts))) == 8
-
-
-def test_a_large_value_is_not_repeated() -> None:
-    assert pad_lists(f"DELETE FROM book WHERE id IN ({MARKS})", [bytes(2000)] * 33) is None
-
-
-def test_comments_share_a_statement() -> None:
-    assert parse("SELECT id FROM book /* 1 */") is parse("-- 2\nSELECT id FROM book;")
-
-
-def test_a_long_list_of_keys_in_a_transaction(fk_server: str) -> None:
-    """The keys are loaded together: no trigger fires, and neither a deleted row nor a missing key appears."""
-    trigger = "CREATE TRIGGER added AFTER INSERT ON book BEGIN SELECT raise(ABORT, 'fired'); END;"
-    update, found = f"UPDATE book SET pages = pages + 1 WHERE id IN ({','.join('?' * 300)})", []
-    connection: Any
-    for connection in (sqlite3.connect(":memory:"), pyrqlite.sqlite3.connect(fk_server)):
-        with closing(connection):
-            connection.execute("PRAGMA foreign_keys = ON")
-            connection.executescript(SCHEMA + trigger)
-            connection.execute("DELETE FROM book WHERE id = 90")
-            connection.execute("SAVEPOINT attempt")
-            undone = connection.execute(update, list(range(10, 310))).rowcount
-            connection.execute("ROLLBACK TO attempt")
-            count = connection.execute(update, list(range(20, 320))).rowcount
-            found.append((undone, count, connection.execute("SELECT * FROM book").fetchall()))
-            connection.commit()
-    assert found[0] == found[1]
-
-
-@pytest.mark.parametrize(
-    "sql",
-    [
-        f"SELECT title FROM search WHERE rowid IN ({MARKS}) AND search MATCH 'sea'",
-        f"DELETE FROM search WHERE rowid IN ({MARKS}) AND search MATCH 'sea'",
-    ],
-    ids=["read", "write"],
-)
-def test_the_dry_run_warning_shows_the_original_sql(
-    connection: pyrqlite.Connection, monkeypatch: pytest.MonkeyPatch, sql: str
-) -> None:
-    monkeypatch.setattr("pyrqlite._transaction.dry_run_cost._MAX_REPEATED", 1)
-    monkeypatch.setattr("pyrqlite._transaction.dry_run_cost._MAX_REPETITIONS", 1)
-    connection.execute("CREATE VIRTUAL TABLE search USING fts5(title)")
-    connection.execute("BEGIN")
-    connection.execute("INSERT INTO search VALUES ('the sea')")
-    with pytest.warns(pyrqlite.PerformanceWarning, match=re.escape(sql)):
-        connection.execute(sql, KEYS)
-    connection.rollback()
-
-
-def test_the_lock_wait_warning_shows_the_original_sql(connection: pyrqlite.Connection) -> None:
-    connection.executescript(SCHEMA)
-    sql = f"SELECT DISTINCT pages FROM book WHERE id IN ({MARKS})"
-    connection.execute("BEGIN")
-    with pytest.warns(pyrqlite.PerformanceWarning, match=re.escape(sql)):
-        connection.execute(f"{sql} FOR UPDATE SKIP LOCKED", KEYS)
-    connection.rollback()
-
-
-def test_a_conflict_of_a_failed_write_shows_the_original_sql(
-    url: str, connection: pyrqlite.Connection
-) -> None:
-    connection.executescript(SCHEMA)
-    sql = f"UPDATE book SET pages = pages - 2 WHERE id IN ({MARKS})"
-    with closing(pyrqlite.connect(url)) as writer:
-        with pytest.raises(pyrqlite.IntegrityError):
-            writer.execute(sql, KEYS)
-        writer.execute("UPDATE book SET pages = 0 WHERE id = 90")
-        connection.execute("UPDATE book SET pages = 5 WHERE id = 1")
-        with pytest.raises(pyrqlite.SerializationError) as caught:
-            writer.commit()
-    assert caught.value.statement == sql
+        assert db.execute("SELECT count(*), max(id) FROM t").fetchone() == (4, 100)
