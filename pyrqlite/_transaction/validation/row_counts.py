@@ -31,7 +31,11 @@ def with_count_checks(write: Write) -> Sequence[WireStatement]:
     statements = [_without_rows(statement) for statement in write.wire_statements]
     if write.rowcount < 0 or not write.plan.has_uncertain_count:
         return statements
-    if write.set_count == 1 or len(statements) == 1:
+
+    # A multi-row INSERT with RETURNING packs all of its parameter sets into one statement.
+    returns_rows = statements[-1] != write.wire_statements[-1]
+    is_packed = returns_rows and len(statements) < write.set_count
+    if write.set_count == 1 or len(statements) == 1 or is_packed:
         return [*statements[:-1], _with_check(statements[-1], write.rowcount)]
 
     counts = write.counts
