@@ -4,10 +4,9 @@ import sys
 
 
 def main() -> int:
-    """Run the command, and import only the driver's modules that it uses."""
-    # Other packages may rely on their imports' side effects. So does `run`, which forks.
+    """Run the command, and import only the modules that it uses."""
+    # Child processes do not inherit this. `run` forks, which needs the side effects of imports.
     if sys.version_info >= (3, 15) and sys.argv[1:2] != ["run"]:
-        sys.set_lazy_imports_filter(lambda importer, *_: str(importer).startswith("pyrqlite."))
         sys.set_lazy_imports("all")
 
     from pyrqlite import _cli

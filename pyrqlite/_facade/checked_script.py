@@ -16,8 +16,8 @@ from typing import Any
 
 from pyrqlite._database.state.call_options import CallOptions
 from pyrqlite._engine.engine_session import EngineSession
-from pyrqlite._engine.partial_script import run_singly
 from pyrqlite._engine.script.executescript import run_parts
+from pyrqlite._engine.script.partial_script import run_singly
 from pyrqlite._engine.script_position import ScriptPosition
 from pyrqlite._facade.authorizer import StatementChecks
 from pyrqlite._facade.interrupts import ProgressMonitor
