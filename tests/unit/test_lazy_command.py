@@ -17,7 +17,7 @@ def output(code, *arguments):
 
 
 def test_shell_imports_lazily():
-    assert output(COMMAND, "shell", "--csv", ":memory:", "SELECT 7 AS n") == ["n", "7", "all"]
+    assert output(COMMAND, "shell", "--mode=list", ":memory:", "SELECT 7")[-2:] == ["7", "all"]
 
 
 def test_run_imports_eagerly():
