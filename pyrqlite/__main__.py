@@ -1,10 +1,18 @@
-"""Run the command-line tool as `python -m pyrqlite`."""
+"""The entry point of the `pyrqlite` command, and of `python -m pyrqlite`."""
 
 import sys
 
-from pyrqlite._cli import main
 
-__all__ = ["main"]
+def main() -> int:
+    """Run the command, and import only the modules that it uses."""
+    # Child processes do not inherit this. `run` forks, which needs the side effects of imports.
+    if sys.version_info >= (3, 15) and sys.argv[1:2] != ["run"]:
+        sys.set_lazy_imports("all")
+
+    from pyrqlite import _cli
+
+    return _cli.main()
+
 
 if __name__ == "__main__":
     sys.exit(main())

@@ -1,7 +1,8 @@
 """Bind the literals of `INSERT ... VALUES`, so that INSERTs with different values share one plan.
 
 A file of INSERTs, or a program that formats values into its SQL, has a new text for each row.
-Parsing and planning a text takes about eight times as long as running it.
+Parsing and planning a text takes about eight times as long as running it. A script also shares the
+plans of UPDATE and DELETE, with `bind_repeated`.
 
     rule                                            without it
     bind only whole values of a VALUES row, and     a string, a comment or a result column's name
@@ -13,6 +14,8 @@ Parsing and planning a text takes about eight times as long as running it.
 """
 
 import re
+from collections import Counter
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from pyrqlite._runtime.cache import sized_cache
@@ -28,23 +31,24 @@ MAX_AS_WRITTEN = 32
 # A longer statement could exceed SQLite's limit on placeholders, or take much memory to copy.
 _MAX_LENGTH = 16_384
 _HEAD = re.compile(r"\s*(?:INSERT|REPLACE)\s[^;?]*?\bVALUES\b", re.IGNORECASE | re.ASCII)
-_VALUE = re.compile(
-    r"""
-    (?P<before> [(,][ \t\r\n]*+ )
+_LITERAL = r"""
     (?: (?P<string>  '[^']*+(?:''[^']*+)*+' )
       | (?P<integer> -?[0-9]{1,18} )
       | (?P<real>    -?[0-9]{1,18}\.[0-9]{1,24}(?:e[-+]?[0-9]{1,2})? )
       | x'(?P<blob>  (?:[0-9a-f]{2})*+ )'
       | NULL
-    ) (?=[ \t\r\n]*+[,)])
-    | \w[ ]*+\( (?:[^()']++|'[^']*+')*+ \)  # a function call, whose arguments stay
-    """,
-    re.VERBOSE | re.IGNORECASE | re.ASCII,
+    )
+"""
+_CALL = r"\w[ ]*+\((?:[^()']++|'[^']*+')*+\)"  # a function call, whose arguments stay
+_FLAGS = re.VERBOSE | re.IGNORECASE | re.ASCII
+_VALUE = re.compile(
+    rf"(?P<before>[(,][ \t\r\n]*+) {_LITERAL} (?=[ \t\r\n]*+[,)]) | {_CALL}", _FLAGS
 )
+_OPERAND = re.compile(rf"(?P<before>[-+*|<=>][ ]*+) {_LITERAL} (?=[\s,)]|\Z) | {_CALL}", _FLAGS)
 
 
 class BoundLiterals(NamedTuple):
-    """An INSERT with placeholders, and the literals that they replace."""
+    """A write with placeholders, and the literals that they replace."""
 
     statement: Statement
     values: list[Value]
@@ -59,8 +63,7 @@ def bind_literals(sql: str, as_written: set[str] | None = None) -> BoundLiterals
     >>> statement.text, values
     ('INSERT INTO t VALUES (?, ?, ?, ?, hex(7))', [-1, "it's", 2.5, None])
     """
-    head = _HEAD.match(sql) if len(sql) <= _MAX_LENGTH else None
-    if head is None:
+    if len(sql) > _MAX_LENGTH or not _HEAD.match(sql):
         return None
 
     if as_written is not None:
@@ -70,6 +73,31 @@ def bind_literals(sql: str, as_written: set[str] | None = None) -> BoundLiterals
             return None
 
     check_text(sql)
+    return _verified(*_with_placeholders(sql))
+
+
+def bind_repeated(statements: Sequence[Statement]) -> list[BoundLiterals]:
+    """Bind the literals of the writes that differ only in them. Other statements get no values.
+
+    >>> script = [parse(f"UPDATE t SET a = a || 'x' WHERE id = {key}") for key in (1, 2)]
+    >>> statement, values = bind_repeated(script)[1]
+    >>> statement.text, values
+    ('UPDATE t SET a = a || ? WHERE id = ?', ['x', 2])
+    """
+    forms = [_with_placeholders(item.text if item.is_dml else "") for item in statements]
+    counts = Counter(text for text, _ in forms)
+
+    bound = []
+    for statement, (text, values) in zip(statements, forms, strict=True):
+        shared = _verified(text, values) if counts[text] > 1 else None
+        bound.append(shared or BoundLiterals(statement, []))
+    return bound
+
+
+def _with_placeholders(sql: str) -> tuple[str, list[Value]]:
+    """Replace an INSERT's whole values, or another write's operands. `_verified` must follow."""
+    if len(sql) > _MAX_LENGTH:
+        return sql, []
     values: list[Value] = []
 
     def replace(match: re.Match[str]) -> str:
@@ -88,7 +116,12 @@ def bind_literals(sql: str, as_written: set[str] | None = None) -> BoundLiterals
                 return match[0]
         return f"{match['before']}?"
 
-    text = head[0] + _VALUE.sub(replace, sql[head.end() :])
+    if head := _HEAD.match(sql):
+        return head[0] + _VALUE.sub(replace, sql[head.end() :]), values
+    return _OPERAND.sub(replace, sql), values
+
+
+def _verified(text: str, values: list[Value]) -> BoundLiterals | None:
     if not values or text.count("?") != len(values):
         return None
 
@@ -98,11 +131,14 @@ def bind_literals(sql: str, as_written: set[str] | None = None) -> BoundLiterals
 
 @sized_cache
 def _with_bound_cells(text: str) -> Statement | None:
-    """Parse an INSERT. Return None unless each `?` in its text is a whole value of a VALUES row."""
+    """Parse a write. Return None unless each `?` is a placeholder, and in an INSERT a whole value."""
     try:
         statement = parse(text)
     except ProgrammingError:  # the original text decides whether this is an error
         return None
+
+    if isinstance(statement.tree, tree.Update | tree.Delete):
+        return statement if statement.placeholders.count == text.count("?") else None
 
     insert = statement.tree
     if not isinstance(insert, tree.Insert) or statement.placeholders.has_names:

@@ -236,6 +236,14 @@ def test_an_integrity_check_in_a_query_runs_on_a_copy(other, command):
     assert logged.requests == []
 
 
+def test_a_script_refuses_an_integrity_check_that_shares_a_plan(other):
+    commands = ["optimize", "integrity-check"]
+    script = "".join(f"INSERT INTO search (search) VALUES ('{name}');" for name in commands)
+
+    with pytest.raises(pyrqlite.NotSupportedError, match="would run the integrity check"):
+        other.executescript(script)
+
+
 def test_other_integrity_checks_are_refused(other):
     other.executescript("""
         INSERT INTO log VALUES ('optimize');
