@@ -12,7 +12,7 @@ from math import inf
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name
-from pyrqlite._sql.schema import ROWID_NAMES
+from pyrqlite._sql.schema import ROWID_NAMES, reachable
 from pyrqlite._sql.shadow_tables import options_of, own_suffixes
 from pyrqlite._sql.statement import parse_once
 from pyrqlite.errors import NotSupportedError
@@ -31,14 +31,12 @@ class DumpRowids:
         self._indexed: dict[str, float] = {}  # by index, the rows that would give it its rowids
         self._table = ""  # of the last INSERT, or "" if that lists its rowids
         self._head = b""  # its text before the rows, if they only need counting
-        self._views: set[str] = set()
-        self._has_rowid_view = False
+        self._views: dict[str, set[str]] = {}  # the names in each
 
     def add_view(self, sql: bytes) -> None:
         """Record a CREATE VIEW statement."""
-        self._has_rowid_view |= bool(_ROWID.search(sql))
         if isinstance(view := parse_once(sql.decode()).tree, tree.CreateView):
-            self._views.add(view.name.folded)
+            self._views[view.name.folded] = {name.folded for name in view.walk(tree.Name)}
 
     def add_similar(self, sql: bytes) -> bool:
         """Count a statement if it adds one row as the last INSERT did. Return whether it does."""
@@ -72,8 +70,8 @@ class DumpRowids:
         """
         content = fold(options_of(index).get("content", ""))
         key = fold(options_of(index).get("content_rowid", "rowid"))
-        may_show_rowids = content in self._views and self._has_rowid_view
-        keys = dict.fromkeys(tables if may_show_rowids else (), "rowid")
+        names = set(reachable([content], lambda name: self._views.get(name, ())))
+        keys = {} if names.isdisjoint(ROWID_NAMES) else dict.fromkeys(names & set(tables), "rowid")
         if content in tables:
             keys = {content: key}
         if not any(self._rows[name] and _is_renumbered(keys[name], tables[name]) for name in keys):

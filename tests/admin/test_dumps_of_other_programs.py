@@ -442,6 +442,46 @@ def test_index_whose_content_is_gone_is_not_rebuilt() -> None:
     assert not any("rebuild" in sql for sql in split_dump(dump))
 
 
+def test_index_on_a_view_stays_if_only_other_tables_lose_rowids() -> None:
+    index = "fts5(body, content=shown, content_rowid=id)"
+    script = indexed_pages("slug INTEGER PRIMARY KEY, body", index)
+    others = """
+        CREATE VIEW shown AS SELECT rowid AS id, body FROM page;
+        CREATE TABLE log (line); INSERT INTO log VALUES ('started');
+    """
+
+    assert not any("rebuild" in sql for sql in split_dump(dump_by("iterdump", "", others + script)))
+
+
+def test_index_is_rebuilt_through_nested_views() -> None:
+    views = """
+        CREATE VIEW shown AS SELECT * FROM numbered;
+        CREATE VIEW numbered AS SELECT rowid AS id, body FROM page;
+    """
+    script = indexed_pages(index="fts5(body, content=shown, content_rowid=id)")
+
+    assert any("rebuild" in sql for sql in split_dump(dump_by("iterdump", "", views + script)))
+
+
+@pytest.mark.parametrize("route", ["executescript", "admin.load"])
+@pytest.mark.parametrize("options", ["", ", columnsize=0"])
+def test_own_dump_restores_an_index_as_it_was(
+    fk_server: str, db: Connection, route: str, options: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    script = f"""
+        CREATE TABLE page (body); INSERT INTO page VALUES ('tea'), ('tea in a draft');
+        CREATE VIRTUAL TABLE search USING fts5(body, content=page{options});
+        INSERT INTO search (rowid, body) VALUES (1, 'tea'), (3, 'jam');
+    """
+    db.executescript(script)
+    db.admin.backup(file := io.BytesIO(), fmt="sql")
+    db.executescript("DROP TABLE search; DROP TABLE page")
+
+    load_by(route, fk_server, file.getvalue().decode(), monkeypatch)
+
+    assert db.execute("SELECT rowid FROM search('tea OR jam')").fetchall() == [(1,), (3,)]
+
+
 def test_index_without_sizes_stays_if_its_rowids_do() -> None:
     script = indexed_pages(
         "slug INTEGER PRIMARY KEY, body", "fts5(body, content=page, columnsize=0)"
