@@ -16,8 +16,10 @@ from pyrqlite._engine import table_change
 from pyrqlite._plan.fatal_codes.indexes import find_indexes
 from pyrqlite._plan.migrations.dependents import application_objects
 from pyrqlite._plan.migrations.in_place import Tolerance
+from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import SchemaObject
+from pyrqlite._sql.statement import parse
 from pyrqlite._transaction.migrations import reflection
 from pyrqlite._transaction.migrations.local_reflection import may_copy_schema
 
@@ -198,3 +200,8 @@ def shadow_tables(definitions: Iterable[str]) -> dict[str, str]:
     """Map the shadow tables of these virtual tables to their owners. The names are folded."""
     indexes = find_indexes(definitions)
     return {f"{name}_{suffix}": name for name in indexes for suffix in indexes[name].suffixes}
+
+
+def trigger_targets(definitions: Iterable[str]) -> set[str]:
+    """Return the folded names of the tables that these triggers write."""
+    return {table.name.folded for sql in definitions for table in parse(sql).tree.walk(tree.Target)}

@@ -173,6 +173,25 @@ def test_sqlalchemy_empties_and_drops_all_tables(engine, other):
     assert sqlalchemy.inspect(engine).get_table_names() == []
 
 
+def test_sqlalchemy_empties_an_index_without_triggers_before_its_content(engine, other):
+    other.executescript("""
+        CREATE TABLE page (body); INSERT INTO page VALUES ('tea');
+        CREATE VIRTUAL TABLE early USING fts4(body, content=page);
+        CREATE VIRTUAL TABLE page_fts USING fts5(body, content=page);
+        INSERT INTO early (early) VALUES ('rebuild');
+        INSERT INTO page_fts (page_fts) VALUES ('rebuild');
+    """)
+    metadata = sqlalchemy.MetaData()
+    metadata.reflect(engine)
+
+    with engine.begin() as connection:
+        for table in reversed(metadata.sorted_tables):
+            connection.execute(table.delete())
+
+    for index in ("early", "page_fts"):
+        assert query(other, f"SELECT rowid FROM {index} WHERE {index} MATCH 'tea'") == []
+
+
 def test_alembic_leaves_shadow_tables_alone(engine):
     with engine.connect() as connection:
         changes = compare_metadata(MigrationContext.configure(connection), sqlalchemy.MetaData())
