@@ -434,6 +434,15 @@ def test_index_that_hides_its_rowids_is_rebuilt(
         assert found == [(word,)]
 
 
+def test_file_may_rebuild_an_index_whose_shadow_tables_come_first(db: Connection) -> None:
+    rebuild = """INSERT INTO "long note" ("long note") VALUES ('rebuild');"""
+    dump = dump_by("shell-3.53-after-vacuum", "").replace("COMMIT;", f"{rebuild} COMMIT;")
+
+    db.admin.load(io.BytesIO(dump.encode()))
+
+    assert db.execute("""SELECT count(*) > 0 FROM "long note"('tea')""").fetchall() == [(1,)]
+
+
 def test_index_whose_content_is_gone_is_not_rebuilt() -> None:
     script = indexed_pages(index="fts5(body, content=shown, content_rowid=id)")
     view = "CREATE VIEW shown AS SELECT rowid AS id, body FROM page;"
