@@ -158,6 +158,16 @@ def test_drop_table_fires_a_new_trigger(connect, run):
     assert_as_in_sqlite(connection, [delete])
 
 
+@pytest.mark.parametrize("ddl", ["ALTER TABLE doc ADD note", "CREATE INDEX ranked ON doc (rank)"])
+def test_a_migration_beside_an_index_needs_no_dry_run(other, ddl):
+    logged = Logged(other)
+
+    by_script(other, [ddl, UPDATES[0]])
+
+    assert sum(ddl in request for request in logged.requests) == 1
+    assert_as_in_sqlite(other, [ddl, UPDATES[0]])
+
+
 def test_a_file_checks_deferred_keys_after_each_statement(connect):
     connection = connect(autocommit=True, foreign_keys=True)
     connection.executescript("""
