@@ -2,12 +2,12 @@
 
 Most dumps omit hidden rowids, so a table's rows are numbered from 1 again. An external index keeps
 the old rowids, which its `_docsize` table lists. It would find the wrong rows, and SQLite treats a
-later change of such a row as corruption. Without that table, or if the content is a view, the dump
-does not show whether the rowids fit, so the index is rebuilt.
+later change of such a row as corruption. An index without that table is read in a private database.
 """
 
 import re
 from collections import Counter
+from contextlib import closing, suppress
 from math import inf
 
 from pyrqlite._sql import tree
@@ -32,6 +32,13 @@ class DumpRowids:
         self._table = ""  # of the last INSERT, or "" if that lists its rowids
         self._head = b""  # its text before the rows, if they only need counting
         self._views: dict[str, set[str]] = {}  # the names in each
+        self._sizeless: dict[str, list[str]] = {}  # by index without `_docsize`, the SQL for a copy
+
+    def add_index(self, index: tree.CreateVirtualTable, sql: str, *, is_filled: bool) -> None:
+        """Record a virtual table. If its rows have already passed, they may have any rowid."""
+        if "content" in options_of(index) and "docsize" not in own_suffixes(index):
+            self._sizeless[index.name.folded] = [sql]
+            self._indexed[index.name.folded] = inf if is_filled else 0
 
     def add_view(self, sql: bytes) -> None:
         """Record a CREATE VIEW statement."""
@@ -51,10 +58,13 @@ class DumpRowids:
         if not (values := _VALUES.match(insert, start)):
             return False
         self._table = table = "" if values[1] and _ROWID.search(values[1]) else table
-        if values[1] and values[2] and self._indexed.pop(table, None):
+        if values[1] and values[2] and self._indexed.pop(table, None) is not None:
             return True
 
-        if (index := table.removesuffix("_docsize")) != table:
+        index, _, suffix = table.rpartition("_")
+        if index in self._sizeless and suffix in ("config", "data", "idx", "segdir", "segments"):
+            self._sizeless[index].append(f"REPLACE{insert[6:].decode()}")
+        elif suffix == "docsize":
             for rowid in map(int, _FIRST_VALUE.findall(insert, start)):
                 self._indexed[index] = max(self._indexed.get(index, 0), rowid if rowid > 0 else inf)
         elif table not in self._indexed:
@@ -63,30 +73,44 @@ class DumpRowids:
         self._rows[table] += 1 + len(_NEXT_ROW.findall(re.sub(rb"'[^']*'", b"", insert)))
         return False
 
-    def check(self, index: tree.CreateVirtualTable, tables: dict[str, str], end: str) -> list[str]:
-        """Return the statements that an index needs before `end`, or raise NotSupportedError.
-
-        `tables` has the definitions after CREATE TABLE.
-        """
+    def check(self, index: tree.CreateVirtualTable, tables: dict[str, str], end: str) -> None:
+        """Check an index at the statement `end`. `tables` has the definitions after CREATE TABLE."""
         content = fold(options_of(index).get("content", ""))
         key = fold(options_of(index).get("content_rowid", "rowid"))
         names = set(reachable([content], lambda name: self._views.get(name, ())))
-        keys = {} if names.isdisjoint(ROWID_NAMES) else dict.fromkeys(names & set(tables), "rowid")
-        if content in tables:
-            keys = {content: key}
-        if not any(self._rows[name] and _is_renumbered(keys[name], tables[name]) for name in keys):
-            return []
+        if content not in tables and not names.isdisjoint(ROWID_NAMES):
+            key = "rowid"
+        sources = [name for name in names & tables.keys() if _is_renumbered(key, tables[name])]
+        table = max(sources, key=self._rows.__getitem__, default=None)
 
-        name = quote_name(index.name.name.text)
-        rebuild = f"INSERT INTO {name} ({name}) VALUES ('rebuild')"
-        if content not in tables or "docsize" not in own_suffixes(index):
-            return [rebuild]
-        if self._rows[content] < self._indexed.get(index.name.folded, 0):
+        needed = self._indexed.get(index.name.folded)
+        if table is None or needed is None or not self._rows[table]:
+            return
+        if self._rows[table] < (needed or _needed_rows(index, self._sizeless[index.name.folded])):
+            name = quote_name(index.name.name.text)
             raise NotSupportedError(
-                f"the dump omits the rowids of table {content}, so the full-text index {name} would "
-                f"find the wrong rows: load the SQLite file, or add `{rebuild};` before the dump's {end}"
+                f"the dump omits the rowids of table {table}, so the full-text index {name} "
+                f"would find the wrong rows: load the SQLite file, or add `INSERT INTO {name} "
+                f"({name}) VALUES ('rebuild');` before the dump's {end}"
             )
-        return []
+
+
+def _needed_rows(index: tree.CreateVirtualTable, statements: list[str]) -> float:
+    """Return how many rows would give an index its rowids, from a copy of its segments."""
+    import apsw
+
+    name = quote_name(index.name.folded)
+    query = f"fts4aux(main, {name}); SELECT docid FROM terms, {name} WHERE {name} MATCH '\"' || term || '\"'"
+    if index.module.folded == "fts5":
+        query = f"fts5vocab(main, {name}, instance); SELECT doc FROM terms"
+
+    with closing(apsw.Connection(":memory:")) as copy, suppress(apsw.Error):
+        for sql in statements:
+            copy.execute(sql)
+        copy.deserialize("main", copy.serialize("main"))  # the index has cached its empty state
+        rowids = copy.execute(f"CREATE VIRTUAL TABLE temp.terms USING {query}")
+        return max((rowid if rowid > 0 else inf for [rowid] in rowids), default=0)
+    return inf if statements[1:] else 0  # its tokenizer may exist only on the server
 
 
 def _is_renumbered(name: str, definition: str) -> bool:

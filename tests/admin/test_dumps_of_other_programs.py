@@ -411,27 +411,47 @@ def test_index_for_other_rowids_is_refused_until_it_is_rebuilt(
     db.execute("INSERT INTO search (search, rank) VALUES ('integrity-check', 1)")
 
 
-@pytest.mark.every_case
-@pytest.mark.parametrize("route", slow_except(ROUTES, "executescript", "pipe"))
-@pytest.mark.parametrize(
-    "index",
-    [
-        "fts5(body, content=page, columnsize=0)",
-        "fts4(body, content=page, matchinfo=fts3)",
-        "fts5(body, content=shown, content_rowid=id)",
-    ],
-)
-def test_index_that_hides_its_rowids_is_rebuilt(
-    fk_server: str, db: Connection, route: str, index: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    view = "CREATE VIEW shown AS SELECT rowid AS id, body FROM page;"
-    load_by(
-        route, fk_server, dump_by("iterdump", "", view + indexed_pages(index=index)), monkeypatch
-    )
+NUMBERED = "CREATE VIEW shown AS SELECT * FROM numbered; CREATE VIEW numbered AS SELECT rowid AS id, body FROM page;"
+WITHOUT_LISTED_ROWIDS = [
+    "fts5(body, content=page, columnsize=0)",
+    "fts5(body, content=page, columnsize=0, detail=none, tokenize=porter)",
+    "fts4(body, content=page, matchinfo=fts3)",
+    "fts5(body, content=shown, content_rowid=id)",
+    "fts5(body, content=shown, content_rowid=id, columnsize=0)",
+]
 
-    for word in ("tea", "jam"):
-        found = db.execute("SELECT body FROM search WHERE search MATCH ?", [word]).fetchall()
-        assert found == [(word,)]
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("index", WITHOUT_LISTED_ROWIDS)
+@pytest.mark.parametrize("program", ["iterdump", "apsw"])
+def test_rowids_are_found_in_segments_and_through_views(program: str, index: str) -> None:
+    dump = dump_by(program, "", NUMBERED + indexed_pages(index=index))
+    with pytest.raises(
+        pyrqlite.NotSupportedError, match="omits the rowids of table page"
+    ) as caught:
+        split_dump(dump)
+
+    repair, end = re.search("add `(.*)` before the dump's (.*)", str(caught.value)).groups()
+    before, _, after = dump.rpartition(end)
+    assert repair.removesuffix(";") in split_dump(f"{before}{repair}{end}{after}")
+
+    keeps_rowids = [
+        indexed_pages(index=index, gone="jam"),
+        indexed_pages("slug INTEGER PRIMARY KEY, body", index),
+    ]
+    others = "CREATE TABLE log (line); INSERT INTO log VALUES ('started');"
+    for script in keeps_rowids:
+        assert split_dump(dump_by(program, "", NUMBERED + others + script))
+
+
+def test_index_without_sizes_is_refused_if_its_rows_come_first() -> None:
+    lines = dump_by("iterdump", "", indexed_pages(index=WITHOUT_LISTED_ROWIDS[0])).splitlines()
+    [place] = [place for place, line in enumerate(lines) if "CREATE VIRTUAL" in line]
+    lines.insert(-3, lines.pop(place))
+    dump = "\n".join(line for line in lines if not line.startswith('INSERT INTO "search" '))
+
+    with pytest.raises(pyrqlite.NotSupportedError, match="omits the rowids of table page"):
+        split_dump(dump)
 
 
 def test_file_may_rebuild_an_index_whose_shadow_tables_come_first(db: Connection) -> None:
@@ -441,35 +461,6 @@ def test_file_may_rebuild_an_index_whose_shadow_tables_come_first(db: Connection
     db.admin.load(io.BytesIO(dump.encode()))
 
     assert db.execute("""SELECT count(*) > 0 FROM "long note"('tea')""").fetchall() == [(1,)]
-
-
-def test_index_whose_content_is_gone_is_not_rebuilt() -> None:
-    script = indexed_pages(index="fts5(body, content=shown, content_rowid=id)")
-    view = "CREATE VIEW shown AS SELECT rowid AS id, body FROM page;"
-    dump = dump_by("iterdump", "", view + script).replace("CREATE VIEW shown", "CREATE VIEW other")
-
-    assert not any("rebuild" in sql for sql in split_dump(dump))
-
-
-def test_index_on_a_view_stays_if_only_other_tables_lose_rowids() -> None:
-    index = "fts5(body, content=shown, content_rowid=id)"
-    script = indexed_pages("slug INTEGER PRIMARY KEY, body", index)
-    others = """
-        CREATE VIEW shown AS SELECT rowid AS id, body FROM page;
-        CREATE TABLE log (line); INSERT INTO log VALUES ('started');
-    """
-
-    assert not any("rebuild" in sql for sql in split_dump(dump_by("iterdump", "", others + script)))
-
-
-def test_index_is_rebuilt_through_nested_views() -> None:
-    views = """
-        CREATE VIEW shown AS SELECT * FROM numbered;
-        CREATE VIEW numbered AS SELECT rowid AS id, body FROM page;
-    """
-    script = indexed_pages(index="fts5(body, content=shown, content_rowid=id)")
-
-    assert any("rebuild" in sql for sql in split_dump(dump_by("iterdump", "", views + script)))
 
 
 @pytest.mark.parametrize("route", ["executescript", "admin.load"])
@@ -489,14 +480,6 @@ def test_own_dump_restores_an_index_as_it_was(
     load_by(route, fk_server, file.getvalue().decode(), monkeypatch)
 
     assert db.execute("SELECT rowid FROM search('tea OR jam')").fetchall() == [(1,), (3,)]
-
-
-def test_index_without_sizes_stays_if_its_rowids_do() -> None:
-    script = indexed_pages(
-        "slug INTEGER PRIMARY KEY, body", "fts5(body, content=page, columnsize=0)"
-    )
-
-    assert not any("rebuild" in sql for sql in split_dump(dump_by("iterdump", "", script)))
 
 
 @pytest.mark.every_case
