@@ -10,7 +10,6 @@ from dataclasses import dataclass, field
 
 # The longest wait for parents to stop. During vfork, one cannot.
 _PARENT_SECONDS = 0.25
-_MAX_POLL_SECONDS = 0.25
 # States from proc(5).
 _STOPPED = b"T"
 _ZOMBIE = b"Z"
@@ -42,15 +41,6 @@ def read_process(process_id: int) -> Process | None:
     if not fields:
         return None
     return Process(process_id, started_at=int(fields[19]), parent=int(fields[1]), state=fields[0])
-
-
-def wait_for_exit(process: Process) -> None:
-    """Wait until a process has ended. It need not be a child."""
-    # Many builds of Python, such as conda's, lack `os.pidfd_open`.
-    delay = 0.001
-    while (current := read_process(process.id)) == process and current.state != _ZOMBIE:
-        time.sleep(delay)
-        delay = min(2 * delay, _MAX_POLL_SECONDS)
 
 
 def descendants(root: int, unrelated: Container[Process] = ()) -> list[Process]:

@@ -17,6 +17,7 @@ import resource
 import select
 import signal
 import socket
+import sys
 import time
 import traceback
 from collections.abc import Callable, Set
@@ -24,6 +25,7 @@ from contextlib import suppress
 from typing import NoReturn
 
 from pyrqlite._cli.exit_codes import exit_code_of
+from pyrqlite._cli.process_tree import descendants, kill
 
 _FAULTS = {signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV}
 _JOB_CONTROL = {signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU}
@@ -66,6 +68,13 @@ class Supervisor:
         while self._exit_code is None:
             self._poll(None)
         return self._exit_code
+
+    def kill(self) -> None:
+        """Kill the child and, on Linux, its descendants. After SIGTERM, it could exit with 0."""
+        with suppress(ProcessLookupError, PermissionError):
+            others = descendants(self._child) if sys.platform == "linux" else []
+            os.kill(self._child, signal.SIGKILL)
+            kill(others)
 
     def _poll(self, seconds: float | None) -> None:
         """Wait for a signal and forward it, and then collect the processes that have ended."""

@@ -1,11 +1,9 @@
 """How `pyrqlite run` starts and watches the application, also on systems without `fork`."""
 
 import os
-import select
 import signal
 import sys
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
@@ -79,20 +77,41 @@ def test_local_database_stops_the_application_without_fork(run):
     assert "has created a local database" in command.output
 
 
-def test_daemon_is_watched_after_its_parent_has_ended(run):
-    make_file("seed.db")
-    os.mkfifo("commands")
-    command = run("sh", "-c", "(read word <commands; mv seed.db app.db; read word <commands) &")
-    assert command.exit_code() == 0
+def test_python_that_replaces_the_command_takes_over_its_checks(run, server, tmp_path):
+    post(server.url, "/db/execute", ["CREATE TABLE t (a)"])
+    program = "import os, threading; print(os.getpid(), threading.active_count(), flush=True)"
 
-    with Path("commands").open("r+b", buffering=0) as commands:
-        commands.write(b"go\n")
-        try:
-            until(lambda: "has created a local database" in command.output)
-        finally:
-            commands.write(b"end\n")
-            until(lambda: not select.select([commands], [], [], 0)[0])
-    assert UNUSED not in command.output
+    # Only the first process reports, and only after its child has ended.
+    command = run(sys.executable, "-c", f"{program}; os.dup2(1, 2); os.fork() and os.wait()")
+
+    assert command.exit_code() == 0
+    _, process, warning = command.output.splitlines()
+    assert process == f"{command.process.pid} 1"
+    assert UNUSED in warning
+    assert not list(tmp_path.glob("pyrqlite-*"))
+
+
+def test_python_under_systemd_is_stopped_at_a_local_database(run, monkeypatch):
+    make_file("seed.db")
+    monkeypatch.setenv("NOTIFY_SOCKET", "0")
+
+    program = "import os, time; os.dup2(1, 2); os.rename('seed.db', 'app.db'); time.sleep(600)"
+    command = run(sys.executable, "-c", program)
+
+    assert command.exit_code() == -signal.SIGKILL
+    assert "has created a local database" in command.output
+
+
+def test_command_stays_for_a_wrapper_script(run, server, tmp_path):
+    post(server.url, "/db/execute", ["CREATE TABLE t (a)"])
+
+    command = run("sh", "-c", "echo $PPID")
+
+    assert command.exit_code() == 0
+    _, parent, warning = command.output.splitlines()
+    assert parent == str(command.process.pid)
+    assert UNUSED in warning
+    assert not list(tmp_path.glob("pyrqlite-*"))
 
 
 @pytest.mark.parametrize("rest", [[], ["-W"]])

@@ -185,7 +185,7 @@ def test_log_filter_is_not_paused(server: RunningServer, machines: Machines) -> 
         url = f"{proxy.url}/?discovery=false"
         holder = machines.start(url, *SLEEPER, script="exec 2> >(cat | cat)")
         application = holder.printed_process()
-        guard = read_process(application).parent
+        guard = read_process(read_process(application).parent).parent
         os.kill(guard, signal.SIGSTOP)
 
     holder.wait_for(PAUSED)  # by the command, through the filter

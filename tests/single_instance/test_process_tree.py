@@ -2,14 +2,13 @@
 
 import os
 import signal
-import subprocess
 from dataclasses import replace
 from unittest import mock
 
 import pytest
 
 from pyrqlite._cli import process_tree
-from pyrqlite._cli.process_tree import Pause, Process, kill, read_process, wait_for_exit
+from pyrqlite._cli.process_tree import Pause, Process, kill, read_process
 
 PARENT = Process(101, started_at=1, parent=100, state=b"S")
 CHILD = Process(102, started_at=2, parent=101, state=b"S")
@@ -91,25 +90,6 @@ def test_ended_process_of_another_user_does_not_prevent_the_pause(kernel):
     assert Pause(lambda: [replace(CHILD, state=b"Z")]).stop()
     assert not Pause(lambda: [CHILD]).stop()
     assert not kill([CHILD])
-
-
-def test_wait_ends_when_the_id_belongs_to_another_process(kernel):
-    kernel.sleep = lambda _: kernel.processes.update({CHILD.id: replace(CHILD, started_at=9)})
-
-    wait_for_exit(CHILD)
-
-    assert kernel.processes[CHILD.id] != CHILD
-
-
-def test_wait_ends_before_the_process_is_collected():
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
-        process = read_process(child.pid)
-        child.stdin.close()
-
-        wait_for_exit(process)
-
-        assert os.path.exists(f"/proc/{child.pid}")
-        assert read_process(child.pid).state == b"Z"
 
 
 def test_process_that_ends_while_its_status_is_read_has_gone():

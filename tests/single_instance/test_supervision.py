@@ -17,7 +17,7 @@ import pytest
 import pyrqlite
 from pyrqlite._cli import process_tree
 from pyrqlite._cli.process_tree import descendants, read_process
-from pyrqlite._cli.single_instance import guard_process, instance_lease, lease_store
+from pyrqlite._cli.single_instance import instance_lease, lease_store
 from pyrqlite._cli.single_instance import lease_supervisor as supervisor
 from pyrqlite._cli.single_instance.command_process import run_single_instance
 from pyrqlite._cli.single_instance.instance_lease import InstanceLease, now
@@ -44,7 +44,6 @@ def shell(script):
 def fork(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(supervisor, "POLL_SECONDS", 0.01)
-    monkeypatch.setattr(guard_process, "POLL_SECONDS", 0.01)
     # No test may pass only because a wait has run out.
     monkeypatch.setattr(supervisor, "_LINGER_SECONDS", 600)
     monkeypatch.setattr(supervisor, "_STOP_SECONDS", 600)
@@ -409,7 +408,7 @@ def test_application_does_not_start_with_an_expired_lease(fork, server, monkeypa
     def guard():
         signal.pthread_sigmask(signal.SIG_BLOCK, supervisor.FORWARDED_SIGNALS)
         signal.raise_signal(signal.SIGTERM)  # this ends the wait
-        print(guard_process.run_guard(expired, os.getppid(), lambda: shell(SLEEPER)))
+        print(supervisor.run_guard(expired, os.getppid(), lambda: shell(SLEEPER)))
 
     waiting = fork(guard)
 

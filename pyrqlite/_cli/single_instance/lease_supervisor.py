@@ -14,7 +14,7 @@ from pyrqlite._cli.process_tree import (
     read_process,
     send_signal,
 )
-from pyrqlite._cli.single_instance.instance_lease import now
+from pyrqlite._cli.single_instance.instance_lease import LOST, InstanceLease, now
 from pyrqlite._cli.supervisor import Supervisor
 from pyrqlite._cli.terminal_text import tell_operator
 
@@ -27,7 +27,7 @@ FORWARDED_SIGNALS = {
     signal.SIGUSR1,
     signal.SIGUSR2,
 }
-# How long other processes may outlive the child. One of them prints the redirection's warnings.
+# How long other processes may outlive the child.
 _LINGER_SECONDS = 2.0
 # How much longer they get if the application was told to stop.
 _STOP_SECONDS = 30.0
@@ -54,9 +54,39 @@ _STUCK = (
 )
 
 
-def die_with_parent() -> None:
-    """Have the kernel kill this process when its parent ends."""
-    _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+def run_guard(lease: InstanceLease, command: int, start_application: Callable[[], int]) -> int:
+    """Start the application once the lease is held, supervise it, and return its exit code.
+
+    `command` is the ID of the command's process. If this function returns, no process of the
+    application is left.
+    """
+
+    def expiry() -> float:
+        return lease.expiry if os.getppid() == command else LOST
+
+    def in_application_process() -> int:
+        # The command may be killed together with the guard.
+        _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, FORWARDED_SIGNALS)
+        return start_application()
+
+    while not (lease.is_acquired and now() < expiry()):
+        if expiry() == LOST:
+            return os.EX_TEMPFAIL
+        # With a timeout, sigtimedwait would invent a signal after SIGSTOP and SIGCONT.
+        received = signal.sigtimedwait(FORWARDED_SIGNALS, 0)
+        if received and signal.getsignal(received.si_signo) != signal.SIG_IGN:  # as under nohup
+            return -received.si_signo
+        time.sleep(POLL_SECONDS)
+
+    supervisor = LeaseSupervisor(in_application_process, expiry)
+    # The guard must outlive Ctrl-Z, and a SIGKILL for the command's process group.
+    os.setpgid(0, 0)
+    # With `stty tostop`, a message would now stop the guard.
+    signal.signal(signal.SIGTTOU, signal.SIG_IGN)
+
+    exit_code = supervisor.wait_for_all()
+    return os.EX_TEMPFAIL if exit_code is None else exit_code
 
 
 class LeaseSupervisor(Supervisor):
