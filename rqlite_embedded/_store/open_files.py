@@ -1,7 +1,7 @@
 """Notice that an open database was deleted, moved or replaced, and free its path for the next one."""
 
 import os
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 
 _SQLITE_READONLY_DBMOVED = 1032
 
@@ -21,6 +21,20 @@ def inode_of(path: str) -> int | None:
         return os.stat(path).st_ino
     except FileNotFoundError, NotADirectoryError:
         return None
+
+
+def follow_folder(path: str, resources: ExitStack) -> str:
+    """Return a name for a file that, on Linux, stays valid when its folder is renamed.
+
+    SQLite keeps writing to such a database, because its WAL has moved with it.
+    """
+    folder, name = os.path.split(path)
+    if not (os.path.isdir("/proc/self/fd") and os.access(folder, os.R_OK)):
+        return path
+
+    descriptor = os.open(folder, os.O_RDONLY)
+    resources.callback(os.close, descriptor)
+    return f"/proc/self/fd/{descriptor}/{name}"
 
 
 class OpenFiles:

@@ -9,12 +9,14 @@ from contextlib import closing
 from pathlib import Path
 from unittest import mock
 
+import apsw
 import pytest
 
 import pyrqlite
 from pyrqlite._database import schema_loader
-from pyrqlite._transport import embedded
-from rqlite_embedded import EmbeddedServer, open_database
+from pyrqlite.hooks import connection_hooks
+from rqlite_embedded import EmbeddedServer, helper, open_database
+from rqlite_embedded._store.quick_checkpoint import QuickCheckpoints
 from tests.support.rqlited import wait_until
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="an open file cannot be moved")
@@ -140,8 +142,7 @@ def test_next_connection_gets_its_own_settings(old):
         assert new.execute("SELECT 'a' REGEXP 'a'").fetchall() == [(1,)]
 
 
-@pytest.mark.parametrize("age", ["recent", "old"])
-def test_schema_is_checked_only_if_the_closed_file_may_have_changed(tmp_path, monkeypatch, age):
+def test_closed_file_that_is_overwritten_has_its_schema_checked(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
     def read():
@@ -151,12 +152,98 @@ def test_schema_is_checked_only_if_the_closed_file_may_have_changed(tmp_path, mo
     for name, column in (("app.db", "a"), ("backup.db", "b")):
         with closing(sqlite3.connect(name)) as file:
             file.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, {column})")
-    monkeypatch.setattr(embedded, "_TICK_SECONDS", -1 if age == "old" else 3600)
     assert read() == "a"
-
-    with mock.patch.object(schema_loader, "send_query", wraps=schema_loader.send_query) as check:
-        assert read() == "a"
-    assert check.called is (age == "recent")
 
     shutil.copyfile("backup.db", "app.db")  # in place, and with the same schema_version
     assert read() == "b"
+
+
+def test_file_that_is_kept_open_is_complete_and_needs_no_schema_check(old):
+    old.execute(NOTES)
+    connection_hooks.keep_file_open(old)
+    old.close()
+
+    expected = ["old"]
+    for body in ("first", "second"):
+        with (
+            mock.patch.object(schema_loader, "send_query", wraps=schema_loader.send_query) as check,
+            closing(pyrqlite.connect("file:app.db", autocommit=True)) as new,
+        ):
+            connection_hooks.keep_file_open(new)
+            new.execute("INSERT INTO note VALUES (?)", [body])
+        expected.append(body)
+
+        assert not check.called
+        assert Path("app.db-wal").exists()
+        assert notes_in(shutil.copy("app.db", f"{body}.db")) == expected
+
+    restore()
+    write_here()
+    assert notes_in("app.db") == ["restored", "new"]
+
+
+def test_wal_keeps_its_commits_until_the_file_is_on_the_disk(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+    def write():
+        """Return whether the commit has overwritten the WAL, which then has another header."""
+        before = Path("app.db-wal").read_bytes()[:32]
+        writer.execute("INSERT INTO note VALUES ('new')")
+        return Path("app.db-wal").read_bytes()[:32] != before
+
+    with closing(apsw.Connection("app.db")) as writer:
+        writer.pragma("journal_mode", "WAL")
+        writer.execute(WRITE)
+        checkpoints = QuickCheckpoints("app.db")
+        for _ in range(2):
+            checkpoints.run()
+            checkpoints.run()  # with nothing to copy
+            assert not write()
+
+        checkpoints.run()
+        with mock.patch("os.fsync") as fsync:
+            checkpoints.sync()
+        fsync.assert_called_once_with(checkpoints.descriptor)
+        assert write()
+        checkpoints.close()
+    os.close(checkpoints.descriptor)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+@pytest.mark.every_case
+@pytest.mark.parametrize("has_visitor", [False, True])
+def test_writes_follow_a_renamed_folder(tmp_path, monkeypatch, has_visitor):
+    monkeypatch.chdir(tmp_path)
+    hurry = "sys.modules['rqlite_embedded.local'].LINGER_SECONDS = 0; serve(*"
+    monkeypatch.setattr(helper, "_PROGRAM", helper._PROGRAM.replace("serve(*", hurry))
+    os.mkdir("before")
+
+    with closing(pyrqlite.connect("file:before/app.db", autocommit=True)) as old:
+        old.executescript(WRITE)
+        os.rename("before", "after")
+        old.execute("INSERT INTO note VALUES ('renamed')")
+
+        if has_visitor:
+            with closing(pyrqlite.connect("file:after/app.db")) as visitor:
+                assert visitor.execute(NOTES).fetchall() == [("new",), ("renamed",)]
+        os.mkdir("before")
+        with closing(pyrqlite.connect("file:before/app.db", autocommit=True)) as new:
+            new.executescript(WRITE)
+        old.execute("INSERT INTO note VALUES ('last')")
+
+    assert notes_in(shutil.copy("after/app.db", "copy.db")) == ["new", "renamed", "last"]
+    assert notes_in("before/app.db") == ["new"]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+def test_server_follows_a_renamed_folder(tmp_path):
+    with (
+        EmbeddedServer(tmp_path / "before") as server,
+        closing(pyrqlite.connect(server.url, autocommit=True)) as connection,
+    ):
+        os.rename(tmp_path / "before", tmp_path / "after")
+        connection.executescript(WRITE)
+        connection.admin.backup(tmp_path / "backup.db")
+
+    assert notes_in(tmp_path / "backup.db") == ["new"]
+    assert notes_in(shutil.copy(tmp_path / "after/db.sqlite", tmp_path / "copy.db")) == ["new"]

@@ -1,5 +1,7 @@
 """With the default CONN_MAX_AGE, web requests share the helper process of a `file:` database."""
 
+import shutil
+import sqlite3
 from contextlib import closing
 from unittest import mock
 
@@ -21,7 +23,10 @@ def test_requests_share_one_helper_and_each_leaves_a_complete_file(tmp_path) -> 
                 cursor.execute(f"CREATE TABLE visit_{number} (day)")
             connection.close_if_unusable_or_obsolete()
             assert connection.connection is None
-            assert not (tmp_path / "app.db-wal").exists()
+
+            copy = shutil.copy(tmp_path / "app.db", tmp_path / f"{number}.db")
+            with closing(sqlite3.connect(copy)) as file:
+                assert file.execute(f"SELECT * FROM visit_{number}").fetchall() == []
 
         assert spawn.call_count == 1
 
