@@ -5,6 +5,7 @@ import shutil
 import sqlite3
 import subprocess
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -32,6 +33,24 @@ def count_after_a_crash():
         if os.path.exists(f"log.db{suffix}"):
             shutil.copy(f"log.db{suffix}", f"copy.db{suffix}")
     return run_sqlite3("SELECT count(*) FROM event", "copy.db")[0]
+
+
+@pytest.fixture(autouse=True)
+def _without_earlier_threads(monkeypatch):
+    """Ignore the threads of the test runner and of its servers."""
+    others = set(threading.enumerate())
+    list_all = threading.enumerate
+    monkeypatch.setattr(threading, "enumerate", lambda: set(list_all()) - others)
+
+
+@pytest.fixture
+def pool(connection):
+    """Attach the file in WAL mode, and start another thread."""
+    run_sqlite3("PRAGMA journal_mode = WAL")
+    connection.execute("ATTACH 'log.db' AS log")
+    with ThreadPoolExecutor(1) as started:
+        started.submit(int).result()
+        yield started
 
 
 @pytest.fixture
@@ -164,14 +183,103 @@ def test_closing_in_a_transaction_frees_the_write_lock(connection):
     assert count_after_a_crash() == 1
 
 
-def test_sqlite3_cannot_open_the_file_in_another_thread(connection):
-    run_sqlite3("PRAGMA journal_mode = WAL")
-    connection.execute("ATTACH 'log.db' AS log")
+def test_threads_can_take_turns(connection, pool):
+    for count in (2, 4):
+        pool.submit(run_sqlite3, "INSERT INTO event VALUES (2)").result()
+        connection.execute(INSERT)
+        assert pool.submit(run_sqlite3, "SELECT count(*) FROM event").result() == (count,)
+    assert count_after_a_crash() == 4
 
-    with ThreadPoolExecutor() as pool:
-        with pytest.raises(pyrqlite.NotSupportedError, match="another thread has it attached"):
-            pool.submit(run_sqlite3, "SELECT 1").result()
-        assert pool.submit(run_sqlite3, "SELECT 1", "other.db").result() == (1,)
 
+@pytest.mark.every_case
+@pytest.mark.parametrize("write", [INSERT, "PRAGMA log.user_version = 1", "VACUUM log"])
+def test_write_beside_an_open_connection_is_refused_if_there_are_threads(connection, pool, write):
+    with closing(sqlite3.connect(":memory:", isolation_level=None)) as file:
+        file.execute("ATTACH 'log.db' AS log")
+        with pytest.raises(pyrqlite.NotSupportedError, match="close that connection first"):
+            connection.execute(write)
+
+        file.execute(INSERT)
+        assert connection.execute("SELECT count(*) FROM event").fetchall() == [(1,)]
+        assert connection.execute("PRAGMA log.user_version").fetchall() == [(0,)]
+    connection.execute(write)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    "statements",
+    [
+        ["INSERT INTO event VALUES (intrude())"],
+        ["BEGIN", "INSERT INTO event VALUES (intrude())"],
+        ["INSERT INTO event VALUES (intrude()), (zeroblob(5000000))"],
+        ["SELECT intrude() FROM log.sqlite_schema"],
+    ],
+    ids=["autocommit", "transaction", "larger than the cache", "query"],
+)
+@pytest.mark.parametrize("is_wal_empty", [False, True])
+def test_commit_of_another_thread_during_a_statement_is_kept(
+    connection, pool, statements, is_wal_empty
+):
+    if not is_wal_empty:
+        connection.execute("PRAGMA log.user_version = 1")
+
+    def intrude():
+        pool.submit(run_sqlite3, "INSERT INTO event VALUES ('theirs')").result()
+
+    connection.create_function("intrude", 0, intrude)
+    *earlier, last = statements
+    for statement in earlier:
+        connection.execute(statement)
+    with pytest.raises(pyrqlite.NotSupportedError, match="close that connection first"):
+        connection.execute(last)
+
+    connection.rollback()
+    if is_wal_empty:
         connection.execute("DETACH log")
-        assert pool.submit(run_sqlite3, "SELECT 1").result() == (1,)
+        connection.execute("ATTACH 'log.db' AS log")
+    connection.execute(INSERT)
+    assert connection.execute("SELECT n FROM event").fetchall() == [("theirs",), (1,)]
+    assert count_after_a_crash() == 2
+
+
+def test_refused_write_leaves_no_outdated_pages(connection, pool):
+    def intrude():
+        pool.submit(run_sqlite3, "INSERT INTO event VALUES (1)").result()
+
+    connection.create_function("intrude", 0, intrude)
+    connection.execute("CREATE TABLE log.other (n)")
+    assert connection.execute("SELECT n FROM event").fetchall() == []
+    with pytest.raises(pyrqlite.NotSupportedError):
+        connection.execute("INSERT INTO other VALUES (intrude())")
+
+    assert connection.execute("SELECT n FROM event").fetchall() == [(1,)]
+
+
+def test_refused_write_is_rolled_back_after_the_other_writer_has_finished(
+    connection, pool, monkeypatch
+):
+    connection.execute(INSERT)
+    with closing(sqlite3.connect("log.db", isolation_level=None)) as file:
+
+        def intrude():
+            file.executescript("INSERT INTO event VALUES (2); BEGIN; INSERT INTO event VALUES (3)")
+
+        connection.create_function("intrude", 0, intrude)
+        monkeypatch.setattr(wal_marks, "_WRITER_SECONDS", 600)
+        monkeypatch.setattr(wal_marks, "sleep", lambda _: file.commit())
+        with pytest.raises(pyrqlite.NotSupportedError):
+            connection.execute("INSERT INTO event VALUES (intrude())")
+
+        assert not file.in_transaction
+    assert count_after_a_crash() == 3
+
+
+def test_other_thread_cannot_write_during_a_transaction(connection, pool):
+    connection.execute("BEGIN")
+    connection.execute(INSERT)
+    with pytest.raises(sqlite3.OperationalError, match="database is locked"):
+        pool.submit(run_sqlite3, "INSERT INTO event VALUES (2)").result()
+
+    connection.execute(INSERT)
+    connection.execute("COMMIT")
+    assert count_after_a_crash() == 2
