@@ -36,7 +36,7 @@ class DumpRowids:
 
     def add_index(self, index: tree.CreateVirtualTable, sql: str, *, is_filled: bool) -> None:
         """Record a virtual table. If its rows have already passed, they may have any rowid."""
-        if "content" in options_of(index) and "docsize" not in own_suffixes(index):
+        if options_of(index).get("content") and "docsize" not in own_suffixes(index):
             self._sizeless[index.name.folded] = [sql]
             self._indexed[index.name.folded] = inf if is_filled else 0
 
@@ -100,7 +100,8 @@ def _needed_rows(index: tree.CreateVirtualTable, statements: list[str]) -> float
     import apsw
 
     name = quote_name(index.name.folded)
-    query = f"fts4aux(main, {name}); SELECT docid FROM terms, {name} WHERE {name} MATCH '\"' || term || '\"'"
+    phrase = """'"' || term || '"'"""
+    query = f"fts4aux(main, {name}); SELECT docid FROM terms, {name} WHERE {name} MATCH {phrase}"
     if index.module.folded == "fts5":
         query = f"fts5vocab(main, {name}, instance); SELECT doc FROM terms"
 

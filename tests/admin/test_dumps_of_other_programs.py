@@ -411,7 +411,10 @@ def test_index_for_other_rowids_is_refused_until_it_is_rebuilt(
     db.execute("INSERT INTO search (search, rank) VALUES ('integrity-check', 1)")
 
 
-NUMBERED = "CREATE VIEW shown AS SELECT * FROM numbered; CREATE VIEW numbered AS SELECT rowid AS id, body FROM page;"
+NUMBERED = """
+    CREATE VIEW shown AS SELECT * FROM numbered;
+    CREATE VIEW numbered AS SELECT rowid AS id, body FROM page;
+"""
 WITHOUT_LISTED_ROWIDS = [
     "fts5(body, content=page, columnsize=0)",
     "fts5(body, content=page, columnsize=0, detail=none, tokenize=porter)",

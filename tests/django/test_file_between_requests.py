@@ -23,6 +23,7 @@ def test_requests_share_one_helper_and_each_leaves_a_complete_file(tmp_path) -> 
                 cursor.execute(f"CREATE TABLE visit_{number} (day)")
             connection.close_if_unusable_or_obsolete()
             assert connection.connection is None
+            assert (tmp_path / "app.db-wal").exists()  # opening it for each request would be slow
 
             copy = shutil.copy(tmp_path / "app.db", tmp_path / f"{number}.db")
             with closing(sqlite3.connect(copy)) as file:

@@ -239,3 +239,19 @@ def test_dbshell_refuses_a_replaced_file(embedded_server: RunningServer) -> None
         Path("app.db").write_bytes(content)
         with pytest.raises(NotSupportedError, match="replaced or written"):
             start_dbshell("app.db")
+
+
+@pytest.mark.parametrize("user", ["", "ann:secret@"])  # a password makes the command restart
+def test_profile(server: RunningServer, user: str) -> None:
+    # Like uvicorn, the program restores the earlier handler and raises the signal again.
+    program = (
+        f"import signal; earlier = signal.signal(15, print); {WRITE}; "
+        "signal.signal(15, earlier); signal.raise_signal(15)"
+    )
+    arguments = command(server.url.replace("//", f"//{user}"), sys.executable, "-c", program)
+    arguments.insert(arguments.index("run") + 1, "--profile")
+    finished = subprocess.run(arguments, capture_output=True, text=True, timeout=120)
+
+    assert finished.returncode == -signal.SIGTERM
+    assert finished.stderr.count("pyrqlite: profile of process") == 1
+    assert "CREATE TABLE t (a); INSERT INTO t VALUES (?)" in finished.stderr
