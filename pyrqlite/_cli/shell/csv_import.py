@@ -3,7 +3,6 @@
 import gc
 import re
 import sys
-from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from itertools import islice
 
@@ -17,7 +16,6 @@ from pyrqlite._sql.identifiers import fold, quote_name, quote_string
 from pyrqlite._sql.schema import Column
 from pyrqlite.connection import Connection
 from pyrqlite.errors import DatabaseError, IntegrityError, OperationalError
-from pyrqlite.types import Value
 
 _NO_NAME = re.compile(r"(?i)\W*(n/?a|nan|null|none|nil|unknown|missing|n)\W*|\D*\d.*")
 
@@ -51,11 +49,11 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
             if first_row == {column.name.casefold() for column in stored}:
                 raise file.error(file.line_of(0), "this is the header, which --skip must include")
         places = {column: place for place, column in enumerate(columns) if not column.generated}
-        values = {column: values_of(file, place, column) for column, place in places.items()}
+        values = {column: values_of(file, at, column, not known) for column, at in places.items()}
         rows = list(zip(*values.values(), strict=True))
 
     names = ", ".join(quote_name(column.name) for column in values)
-    cells = ", ".join(_placeholder(column, values[column]) for column in values)
+    cells = ", ".join(_placeholder(c) if c.not_null and None in values[c] else "?" for c in values)
     insert = f"INSERT INTO {quote_name(table)} ({names}) VALUES ({cells})"
     # A row may precede its parent. In the user's transaction, the PRAGMA would last too long.
     keys = connection.execute(f"PRAGMA foreign_key_list({quote_string(table)})").fetchall()
@@ -127,7 +125,9 @@ def _new_columns(file: CsvFile) -> list[Column]:
     elif file.options.skip != 0 and (position := _find_second_header(file)) is not None:
         remedy = "create the table first" if file.options.skip else "give --skip 0"
         problem = f"this row looks like a header. {TITLE_ADVICE}. If not, {remedy}"
-        raise file.error(file.line_of(position), problem)
+        if not all(file.header) or any(fields[position] for fields in file.bare_columns):
+            raise file.error(file.line_of(position), problem)
+        file.notes.append(f"line {file.line_of(position)} looks like a header. {TITLE_ADVICE}")
 
     # A program that puts quotes around all names also tells text from numbers that way.
     return [Column(name, "TEXT" if any(file.first_bare) else "") for name in _names_in(file)]
@@ -150,13 +150,12 @@ def _find_second_header(file: CsvFile) -> int | None:
     return None
 
 
-def _placeholder(column: Column, values: Sequence[Value]) -> str:
-    """Return the SQL for a column's value, which replaces a NULL that the column would refuse."""
+def _placeholder(column: Column) -> str:
+    """Return the SQL for a NOT NULL column's value, which replaces NULL if that is possible."""
     choices = ["''"] if column.affinity == "TEXT" else []
     match column.default:
         case tree.Literal(value=str(text)):  # a name here is text too
             choices.insert(0, quote_string(text))
         case tree.Expression(start=start, stop=stop) if column.default_sql:
             choices.insert(0, column.default_sql[start:stop])
-    is_needed = choices and column.not_null and None in values
-    return f"coalesce(?, {', '.join(choices)})" if is_needed else "?"
+    return f"coalesce(?, {', '.join(choices)})" if choices else "?"

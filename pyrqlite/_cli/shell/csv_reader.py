@@ -8,7 +8,7 @@ from collections import Counter, deque
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, NamedTuple
 
 from pyrqlite.admin._sql_files.early_refusal import packed_format
@@ -22,7 +22,7 @@ MAX_LINES = 2_000_000
 MAX_COLUMNS = 2000  # as in SQLite
 TITLE_ADVICE = "If the file has a title above its header, leave the title out with --skip"
 _SEPARATORS = {",": "commas", ";": "semicolons", "\t": "tabs"}
-_WORD = re.compile(r" *(?!X'|inf$)[^\W\d]")
+_DECIMAL_COMMA = re.compile(r" *[+-]?[0-9][0-9.]*+,(?![0-9]{3} *$)[0-9]++ *")
 
 
 class ImportOptions(NamedTuple):
@@ -50,13 +50,12 @@ class CsvFile:
         first, *_ = self._sample(self.separator) or [()]
         if _used(first) > MAX_COLUMNS:
             raise DataError(f"{name} has over {MAX_COLUMNS:,} columns, which no table can have")
-        self._skips_spaces = {field[0] for field in first[1:] if field} == {" "}
+        self._skips_spaces = options.mode != "tabs" and {f[0] for f in first[1:] if f} == {" "}
         rows, starts = self._read()
 
         index, first = next((pair for pair in enumerate(rows) if _used(pair[1])), (len(rows), ()))
         self.first_line = _line_at(self.text, starts[index])
         self.first_bare = [bare or "" for [bare] in self._bare(zip(first), [starts[index]])]
-        self.quotes_text = self._has_quotes and not any(map(_WORD.match, self.first_bare))
         self.header = first if not width or options.skip is None else ()
         if not first and (not width or options.skip is None):
             raise DataError(f"{name} has no header")
@@ -65,21 +64,32 @@ class CsvFile:
 
         # Spreadsheets write an empty row exactly as the export writes a row of NULLs.
         length = len(self.header) or width
-        is_export = takes_nulls and length >= width and self.quotes_text
-        null_row = (None,) * length if is_export and not options.null_value else None
-        blank = (at for at, row in enumerate(rows) if not _used(row) and row != null_row)
+        fits = takes_nulls and length >= width and self.separator == (options.separator or ",")
+        null_row = (None,) * length if fits and not options.null_value else None
+        if null_row and (count := rows.count(null_row)):
+            advice = "To leave them out, set a .nullvalue before the import"
+            self.notes.append(f"empty rows that were stored as rows of NULLs: {count}. {advice}")
+        suspects = (at for at, row in enumerate(rows) if not row[0] or row[0].isspace())
+        blank = (at for at in suspects if not _used(rows[at]) and rows[at] != null_row)
         if empty := {at for at in blank if '"' not in self.text[starts[at] : starts[at + 1]]}:
             self.notes.append(f"empty rows that were left out: {len(empty)}")
-        if null_row and (count := rows.count(null_row)):
-            self.notes.append(f"empty rows that were stored as rows of NULLs: {count}")
-        self._starts = [start for at, start in enumerate(starts[:-1]) if at not in empty]
-        self.columns = self._transpose([r for at, r in enumerate(rows) if at not in empty], length)
+            rows = [row for at, row in enumerate(rows) if at not in empty]
+        self._starts = [start for at, start in enumerate(starts) if at not in empty]
+        self.columns = self._transpose(rows, length)
         self.header = self.header[: len(self.columns)]
+        if options.mode == "tabs" and self.bare_columns != self.columns:
+            self.notes.append("the quotes around fields were removed")
 
     @cached_property
     def bare_columns(self) -> list[Fields]:
         """Like `columns`, but with None for each field that has quotes."""
         return self._bare(self.columns, self._starts.copy()) if self._has_quotes else self.columns
+
+    @cached_property
+    def decimal_commas(self) -> set[str | None]:
+        """The fields such as 4,50, and None for those that have quotes."""
+        pairs = zip(chain(*self.columns), chain(*self.bare_columns), strict=True)
+        return {bare for field, bare in pairs if field and _DECIMAL_COMMA.fullmatch(field)}
 
     def line_of(self, position: int) -> int:
         """Return the line at which a row begins, given its position in the columns."""
@@ -122,41 +132,40 @@ class CsvFile:
 
     def _read(self) -> tuple[list[Fields], list[int]]:
         """Return the rows, and the offset of each in the text, followed by the text's end."""
-        separator = self.separator
+        separator, mode = self.separator, self.options.mode
         # Many programs write tabs and pipes without any quoting, as `.mode tabs` does.
-        quotes_names = self.options.skip != 0 and re.match(r'"[^\r\n]*"[\r\n]', self.text)
-        is_csv = separator in ",;" or self.options.mode == "csv" or quotes_names
-        doubts_quotes = self._has_quotes and not is_csv
+        doubts_quotes = self._has_quotes and separator not in ",;" and mode != "csv"
         reader = self._reader(separator, self._stream, True, skipinitialspace=self._skips_spaces)
         rows: list[Fields] = []
         starts = [self._stream.tell()]
-        problem = "a quote would join several rows. If quotes are text, run `.mode tabs` first"
         try:
             for row in reader:
                 end = self._stream.tell()
                 if doubts_quotes and _joins_rows(self.text[starts[-1] : end], separator, len(row)):
-                    doubts_quotes = self.options.mode == "tabs"
-                    break
+                    raise csv.Error("it would join several rows")
                 rows.append(tuple(row) or (None,))
                 starts.append(end)
-            else:
-                return rows, starts
+            return rows, starts
         except csv.Error as error:
             problem = f"a quote is not closed, or a quote inside a field is not doubled ({error})"
 
         line = _line_at(self.text, starts[-1])
-        if not doubts_quotes:
-            raise self.error(line, problem)
-        self.notes.append(f"line {line} has a stray quote, so all quotes were read as text")
-        self._has_quotes = False
-        return self._read()
+        if doubts_quotes:
+            self._has_quotes = False
+            rows, starts = self._read()
+            # A quote at the end of a field may close it.
+            if mode == "tabs" or not any(f and f[-1] == '"' for f in chain.from_iterable(rows)):
+                self.notes.append(f"line {line} has a stray quote, so quotes were read as text")
+                return rows, starts
+            problem += ". If quotes are text, run `.mode tabs`, or else `.mode csv` and .separator"
+        raise self.error(line, problem)
 
     def _transpose(self, rows: list[Fields], width: int) -> list[Fields]:
         """Return the columns, without those that trailing separators have added."""
         needed = _used(self.header) or width
         # If only some rows are longer, a separator inside a field may have shifted their values.
-        lengths = Counter(length for length in map(len, rows) if length >= needed)
-        usual = max([width, *lengths], key=lambda length: lengths[length])
+        lengths = Counter(map(len, rows))
+        usual = max([width, *(n for n in lengths if n >= needed)], key=lambda n: lengths[n])
         for position, row in enumerate(rows):
             if len(row) != usual or (usual > width and _used(row) > width):
                 model = f"the {'header' if self.header else 'table'} has {width}"
@@ -165,7 +174,7 @@ class CsvFile:
                 advice = "Put quotes around a field that has the separator, or state the .separator"
                 raise self.error(self.line_of(position), f"{problem}. {advice}. {TITLE_ADVICE}")
 
-        columns: list[Fields] = [[row[place] for row in rows] for place in range(min(usual, width))]
+        columns: list[Fields] = list(zip(*rows, strict=True))[:width] or [()] * width
         while len(columns) > needed and not _used(columns[-1]):
             columns.pop()
         return columns
@@ -182,7 +191,7 @@ class CsvFile:
                     fields[position] = None
                     offset += 2 + field.count('"')
                 offsets[position] = offset + len(field or "") + 1
-        return list(bare_columns)
+        return list(map(tuple, bare_columns))
 
 
 def _joins_rows(written: str, separator: str, width: int) -> bool:
@@ -221,7 +230,7 @@ def _read_text(name: str, encoding: str) -> str:
         line = _line_at(data[: error.start].decode(encoding, "replace"))
         advice = "Name its encoding, as in --encoding cp1252 or --encoding utf-16"
         raise DataError(f"{name}, line {line}: the text is not {encoding}. {advice}") from None
-    if "\0" in text[:2]:
+    if re.match("(?s).?\0.\0", text):
         raise DataError(f"{name} has null characters. For UTF-16, add --encoding utf-16-le")
     return text.removeprefix("\N{BYTE ORDER MARK}")
 

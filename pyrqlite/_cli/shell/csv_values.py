@@ -3,84 +3,77 @@
 import re
 from collections.abc import Sequence
 from contextlib import suppress
-from itertools import chain
 
 from pyrqlite._cli.shell.csv_reader import CsvFile, Fields
 from pyrqlite._sql.schema import Column
 from pyrqlite.types import Value
 
-_KEEPS_TEXT = re.compile("DATE|TIME|JSON|[UG]UID|STRING", re.IGNORECASE)  # despite their affinity
-_ONLY_NUMBERS = re.compile("DECIMAL|NUMERIC|NUMBER|MONEY", re.IGNORECASE)
+# The types whose numeric affinity does not say what they take
+_NUMERIC = "(?P<BOOLEAN>BOOL)|(?P<DECIMAL>DECIMAL|NUMERIC|NUMBER|MONEY)"
+_KINDS = re.compile(f"(?i)(?P<BLOB>^ANY$)|(?P<STRING>DATE|TIME|JSON|[UG]UID|STRING)|{_NUMERIC}")
 _BOOLEANS = {"true": 1, "t": 1, "1": 1, "1.0": 1, "false": 0, "f": 0, "0": 0, "0.0": 0}
 _USE_SQL = "To convert such values with SQL, import the file into a new table"
-_BLOB = re.compile(r"X'((?:[0-9A-F]{2})*+)'")
+_BLOB = re.compile(r"X'(?:[0-9A-F]{2})*+'")
 _NUMBER = re.compile(r"(?i)[+-]?(?:(?:[0-9]++\.?[0-9]*+|\.[0-9]++)(?:e[+-]?[0-9]++)?|inf)")
 _GROUPED = re.compile(r" *[+-]?[1-9][0-9]{0,2}\.[0-9]{3} *")  # thousands, in some languages
-_DECIMAL_COMMA = re.compile(r" *[+-]?[0-9][0-9.]*+,([0-9]++) *")
+_DIGITS = r"\d++(([,'\s]\d{2,3})*+(\.\d++)?|([.'\s]\d{3})*+,\d++)"  # 1,234.5 but not 10.0.0.1
+_AMOUNT = re.compile(rf"[-+(\s$€£¥₹]*+{_DIGITS}[-)%\s$€£¥₹]*+")
 
 
-def values_of(file: CsvFile, place: int, column: Column) -> Sequence[Value]:
+def values_of(file: CsvFile, place: int, column: Column, is_new: bool) -> Sequence[Value]:
     """Return the values for a column of the table, from the file's column at `place`."""
-    fields = file.columns[place]
-    if (null := file.options.null_value) and null in fields:
-        pairs = zip(fields, file.bare_columns[place], strict=True)
-        fields = [None if bare == null else field for field, bare in pairs]
+    named = _KINDS.search(column.declared_type) if column.affinity == "NUMERIC" else None
+    kind = str(named.lastgroup) if named else column.affinity
+    takes_text = kind in ("TEXT", "STRING", "BLOB", "NUMERIC")
+    has_no_quoting = file.options.mode == "tabs"
 
-    is_untyped = column.affinity == "BLOB" or column.declared_type.upper() == "ANY"
-    keeps_text = column.affinity == "NUMERIC" and _KEEPS_TEXT.search(column.declared_type)
-    with suppress(ValueError):
-        if is_untyped or (keeps_text and "X'" in file.text):
-            return _as_exported(file, place, fields)
-    if column.affinity == "TEXT" or is_untyped or keeps_text:
+    fields = file.columns[place]
+    if (null := file.options.null_value) and (has_no_quoting or null in fields):
+        empty = "" if has_no_quoting else None  # such a file has no other way to write empty text
+        pairs = zip(fields, file.bare_columns[place] if takes_text else fields, strict=True)
+        fields = [None if bare == null else empty if f is None else f for f, bare in pairs]
+
+    if not takes_text:
+        return _numbers(file, place, fields, column, kind)
+    if kind == "TEXT" or (kind == "STRING" and "X'" not in file.text):
         return fields
 
-    # An export may have blobs for BINARY or words for ENUM, but text such as $5 is an amount.
-    is_open = column.affinity == "NUMERIC" and not _ONLY_NUMBERS.search(column.declared_type)
-    if is_open and file.quotes_text and not {"0", "1", None}.issuperset(fields):
-        wrong = re.compile("" if "BOOL" in column.declared_type.upper() else r"\b\d")
-        with suppress(ValueError):
-            values = _as_exported(file, place, fields)
-            if not any(isinstance(value, str) and wrong.search(value) for value in values):
-                return values
-    if null and null in fields:  # quotes cannot make it text here
-        fields = [None if field == null else field for field in fields]
-    return _numbers(file, place, fields, column)
+    bare_fields = file.bare_columns[place]
+    literals = {bare: _literal(bare) for bare in set(bare_fields) if bare and bare != null}
+    if kind == "NUMERIC":  # such as ENUM or CURRENCY: amounts and unquoted text must be numbers
+        wrong = {f for f in set(fields) if f and _AMOUNT.fullmatch(f)}
+        wrong |= {bare for bare in literals if literals[bare] == bare and not has_no_quoting}
+        _numbers(file, place, [f if f in wrong else None for f in fields], column, kind)
+    elif _doubts_points(file, place, "BLOB"):
+        literals |= {bare: bare for bare in filter(_GROUPED.fullmatch, literals)}
+    is_text = is_new and str in map(type, literals.values())  # as after one 007
+    return fields if is_text else list(map(literals.get, bare_fields, fields))
 
 
-def _as_exported(file: CsvFile, place: int, fields: Fields) -> Sequence[Value]:
-    """Convert the unquoted fields, or raise ValueError if one such as 007 is not as exported."""
-    values: list[Value] = list(fields)
-    for position, bare in enumerate(file.bare_columns[place]):
-        if bare and bare[0] == "X" and (blob := _BLOB.fullmatch(bare)):
-            values[position] = bytes.fromhex(blob[1])
-        elif bare and fields[position]:
-            values[position] = _number(bare)
-            if str(values[position]) != bare:
-                raise ValueError(bare)
-    if _doubts_points(file, place):
-        raise ValueError("a point may separate thousands")
-    return values
+def _literal(text: str) -> Value:
+    """Return the number or blob that the export writes as `text`, or else `text`, such as 007."""
+    try:
+        number = _number(text, "NUMERIC")
+    except ValueError:
+        return bytes.fromhex(text[2:-1]) if _BLOB.fullmatch(text) else text
+    return number if str(number) == text else text
 
 
-def _doubts_points(file: CsvFile, place: int) -> bool:
+def _doubts_points(file: CsvFile, place: int, kind: str) -> bool:
     """Return whether a column's only decimals are like 1.234, and the file suggests 1234."""
     points = (field for field in file.columns[place] if field and "." in field and "," not in field)
     first = next(points, "")
-    if not all(map(_GROUPED.fullmatch, chain([first], points))):
+    if not _GROUPED.fullmatch(first) or not all(map(_GROUPED.fullmatch, points)):
         return False
-
-    is_exported = file.quotes_text and first in file.bare_columns[place]
-    if file.separator == ";" and not file.options.separator and not is_exported:
+    if kind != "BLOB" and file.separator == ";" and not file.options.separator:
         return True
-    fields = filter(None, chain(*(file.bare_columns if is_exported else file.columns)))
-    commas = filter(None, map(_DECIMAL_COMMA.fullmatch, fields))
-    return any(file.separator != "," or len(comma[1]) != 3 for comma in commas)
+    # Beside a number without quotes, "4,50" is text.
+    return any(bare or first not in file.bare_columns[place] for bare in file.decimal_commas)
 
 
-def _numbers(file: CsvFile, place: int, fields: Fields, column: Column) -> Sequence[Value]:
-    kind = "BOOLEAN" if "BOOL" in column.declared_type.upper() else column.affinity
+def _numbers(file: CsvFile, place: int, fields: Fields, column: Column, kind: str) -> list[Value]:
     characters = "".join(filter(None, fields))
-    doubts_points = "." in characters and (kind == "INTEGER" or _doubts_points(file, place))
+    doubts_points = "." in characters and (kind == "INTEGER" or _doubts_points(file, place, kind))
 
     if kind != "BOOLEAN" and not doubts_points and re.fullmatch("[0-9.eE+-]*", characters):
         convert = float if "." in characters or kind == "REAL" else int
@@ -100,7 +93,7 @@ def _numbers(file: CsvFile, place: int, fields: Fields, column: Column) -> Seque
     return [numbers[field] for field in fields]
 
 
-def _number(text: str, kind: str = "NUMERIC") -> float:
+def _number(text: str, kind: str) -> float:
     if kind == "BOOLEAN":
         if text.lower() not in _BOOLEANS:
             raise ValueError("is not one of true, false, t, f, 1 and 0. For NULL, see .nullvalue")
