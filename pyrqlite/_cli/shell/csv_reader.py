@@ -174,7 +174,7 @@ class CsvFile:
                 advice = "Put quotes around a field that has the separator, or state the .separator"
                 raise self.error(self.line_of(position), f"{problem}. {advice}. {TITLE_ADVICE}")
 
-        columns: list[Fields] = list(zip(*rows, strict=True))[:width] or [()] * width
+        columns: list[Fields] = [*islice(zip(*rows, strict=True), width)] or [()] * width
         while len(columns) > needed and not _used(columns[-1]):
             columns.pop()
         return columns

@@ -32,7 +32,6 @@ def values_of(file: CsvFile, place: int, column: Column, is_new: bool) -> Sequen
         empty = "" if has_no_quoting else None  # such a file has no other way to write empty text
         pairs = zip(fields, file.bare_columns[place] if takes_text else fields, strict=True)
         fields = [None if bare == null else empty if f is None else f for f, bare in pairs]
-
     if not takes_text:
         return _numbers(file, place, fields, column, kind)
     if kind == "TEXT" or (kind == "STRING" and "X'" not in file.text):
@@ -46,8 +45,9 @@ def values_of(file: CsvFile, place: int, column: Column, is_new: bool) -> Sequen
         _numbers(file, place, [f if f in wrong else None for f in fields], column, kind)
     elif _doubts_points(file, place, "BLOB"):
         literals |= {bare: bare for bare in filter(_GROUPED.fullmatch, literals)}
-    is_text = is_new and str in map(type, literals.values())  # as after one 007
-    return fields if is_text else list(map(literals.get, bare_fields, fields))
+    if is_new and str in map(type, literals.values()):  # one 007 makes a new column TEXT
+        return fields
+    return [literals.get(bare or "", f) for bare, f in zip(bare_fields, fields, strict=True)]
 
 
 def _literal(text: str) -> Value:
