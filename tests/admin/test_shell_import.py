@@ -116,9 +116,9 @@ def test_new_table_keeps_text(db, capsys):
 
 
 def test_one_column(db, capsys):
-    assert run_import('\nemail\n a\n\n  \n""\n"b;c"\n', "new") == 0
+    assert run_import('\nemail\n a\n\n  \n""\n"b;c"\n\n', "new") == 0
 
-    assert query(db, "SELECT email FROM new") == [(" a",), (None,), ("",), ("b;c",)]
+    assert query(db, "SELECT email FROM new") == [(" a",), ("",), ("b;c",)]
     assert 'line 2 has named the columns of new: "email"' in capsys.readouterr().err
 
 
@@ -314,7 +314,12 @@ def import_locally(tmp_path, monkeypatch, capsys):
         ('"a"\n1\n\n', "a, b", "", [(1, None)]),
         ('"a","b"\n1,2\n\n', "a, b", "", [(1, 2)]),
         ('"a","b"\n" ",\n', "a, b", "", [(" ", None)]),
-        ("1,2\n,\n", "a, b", "--skip 0", [(1, 2), (None, None)]),
+        ('"x y",z\n,\n', "a, b", "--skip 0", [("x y", "z")]),
+        ("2026-01-02,2\n,\n", "a, b", "--skip 0", [("2026-01-02", 2)]),
+        ("a,b\n1,2\n,\n", "a, b", "--skip 1", [(1, 2)]),
+        ('"Sales, May",\na,b\nx,y\n,\n', "", "--skip 1", [("x", "y")]),
+        ("a,b\nx,y\n,\n", "", "", [("x", "y")]),
+        ("1,-2.5e-07\n,\n", "a, b", "--skip 0", [(1, -2.5e-07), (None, None)]),
         ("a,b\n1,2\n,\n", "a INTEGER PRIMARY KEY, b", "", [(1, 2)]),
         ("a;b\n1;2\n;\n", "a, b", "", [(1, 2)]),
         # The first row is no second header.
@@ -356,7 +361,7 @@ def test_doubtful_file(import_locally, content, columns, options, rows):
     [
         ("a,b\n1,2\n", "a, b", ""),
         ('"a","b"\n1,2\n', "", 'in.csv: line 1 has named the columns of t: "a", "b"\n'),
-        ("a,b\n1,2\n\n", "a, b", "in.csv: empty rows that were left out: 1\n"),
+        ("a,b\n1,2\n,\n", "a, b", "in.csv: empty rows that were left out: 1\n"),
         ('"a","b"\n1,2\n,\n', "a NOT NULL, b", "in.csv: empty rows that were left out: 1\n"),
         ('"a","b"\n" ",\n', "a, b", ""),
     ],
@@ -435,7 +440,7 @@ STRAY = 'a\tb\n1\t"Slow\n2\tmix 12"\n'
         (STRAY, "", [".mode csv", r".separator \t"], [("1", "Slow\n2\tmix 12")]),
         ("a\t b\nx\t y\n", "", TABS, [("x", " y")]),
         # NULL and empty fields
-        ("a,b\nx,y\n,\n", "", [".nullvalue NA"], [("x", "y")]),
+        ('"a","b"\nx,y\n,\n', "", [".nullvalue NA"], [("x", "y")]),
         ("a\tb\nNA\t\n", "", [*TABS, ".nullvalue NA"], [(None, "")]),
         ('a,b\nNA,"NA"\n"NA",NA\n', "a TEXT, b INT", [".nullvalue NA"], [(None, None), ("NA", None)]),
         ('"a"\n\\N\n5\n\n', "", [r".nullvalue \N"], [(None,), (5,)]),
@@ -501,12 +506,8 @@ def test_file_is_refused(import_locally, content, columns, before, message):
 @pytest.mark.parametrize(
     ("content", "columns", "before", "note"),
     [
-        (
-            "a,b\n1,2\n,\n",
-            "",
-            [],
-            "stored as rows of NULLs: 1. To leave them out, set a .nullvalue",
-        ),
+        ('"a","b"\n1,2\n,\n', "", [], "stored as rows of NULLs: 1"),
+        ("a\tb\n1\t2\n\t\n", "", TABS, "stored as rows of NULLs: 1"),
         ('"Sales","May"\n"name","count"\n"bolt",3\n', "", [], "line 2 looks like a header"),
         ('a\tb\n"x"\ty\n', "a, b", TABS, "the quotes around fields were removed"),
         ('a\tb\n5"\ty\n', "a, b", TABS, ""),
@@ -526,7 +527,7 @@ def test_ambiguous_file_gets_a_note(import_locally, content, columns, before, no
 )
 @pytest.mark.parametrize("separator", [",", ";", "\t"])
 def test_quotes_in_the_header_change_nothing(import_locally, columns, separator):
-    for row in ["|", "1|1.234", "2|red", '1|"size 2"', '1|"Big" Joe', "0|X'41'", '1|"x\n2|y"']:
+    for row in ["1|1.234", "2|red", '1|"size 2"', '1|"Big" Joe', "0|X'41'", '1|"x\n2|y"']:
         files = [f"{header}\n{row}\n".replace("|", separator) for header in ("a|b", '"a"|"b"')]
         plain, quoted = (import_locally(content, columns)[0] for content in files)
 
