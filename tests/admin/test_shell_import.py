@@ -197,6 +197,13 @@ def test_one_bare_text_makes_a_column_text(db):
     assert query(db, "SELECT * FROM new") == [("01234", 1), ("12345", 2.5)]
 
 
+def test_full_text_table_keeps_a_title_of_digits(db):
+    db.execute("CREATE VIRTUAL TABLE book USING fts5(title)")
+
+    assert run_import("title\nDune\n1984\n", "book") == 0
+    assert query(db, "SELECT title FROM book") == [("Dune",), ("1984",)]
+
+
 def test_first_row_of_words_can_be_confirmed(db, capsys):
     assert run_import("name,count\nnut,unknown\nbolt,3\n", "new --skip 0") == 0
     assert "line 1 has named the columns" in capsys.readouterr().err
@@ -326,13 +333,16 @@ def import_locally(tmp_path, monkeypatch, capsys):
         ("a,b\nx,NA\nz,1\n", "", "", [("x", "NA"), ("z", "1")]),
         ("a,b\nx,SW1A 1AA\nz,1\n", "", "", [("x", "SW1A 1AA"), ("z", "1")]),
         ("a;b\n2.1.2026;-4,50\nz;1\n", "", "", [("2.1.2026", "-4,50"), ("z", "1")]),
+        ('"a","b"\n"x",-Inf\n"z",1\n', "", "", [("x", "-Inf"), ("z", "1")]),
+        ("a,b\nx,latest\nz,1.2.3\n", "", "", [("x", "latest"), ("z", "1.2.3")]),
+        ("a,b\nx,never\nz,02.01.2026\n", "", "", [("x", "never"), ("z", "02.01.2026")]),
         ("a,\n1,2\n", "", "", [("1", "2")]),
         ("a,b\n", "", "", []),
         ("a,b\nx,y\n", "", "", [("x", "y")]),
         ("a,b\n,y\nz,1\n", "", "", [(None, "y"), ("z", "1")]),
         ("a,b\nx,y\nz,\n", "", "", [("x", "y"), ("z", None)]),
         ("a,b\nx,y\nz,w\n", "", "", [("x", "y"), ("z", "w")]),
-        ("a,b\nx,y\nz,1\n", "a, b", "", [("x", "y"), ("z", 1)]),
+        ("a,b\nx,y\nz,1\n", "a, b", "", [("x", "y"), ("z", "1")]),
         ("a,b\na,b\n", "a, b", "", [("a", "b")]),
         (",1\n", "a, b", "--skip 0", [(None, 1)]),
         ("", "a, b", "--skip 0", []),
@@ -344,7 +354,7 @@ def import_locally(tmp_path, monkeypatch, capsys):
         ("a,b\nX'41',7\n", "a, b", "", [({"base64": "QQ=="}, 7)]),
         ("a,b\nX'4',Xavier\n", "a, b", "", [("X'4'", "Xavier")]),
         ("a, b\n1, \"X'41'\"\n", "a, b", "", [(1, "X'41'")]),
-        ("a\n007\n7\n1.50\n", "a", "", [("007",), (7,), ("1.50",)]),
+        ("a\n007\n7\n1.50\n", "a", "", [("007",), ("7",), ("1.50",)]),
         ('"\0"\n', "a", "--skip 0", [("\0",)]),
         ('"a"\n1e+20\n', "a TEXT", "", [("1e+20",)]),
         ("a\n9007199254740993\n", "a INTEGER", "", [(9007199254740993,)]),
@@ -427,6 +437,7 @@ STRAY = 'a\tb\n1\t"Slow\n2\tmix 12"\n'
         ("a;b\n1.234;x\n0.5;1,5\n", "a REAL, b", [], [(1.234, "x"), (0.5, "1,5")]),
         ("a;b\n1.234;x\n", "a REAL, b", [".separator ;"], [(1.234, "x")]),
         ("a\tb\n1.234\tx\n", "a REAL, b", [], [(1.234, "x")]),
+        ("a\tb\n1.234\t[1,2]\n", "a REAL, b JSON", [], [(1.234, "[1,2]")]),
         ('a,b\n1.234,"4,500"\n2,\n', "a REAL, b", [], [(1.234, "4,500"), (2, None)]),
         ('a,b\n1.234,"4,50"\n', "a REAL, b", [], [(1.234, "4,50")]),
         ('"a";"b"\n1.234;"x"\n', "", [], [(1.234, "x")]),
@@ -451,6 +462,7 @@ STRAY = 'a\tb\n1\t"Slow\n2\tmix 12"\n'
         # Separators
         ("a,b,\n1,2\n", "", [], [("1", "2")]),
         ("a,b\n1,2,\n3,,\n", "", [], [("1", "2"), ("3", None)]),
+        ('a;b, c\n"x;y";1\n', "", [], [("x;y", "1")]),
         ("a|b\n1,5|2\n", "", [".separator |"], [("1,5", "2")]),
         ("a\tb, c\n1\t2, 3\n", "", TABS, [("1", "2, 3")]),
         ("a;b,c;d\nx;y,z;w\n", 'a, "b,c", d', [], [("x", "y,z", "w")]),
@@ -470,6 +482,9 @@ def test_file_loads(import_locally, content, columns, before, rows):
         ('a\n"1,234.50"\n', "a MONEY", [], "is not a number"),
         ("a;b\n950;x\n1.234;y\n", "a REAL, b", [], "line 3: '1.234' in the REAL column a is ambig"),
         ("a\tb\n1.234\t4,50\n", "a MONEY, b", TABS, "the point may separate thousands"),
+        ("a\tb\n1.234\t4,50\xa0€\n", "a REAL, b", [], "the point may separate thousands"),
+        ("a\tb\n1.234\t1.234,500\n", "a REAL, b", [], "the point may separate thousands"),
+        ("Sales;May\nname;sum\nbolt;1.234,50\n", "", [], "line 2: this row looks like a header"),
         ('a,b\n"1.234","4,50"\n', "a REAL, b", [], "the point may separate thousands"),
         ('"a";"b"\n"1.234";"4,50"\n', "a REAL, b", [], "the point may separate thousands"),
         ('"a";"b"\n1.234;4,50\n', "a NUM, b", [], "the point may separate thousands"),
@@ -493,7 +508,7 @@ def test_file_loads(import_locally, content, columns, before, rows):
         ("a,b\n1,2\n", "", [".separator ::"], "choose one character"),
         ("a," * 2001 + '\n"', "", [], "over 2,000 columns"),
     ],
-    ids=range(27),
+    ids=range(30),
 )
 def test_file_is_refused(import_locally, content, columns, before, message):
     rows, messages = import_locally(content, columns, before=before)

@@ -17,7 +17,7 @@ from pyrqlite._sql.schema import Column
 from pyrqlite.connection import Connection
 from pyrqlite.errors import DatabaseError, IntegrityError, OperationalError
 
-_NO_NAME = re.compile(r"(?i)\W*(n/?a|nan|null|none|nil|unknown|missing|n)\W*|\D*\d.*")
+_NO_NAME = re.compile(r"(?i)\W*(n/?a|nan|inf(inity)?|null|none|nil|unknown|missing|n)\W*|\D*\d.*")
 
 
 def import_csv(connection: Connection, name: str, table: str, options: ImportOptions) -> int:
@@ -145,7 +145,7 @@ def _find_second_header(file: CsvFile) -> int | None:
     for place, top in enumerate(tops):
         if has_only_words and top != file.options.null_value and not _NO_NAME.fullmatch(top):
             below = [field for row in rows[position + 1 :] if (field := row[place])]
-            if below and all(re.fullmatch(r" *[+-]?\d[\d.,]* *", field) for field in below):
+            if below and all(re.fullmatch(r" *[+-]?\d+([.,]\d{3})*([.,]\d+)? *", f) for f in below):
                 return position
     return None
 

@@ -23,7 +23,7 @@ MAX_COLUMNS = 2000  # as in SQLite
 TITLE_ADVICE = "If the file has a title above its header, leave the title out with --skip"
 LITERAL = re.compile(r"X'(?:[0-9A-F]{2})*+'|-?inf|-?[0-9]++(?:\.[0-9]++)?(?:e[+-][0-9]++)?")
 _SEPARATORS = {",": "commas", ";": "semicolons", "\t": "tabs"}
-_DECIMAL_COMMA = re.compile(r" *[+-]?[0-9][0-9.]*+,(?![0-9]{3} *$)[0-9]++ *")
+_DECIMAL_COMMA = re.compile(r"[-+\s$€£]*+(\d++,(?!\d{3}\b)|\d++\.[\d.]++,)\d++[^\d,]{0,4}")
 
 
 class ImportOptions(NamedTuple):
@@ -89,7 +89,7 @@ class CsvFile:
 
     @cached_property
     def decimal_commas(self) -> set[str | None]:
-        """The fields such as 4,50, and None for those that have quotes."""
+        """The fields such as 4,50 or 2,5 kg, and None for those that have quotes."""
         pairs = zip(chain(*self.columns), chain(*self.bare_columns), strict=True)
         return {bare for field, bare in pairs if field and _DECIMAL_COMMA.fullmatch(field)}
 
@@ -113,7 +113,7 @@ class CsvFile:
         lines = iter(partial(self._stream.readline, 1_000_000), "")
         rows: list[Fields] = []
         with suppress(csv.Error):  # `_read` names the line
-            reader = self._reader(separator, lines, strict=separator in ",;")
+            reader = self._reader(separator, lines, strict=False)
             rows += islice(filter(_used, reader), 100)
         return rows
 

@@ -38,13 +38,12 @@ def values_of(file: CsvFile, place: int, column: Column, is_new: bool) -> Sequen
 
     bare_fields = file.bare_columns[place]
     literals = {bare: _literal(bare) for bare in set(bare_fields) if bare and bare != null}
+    has_text = str in map(type, literals.values()) and (is_new or not has_no_quoting)
     if kind == "NUMERIC":  # such as ENUM or CURRENCY: amounts and unquoted text must be numbers
         wrong = {f for f in set(fields) if f and _AMOUNT.fullmatch(f)}
         wrong |= {bare for bare in literals if literals[bare] == bare and not has_no_quoting}
         _numbers(file, place, [f if f in wrong else None for f in fields], column, kind)
-    elif _doubts_points(file, place, "BLOB"):
-        literals |= {bare: bare for bare in filter(_GROUPED.fullmatch, literals)}
-    if is_new and str in map(type, literals.values()):  # one 007 makes a new column TEXT
+    elif has_text or _doubts_points(file, place, "BLOB"):  # beside 007 or Dune, 1984 is text too
         return fields
     return [literals.get(bare or "", f) for bare, f in zip(bare_fields, fields, strict=True)]
 
