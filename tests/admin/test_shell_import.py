@@ -170,6 +170,7 @@ def test_export_is_read_back(db, columns, target):
         ("a ENUM, b INET", [("size 2", "10.0.0.1"), ('5"', "192.168.100.200")]),
         ("a BINARY(16), b BOOLEAN", [(b"\xff", 1), (b"", 0)]),
         ("a TEXT, b", [("nut", "count"), ("bolt", 3)]),
+        ("a, b", [("1.234", "4,50"), (12.345, 1), (7, 2)]),
         ("a REAL, b", [(float("inf"), b"\xff"), (1.5, 2)]),
         ("a TEXT, b TEXT", [("x", "y\nz\tw")]),
     ],

@@ -63,10 +63,10 @@ def _doubts_points(file: CsvFile, place: int, kind: str) -> bool:
     first = next(points, "")
     if not _GROUPED.fullmatch(first) or not all(map(_GROUPED.fullmatch, points)):
         return False
-    if kind != "BLOB" and file.separator == ";" and not file.options.separator:
-        return True
-    # Beside a number without quotes, "4,50" is text.
-    return any(bare or first not in file.bare_columns[place] for bare in file.decimal_commas)
+    has_semicolons = file.separator == ";" and not file.options.separator
+    # Beside a number without quotes, "4,50" is text. An untyped column keeps "1.234" as text.
+    both_have_quotes = None in file.decimal_commas and first not in file.bare_columns[place]
+    return any(file.decimal_commas) or (kind != "BLOB" and (has_semicolons or both_have_quotes))
 
 
 def _numbers(file: CsvFile, place: int, fields: Fields, column: Column, kind: str) -> list[Value]:
