@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from pyrqlite._client_objects.client_state import ClientState
-from pyrqlite._client_objects.wal_marks import count_descriptors, marks, path_of
+from pyrqlite._client_objects.wal_marks import Mark, count_descriptors, marks, path_of
 from pyrqlite._options.schemes import is_url
 from pyrqlite._plan.stable_column_names import arranged, with_numbers
 from pyrqlite._sql import tree
@@ -31,11 +31,11 @@ def attach(
     statement = with_numbers(statement)
     match statement.tree:
         case tree.Attachment("ATTACH", [tree.Reference(table=None, name=name), *_]):
-            _check_file(client, name.text)
+            _check_file(client, sandbox, name.text)
         case tree.Attachment("ATTACH", [operand, *_]):
             query = parse_once(f"SELECT CAST({statement.text_of(operand)} AS TEXT)")
             _, [[file]] = sandbox.execute(query, arranged(query, values))
-            _check_file(client, str(file or ""))
+            _check_file(client, sandbox, str(file or ""))
 
     before = set(sandbox.files)
     try:
@@ -48,7 +48,7 @@ def attach(
         raise
 
 
-def _check_file(client: ClientState, name: str) -> None:
+def _check_file(client: ClientState, sandbox: ConnectionSandbox, name: str) -> None:
     if is_url(name) or client.is_redirected(name):
         raise NotSupportedError(
             "only local files can be attached, but this name refers to a cluster: open a separate "
@@ -56,8 +56,11 @@ def _check_file(client: ClientState, name: str) -> None:
         )
 
     path = path_of(name)
-    if path not in marks and count_descriptors(f"{path}-shm"):
-        raise NotSupportedError(
-            f"cannot attach {name} because it is in WAL mode and is already open in this process: "
-            "close the other connection first"
-        )
+    with Mark.sharing:
+        if path not in marks and count_descriptors(f"{path}-shm"):
+            raise NotSupportedError(
+                f"cannot attach {name} because it is in WAL mode and is already open in this "
+                "process: close the other connection first"
+            )
+        # Before the file is open, so that other threads do not take this sandbox for `sqlite3`.
+        sandbox.next_mark = marks.setdefault(path, Mark(path))

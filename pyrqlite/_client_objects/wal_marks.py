@@ -54,6 +54,9 @@ marks: WeakValueDictionary[str, Mark] = WeakValueDictionary()  # by path
 class Mark:
     """The locks on one attached file. It ends with the last sandbox that refers to it."""
 
+    # Held to share or give up any mark. Otherwise a thread could adopt one that is being closed.
+    sharing = threading.RLock()
+
     def __init__(self, path: str) -> None:
         self.users: WeakSet[object] = WeakSet()
         self.is_locked = False
@@ -177,9 +180,10 @@ class Mark:
         if sys.platform != "linux":
             raise OSError(f"this is {sys.platform}")
         inode = os.stat(self._path + suffix).st_ino
-        if inode not in self._descriptors:
-            self._descriptors[inode] = os.open(self._path + suffix, os.O_RDONLY)
-        return self._descriptors[inode]
+        with self._mutex:
+            if inode not in self._descriptors:
+                self._descriptors[inode] = os.open(self._path + suffix, os.O_RDONLY)
+            return self._descriptors[inode]
 
     def close(self) -> None:
         self._mutex = threading.RLock()  # another thread may have held it at a fork
@@ -225,6 +229,7 @@ def _has_threads() -> bool:
 
 
 def _after_fork() -> None:
+    Mark.sharing = threading.RLock()
     while marks:
         marks.popitem()[1].close()
 

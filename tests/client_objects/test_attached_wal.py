@@ -13,6 +13,7 @@ import pytest
 
 import pyrqlite.sqlite3
 from pyrqlite._client_objects import wal_marks
+from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
 
 pytestmark = [
     pytest.mark.filterwarnings("ignore::pyrqlite.NotReplicatedWarning"),
@@ -283,3 +284,48 @@ def test_other_thread_cannot_write_during_a_transaction(connection, pool):
     connection.execute(INSERT)
     connection.execute("COMMIT")
     assert count_after_a_crash() == 2
+
+
+def write_briefly():
+    with closing(pyrqlite.sqlite3.connect(":memory:", isolation_level=None)) as other:
+        other.execute("ATTACH 'log.db' AS log")
+        other.execute(INSERT)
+
+
+def test_file_can_be_attached_while_another_thread_is_attaching_it(connection, monkeypatch):
+    run_sqlite3("PRAGMA journal_mode = WAL")
+    execute = ConnectionSandbox.execute
+
+    def execute_and_switch(sandbox, statement, *arguments):
+        result = execute(sandbox, statement, *arguments)
+        if statement.verb == "ATTACH":
+            monkeypatch.setattr(ConnectionSandbox, "execute", execute)
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(write_briefly).result()
+        return result
+
+    monkeypatch.setattr(ConnectionSandbox, "execute", execute_and_switch)
+    connection.execute("ATTACH 'log.db' AS log")
+    connection.execute(INSERT)
+    assert count_after_a_crash() == 2
+
+
+def test_no_thread_can_adopt_a_mark_that_is_being_closed(connection, monkeypatch):
+    run_sqlite3("PRAGMA journal_mode = WAL")
+    connection.execute("ATTACH 'log.db' AS log")
+    were_free = []
+
+    def is_free():
+        if is_acquired := wal_marks.Mark.sharing.acquire(blocking=False):
+            wal_marks.Mark.sharing.release()
+        return is_acquired
+
+    def close(mark):
+        with ThreadPoolExecutor(1) as pool:
+            were_free.append(pool.submit(is_free).result())
+        mark.close()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(wal_marks.Mark, "__del__", close)
+        connection.close()
+    assert were_free == [False]
