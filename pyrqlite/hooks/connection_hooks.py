@@ -74,12 +74,6 @@ def has_responded_within(connection: BaseConnection[Any], seconds: float) -> boo
     return check is not None and bool(check(seconds))
 
 
-def keep_file_open(connection: BaseConnection[Any]) -> None:
-    """Let a `file:` database stay open for a few seconds after its last connection has closed."""
-    if keep := getattr(connection._session.cluster.transport, "keep_file_open", None):
-        keep()
-
-
 def create_cursor[C: BaseCursor[Any]](
     connection: BaseConnection[Any], cursor_class: type[C], **options: Any
 ) -> C:

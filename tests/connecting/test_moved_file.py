@@ -9,14 +9,12 @@ from contextlib import closing
 from pathlib import Path
 from unittest import mock
 
-import apsw
 import pytest
 
 import pyrqlite
 from pyrqlite._database import schema_loader
-from pyrqlite.hooks import connection_hooks
+from pyrqlite._transport import embedded
 from rqlite_embedded import EmbeddedServer, helper, open_database
-from rqlite_embedded._store.quick_checkpoint import QuickCheckpoints
 from tests.support.rqlited import wait_until
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="an open file cannot be moved")
@@ -142,7 +140,8 @@ def test_next_connection_gets_its_own_settings(old):
         assert new.execute("SELECT 'a' REGEXP 'a'").fetchall() == [(1,)]
 
 
-def test_closed_file_that_is_overwritten_has_its_schema_checked(tmp_path, monkeypatch):
+@pytest.mark.parametrize("age", ["recent", "old"])
+def test_schema_is_checked_only_if_the_closed_file_may_have_changed(tmp_path, monkeypatch, age):
     monkeypatch.chdir(tmp_path)
 
     def read():
@@ -152,61 +151,15 @@ def test_closed_file_that_is_overwritten_has_its_schema_checked(tmp_path, monkey
     for name, column in (("app.db", "a"), ("backup.db", "b")):
         with closing(sqlite3.connect(name)) as file:
             file.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, {column})")
+    monkeypatch.setattr(embedded, "_TICK_SECONDS", -1 if age == "old" else 3600)
     assert read() == "a"
+
+    with mock.patch.object(schema_loader, "send_query", wraps=schema_loader.send_query) as check:
+        assert read() == "a"
+    assert check.called is (age == "recent")
 
     shutil.copyfile("backup.db", "app.db")  # in place, and with the same schema_version
     assert read() == "b"
-
-
-def test_file_that_is_kept_open_is_complete_and_needs_no_schema_check(old):
-    old.execute(NOTES)
-    connection_hooks.keep_file_open(old)
-    old.close()
-
-    expected = ["old"]
-    for body in ("first", "second"):
-        with (
-            mock.patch.object(schema_loader, "send_query", wraps=schema_loader.send_query) as check,
-            closing(pyrqlite.connect("file:app.db", autocommit=True)) as new,
-        ):
-            connection_hooks.keep_file_open(new)
-            new.execute("INSERT INTO note VALUES (?)", [body])
-        expected.append(body)
-
-        assert not check.called
-        assert Path("app.db-wal").exists()
-        assert notes_in(shutil.copy("app.db", f"{body}.db")) == expected
-
-    restore()
-    write_here()
-    assert notes_in("app.db") == ["restored", "new"]
-
-
-def test_wal_keeps_its_commits_until_the_file_is_on_the_disk(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-
-    def write():
-        """Return whether the commit has overwritten the WAL, which then has another header."""
-        before = Path("app.db-wal").read_bytes()[:32]
-        writer.execute("INSERT INTO note VALUES ('new')")
-        return Path("app.db-wal").read_bytes()[:32] != before
-
-    with closing(apsw.Connection("app.db")) as writer:
-        writer.pragma("journal_mode", "WAL")
-        writer.execute(WRITE)
-        checkpoints = QuickCheckpoints("app.db")
-        for _ in range(2):
-            checkpoints.run()
-            checkpoints.run()  # with nothing to copy
-            assert not write()
-
-        checkpoints.run()
-        with mock.patch("os.fsync") as fsync:
-            checkpoints.sync()
-        fsync.assert_called_once_with(checkpoints.descriptor)
-        assert write()
-        checkpoints.close()
-    os.close(checkpoints.descriptor)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
@@ -214,7 +167,7 @@ def test_wal_keeps_its_commits_until_the_file_is_on_the_disk(tmp_path, monkeypat
 @pytest.mark.parametrize("has_visitor", [False, True])
 def test_writes_follow_a_renamed_folder(tmp_path, monkeypatch, has_visitor):
     monkeypatch.chdir(tmp_path)
-    hurry = "sys.modules['rqlite_embedded.local'].LINGER_SECONDS = 0; serve(*"
+    hurry = "sys.modules['rqlite_embedded.local'].LINGER_SECONDS = 0.001; serve(*"
     monkeypatch.setattr(helper, "_PROGRAM", helper._PROGRAM.replace("serve(*", hurry))
     os.mkdir("before")
 

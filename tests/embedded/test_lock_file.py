@@ -150,11 +150,12 @@ def test_root_gives_the_file_to_the_owner_of_the_database(was_left_by_root):
     assert (LOCK.stat().st_uid, LOCK.stat().st_mode & 0o777) == (65534, 0o600)
 
 
-def test_only_a_new_reservation_is_synced(monkeypatch):
+@pytest.mark.parametrize("syncs_index", [True, False])
+def test_only_a_new_reservation_is_synced(monkeypatch, syncs_index):
     synced = []
     monkeypatch.setattr(state_file.os, "fsync", synced.append)
-    database = EmbeddedDatabase("app.db")
+    database = EmbeddedDatabase("app.db", syncs_index=syncs_index)
     database.next_index()
     database.close()
 
-    assert len(synced) == 1
+    assert len(synced) == syncs_index
