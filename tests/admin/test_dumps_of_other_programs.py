@@ -447,14 +447,66 @@ def test_rowids_are_found_in_segments_and_through_views(program: str, index: str
         assert split_dump(dump_by(program, "", NUMBERED + others + script))
 
 
-def test_index_without_sizes_is_refused_if_its_rows_come_first() -> None:
-    lines = dump_by("iterdump", "", indexed_pages(index=WITHOUT_LISTED_ROWIDS[0])).splitlines()
-    [place] = [place for place, line in enumerate(lines) if "CREATE VIRTUAL" in line]
-    lines.insert(-3, lines.pop(place))
-    dump = "\n".join(line for line in lines if not line.startswith('INSERT INTO "search" '))
+@pytest.mark.every_case
+@pytest.mark.parametrize("index", WITHOUT_LISTED_ROWIDS[:3])
+def test_segments_may_precede_their_index_as_after_a_vacuum(index: str) -> None:
+    def dump_without(gone: str) -> str:
+        lines = dump_by("iterdump", "", indexed_pages(index=index, gone=gone)).splitlines()
+        [place] = [place for place, line in enumerate(lines) if "CREATE VIRTUAL" in line]
+        lines.insert(-2, lines.pop(place))
+        return "\n".join(line for line in lines if not line.startswith('INSERT INTO "search" '))
 
+    assert split_dump(dump_without("jam"))
     with pytest.raises(pyrqlite.NotSupportedError, match="omits the rowids of table page"):
-        split_dump(dump)
+        split_dump(dump_without("tea"))
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("index", "on_server"),
+    [
+        ("fts5(body, content=page, columnsize=0, tokenize=ascii)", "tokenize=only_there"),
+        ("fts4(content=page, matchinfo=fts3, order=desc)", ""),
+    ],
+)
+def test_segments_are_read_without_tokenizer_or_content(index: str, on_server: str) -> None:
+    def dump_without(gone: str) -> str:
+        dump = dump_by("iterdump", "", indexed_pages(index=index, gone=gone))
+        return dump.replace("tokenize=ascii", on_server)
+
+    assert split_dump(dump_without("jam"))
+    with pytest.raises(pyrqlite.NotSupportedError, match="omits the rowids of table page"):
+        split_dump(dump_without("tea"))
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize(
+    ("key_type", "query", "loses_rowids"),
+    [
+        ("TEXT", "p.rowid AS rowid, body FROM page p JOIN large ON name = 'a'", True),
+        ("TEXT", "page.oid AS rowid, large.oid, body FROM page JOIN large ON name = 'a'", True),
+        ("INTEGER", "p.rowid AS rowid, body FROM page p, small", False),
+        ("INTEGER", "slug AS rowid, body FROM page, small", False),
+        ("INTEGER", "rowid AS rowid, body, (SELECT name FROM small) FROM page", False),
+        ("INT", "slug AS rowid, body FROM page", False),
+    ],
+)
+def test_only_the_rowids_that_a_view_selects_count(
+    key_type: str, query: str, loses_rowids: bool
+) -> None:
+    others = f"""
+        CREATE TABLE small (name TEXT PRIMARY KEY); INSERT INTO small VALUES ('a');
+        CREATE TABLE large (name); INSERT INTO large VALUES ('a'), ('b'), ('c'), ('d'), ('e');
+        CREATE VIEW shown AS SELECT {query};
+    """
+    pages = indexed_pages(f"slug {key_type} PRIMARY KEY, body", "fts5(body, content=shown)")
+    dump = dump_by("iterdump", "", others + pages)
+
+    if loses_rowids:
+        with pytest.raises(pyrqlite.NotSupportedError, match="omits the rowids of table page"):
+            split_dump(dump)
+    else:
+        assert any("search_docsize" in sql for sql in split_dump(dump))
 
 
 def test_file_may_rebuild_an_index_whose_shadow_tables_come_first(db: Connection) -> None:
