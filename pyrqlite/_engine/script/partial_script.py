@@ -107,19 +107,13 @@ def _strands_rows(attempt: Sequence[Statement], failed: int | None, temporary: S
     """Return whether the error may lie between emptying a table and refilling it from TEMP."""
     has_emptied = False
     for index, statement in enumerate(attempt):
-        is_after_error = failed is not None and index >= failed
-        is_before_error = failed is not None and index < failed
+        if statement.subject in temporary:
+            continue
+
         match statement.tree:
-            case (
-                tree.Drop("table", name=name)
-                | tree.Delete(target=tree.Target(name=name), where=None)
-            ):
-                if name.folded not in temporary and not is_after_error:
-                    has_emptied = True
-            case tree.Insert(target=tree.Target(name=name)) | tree.CreateTableAs(name=name):
-                is_refill = (
-                    name.folded not in temporary and relations_in(statement.tree) & temporary
-                )
-                if has_emptied and is_refill and not is_before_error:
+            case tree.Drop("table") | tree.Delete(where=None) if failed is None or index < failed:
+                has_emptied = True
+            case tree.Insert() | tree.CreateTableAs() if failed is None or index >= failed:
+                if has_emptied and relations_in(statement.tree) & temporary:
                     return True
     return False
