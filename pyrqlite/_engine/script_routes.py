@@ -1,6 +1,7 @@
 """The entry point of `executescript`, which decides whether a script joins the open transaction."""
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from itertools import takewhile
 
 from pyrqlite._database.state.call_options import CallOptions
@@ -86,21 +87,10 @@ def _run_in_block(session: EngineSession, script: str, options: CallOptions) -> 
     assert transaction is not None
     transaction.check_usable()
     statements = prepare_block(session, script)
-    depth = len(transaction.log.savepoints)
-    savepoint = f"_pyrqlite_script_{depth}"
-    transaction.savepoint(savepoint)
-
-    try:
+    savepoint = f"_pyrqlite_script_{len(transaction.log.savepoints)}"
+    is_atomic = not session.compatibility.keeps_earlier_work
+    with transaction.all_or_nothing(savepoint) if is_atomic else nullcontext():
         yield from _run_each(session, ScriptPosition(session, statements), len(statements), options)
-    except BaseException:
-        is_undone = transaction.takes_statements and not session.compatibility.keeps_earlier_work
-        if is_undone and transaction.log.has_savepoint(savepoint):
-            transaction.rollback_to(savepoint)
-        raise
-    finally:
-        # The script may have released earlier savepoints, or left some of its own open.
-        if [entry.name for entry in transaction.log.savepoints[depth:]] == [savepoint]:
-            transaction.log.release(savepoint)
 
 
 def _run_each(
