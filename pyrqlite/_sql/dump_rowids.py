@@ -71,7 +71,7 @@ class DumpRowids:
         if index in self._segments and suffix in ("config", "data", "idx", "segdir", "segments"):
             self._segments[index].append(insert)
         elif suffix == "docsize":
-            self._segments.get(index, []).clear()
+            self._segments.get(index, []).clear()  # they are not needed
             for rowid in map(int, _FIRST_VALUE.findall(insert, start)):
                 self._indexed[index] = max(self._indexed.get(index, 0), rowid if rowid > 0 else inf)
         elif table not in self._indexed:
@@ -140,9 +140,6 @@ def _needed_rows(index: tree.CreateVirtualTable, inserts: list[bytes]) -> float:
 
 def _is_renumbered(name: str, definition: str) -> bool:
     """Return whether a name refers to a rowid that is not among a table's columns."""
-    if name not in ROWID_NAMES:
-        return False
-
     table = parse_once(f"CREATE TABLE {definition}").tree
     columns = list(table.walk(tree.ColumnDefinition))
     for key in table.walk(tree.PrimaryKey):
@@ -152,4 +149,4 @@ def _is_renumbered(name: str, definition: str) -> bool:
             if is_own_key or listed == [column.name.folded]:
                 if column.type and fold(column.type.words) == "integer":
                     return False
-    return all(column.name.folded != name for column in columns)
+    return name in ROWID_NAMES and all(column.name.folded != name for column in columns)
