@@ -1,17 +1,20 @@
 """The base class of the blocks that `transaction()` returns. It decides how a block ends."""
 
-from pyrqlite._engine.engine_session import EngineSession
+from typing import Any
+
+from pyrqlite._base.connection_base import BaseConnection
 from pyrqlite._engine.open_blocks import Block
 from pyrqlite.errors import ProgrammingError, Rollback
 
 
-class BaseBlock:
+class BaseBlock[C: BaseConnection[Any]]:
     """The state and logic shared by `TransactionBlock` and `AsyncTransactionBlock`."""
 
     _block: Block
 
-    def __init__(self, session: EngineSession, *, force_rollback: bool) -> None:
-        self._session = session
+    def __init__(self, connection: C, *, force_rollback: bool = False) -> None:
+        self._connection = connection
+        self._session = connection._session
         #: Whether the block rolls back even if it ends without an exception.
         self.force_rollback = force_rollback
 
