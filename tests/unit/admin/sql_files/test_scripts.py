@@ -7,6 +7,8 @@ from pathlib import Path
 import apsw
 import pytest
 
+from pyrqlite._plan.determinism.script_definitions import ScriptDefinitions
+from pyrqlite._sql.schema import Schema
 from pyrqlite.admin._sql_files.script_digest import unfold
 from pyrqlite.admin._sql_files.script_file import check_ending, parse_script
 from pyrqlite.admin._sql_files.script_indexes import IndexGuards
@@ -173,7 +175,8 @@ def test_own_rows_are_left_out_among_other_rows() -> None:
 def test_merged_inserts_stay_short() -> None:
     steps = parse_script(read_commands([b"INSERT INTO star VALUES (1);\n"] * 5000, "dump")).steps
 
-    assert max(len(chunk.steps) for chunk in pack(steps, IndexGuards(), merges_rows=True)) < 2000
+    guards = IndexGuards(ScriptDefinitions(Schema()))
+    assert max(len(chunk.steps) for chunk in pack(steps, guards, merges_rows=True)) < 2000
 
 
 def test_syntax_error_after_an_unknown_table() -> None:
