@@ -112,6 +112,20 @@ def test_a_write_after_ddl_does_not_examine_all_earlier_writes(client, monkeypat
     assert len(examined) <= 2 * 50
 
 
+def test_the_shadows_of_a_transactions_own_index_cost_no_request(other):
+    def requests(name):
+        other.execute("BEGIN")
+        other.execute("CREATE VIRTUAL TABLE new USING fts5(body)")
+        transport.requests.clear()
+        other.execute(f"DROP TABLE IF EXISTS {name}")
+        paths = transport.paths
+        other.execute("ROLLBACK")
+        return paths
+
+    transport = count_requests(other)
+    assert requests("new_stat") == requests("new_other")
+
+
 def test_check_reports_a_trigger(other, server):
     post(server.url, "/db/execute", [IDLE_TRIGGER])
 
