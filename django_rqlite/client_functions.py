@@ -13,7 +13,7 @@ from typing import Any
 
 from django.db.backends.sqlite3._functions import register
 
-from pyrqlite.hooks import MATH_FUNCTIONS
+from pyrqlite.hooks import MATH_FUNCTIONS, sized_cache
 
 # The arguments of `provide_function`, by lowercase name.
 DEFINITIONS: dict[str, dict[str, Any]] = {name: {} for name in MATH_FUNCTIONS}
@@ -47,14 +47,15 @@ for _algorithm in ("md5", "sha1", "sha224", "sha256", "sha384", "sha512"):
     _add(f"crypto_{_algorithm}", 1, partial(_digest, _algorithm), deterministic=True)
 
 
-def called_in(sql: str) -> set[str]:
+@sized_cache  # the search would take a quarter as long as a read from a replica
+def called_in(sql: str) -> frozenset[str]:
     """Return the lowercase names of the functions that `sql` calls and the client can compute.
 
     >>> sorted(called_in('''SELECT LN(exp), 'sin(x)' FROM "log" WHERE name REGEXP %s'''))
     ['ln', 'regexp']
     """
-    return {
+    return frozenset(
         word
         for word, parenthesis in _WORD.findall(sql.replace("%s", "?").lower())
         if word in DEFINITIONS and (parenthesis or word == "regexp")
-    }
+    )

@@ -12,10 +12,9 @@ from typing import Any
 from pyrqlite._cluster.node_pool import NodePool
 from pyrqlite._protocol.spool import Spool
 from pyrqlite._runtime.logging import in_listener, logger
-from pyrqlite._sql.in_lists import parse_padded
-from pyrqlite._sql.statement_text import normalize
+from pyrqlite._sql.statement_text import normalize, verb_of
 from pyrqlite._transport.sans_io import Flow, Response, Send, SendAll, SendResult, Sleep
-from pyrqlite.errors import Error, SerializationError
+from pyrqlite.errors import SerializationError
 from pyrqlite.events import Call, SentRequest, listeners, running_call
 
 
@@ -52,8 +51,8 @@ def observed[T](flow: Flow[T], nodes: NodePool) -> Flow[T]:
 
         if call.statement is not None or call.requests or call.commits or call.lock_seconds:
             call.leader_changes = nodes.take_leader_changes()
-            call.operation = _operation(call)
-            call.normalized = normalize(call.statement or call.operation)
+            call.normalized = _normalized(call)
+            call.operation = verb_of(call.normalized)
             _report(call)
 
 
@@ -94,18 +93,14 @@ def _requests(
         yield sent
 
 
-def _operation(call: Call) -> str:
-    if call.statement is None:
-        if call.commits:
-            return "COMMIT"
-        if call.lock_seconds is not None:
-            return "LOCK"
-        return ""
-
-    try:
-        return parse_padded(call.statement).verb
-    except Error, UnicodeError:  # a script, or not a statement
-        return ""
+def _normalized(call: Call) -> str:
+    if call.statement is not None:
+        return normalize(call.statement)
+    if call.commits:
+        return "COMMIT"
+    if call.lock_seconds is not None:
+        return "LOCK"
+    return ""
 
 
 def _report(call: Call) -> None:

@@ -6,6 +6,7 @@ from contextlib import closing
 from pyrqlite._runtime.cache import sized_cache
 from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite._sql.tokenizer import TokenKind, significant
+from pyrqlite.errors import Error
 
 SYNTAX_ERRORS = ("near ", "unrecognized token", "incomplete input", "all VALUES must have")
 _MAY_TAKE_EFFECT = re.compile("PRAGMA|EXPLAIN", re.IGNORECASE)
@@ -95,7 +96,8 @@ def normalize(sql: str) -> str:
     'SELECT a FROM t WHERE b = ? AND c IN (?, ...)'
     """
     tokens = significant(sql[:_MAX_NORMALIZED])
-    if tokens and tokens[0].keyword in ("SAVEPOINT", "RELEASE", "ROLLBACK"):
+    is_script = any(token.text == ";" for token in tokens[:-1])
+    if tokens and not is_script and tokens[0].keyword in ("SAVEPOINT", "RELEASE", "ROLLBACK"):
         return tokens[0].keyword  # frameworks generate a new name each time
 
     parts: list[str] = []
@@ -106,3 +108,12 @@ def normalize(sql: str) -> str:
         parts.append("?" if token.kind in _VALUES else token.text)
         end = token.end
     return _LIST.sub("?, ...", "".join(parts))
+
+
+@sized_cache
+def verb_of(normalized: str) -> str:
+    """Return the verb of a `normalize` result, which is short even if the statement is huge."""
+    try:
+        return parse_once(normalized).verb
+    except Error, UnicodeError:  # a script, or not a statement
+        return ""

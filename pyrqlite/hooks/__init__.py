@@ -32,6 +32,7 @@ from pyrqlite._options.values import Secret, is_database_name, suggest
 from pyrqlite._plan.migrations.in_place import Tolerance
 from pyrqlite._plan.migrations.type_changes import conversion_sql
 from pyrqlite._protocol.error_mapping import MATH_FUNCTIONS
+from pyrqlite._runtime.cache import sized_cache
 from pyrqlite._runtime.context import set_temporarily
 from pyrqlite._runtime.frames import hides_locals, warn
 from pyrqlite._sql.identifiers import fold
@@ -62,6 +63,7 @@ __all__ = [
     "read_url_path",
     "running_migration",
     "set_temporarily",
+    "sized_cache",
     "sqlite3_converter",
     "sqlite3_parameter_sets",
     "sqlite3_parameters",

@@ -315,6 +315,12 @@ def test_names_that_are_not_calls(sql):
     assert client_functions.called_in(f"-- isn't\nSELECT Cos (1); {sql}") == {"cos"}
 
 
+def test_repeated_sql_is_searched_once(monkeypatch):
+    list(Sample.objects.filter(n=1))
+    monkeypatch.setattr(client_functions, "_WORD", None)
+    assert [sample.id for sample in Sample.objects.filter(n=2)] == [3]
+
+
 def test_server_computes_the_functions_that_it_has(calls):
     with EmbeddedServer(None, Options(extensions=True)) as server:
         database = use("default", server.url)

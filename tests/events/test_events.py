@@ -1,14 +1,19 @@
 """The events that listeners receive for calls, requests, commits and conflicts."""
 
 import logging
+from contextlib import closing
+from functools import partial
+from unittest import mock
 
 import pytest
 
 import pyrqlite
 from pyrqlite import events
+from pyrqlite._base.instrumentation import observed
 from pyrqlite._runtime.logging import emit_pending_records
 from pyrqlite.events import Call
 from tests.support.io_modes import IOMode
+from tests.support.meter import calls_of
 from tests.support.servers import RunningServer
 
 
@@ -103,3 +108,36 @@ def test_slow_call_names_retries_and_leader_changes(caplog: pytest.LogCaptureFix
         "a call took 2.000 s on this machine: 0 requests, 0 conflicts, 0 retries, 1 leader changes",
         "a call took 2.000 s on this machine: 0 requests, 0 conflicts",
     ]
+
+
+@pytest.mark.parametrize(
+    ("sql", "operation"),
+    [
+        ("/* note */ WITH c (a) AS (VALUES (1), (2)) INSERT INTO t SELECT a FROM c", "INSERT"),
+        ("CREATE TRIGGER r AFTER DELETE ON t BEGIN SELECT 1; END;", "CREATE"),
+        ("BEGIN; INSERT INTO t VALUES (1); COMMIT", ""),
+    ],
+)
+def test_operation(sql: str, operation: str, calls: list[Call]) -> None:
+    with closing(pyrqlite.connect(":memory:", autocommit=True)) as connection:
+        connection.execute("CREATE TABLE t (a)")
+        connection.executescript(sql)
+    assert calls[-1].operation == operation
+
+
+@pytest.mark.parametrize(
+    ("start", "item"), [("INSERT INTO t VALUES (0)", ", (1)"), ("", "INSERT INTO t VALUES (1);")]
+)
+def test_reporting_a_call_does_not_grow_with_its_sql(
+    start: str, item: str, calls: list[Call]
+) -> None:
+    def report(count: int) -> None:
+        def flow():
+            events.record_statement(start + item * count)
+            yield from ()
+
+        list(observed(flow(), mock.Mock()))
+
+    shorter = calls_of(partial(report, 5000))
+    assert calls_of(partial(report, 10_000)) <= shorter
+    assert calls[-1].operation == ("INSERT" if start else "")

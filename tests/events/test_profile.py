@@ -73,6 +73,7 @@ def test_table_is_short_and_its_memory_bounded():
         ("SELECT 'never closed", "SELECT ?"),
         (f"SELECT '{'secret' * 9000}', a", "SELECT ?"),
         ('RELEASE SAVEPOINT "s140_x1"', "RELEASE"),
+        ("SAVEPOINT s; DELETE FROM t", "SAVEPOINT s; DELETE FROM t"),
         ("-- secret", ""),
     ],
     ids=lambda text: text[:20],

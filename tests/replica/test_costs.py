@@ -15,7 +15,7 @@ from pyrqlite import Connection, SerializationError, aio
 from tests.support.clients import count_requests, query
 from tests.support.fake_clock import FakeClock
 from tests.support.meter import calls_of
-from tests.support.replica_sites import ROWS, Site
+from tests.support.replica_sites import ROWS, Site, from_replica
 
 ROOT = Path(__file__).parents[2]
 # Runs in a subprocess, because Django's settings are process-wide.
@@ -113,3 +113,24 @@ def test_a_point_read_in_an_event_loop(any_site: Site, monkeypatch: pytest.Monke
     any_site.warm()
     with pytest.raises(SerializationError):
         asyncio.run(read())
+
+
+def test_a_function_affects_only_the_reads_that_call_it(any_site: Site) -> None:
+    any_site.writer.executescript(
+        "CREATE VIEW v AS SELECT abs(n) AS a FROM t;"
+        "CREATE TABLE g (n, a AS (abs(n))); INSERT INTO g VALUES (0)"
+    )
+    plain, _ = any_site.warm()
+    connection = any_site.connect()
+    connection.create_function("abs", 1, lambda _: 7, deterministic=True)
+
+    for sql in ("SELECT abs(n) FROM t", "SELECT a FROM v", "SELECT a FROM g"):
+        assert from_replica(plain, sql) == [(0,)]  # the connections share this plan
+        assert query(connection, sql) == [(7,)]
+
+    read = partial(query, connection, "SELECT n FROM t WHERE id = ?", 1)
+    assert read() == read() == [(0,)]
+    assert calls_of(read) <= 40
+
+    connection.execute("CREATE TEMP TABLE t (id, n)")
+    assert read() == []
