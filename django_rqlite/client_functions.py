@@ -17,9 +17,9 @@ from pyrqlite.hooks import MATH_FUNCTIONS, sized_cache
 
 # The arguments of `provide_function`, by lowercase name.
 DEFINITIONS: dict[str, dict[str, Any]] = {name: {} for name in MATH_FUNCTIONS}
-# Skips punctuation, quoted names, strings and comments. Captures a word and a parenthesis after it.
+# Skips punctuation, digits, quoted text and comments. Captures a word and a parenthesis after it.
 _WORD = re.compile(
-    r"""(?:[ ,.?()]++|"[^"]*+"|'[^']*+'|--[^\n]*+|/\*.*?(?:\*/|\Z)|\W)*+(\w*+)\s*+(\(?)""",
+    r"""(?:[ ,.?()0-9]++|"[^"]*+"|'[^']*+'|--[^\n]*+|/\*.*?(?:\*/|\Z)|\W)*+(\w*+)\s*+(\(?)""",
     re.DOTALL,
 )
 

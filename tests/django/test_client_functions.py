@@ -5,6 +5,7 @@ import inspect
 import sqlite3
 from contextlib import closing, nullcontext
 from decimal import Decimal
+from functools import partial
 
 import pytest
 from django.apps.registry import Apps
@@ -19,6 +20,7 @@ from django_rqlite import client_functions
 from rqlite_embedded import EmbeddedServer, Options
 from tests.django.temporary_models import create, model
 from tests.support.django_project.databases import use
+from tests.support.meter import calls_of
 from tests.support.servers import reset_server
 
 APPS = Apps()
@@ -319,6 +321,21 @@ def test_repeated_sql_is_searched_once(monkeypatch):
     list(Sample.objects.filter(n=1))
     monkeypatch.setattr(client_functions, "_WORD", None)
     assert [sample.id for sample in Sample.objects.filter(n=2)] == [3]
+
+
+def test_plain_read_is_hardly_dearer_after_a_function(database):
+    read = partial(database.connection.execute, "SELECT n FROM shop_sample WHERE id = 1")
+    read()
+    before = calls_of(read)
+
+    assert Sample.objects.filter(x__lt=f.Ln("n")).count() == 2
+    read()
+    assert calls_of(read) <= before + 15
+
+    with transaction.atomic(), database.cursor() as cursor:
+        cursor.execute("CREATE VIEW logs AS SELECT ln(id) FROM shop_sample WHERE id = 1")
+        assert cursor.execute("SELECT * FROM logs").fetchall() == [(0.0,)]
+    assert database.cursor().execute("SELECT * FROM logs").fetchall() == [(0.0,)]
 
 
 def test_server_computes_the_functions_that_it_has(calls):

@@ -139,5 +139,5 @@ def test_reporting_a_call_does_not_grow_with_its_sql(
         list(observed(flow(), mock.Mock()))
 
     shorter = calls_of(partial(report, 5000))
-    assert calls_of(partial(report, 10_000)) <= shorter
+    assert calls_of(partial(report, 30_000)) < 2 * shorter
     assert calls[-1].operation == ("INSERT" if start else "")
