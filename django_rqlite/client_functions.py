@@ -3,6 +3,9 @@
 These are SQLite's math functions, sqlean's hashes, and all that Django's SQLite backend registers. A
 connection gets a function only when its SQL first calls it, because the driver then searches every
 statement for such calls. Reading the SQL also finds the calls in raw SQL and in custom templates.
+
+>>> sorted(called_in('''SELECT LN(exp), 'sin(x)' FROM "log" WHERE name REGEXP %s'''))
+['ln', 'regexp']
 """
 
 import hashlib
@@ -49,11 +52,7 @@ for _algorithm in ("md5", "sha1", "sha224", "sha256", "sha384", "sha512"):
 
 @sized_cache  # the search would take a quarter as long as a read from a replica
 def called_in(sql: str) -> frozenset[str]:
-    """Return the lowercase names of the functions that `sql` calls and the client can compute.
-
-    >>> sorted(called_in('''SELECT LN(exp), 'sin(x)' FROM "log" WHERE name REGEXP %s'''))
-    ['ln', 'regexp']
-    """
+    """Return the lowercase names of the functions that `sql` calls and the client can compute."""
     return frozenset(
         word
         for word, parenthesis in _WORD.findall(sql.replace("%s", "?").lower())
