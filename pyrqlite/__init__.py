@@ -153,11 +153,11 @@ if not TYPE_CHECKING:  # type checkers would accept any name if they saw `__geta
             from importlib.util import find_spec
 
         if name in __all__:
-            for module in _MODULES:
+            for path in _MODULES:
                 with _fork_barrier():
-                    names = vars(import_module(f"{__name__}.{module}"))
-                if name in names:
-                    return globals().setdefault(name, names[name])
+                    module = import_module(f"{__name__}.{path}")
+                    if hasattr(module, name):  # `vars` would show unresolved lazy imports
+                        return globals().setdefault(name, getattr(module, name))
         elif name.isidentifier() and find_spec(f"{__name__}.{name}"):
             with _fork_barrier():
                 return import_module(f"{__name__}.{name}")

@@ -26,3 +26,11 @@ def test_run_imports_eagerly():
 
 def test_importers_keep_their_mode():
     assert output("import pyrqlite.__main__, pyrqlite._cli") == ["normal"]
+
+
+def test_public_names_are_resolved_under_lazy_imports():
+    code = (
+        "sys.set_lazy_imports('all'); import pyrqlite;"
+        "print(*[type(getattr(pyrqlite, name)).__name__ for name in pyrqlite.__all__])"
+    )
+    assert "lazy_import" not in output(code)
