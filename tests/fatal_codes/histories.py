@@ -287,7 +287,8 @@ class History:
             assert not self.is_careful
             assert 'index "search"' in str(error)
             self.outcomes["stale"] += 1
-            if route == "file" and not isinstance(failure, apsw.CorruptError):
+            is_same_line = f"line {len(expected) + 1}:" in str(error)
+            if route == "file" and not (isinstance(failure, apsw.CorruptError) and is_same_line):
                 self.follows_plain = False  # it has stopped earlier than SQLite
         else:
             # A read connection reports a stale index in SQLite's words.
@@ -315,7 +316,7 @@ class History:
             try:
                 rows = sorted(self.plain.execute(sql), key=repr)
             except apsw.Error as failure:
-                return None, failure
+                return results, failure
             results.append((rows, self.plain.changes() if _is_counted(sql) else None))
         return results, None
 
