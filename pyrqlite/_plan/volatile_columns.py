@@ -34,7 +34,6 @@ from pyrqlite._plan.binding.column_values import (
 from pyrqlite._plan.binding.used_tables import (
     hides_reads,
     reach,
-    read_columns,
     relations_in,
     used_tables,
     views_in,
@@ -105,15 +104,12 @@ def reaches(columns: VolatileColumns, rw_sets: ReadWriteSets) -> bool:
 
 def may_read(statement: Statement, schema: Schema | None, columns: VolatileColumns) -> bool:
     """Return whether a statement, apart from its triggers, may read volatile data."""
-    if schema is None:
-        return True
-
-    read = schema.keep(read_columns, statement, schema)
-    if read is None or not read.isdisjoint(columns):
+    used = used_tables(statement, schema) if schema else None
+    if schema is None or used is None or not used.own_columns.isdisjoint(columns):
         return True
 
     whole_tables = {table for table, column in columns if column is None}
-    if WRITES_ALL in whole_tables or any(table in whole_tables for table, _ in read):
+    if WRITES_ALL in whole_tables or any(table in whole_tables for table, _ in used.own_columns):
         return True
 
     definitions = [view.definition for view in views_in([statement.tree], schema)]
@@ -121,7 +117,7 @@ def may_read(statement: Statement, schema: Schema | None, columns: VolatileColum
         return True
 
     # A virtual table, such as a full-text index, can read columns that the query does not name.
-    tables = [schema.table(name) for name, _ in read]
+    tables = [schema.table(name) for name, _ in used.own_columns]
     return any(table is not None and table.kind == "virtual" for table in tables)
 
 

@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.statement_shape import dropped_table
-from pyrqlite._plan.binding.used_tables import reach, read_columns, relations_in
+from pyrqlite._plan.binding.used_tables import reach, relations_in, used_tables
 from pyrqlite._plan.fatal_codes.indexes import Index, indexes_of
 from pyrqlite._sql import tree
 from pyrqlite._sql.schema import INTERNAL_PREFIX, ROWID_NAMES, Schema
@@ -144,10 +144,10 @@ def _ranked(statement: Statement, schema: Schema, nodes: _Nodes, added: _Nodes) 
         return ranked
 
     # The application's tables can have a column of that name, so ask SQLite where possible.
-    columns = read_columns(statement, schema, with_triggers=True)
-    if columns is None or any("rank" in names_in(node) for node in added):
+    used = used_tables(statement, schema)
+    if used is None or any("rank" in names_in(node) for node in added):
         return searched
-    return ranked | {table for table, column in columns if column == "rank"}
+    return ranked | {table for table, column in used.reported_columns if column == "rank"}
 
 
 @lru_cache(64)

@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import names_in
-from pyrqlite._plan.binding.used_tables import read_columns
+from pyrqlite._plan.binding.used_tables import used_tables
 from pyrqlite._plan.binding.where_terms import equalities, with_inner
 from pyrqlite._plan.fatal_codes.indexes import Index, indexes_of
 from pyrqlite._plan.stable_column_names import rewrite
@@ -166,9 +166,9 @@ def _uses(index: Index, statement: Statement, schema: Schema) -> set[str]:
     calls = (call for call in root.walk(tree.FunctionCall) if call.arguments)
     uses = {call.function for call in calls if name in names_in(call.arguments[0])}
 
-    read = read_columns(statement, schema)
-    columns = {column for table, column in read or () if table == name}
-    if read is None:  # the client's SQLite cannot compile the statement
+    if used := used_tables(statement, schema):
+        columns = {column for table, column in used.own_columns if table == name}
+    else:  # the client's SQLite cannot compile the statement
         columns = {*names_in(root), *(index.columns if root.has(tree.Star) else ())}
     for source in root.walk(tree.Source):  # SQLite does not report the columns of these joins
         columns.update(source.using.folded if source.using else ())
