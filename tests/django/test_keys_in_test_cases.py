@@ -61,7 +61,7 @@ def test_the_first_insert_does_not_replay_the_fixture(
         def runTest(self) -> None:
             with monkeypatch.context() as patch:
                 patch.setattr(
-                    "pyrqlite._transaction.after_writes.dry_run",
+                    "pyrqlite._transaction.after_writes.dry_run_in",
                     lambda *_, **__: self.fail("a dry run"),
                 )
                 assert create("Bob") == 2
