@@ -8,7 +8,7 @@ from pyrqlite import Connection, OperationalError, SerializationError
 from pyrqlite._plan.binding.schema_copy import SchemaCopy, empty_copy
 
 
-@pytest.mark.parametrize("change", ["a = length(b)", "a = 1, b = b || b || b"])
+@pytest.mark.parametrize("change", ["a = sign(length(b))", "a = 1, b = b || b || b"])
 def test_error_names_the_folder(
     client: Connection, other: Connection, monkeypatch: pytest.MonkeyPatch, change: str
 ) -> None:
