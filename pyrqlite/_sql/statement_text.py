@@ -95,7 +95,7 @@ def normalize(sql: str) -> str:
     >>> normalize("SELECT a  FROM t WHERE b = 'secret' AND c IN (1, 2, 3) -- for Ann")
     'SELECT a FROM t WHERE b = ? AND c IN (?, ...)'
     """
-    tokens = significant(sql[:_MAX_NORMALIZED])
+    tokens = significant(_LIST.sub("?,?", sql)[:_MAX_NORMALIZED])
     is_script = any(token.text == ";" for token in tokens[:-1])
     if tokens and not is_script and tokens[0].keyword in ("SAVEPOINT", "RELEASE", "ROLLBACK"):
         return tokens[0].keyword  # frameworks generate a new name each time
