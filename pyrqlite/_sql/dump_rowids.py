@@ -87,8 +87,7 @@ class DumpRowids:
         columns = reachable([key], lambda column: self._views.get(column[0], ()))
         filled = [(table, name) for table, name in columns if table in tables and self._rows[table]]
         sources = [table for table, name in filled if _is_renumbered(name, tables[table])]
-        needed = self._indexed.get(index.name.folded)
-        if not sources or needed is None:
+        if not sources or (needed := self._indexed.get(index.name.folded)) is None:
             return
 
         table = min(sources, key=self._rows.__getitem__)

@@ -17,6 +17,15 @@ def test_defer_foreign_keys_is_on_only_in_its_transaction(
         assert other.execute(read).fetchall() == [(0,)]
 
 
+def test_a_pragma_that_writes_ends_a_pending_deferral(other: Connection) -> None:
+    other.execute("PRAGMA defer_foreign_keys = ON")
+    other.execute("PRAGMA recursive_triggers = OFF")
+    assert other.execute("PRAGMA defer_foreign_keys").fetchall() == [(1,)]
+
+    other.execute("PRAGMA user_version = 1")
+    assert other.execute("PRAGMA defer_foreign_keys").fetchall() == [(0,)]
+
+
 def test_case_sensitive_like_cannot_be_read(client: Connection) -> None:
     client.execute("PRAGMA case_sensitive_like = ON")
     assert client.execute("PRAGMA case_sensitive_like").description is None
