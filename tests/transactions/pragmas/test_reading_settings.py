@@ -17,13 +17,14 @@ def test_defer_foreign_keys_is_on_only_in_its_transaction(
         assert other.execute(read).fetchall() == [(0,)]
 
 
-def test_a_pragma_that_writes_ends_a_pending_deferral(other: Connection) -> None:
-    other.execute("PRAGMA defer_foreign_keys = ON")
-    other.execute("PRAGMA recursive_triggers = OFF")
-    assert other.execute("PRAGMA defer_foreign_keys").fetchall() == [(1,)]
+def test_a_pragma_that_writes_ends_a_pending_deferral(connect) -> None:
+    connection = connect(isolation_level="DEFERRED")
+    connection.execute("PRAGMA defer_foreign_keys = ON")
+    connection.execute("PRAGMA recursive_triggers = OFF")
+    assert connection.execute("PRAGMA defer_foreign_keys").fetchall() == [(1,)]
 
-    other.execute("PRAGMA user_version = 1")
-    assert other.execute("PRAGMA defer_foreign_keys").fetchall() == [(0,)]
+    connection.execute("PRAGMA user_version = 1")
+    assert connection.execute("PRAGMA defer_foreign_keys").fetchall() == [(0,)]
 
 
 def test_case_sensitive_like_cannot_be_read(client: Connection) -> None:
