@@ -1,5 +1,6 @@
 """The entry point of the `pyrqlite` command, and of `python -m pyrqlite`."""
 
+import gc
 import sys
 
 
@@ -8,6 +9,7 @@ def main() -> int:
     # Child processes do not inherit this. `run` forks, which needs the side effects of imports.
     if sys.version_info >= (3, 15) and sys.argv[1:2] != ["run"]:
         sys.set_lazy_imports("all")
+        gc.set_threshold(100_000)  # imports create many objects, and no garbage
 
     from pyrqlite import _cli
 
