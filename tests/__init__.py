@@ -3,7 +3,8 @@
 import os
 from pathlib import Path
 
-DOWNLOADED_RQLITED = Path(__file__).resolve().parents[1] / ".cache" / "rqlited"
+ROOT = Path(__file__).resolve().parents[1]
+DOWNLOADED_RQLITED = ROOT / ".cache" / "rqlited"
 
 # This is not in conftest.py, because runners such as the model checker need it too.
 if DOWNLOADED_RQLITED.exists():

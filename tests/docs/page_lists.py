@@ -1,10 +1,9 @@
 """The documentation's pages, grouped by what their examples need."""
 
-from pathlib import Path
+from tests import ROOT
 
-ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
-PROGRAMS = ROOT / "examples" / "programs" / "README.md"  # covered by tests/programs
+PROGRAMS = ROOT / "examples" / "programs" / "README.md"  # covered by tests/conformance/programs
 
 # A simulated reader follows these pages step by step.
 TASKS = [

@@ -4,7 +4,6 @@ import asyncio
 import inspect
 import re
 from importlib import import_module
-from pathlib import Path
 from pkgutil import resolve_name, walk_packages
 
 import pytest
@@ -12,9 +11,10 @@ import pytest
 import pyrqlite
 import rqlite_embedded
 from pyrqlite import aio
-from tests.docs.page_lists import DOCS, ROOT
+from tests import ROOT
+from tests.docs.page_lists import DOCS
 
-PAGE = (Path(__file__).parents[2] / "docs/api.md").read_text()
+PAGE = (ROOT / "docs/api.md").read_text()
 DOCUMENTED = re.findall(r"^(?:\.\. \w+::| +) (pyrqlite\.[\w.]+)$", PAGE, re.MULTILINE)
 WITH_MEMBERS = re.findall(r"autoclass:: (\S+)\n +:members:", PAGE)
 # The `sqlite3` and version 2 interfaces are documented on separate pages.

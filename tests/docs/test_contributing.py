@@ -3,14 +3,17 @@
 import re
 from configparser import ConfigParser
 from fnmatch import fnmatch
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from tests import ROOT
+
 FILES = [*ROOT.glob("tests/*/test_*.py"), *ROOT.glob("tests/conformance/*/test_*.py")]
 FOLDERS = sorted(
-    {"tests/transactions", *(file.parent.relative_to(ROOT).as_posix() for file in FILES)}
+    {
+        "tests/integration/driver/transactions",
+        *(file.parent.relative_to(ROOT).as_posix() for file in FILES),
+    }
 )
 # These need a separate run, because they use their own pytest plugin or third-party tests.
 SUITES = {"tests/conformance/sqlalchemy_suite", "tests/conformance/sqlite3_suite"}

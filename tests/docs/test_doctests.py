@@ -10,9 +10,11 @@ import pytest
 import pyrqlite
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse
+from tests import ROOT
 from tests.support.sqlite_oracle import schema_of
 
-ROOT = Path(__file__).parents[2]
+pytestmark = pytest.mark.main
+
 MODULES = [
     ".".join(file.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
     for package in ("pyrqlite", "rqlite_embedded", "sqlalchemy_rqlite", "django_rqlite")

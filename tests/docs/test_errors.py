@@ -1,11 +1,11 @@
 """The error reference lists every exception class with its base classes."""
 
 import re
-from pathlib import Path
 
 from pyrqlite import errors
+from tests import ROOT
 
-PAGE = Path(__file__).parents[2] / "docs" / "errors.md"
+PAGE = ROOT / "docs" / "errors.md"
 
 
 def test_page_has_each_class() -> None:

@@ -169,7 +169,7 @@ def test_job_queue(server: RunningServer, capsys: pytest.CaptureFixture[str]) ->
 
 
 def test_rebuild_table() -> None:
-    """tests/recipes/test_table_changes.py adapts the script to other tables."""
+    """tests/docs/recipes/test_table_changes.py adapts the script to other tables."""
     assert load("rebuild_table").kept == ["name"]
 
 

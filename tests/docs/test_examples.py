@@ -18,6 +18,8 @@ from tests.docs.page_lists import CLUSTER_TASKS, PAGES, ROOT, TASKS
 from tests.support.pages import Step, reader, steps
 from tests.support.tutorial import TUTORIAL, track, tracks
 
+pytestmark = pytest.mark.main
+
 
 @pytest.mark.parametrize(
     "page", [page for page in PAGES if blocks(page)], ids=lambda page: page.name

@@ -30,7 +30,7 @@ class Counting:
     """A transport that records each request and calls the `before` hook before sending it.
 
     A replica's poller shares the connection's transport, and may send a request at any moment. Its
-    polls and downloads are ignored unless `records_polls` is set, as it is in `tests/replica`.
+    polls and downloads are ignored unless `records_polls` is set, as it is in `tests/integration/driver/replica`.
     """
 
     records_polls: ClassVar[bool] = False

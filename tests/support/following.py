@@ -9,7 +9,9 @@ import sys
 from pathlib import Path
 from textwrap import dedent
 
-DOCS = Path(__file__).parents[2] / "docs"
+from tests import ROOT
+
+DOCS = ROOT / "docs"
 _CODE = re.compile(r"^ *```(\w+)\n(.*?)^ *```$|`([^`]+)`", re.DOTALL | re.MULTILINE)
 _EXAMPLE_URL = re.compile(r"\bURL\b|http://(?:localhost|host1|10\.0\.0\.1):4001")
 # A command that is only named, such as `pyrqlite load`, has no arguments.

@@ -7,10 +7,11 @@ from configparser import RawConfigParser
 from pathlib import Path
 
 from pyrqlite.local_cluster import find_rqlited
+from tests import ROOT
 from tests.support.pages import steps
 from tests.support.rqlited import version_of
 
-DOCS = Path(__file__).parents[2] / "docs"
+DOCS = ROOT / "docs"
 DEPLOYMENT_FILES = DOCS.parent / "examples" / "deploy"
 
 

@@ -9,7 +9,9 @@ from functools import cache
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-DRIVER = Path(__file__).parents[2] / "pyrqlite"
+from tests import ROOT
+
+DRIVER = ROOT / "pyrqlite"
 
 # The modules and packages in each layer, lowest layer first. A module may import only from its own
 # layer and lower layers.

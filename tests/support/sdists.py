@@ -6,7 +6,9 @@ import tarfile
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-CACHE = Path(__file__).parents[2] / ".cache"
+from tests import ROOT
+
+CACHE = ROOT / ".cache"
 
 
 def unpacked_source(project: str, version: str, folder: Path = CACHE) -> Path:

@@ -16,6 +16,7 @@ A route is the way in which an application's URL names the cluster:
 """
 
 import json
+import os
 import random
 import shutil
 import subprocess
@@ -29,6 +30,7 @@ from urllib.parse import urlencode
 import pytest
 
 from pyrqlite._database.state.database import forget_clusters
+from tests import ROOT
 from tests.support.haproxy import HAPROXY, running_haproxy
 from tests.support.nginx import NGINX, NGINX_PORT, running_nginx
 from tests.support.pages import steps
@@ -42,7 +44,9 @@ from tests.support.rqlited import (
 )
 from tests.support.servers import empty_database
 
-GUIDE = Path(__file__).parents[2] / "docs" / "deploy.md"
+# If it is set, the server fixtures use three secured nodes, reached by this route of `url`.
+_ROUTE = os.environ.get("RQLITED_SECURED")
+GUIDE = ROOT / "docs" / "deploy.md"
 DNS_NAME = "db.test"
 DIRECT_ROUTES = ("all", "follower", "dns")
 HAPROXY_ROUTES = ("haproxy", "haproxy-only")
@@ -229,14 +233,13 @@ def running_secured_cluster(
 
 
 def secured_url(request: pytest.FixtureRequest, cluster_fixture: str) -> str | None:
-    """Apply `--secured` to a server fixture: empty the cluster and return the application's URL.
+    """Apply RQLITED_SECURED to a server fixture: empty the cluster and return the application's URL.
 
-    Return None without that option, or for the fixture's embedded variant.
+    Return None without that variable, or for the fixture's embedded variant.
     """
-    route = request.config.getoption("--secured")
-    if route is None or request.param != "rqlited":
+    if _ROUTE is None or request.param != "rqlited":
         return None
 
     cluster: SecuredCluster = request.getfixturevalue(cluster_fixture)
     cluster.reset()
-    return cluster.url(route)
+    return cluster.url(_ROUTE)

@@ -16,10 +16,10 @@ from threading import Thread
 import pytest
 
 from pyrqlite.local_cluster import find_rqlited, how_to_install
+from tests import ROOT
 from tests.support.download_rqlited import RELEASES, TESTED_VERSION, archive_url
 from tests.support.rqlited import free_port
 
-ROOT = Path(__file__).parents[2]
 FILES = [
     "Makefile",
     "tests/__init__.py",

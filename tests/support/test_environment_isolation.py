@@ -5,6 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests import ROOT
 from tests.support.project_files import project_files
 
 
@@ -24,7 +25,7 @@ def test_proxy_variables_are_hidden(tmp_path: Path) -> None:
     environment = os.environ | {
         "http_proxy": "http://127.0.0.1:1",
         "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
-        "PYTHONPATH": str(Path(__file__).parents[2]),
+        "PYTHONPATH": str(ROOT),
     }
     command = [sys.executable, "-m", "pytest", "-ptests.conftest"]
     subprocess.run(command, cwd=tmp_path, env=environment, check=True)

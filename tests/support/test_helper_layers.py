@@ -1,4 +1,4 @@
-"""Tests get their helpers from their own top-level folder or from `tests/support`.
+"""Tests get their helpers from their own folder, a folder above it, or `tests/support`.
 
 The source is searched as text, so that programs and module names in strings count too.
 """
@@ -9,16 +9,19 @@ from pathlib import Path
 
 import pytest
 
+from tests import ROOT
 from tests.support.project_files import project_files
 
-ROOT = Path(__file__).parents[2]
 _FROM_IMPORT = re.compile(r"from (tests[\w.]*|\.[\w.]*) import (\([^)]*\)|[\w, ]+)")
 _DOTTED_NAME = re.compile(r"tests(?<![\w.]tests)(?:\.\w+)+")
 # These suites are started with `python -m`, to record their queries.
 PROGRAMS = {
-    ("tests/costs/test_queries_cost_as_in_sqlite.py", "tests/django/suite.py"),
     (
-        "tests/costs/test_queries_cost_as_in_sqlite.py",
+        "tests/integration/driver/costs/test_queries_cost_as_in_sqlite.py",
+        "tests/conformance/django_suite.py",
+    ),
+    (
+        "tests/integration/driver/costs/test_queries_cost_as_in_sqlite.py",
         "tests/conformance/sqlalchemy_suite/upstream.py",
     ),
 }
@@ -47,6 +50,15 @@ def file_of(name: str) -> Path | None:
     return None
 
 
+def owner_of(helper: Path) -> Path:
+    """Return the nearest folder with tests. A folder that has only helpers belongs to it."""
+    return next(
+        folder
+        for folder in helper.parents
+        if any((ROOT / folder).glob("*test*.py")) or folder.parent.name == "tests"
+    )
+
+
 def forbidden_imports(file: Path, source: str) -> Iterator[Path]:
     for name in set(names_in(file, source)):
         target = file_of(name)
@@ -54,7 +66,8 @@ def forbidden_imports(file: Path, source: str) -> Iterator[Path]:
             continue
 
         is_helper = not target.name.startswith(("test_", "conftest"))
-        is_in_reach = target.parts[:2] in (file.parts[:2], ("tests", "support"))
+        is_shared = target.parts[1] in ("support", "__init__.py")
+        is_in_reach = is_shared or file.is_relative_to(owner_of(target))
         if not (is_helper and is_in_reach):
             yield target
 
@@ -72,12 +85,15 @@ def test_shared_helpers_live_in_support() -> None:
 @pytest.mark.parametrize(
     ("file", "source"),
     [
-        ("tests/model/new.py", "from tests.model.test_programs import helper"),
-        ("tests/model/new.py", "from tests.model import (run, conftest)"),
-        ("tests/model/new.py", "from .conftest import helper"),
-        ("tests/costs/new.py", "from ..model import run"),
-        ("tests/support/new.py", "import tests.model.run"),
-        ("benchmarks/new.py", "import_module('tests.model.run')"),
+        (
+            "tests/conformance/model/new.py",
+            "from tests.conformance.model.test_programs import helper",
+        ),
+        ("tests/conformance/model/new.py", "from tests.conformance.model import (run, conftest)"),
+        ("tests/conformance/model/new.py", "from .conftest import helper"),
+        ("tests/integration/driver/costs/new.py", "from ..values import queries"),
+        ("tests/support/new.py", "import tests.conformance.model.run"),
+        ("benchmarks/new.py", "import_module('tests.conformance.model.run')"),
     ],
 )
 def test_forbidden_import_is_found(file: str, source: str) -> None:

@@ -6,6 +6,8 @@ import pytest
 
 from tests.support.logged_pragmas import denied_pragmas
 
+pytestmark = pytest.mark.main
+
 
 @pytest.mark.every_case
 @pytest.mark.parametrize(

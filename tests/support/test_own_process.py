@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests import ROOT
+
 PROGRAM = """
 import signal, pytest
 from tests.support import own_process
@@ -28,7 +30,7 @@ def test_limits(tmp_path: Path, statement: str, timeout: int, error: str) -> Non
     (tmp_path / "test_limit.py").write_text(PROGRAM.format(statement=statement, timeout=timeout))
     environment = {
         **os.environ,
-        "PYTHONPATH": str(Path(__file__).parents[2]),
+        "PYTHONPATH": str(ROOT),
         "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
         "PYTEST_PLUGINS": "tests.support.own_process",
     }

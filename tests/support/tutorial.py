@@ -2,11 +2,11 @@
 
 import re
 from itertools import islice
-from pathlib import Path
 
+from tests import ROOT
 from tests.support.pages import Step, steps
 
-TUTORIAL = Path(__file__).parents[2] / "docs" / "tutorial.md"
+TUTORIAL = ROOT / "docs" / "tutorial.md"
 _CLUSTER = "Start three nodes"
 
 

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from pyrqlite import Connection, events
+from tests import ROOT
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.rqlited import wait_until
 from tests.support.secured import DNS_NAME
@@ -70,7 +71,7 @@ def running_writer(
     """Start a writer in which `DNS_NAME` resolves to `hosts`, and kill it on exit."""
     log = directory / f"{table}.jsonl"
     command = [sys.executable, "-m", __name__, url, table, io_mode.name, *hosts]
-    root = Path(__file__).parents[2]
+    root = ROOT
     with (
         log.open("wb") as output,
         subprocess.Popen(command, cwd=root, stdin=subprocess.PIPE, stdout=output) as process,

@@ -8,8 +8,7 @@ from importlib import import_module
 from pathlib import Path
 
 import pyrqlite
-
-ROOT = Path(__file__).parents[2]
+from tests import ROOT
 
 
 def output(script: str) -> list[str]:

@@ -10,7 +10,7 @@ from tests.support.rqlited import RqlitedNode
 from tests.support.servers import Server, reset_server
 
 # The suite closes connections without committing.
-pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.UncommittedWarning")
+pytestmark = [pytest.mark.main, pytest.mark.filterwarnings("ignore::pyrqlite.UncommittedWarning")]
 
 
 class Compliance(dbapi20.DatabaseAPI20Test):  # type: ignore[misc]  # it has no annotations

@@ -95,6 +95,7 @@ def test_silent_node(at: str | None) -> None:
         download(Nodes(*[silence] * 3), at, 5)
 
 
+@pytest.mark.main
 @pytest.mark.parametrize("at", TARGETS)
 @pytest.mark.parametrize(("timeout", "expected"), [(DEFAULT, 600), (5, 5), (None, None)])
 def test_node_has_time_to_copy(at: str | None, timeout: float, expected: float) -> None:
@@ -119,6 +120,7 @@ def own_file_responder(version: str) -> Nodes:
     return Nodes(respond)
 
 
+@pytest.mark.main
 @pytest.mark.parametrize("version", ["v10.2.7", "unknown"])
 def test_node_may_not_ignore_the_format(version: str) -> None:
     with pytest.raises(NotSupportedError, match="half a transaction"):

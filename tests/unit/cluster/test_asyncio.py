@@ -20,6 +20,8 @@ from pyrqlite.aio._runner import run
 from pyrqlite.node import Node
 from tests.support.canned_nodes import cluster
 
+pytestmark = pytest.mark.main
+
 NODES = [Node("http", name, 4001) for name in "abc"]
 GET = Request("GET", "/status", None, RequestKind.ADMIN, 0.9)
 

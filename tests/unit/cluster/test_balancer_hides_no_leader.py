@@ -14,6 +14,8 @@ from pyrqlite.node import Node
 from tests.support.canned_nodes import Nodes, Reply, attempts, failed_request, no_leader, redirect
 from tests.support.fake_cluster import OK, READ, WRITE, FakeCluster, NodeState, make_cluster
 
+pytestmark = pytest.mark.main
+
 ROLES = {
     "leader": NodeState("x", leads=True),
     "follower": NodeState("y"),

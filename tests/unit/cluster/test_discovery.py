@@ -30,6 +30,8 @@ from tests.support.fake_cluster import (
     search,
 )
 
+pytestmark = pytest.mark.main
+
 
 class TestLeader:
     def test_leader_is_found(self) -> None:

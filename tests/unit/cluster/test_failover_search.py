@@ -38,6 +38,8 @@ from tests.support.fake_cluster import (
     play,
 )
 
+pytestmark = pytest.mark.main
+
 
 class TestWrites:
     """Writes during and after a leader failure."""

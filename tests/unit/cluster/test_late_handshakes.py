@@ -28,6 +28,8 @@ from tests.support.fake_cluster import (
 )
 from tests.support.haproxy import configuration
 
+pytestmark = pytest.mark.main
+
 LATE = NodeSilent("no connection within 1.5 s")
 REFUSED = NotSent("refused")
 

@@ -7,6 +7,8 @@ import pytest
 from pyrqlite._transport.sans_io import Flow, Sleep
 from tests.support.fake_cluster import make_cluster
 
+pytestmark = pytest.mark.main
+
 
 @pytest.mark.every_case
 @pytest.mark.parametrize("name", ["search", "watch", "successor"])

@@ -20,6 +20,8 @@ from pyrqlite.selectors import (
     make_selector,
 )
 
+pytestmark = pytest.mark.main
+
 A, B, C, D = (Node("http", name, 4001) for name in "abcd")
 
 

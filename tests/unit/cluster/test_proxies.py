@@ -28,6 +28,8 @@ from tests.support.fake_cluster import (
     play,
 )
 
+pytestmark = pytest.mark.main
+
 each_status = pytest.mark.parametrize("status", [404, 500, 504, 521])
 NO_LEADER_ADDRESS = Reply(500, b"leader address: leader not found\n", {"x-rqlite-version": "v10"})
 

@@ -9,6 +9,8 @@ import pytest
 import pyrqlite
 from pyrqlite._cluster.reference_counting import RefCountedRegistry
 
+pytestmark = pytest.mark.main
+
 SECONDS = 10.0
 
 

@@ -9,7 +9,7 @@ from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse
 from tests.support.sqlite_oracle import NEWER_SYNTAX, schema_of
 
-pytestmark = pytest.mark.every_case
+pytestmark = [pytest.mark.main, pytest.mark.every_case]
 DDL = """
     CREATE TABLE author (id INTEGER PRIMARY KEY, name TEXT, posts INT);
     CREATE TABLE post (id INTEGER PRIMARY KEY, author INT REFERENCES author, body TEXT, day TEXT);

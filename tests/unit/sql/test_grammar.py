@@ -17,6 +17,7 @@ from pyrqlite import Error
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, parse_once, split
 from pyrqlite._sql.text_edits import Edit, splice
+from tests import ROOT
 from tests.support.known_syntax import has_syntax_error
 from tests.support.project_files import files_under
 from tests.support.properties import SCALE
@@ -279,7 +280,7 @@ def statements_in(path: Path) -> Iterator[str]:
 
 @pytest.mark.parametrize("part", range(5))
 def test_all_sql_in_the_test_suite(oracle: Syntaqlite, part: int) -> None:
-    own = sorted(path for path in files_under(Path(__file__).parents[2]) if path.suffix == ".py")
+    own = sorted(path for path in files_under(ROOT / "tests") if path.suffix == ".py")
     found = {sql for path in own[part::5] for sql in statements_in(path)}
     # Some PRAGMAs affect the whole process as soon as SQLite parses them.
     assert sum(compare(sql, oracle) for sql in sorted(found) if "PRAGMA" not in sql) > 400

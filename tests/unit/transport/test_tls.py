@@ -49,6 +49,7 @@ def test_insecure(make: MakeTransport, certificates: Certificates) -> None:
         assert post(make(insecure=True), server).status == 200
 
 
+@pytest.mark.main
 @pytest.mark.parametrize("case", ["the system's authorities", "another authority", "another name"])
 def test_refused(make: MakeTransport, certificates: Certificates, case: str) -> None:
     ca = {"another authority": certificates.other_ca, "another name": certificates.ca}.get(case)

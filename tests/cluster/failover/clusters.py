@@ -1,0 +1,66 @@
+"""Helpers to reach a cluster, break it and restore it to health."""
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from tests.cluster.failover.clients import SCHEMA, connection_factory
+from tests.support.node_contents import wait_for_replication
+from tests.support.rqlited import RqlitedCluster, RqlitedNode
+from tests.support.wires import Wire
+
+
+def heal(cluster: RqlitedCluster) -> None:
+    """Revive all nodes and recreate the tables."""
+    cluster.revive()
+    with closing(connection_factory(hosts_of(cluster), timeout=30.0)()) as connection:
+        connection.executescript(";".join(SCHEMA))
+    wait_for_replication(cluster)
+
+
+def hosts_of(cluster: RqlitedCluster) -> list[str]:
+    return [node.http_address for node in cluster.nodes]
+
+
+@dataclass
+class Wired:
+    """A cluster that clients reach through one `Wire` relay per node."""
+
+    cluster: RqlitedCluster
+    wires: dict[str, Wire]
+
+    def wire(self, node: RqlitedNode) -> Wire:
+        return self.wires[node.http_address]
+
+    def translate(self, address: str) -> str:
+        return f"http://{self.wires[address.removeprefix('http://')].address}"
+
+    def connecting(self, **options: Any) -> Any:
+        hosts = [wire.address for wire in self.wires.values()]
+        return connection_factory(hosts, translate_address=self.translate, **options)
+
+
+@contextmanager
+def attach_wires(cluster: RqlitedCluster) -> Iterator[Wired]:
+    """Put a `Wire` relay in front of each node."""
+    with ExitStack() as stack:
+        wires = {
+            node.http_address: stack.enter_context(Wire(node.http_port)) for node in cluster.nodes
+        }
+        yield Wired(cluster, wires)
+
+
+Fault = Callable[[RqlitedCluster, RqlitedNode], object]
+
+
+def kill(cluster: RqlitedCluster, leader: RqlitedNode) -> None:
+    leader.kill()
+
+
+def stop(cluster: RqlitedCluster, leader: RqlitedNode) -> None:
+    leader.suspend()
+
+
+def step_down(cluster: RqlitedCluster, leader: RqlitedNode) -> None:
+    leader.send("POST", "/leader?wait")

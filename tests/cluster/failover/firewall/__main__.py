@@ -1,0 +1,218 @@
+"""Inject each fault until it takes effect, and write the history to history.json.
+
+Arguments: the rqlited binary, an output directory, and optionally --fk or --broken. Must run as PID
+1 under `network.UNSHARE`, so that all processes and firewall rules are removed on exit.
+"""
+
+import json
+import os
+import shlex
+import subprocess
+import sys
+import threading
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+
+import pyrqlite
+from tests.cluster.failover.endurance import network
+from tests.cluster.failover.firewall.workload import SCHEMA
+from tests.support.node_contents import differing_tables, rows, wait_for_replication
+from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
+
+NODES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
+BUSY, OTHER = "10.0.0.21", "10.0.0.22"  # the clients
+MACHINES = (*NODES, BUSY, OTHER)
+THREADS = 12  # the busy client runs this many threads and this many tasks
+DEADLINE_SECONDS = 180
+
+
+class Node(RqlitedNode):
+    """A node on a machine of its own."""
+
+    def __init__(self, binary: str, folder: Path, machine: str, options: NodeOptions) -> None:
+        script = folder / f"rqlited-{machine}"
+        script.write_text(
+            f'#!/bin/sh\nexec {shlex.join([*network.command_prefix(machine), binary])} "$@"\n'
+        )
+        script.chmod(0o700)
+        join = [f"{node}:4002" for node in NODES]
+        super().__init__(script, folder / machine, options, join=join, bootstrap_expect=len(join))
+        self.machine = machine
+
+    @property
+    def http_address(self) -> str:
+        return f"{self.machine}:4001"
+
+    @property
+    def _raft_listener(self) -> str:
+        return f"{self.machine}:4002"
+
+
+class Client:
+    """A `client.py` subprocess and the events it has reported."""
+
+    def __init__(self, url: str, machine: str, workers: int, flags: Sequence[str]) -> None:
+        self.events, self.calls = Counter[str](), list[object]()
+        command = [
+            *network.command_prefix(machine),
+            sys.executable,
+            "-m",
+            "tests.cluster.failover.firewall.client",
+        ]
+        command += [url, machine, str(workers), *flags]
+        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self._reader = threading.Thread(target=self._read, daemon=True)
+        self._reader.start()
+
+    def _read(self) -> None:
+        assert self._process.stdout is not None
+        for event, call in map(json.loads, self._process.stdout):
+            self.events[event] += 1
+            if call:
+                self.calls.append(call)
+
+    def wait(self, more: int, *events: str) -> None:
+        """Wait for `more` additional occurrences of each event."""
+        goals = {event: self.events[event] + more for event in events}
+
+        def is_reached() -> bool:
+            assert self._process.poll() is None, "a client has crashed"
+            return all(self.events[event] >= goal for event, goal in goals.items())
+
+        wait_until(is_reached, what=f"{more} more of {events}", seconds=DEADLINE_SECONDS)
+
+    def wait_for_commits(self) -> None:
+        self.wait(3, "transfer", "lists", "append", "read")
+
+    def stop(self) -> None:
+        assert self._process.stdin is not None
+        self._process.stdin.close()
+        assert self._process.wait(DEADLINE_SECONDS) == 0
+        self._reader.join()
+
+
+def drop(senders: Sequence[str], receivers: Sequence[str]) -> None:
+    """Have the receivers drop the packets of the senders. The other direction stays open."""
+    match = f"ip saddr {{ {','.join(senders)} }}"
+    table = (
+        f"table ip faults {{ chain input {{ type filter hook input priority 0; {match} drop; }}; }}"
+    )
+    for machine in receivers:
+        subprocess.run([*network.command_prefix(machine), "nft", table], check=True)
+
+
+def cut(ones: Sequence[str], others: Sequence[str]) -> None:
+    drop(ones, others)
+    drop(others, ones)
+
+
+class Faults:
+    """Network faults. Each method takes the addresses of the leader and the followers."""
+
+    def __init__(self, cluster: RqlitedCluster, busy: Client, other: Client) -> None:
+        self.cluster, self.busy, self.other = cluster, busy, other
+
+    def run(self, *, only_resets: bool) -> None:
+        partitions = [
+            self.deaf_leader,
+            self.mute_leader,
+            self.bridge,
+            self.minority,
+            self.no_responses,
+        ]
+        self._heal()
+        for fault in [self.resets, *([] if only_resets else partitions)]:
+            print(fault.__name__, flush=True)
+            leader = self._leader()
+            fault([leader], [node for node in NODES if node != leader])
+            self._heal()
+
+    def resets(self, leader: list[str], followers: list[str]) -> None:
+        """Reset active connections until enough group commits have lost their responses."""
+        events = self.busy.events
+
+        def reset() -> bool:
+            self.busy.wait(1, "append")
+            subprocess.run(
+                [*network.command_prefix(BUSY), "ss", "--tcp", "--kill"], capture_output=True
+            )
+            return min(events["lost group of threads"], events["lost group of tasks"]) >= 8
+
+        wait_until(reset, what="groups lose responses", seconds=DEADLINE_SECONDS)
+
+    def no_responses(self, leader: list[str], followers: list[str]) -> None:
+        """Drop all responses to the busy client until the driver gives up."""
+        drop(NODES, [BUSY])
+        self.busy.wait(4 * THREADS, "gave up")  # twice for each thread and task, on average
+
+    def deaf_leader(self, leader: list[str], followers: list[str]) -> None:
+        drop(followers, leader)
+        self._wait_for_leader(followers)
+        self.busy.wait_for_commits()
+
+    def mute_leader(self, leader: list[str], followers: list[str]) -> None:
+        """Drop the leader's outgoing packets, both to nodes and to clients."""
+        drop(leader, [*followers, BUSY, OTHER])
+        self._wait_for_leader(followers)
+        self.busy.wait_for_commits()
+
+    def bridge(self, leader: list[str], followers: list[str]) -> None:
+        """Only one follower reaches both other nodes."""
+        cut(leader, followers[:1])
+        node = self.cluster.nodes[NODES.index(followers[0])]
+        wait_until(
+            lambda: not node.status("store.leader", DEADLINE_SECONDS)["addr"].startswith(leader[0]),
+            what="the follower misses its leader",
+        )
+        self.busy.wait_for_commits()
+
+    def minority(self, leader: list[str], followers: list[str]) -> None:
+        """Isolate the busy client with the old leader while the other client commits."""
+        cut([*leader, BUSY], [*followers, OTHER])
+        self._wait_for_leader(followers)
+        self.other.wait_for_commits()
+
+    def _leader(self) -> str:
+        return NODES[self.cluster.nodes.index(self.cluster.leader(DEADLINE_SECONDS))]
+
+    def _wait_for_leader(self, among: list[str]) -> None:
+        wait_until(lambda: self._leader() in among, what="a new leader", seconds=DEADLINE_SECONDS)
+
+    def _heal(self) -> None:
+        for machine in MACHINES:
+            subprocess.run([*network.command_prefix(machine), "nft", "flush ruleset"], check=True)
+        self.cluster.wait_ready(DEADLINE_SECONDS)
+        self.busy.wait(3, "group of threads", "group of tasks")
+        self.other.wait_for_commits()
+
+
+def main(binary: str, folder: Path, flags: Sequence[str]) -> None:
+    network.create(MACHINES)
+    options = NodeOptions(foreign_keys="--fk" in flags, raft_timeout="1s")
+    cluster = RqlitedCluster([Node(binary, folder, machine, options) for machine in NODES])
+    for node in cluster.nodes:
+        node.spawn()
+    cluster.wait_ready(DEADLINE_SECONDS)
+    url = "http://" + ",".join(node.http_address for node in cluster.nodes)
+    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
+        connection.executescript(SCHEMA)
+    busy, other = Client(url, BUSY, THREADS, flags), Client(url, OTHER, 2, flags)
+    Faults(cluster, busy, other).run(only_resets="--broken" in flags)
+    other.stop()
+    busy.stop()
+    print(busy.events + other.events)
+    wait_for_replication(cluster)
+    assert not differing_tables(cluster)
+    names = ("list", "item", "account", "ledger")
+    tables = {name: rows(cluster.nodes[0], f"SELECT * FROM {name}") for name in names}
+    (folder / "history.json").write_text(json.dumps([busy.calls + other.calls, tables]))
+
+
+if __name__ == "__main__":
+    if os.getpid() != 1:
+        sys.exit(
+            "This changes the network. Run it through tests/cluster/failover/test_firewall.py."
+        )
+    main(sys.argv[1], Path(sys.argv[2]), sys.argv[3:])

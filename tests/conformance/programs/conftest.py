@@ -1,0 +1,78 @@
+"""Fixtures that run the third-party programs in examples/programs/README.md as subprocesses.
+
+A test module is skipped if its program is not installed. The `program` fixture follows the section
+of that page named by the module's `PROGRAM` constant. The `compare` fixture runs an unmodified
+program twice: on a SQLite file, and on a cluster through `pyrqlite run`.
+"""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from rqlite_embedded import EmbeddedServer, Options
+from tests.conformance.programs.expected_warnings import unexpected_warnings
+from tests.conformance.programs.running import (
+    FOREIGN_KEY_WARNING,
+    PAGE,
+    Program,
+    ScenarioComparison,
+)
+from tests.support.pages import reader, steps
+from tests.support.rqlited import NodeOptions, RqlitedCluster
+from tests.support.servers import ClusterFactory
+
+
+@pytest.fixture(autouse=True)
+def only_expected_warnings(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[None]:
+    """Fail if any of the test's processes has printed a warning that is not listed."""
+    yield
+    for log in tmp_path.rglob("process-*.log"):
+        assert unexpected_warnings(request.path.stem, log.read_text()) == []
+
+
+@pytest.fixture(params=["embedded", pytest.param("cluster", marks=pytest.mark.cluster)])
+def program(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Program]:
+    """The test module's program, parametrized over the embedded server and a real cluster."""
+    _, found, rest = PAGE.read_text().partition(f"\n## {request.module.PROGRAM}")
+    assert found
+    part = tmp_path / "part.md"
+    part.write_text(rest.partition("\n## ")[0])
+    with reader(tmp_path) as follower:
+        leader = None
+        if request.param == "embedded":
+            server = EmbeddedServer(None, Options())
+            url = follower.stack.enter_context(server).url
+        else:
+            start = request.getfixturevalue("cluster_factory")
+            cluster = start()
+            leader, url = cluster.leader(), cluster.followers()[0].url
+        follower.ports["4001"] = url.rpartition(":")[2]
+        for step in steps(part):
+            follower.follow(step)
+        command, *_ = [step.text.strip() for step in steps(part) if step.language == "bash"]
+        started = Program(tmp_path, url, leader, command.replace("4001", follower.ports["4001"]))
+        follower.stack.callback(started.stop)
+        yield started
+
+    # A reader who follows the recipe should not be told to change its URL.
+    for process in started.processes:
+        assert FOREIGN_KEY_WARNING not in process.log.read_text(), process.command
+
+
+@pytest.fixture
+def compare(tmp_path: Path, cluster_factory: ClusterFactory) -> ScenarioComparison:
+    """Compare a program's behaviour on a file and on a cluster that loses its leader."""
+    return ScenarioComparison(tmp_path, cluster_factory)
+
+
+@pytest.fixture(params=[False, True], ids=["without-fk", "with-fk"])
+def foreign_keys(request: pytest.FixtureRequest) -> bool:
+    """Whether the nodes are started with -fk."""
+    return bool(request.param)
+
+
+@pytest.fixture
+def three_nodes(cluster_factory: ClusterFactory, foreign_keys: bool) -> RqlitedCluster:
+    """A cluster with rqlite's default timeouts, with and without `-fk`."""
+    return cluster_factory(options=NodeOptions(foreign_keys=foreign_keys, raft_timeout="1s"))

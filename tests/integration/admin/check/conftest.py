@@ -1,0 +1,21 @@
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+import pytest
+
+from tests.integration.admin.check.staged import Stage
+
+
+@pytest.fixture
+def stage() -> Iterator[Stage]:
+    """A simulated cluster with no nodes yet."""
+    with ExitStack() as stack:
+        yield Stage(stack)
+
+
+@pytest.fixture
+def healthy_cluster(stage: Stage) -> Stage:
+    """A simulated cluster of three healthy nodes."""
+    for _ in range(3):
+        stage.add(fk=True, fsync="off")
+    return stage

@@ -1,0 +1,34 @@
+"""A database, a connection to it, and a consumer of its feed."""
+
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+
+import pyrqlite
+from pyrqlite import Connection
+from tests.integration.driver.feed.consumer import Consumer
+from tests.support.servers import reset_server
+
+_RQLITED = pytest.param("rqlited_node", marks=[pytest.mark.rqlited, pytest.mark.slow])
+
+
+@pytest.fixture(params=["embedded_server", _RQLITED])
+def url(request: pytest.FixtureRequest) -> str:
+    """Each kind of server in turn, with an empty database."""
+    found: str = request.getfixturevalue(request.param).url
+    reset_server(found)
+    return found
+
+
+@pytest.fixture
+def connection(url: str) -> Iterator[Connection]:
+    """A connection in autocommit mode."""
+    with closing(pyrqlite.connect(url, autocommit=True)) as opened:
+        yield opened
+
+
+@pytest.fixture
+def consumer(connection: Connection) -> Consumer:
+    """A consumer of all tracked tables that has not read anything yet."""
+    return Consumer(connection)

@@ -1,6 +1,0 @@
-"""API calls that are compared between `sqlite3` and the driver, with known differences."""
-
-from tests.values.calls import conveniences, faults, parameters, results
-from tests.values.calls.model import CALLS, Call, Observed
-
-__all__ = ["CALLS", "Call", "Observed", "conveniences", "faults", "parameters", "results"]
