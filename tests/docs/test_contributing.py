@@ -8,23 +8,18 @@ import pytest
 
 from tests import ROOT
 
-FILES = [*ROOT.glob("tests/*/test_*.py"), *ROOT.glob("tests/conformance/*/test_*.py")]
+# The folders of `unit` mirror the packages, and the map leaves out the last level of the others.
+LEVELS = ("*", "cluster/*", "conformance/*", "docs/*", "integration/*", "integration/driver/*")
 FOLDERS = sorted(
-    {
-        "tests/integration/driver/transactions",
-        *(file.parent.relative_to(ROOT).as_posix() for file in FILES),
-    }
+    file.parent.relative_to(ROOT / "tests").as_posix()
+    for level in LEVELS
+    for file in ROOT.glob(f"tests/{level}/__init__.py")
 )
-# These need a separate run, because they use their own pytest plugin or third-party tests.
-SUITES = {"tests/conformance/sqlalchemy_suite", "tests/conformance/sqlite3_suite"}
 
 
 @pytest.mark.parametrize("folder", FOLDERS)
 def test_folder_is_listed(folder: str) -> None:
-    assert f"| `{folder}` |" in (ROOT / "tests" / "README.md").read_text()
-    config = ConfigParser()
-    config.read(ROOT / "setup.cfg")
-    assert (folder in config["tool:pytest"]["testpaths"].split()) is (folder not in SUITES)
+    assert f"]({folder})" in (ROOT / "tests" / "README.md").read_text()
 
 
 def test_every_environment_has_a_make_target() -> None:

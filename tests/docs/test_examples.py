@@ -20,12 +20,17 @@ from tests.support.tutorial import TUTORIAL, track, tracks
 
 pytestmark = pytest.mark.main
 
+# `make test` does not install these packages.
+PACKAGES = {"errors.md": "opentelemetry.sdk", "values.md": "polars"}
+
 
 @pytest.mark.parametrize(
     "page", [page for page in PAGES if blocks(page)], ids=lambda page: page.name
 )
 @pytest.mark.every_case
 def test_examples_run(page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    if page.name in PACKAGES:
+        pytest.importorskip(PACKAGES[page.name])
     monkeypatch.chdir(tmp_path)
     run(page)
 

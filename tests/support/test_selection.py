@@ -1,4 +1,4 @@
-"""Test selection: `--cases` partitions the suite, and rqlited replaces the embedded server."""
+"""Test selection: `--cases` and markers choose the tests, and rqlited replaces the embedded server."""
 
 import os
 import subprocess
@@ -57,10 +57,12 @@ def test_cases_option_partitions_the_tests(tmp_path: Path) -> None:
     (tmp_path / "test_other.py").write_text("def test_other(): ...")
 
     one, printed = collect(tmp_path, "--cases=one", "-m", "main")
-    others, _ = collect(tmp_path, "--cases=others", "-prandom_order", "--random-order")
+    shuffled, _ = collect(tmp_path, "--cases=one", "-m", "main", "-prandom_order", "--random-order")
+    every, _ = collect(tmp_path)
 
-    assert (len(one), len(others), len(one | others)) == (4, 6, 10)
-    assert {"test_alone", "test_other"} < others
+    assert (len(one), len(every)) == (4, 10)
+    assert one == shuffled
+    assert {"test_alone", "test_other"} < every - one
     assert {"test_whole[0]", "test_whole[1]", "test_on[embedded]"} < one
     assert "2 (no rqlited on PATH or in RQLITED_PATH), 1 (no moon)" in printed
 

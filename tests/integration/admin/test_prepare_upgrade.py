@@ -17,7 +17,7 @@ from pyrqlite._database.system_tables import stored_format
 from pyrqlite._plan.binding.system_table_names import VERSIONS, create
 from pyrqlite.admin import Admin, check
 from pyrqlite.admin._backup import log_reset
-from tests.integration.admin.check.staged import kinds
+from tests.integration.admin.staged import kinds
 from tests.support.node_contents import execute, post, rows
 from tests.support.rqlited import NodeOptions, RqlitedNode, User
 from tests.support.servers import ClusterFactory, NodeFactory

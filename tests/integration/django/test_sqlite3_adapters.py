@@ -17,8 +17,6 @@ from django.db.utils import ConnectionHandler
 
 import pyrqlite
 
-pytestmark = pytest.mark.main
-
 
 @pytest.fixture(autouse=True)
 def _registries_as_before() -> Iterator[None]:

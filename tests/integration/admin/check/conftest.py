@@ -3,7 +3,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.integration.admin.check.staged import Stage
+from tests.integration.admin.staged import Stage
 
 
 @pytest.fixture

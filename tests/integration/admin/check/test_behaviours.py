@@ -15,7 +15,7 @@ from rqlite_embedded._store.session import SqliteSession
 from rqlite_embedded._wire.body import RequestStatement
 from rqlite_embedded._wire.results import ExecuteResult
 from tests import ROOT
-from tests.integration.admin.check.staged import Stage, kinds
+from tests.integration.admin.staged import Stage, kinds
 from tests.support.plain_http import post
 from tests.support.rqlited import RqlitedNode
 from tests.support.servers import NodeFactory

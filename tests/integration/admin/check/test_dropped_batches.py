@@ -3,7 +3,7 @@
 import pytest
 
 from pyrqlite.admin import check
-from tests.integration.admin.check.staged import kinds
+from tests.integration.admin.staged import kinds
 from tests.support.plain_http import post
 from tests.support.rqlited import wait_until
 from tests.support.servers import ClusterFactory

@@ -17,7 +17,7 @@ from pyrqlite.admin._diagnosis import survey
 from rqlite_embedded import TLS, EmbeddedServer, Options
 from rqlite_embedded._api.service import Service
 from rqlite_embedded._wire.exchange import JSON, ServerResponse
-from tests.integration.admin.check.staged import Stage, kinds
+from tests.integration.admin.staged import Stage, kinds
 from tests.support.plain_http import post
 from tests.support.rqlited import free_port
 

@@ -20,7 +20,7 @@ from pyrqlite.admin._backup.full_text import _describe, full_text_indexes
 from pyrqlite.admin._diagnosis.stale_indexes import find_stale_indexes
 from pyrqlite.admin._diagnosis.survey import take_survey
 from rqlite_embedded import EmbeddedServer, Options
-from tests.integration.admin.check.staged import Stage, kinds
+from tests.integration.admin.staged import Stage, kinds
 from tests.support.clients import query
 from tests.support.plain_http import post
 from tests.support.servers import RunningServer

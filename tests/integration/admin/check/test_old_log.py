@@ -15,7 +15,7 @@ from pyrqlite._plan.binding.system_table_names import VERSIONS, create
 from pyrqlite.admin import check
 from pyrqlite.admin._backup import loaded_format
 from tests import ROOT
-from tests.integration.admin.check.staged import Stage, kinds
+from tests.integration.admin.staged import Stage, kinds
 from tests.support.plain_http import post
 from tests.support.servers import RunningServer
 

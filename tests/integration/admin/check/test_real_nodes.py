@@ -8,7 +8,7 @@ from pyrqlite._cli import main
 from pyrqlite.admin import check
 from pyrqlite.admin._diagnosis.server_assumptions import BEHAVIOURS
 from pyrqlite.local_cluster import LocalCluster
-from tests.integration.admin.check.staged import kinds
+from tests.integration.admin.staged import kinds
 from tests.support.plain_http import post
 from tests.support.rqlited import running_cluster, wait_until
 
