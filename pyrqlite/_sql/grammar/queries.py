@@ -53,15 +53,11 @@ class QueryRules(ExpressionRules):
         name = self.name()
         columns = self.optional_name_list()
         self.expect("AS")
-
-        is_materialized = None
-        if self.phrase("NOT", "MATERIALIZED"):
-            is_materialized = False
-        elif self.accept("MATERIALIZED"):
-            is_materialized = True
+        if not self.phrase("NOT", "MATERIALIZED"):
+            self.accept("MATERIALIZED")
 
         subquery = self.subquery()
-        return self.span(first, tree.CTE(name, columns, is_materialized, subquery))
+        return self.span(first, tree.CTE(name, columns, subquery))
 
     def limit(self) -> tree.Limit | None:
         first = self.position
