@@ -1,8 +1,8 @@
 """Track the schema that a transaction sees after its own uncommitted DDL.
 
 Migrations record their version after each DDL statement, and reloading a large schema each time
-would be slow. So if the DDL has only added objects, a write that does not use those objects is
-planned with the schema from before the DDL.
+would be slow. After DDL that the sandbox cannot run, each reload is even a dry run. So if the DDL
+has only added objects, a write that does not use those objects is planned with the earlier schema.
 """
 
 from typing import NamedTuple

@@ -22,6 +22,7 @@ from pyrqlite._plan.conflicts.predicate import Predicate
 from pyrqlite._protocol.messages import WireResult
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._transaction.workspace.predicate_queries import unpack_predicates
+from pyrqlite.events import Call
 from tests.support.clients import Connect, Counting, count_requests, query
 from tests.support.io_modes import sync_only
 from tests.support.rqlited import NodeOptions, running_node
@@ -226,6 +227,23 @@ def test_schema_is_read_only_after_related_ddl(
     compare(
         client, oracle, [trigger, "CREATE TABLE later (a)", insert_version, "SELECT * FROM counted"]
     )
+
+
+def test_recording_versions_needs_one_dry_run_in_all(client: Connection, calls: list[Call]) -> None:
+    """Each dry run repeats all earlier statements, so one for each revision would be quadratic."""
+    client.execute("CREATE TABLE version (n)")
+    client.commit()
+    calls.clear()
+
+    with client.migration():
+        client.execute("CREATE TABLE origin AS SELECT sqlite_version() AS release")
+        for number in range(5):
+            client.execute(f"CREATE TABLE made{number} (a)")
+            client.execute("INSERT INTO version VALUES (?)", [number])
+    client.commit()
+
+    assert sum(len(call.dry_runs) for call in calls) == 1
+    assert query(client, "SELECT count(*) FROM version") == [(5,)]
 
 
 def test_filling_a_new_column(client: Connection, oracle: sqlite3.Connection) -> None:
