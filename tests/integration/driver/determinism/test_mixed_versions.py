@@ -17,8 +17,7 @@ from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite._cluster.retry_policies import with_deadline
 from pyrqlite._database.delivery import server_versions
 from pyrqlite._database.writes.feature_gate import admit_write
-from pyrqlite._protocol.capabilities import Capabilities, parse_version
-from pyrqlite._sql import feature_versions
+from pyrqlite._protocol.capabilities import Capabilities
 from pyrqlite._transport.sans_io import Request, Response, SendAll
 from rqlite_embedded._api.status import API_VERSION
 from tests.support.clients import count_requests
@@ -28,9 +27,9 @@ from tests.support.proxy import READ, Message, Proxy, Reply, forward
 from tests.support.servers import Server, reset_server
 
 OLD, NEW, DOWN = "v10.2.7", API_VERSION, None
-# These stand for SQL with a function that only NEW has.
-NEW_DDL = "CREATE VIEW v AS SELECT json_array_insert(doc, '$[0]', 1) FROM t"
-NEW_WRITE = "UPDATE t SET doc = json_array_insert(doc, '$[0]', 1) /* newer */"
+# These stand for syntax that only NEW has.
+NEW_DDL = "CREATE DOMAIN d"
+NEW_WRITE = "UPDATE t SET doc = NEWER SYNTAX 1"
 ROUTES = ["autocommit", "script", "transaction", "queue", "load"]
 
 
@@ -59,7 +58,6 @@ def cluster(embedded_server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterato
     with closing(pyrqlite.connect(embedded_server.url, autocommit=True)) as connection:
         made = Cluster(connection)
         monkeypatch.setattr(server_versions, "nodes_in", made.nodes_in)
-        monkeypatch.setitem(feature_versions.FUNCTIONS, "json_array_insert", parse_version(NEW))
         connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, x REAL, doc TEXT)")
         connection.execute("INSERT INTO t VALUES (1, 0.5, '[]')")
         yield made
@@ -97,23 +95,21 @@ def test_unsupported_follower_gets_no_write(cluster: Cluster, route: str) -> Non
 def test_new_sql_is_refused(cluster: Cluster) -> None:
     connection = cluster.connection
     cluster.becomes(OLD)
-    create, alter = (
-        "CREATE TABLE u (a)",
-        "ALTER TABLE u ADD b CHECK (json_array_insert(a, '$[0]', 1))",
-    )
+    create = "CREATE TABLE u (a)"
     for sql in (NEW_DDL, NEW_WRITE, "MERGE INTO t"):
         with pytest.raises(NotSupportedError, match="upgrade all nodes first"):
             connection.execute(sql)
-    with pytest.raises(NotSupportedError, match=r"needs rqlite 10\.11\.2 .* runs 10\.2\.7"):
-        connection.executescript(f"{create}; {alter}")
+    with pytest.raises(NotSupportedError, match="upgrade all nodes first"):
+        connection.executescript(f"{create}; {NEW_DDL}")
     with connection.transaction():
         connection.execute(create)
         with pytest.raises(NotSupportedError):
-            connection.execute(alter)
+            connection.execute(NEW_DDL)
     found = connection.execute("SELECT sql FROM sqlite_schema WHERE name = 'u'").fetchall()
     assert found == [(create,)]
     cluster.becomes(NEW)
-    connection.execute(alter)
+    with pytest.raises(pyrqlite.DatabaseError, match="syntax error"):  # the server decides
+        connection.execute(NEW_DDL)
 
 
 def test_new_ddl_refreshes_node_versions(cluster: Cluster, fake_clock: FakeClock) -> None:
@@ -127,7 +123,7 @@ def test_a_node_that_was_never_seen_may_be_old(cluster: Cluster) -> None:
     cluster.connection._session.database.capabilities.record_nodes({"1": NEW})
     cluster.becomes(DOWN)
     with pytest.raises(NotSupportedError, match="version of node other is unknown"):
-        cluster.connection.execute(NEW_DDL)
+        cluster.connection.execute("ALTER TABLE t ADD CHECK (x > 0)")
 
 
 def test_reads_look_for_a_node_that_was_never_seen(cluster: Cluster) -> None:
@@ -426,7 +422,7 @@ def test_uniform_cluster_is_not_listed_again(cluster: Cluster) -> None:
     capabilities = cluster.connection._session.database.capabilities
     listed_at = capabilities.listed_at
     cluster.connection.execute("CREATE INDEX i ON t (x)")
-    cluster.connection.execute(NEW_WRITE)
+    cluster.connection.execute("UPDATE t SET doc = json_array_insert(doc, '$[0]', 1)")
     cluster.connection.executescript("DROP INDEX i; DELETE FROM t")
     assert capabilities.listed_at == listed_at
 
@@ -469,9 +465,3 @@ def test_releases_with_another_sqlite_refuse_writes(
             pytest.raises(NotSupportedError, match="reads rows in an order"),
         ):
             connection.execute("UPDATE t SET x = (SELECT max(x) + 1 FROM t)")
-
-
-def test_new_function_is_allowed_if_no_node_names_its_release(cluster: Cluster) -> None:
-    cluster.connection._session.database.capabilities.rqlite_version = None
-    with mock.patch.object(Capabilities, "read_header"):
-        assert cluster.connection.execute(NEW_WRITE).rowcount == 1

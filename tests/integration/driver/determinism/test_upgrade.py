@@ -15,7 +15,6 @@ import pytest
 
 import pyrqlite
 from pyrqlite._protocol import capabilities
-from pyrqlite._sql.statement import parse
 from pyrqlite.admin import check, verify
 from tests.support.node_contents import contents, execute, rows, wait_for_replication
 from tests.support.rqlited import (
@@ -206,12 +205,11 @@ def test_rolling_upgrade_under_load(
         assert tables <= contents(node).keys()
 
 
-def test_the_driver_knows_all_new_functions(rqlited_binary: Path, cluster: RqlitedCluster) -> None:
+def test_newer_release_has_no_new_functions(rqlited_binary: Path, cluster: RqlitedCluster) -> None:
     old, new = cluster.leader(), cluster.followers()[0]
     upgrade(new, rqlited_binary)
     functions = "SELECT DISTINCT name FROM pragma_function_list"
-    added = set(rows(new, functions)) - set(rows(old, functions))
-    assert [name for (name,) in added if not parse(f"SELECT {name}(1)").feature] == []
+    assert set(rows(new, functions)) <= set(rows(old, functions))
     modules = "SELECT name FROM pragma_module_list WHERE name NOT GLOB 'pragma_*' AND name NOT GLOB 'json*'"
     assert set(rows(new, modules)) <= set(rows(old, modules))
 

@@ -158,9 +158,8 @@ def test_limit() -> None:
         bulk_insert.pack(statement, [("x" * 100,)] * 10, limit=500)
 
 
-def test_wide_row_is_extracted_once_with_portable_sql() -> None:
+def test_wide_row_is_extracted_once() -> None:
     [[sql, rows]] = pack_rows(f"INSERT INTO t VALUES ({', '.join('?' * 6)})", [("x",) * 6] * 2)
-    assert parse(sql).feature is None
     with closing(apsw.Connection(":memory:")) as database:
         database.execute("CREATE TABLE t (a, b, c, d, e, f)")
         opcodes = [step[1] for step in database.execute(f"EXPLAIN {sql}", [rows])]
