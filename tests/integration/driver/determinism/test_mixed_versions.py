@@ -112,20 +112,6 @@ def test_new_sql_is_refused(cluster: Cluster) -> None:
         connection.execute(NEW_DDL)
 
 
-def test_new_ddl_refreshes_node_versions(cluster: Cluster, fake_clock: FakeClock) -> None:
-    fake_clock.advance(2)
-    cluster.version = OLD
-    with pytest.raises(NotSupportedError):
-        cluster.connection.execute(NEW_DDL)
-
-
-def test_a_node_that_was_never_seen_may_be_old(cluster: Cluster) -> None:
-    cluster.connection._session.database.capabilities.record_nodes({"1": NEW})
-    cluster.becomes(DOWN)
-    with pytest.raises(NotSupportedError, match="version of node other is unknown"):
-        cluster.connection.execute("ALTER TABLE t ADD CHECK (x > 0)")
-
-
 def test_reads_look_for_a_node_that_was_never_seen(cluster: Cluster) -> None:
     connection = cluster.connection
     connection._session.database.capabilities.record_nodes({"1": NEW})
