@@ -22,7 +22,7 @@ from pyrqlite._database.system_tables.capture_triggers import (
 )
 from pyrqlite._feed.enable_tracking import track
 from pyrqlite._feed.initial_snapshot import in_copy_order, parents_first, read_copy
-from pyrqlite._feed.log_reader import LogPage, LogReader, NewSchemaError, read_end, skip_trimmed
+from pyrqlite._feed.log_reader import LogPage, LogReader, NeedsReloadError, read_end, skip_trimmed
 from pyrqlite._feed.position import CopyProgress, FeedPosition
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
@@ -170,7 +170,7 @@ class FeedReader:
 
                 changes, self.position = yield from self._copy(session, position, position.copy)
                 return changes, False
-            except NewSchemaError:
+            except NeedsReloadError:
                 self._log = None
             except PositionLostError:
                 if not (yield from self._skip_other_tables(session)):
@@ -241,14 +241,14 @@ class FeedReader:
         return position, reader
 
     def _check_resets(self, resets: Mapping[str, int]) -> None:
-        """Raise NewSchemaError if `resets` includes a table reset that has not been seen before.
+        """Raise NeedsReloadError if `resets` includes a table reset that has not been seen before.
 
         The reset may come from a restore, which can change the schema but not the schema version.
         """
         last = max(resets.values(), default=0)
         if last > self._known_reset:
             self._known_reset = last
-            raise NewSchemaError
+            raise NeedsReloadError
 
     def _changes_in(self, page: LogPage, before: FeedPosition) -> tuple[list[Change], FeedPosition]:
         """Return a page's changes up to its first reset, and the position after them."""
