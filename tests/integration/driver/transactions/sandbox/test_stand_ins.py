@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError, events
+from pyrqlite._transaction.workspace import large_values
 from tests.support.clients import query
 from tests.support.io_modes import sync_only
 
@@ -150,6 +151,21 @@ def test_values_that_were_needed_are_fetched_at_once_next_time(
         client.commit()
 
     assert requests == [1, 0]
+
+
+def test_only_some_first_statements_are_remembered(client, other, calls, monkeypatch):
+    monkeypatch.setattr(large_values, "_REMEMBERED_STATEMENTS", 1)
+    fill(other, client)
+
+    requests = []
+    for key, write in enumerate([COUNT, COUNT, "UPDATE doc SET n = 0 WHERE id = ?", COUNT], 1):
+        client.execute(write, (key,))
+        calls.clear()
+        client.execute("SELECT * FROM doc WHERE id = ?", (key,))
+        requests.append(sum(len(call.requests) for call in calls))
+        client.commit()
+
+    assert requests == [1, 0, 1, 1]
 
 
 def test_pipelined_write_does_not_read_a_stand_in(client: Connection, other: Connection) -> None:
