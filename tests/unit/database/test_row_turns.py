@@ -65,6 +65,26 @@ def test_call_of_an_expired_turn_is_not_awaited(monkeypatch: pytest.MonkeyPatch)
         assert not pool.submit(waits_to_see, queues).result()
 
 
+def test_commit_renews_an_expired_turn(monkeypatch):
+    queues = RowQueues()
+    holder = holder_of(queues)
+    monkeypatch.setattr(row_turns, "monotonic", lambda: 3.0)
+    assert list(holder.wait_to_commit(timeout=None)) == []
+
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(waits_to_see, queues).result()
+
+
+def test_turn_is_the_older_one_again_after_standing_back():
+    queues = RowQueues()
+    older = Turn(queues, owner=queues, is_alive=lambda: True)
+    older.join(ROWS, ("UPDATE account SET n = n + 1", 0))
+    list(older.stand_back(iter(())))
+    older.end_call()
+
+    assert waits_to_see(queues)
+
+
 def test_own_connection_is_awaited_while_another_thread_uses_it() -> None:
     queues = RowQueues()
     holder = holder_of(queues)

@@ -13,9 +13,19 @@ from pyrqlite._database.system_tables.version_table import TIME
 from pyrqlite.events import Call
 from tests.support.clients import count_requests, query
 from tests.support.io_modes import sync_only
+from tests.support.plain_http import post
 from tests.support.servers import RunningServer, reset_server
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
+
+
+def test_later_write_finds_a_table_that_another_program_has_just_created(client, server):
+    client.execute("INSERT INTO plain VALUES (1, 1)")
+    post(server.url, "/db/execute", ["CREATE TABLE made (id INTEGER PRIMARY KEY, a)"])
+
+    assert query(client, "INSERT INTO made (a) VALUES (7) RETURNING *") == [(1, 7)]
+    client.commit()
+    assert query(client, "SELECT * FROM made") == [(1, 7)]
 
 
 def test_pragmas_see_recent_ddl(other: Connection) -> None:

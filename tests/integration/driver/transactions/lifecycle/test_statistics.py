@@ -116,6 +116,15 @@ def test_optimize_is_not_a_write(client: Connection, other: Connection, send: Se
     client.commit()
 
 
+def test_dry_run_with_unchanged_statistics(client, calls):
+    client.execute("ANALYZE")
+    client.commit()
+    calls.clear()
+
+    assert client.execute("UPDATE job SET body = sqlite_version()").rowcount == 1
+    assert [len(call.dry_runs) for call in calls] == [1]
+
+
 def test_failed_script_stays_atomic(other: Connection) -> None:
     with pytest.raises(pyrqlite.IntegrityError):
         in_script(other, [GROW, "ANALYZE", GROW, "ANALYZE"])
