@@ -3,7 +3,7 @@
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
-from pyrqlite._sql.shadow_tables import extension_shadows
+from pyrqlite._sql.shadow_tables import is_shadow_of
 
 
 def vec0_tables(table: Table | None, schema: Schema) -> frozenset[str]:
@@ -19,7 +19,7 @@ def vec0_tables(table: Table | None, schema: Schema) -> frozenset[str]:
         return frozenset()
 
     name = fold(table.name)
-    shadows = extension_shadows(schema)[name]
+    shadows = frozenset(other for other in schema.tables if is_shadow_of(definition, other))
     if f"{name}_rowids" not in shadows:  # a rename leaves the shadow tables behind
         return frozenset()
 

@@ -150,18 +150,10 @@ def _read_through(schema: Schema, name: str) -> list[str]:
 
 def _may_read_content(insert: tree.Insert) -> bool:
     """Return whether an INSERT reads `content`, if its target is a full-text table."""
-    columns = insert.columns.folded if insert.columns else ()
-    if insert.target.name.folded not in columns:
+    if not insert.commands:
         return insert.resolution == "REPLACE"
 
-    place = columns.index(insert.target.name.folded)
-    commands: list[tree.AstNode] = [
-        item for row in insert.rows for item in row.items[place : place + 1]
-    ]
-    if query := insert.query:
-        selects = (core for core in query.cores if isinstance(core, tree.Select))
-        commands += [item for select in selects for item in select.columns[place : place + 1]]
-    literals = (literal for command in commands for literal in command.walk(tree.Literal))
+    literals = (literal for command in insert.commands for literal in command.walk(tree.Literal))
     return not any(literal.value in _INDEX_COMMANDS for literal in literals)
 
 

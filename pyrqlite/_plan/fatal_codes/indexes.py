@@ -8,7 +8,7 @@ from pyrqlite._protocol.sql_errors import fail_with_value
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import quote_name, quote_string
 from pyrqlite._sql.schema import Schema
-from pyrqlite._sql.shadow_tables import FULL_TEXT_MODULES, options_of, own_suffixes
+from pyrqlite._sql.shadow_tables import options_of, own_suffixes
 from pyrqlite._sql.statement import parse
 
 
@@ -21,11 +21,6 @@ class Index:
     columns: tuple[str, ...]
     suffixes: frozenset[str]  # of its shadow tables
     options: Mapping[str, str] = field(compare=False)
-
-    @property
-    def is_full_text(self) -> bool:
-        """Whether it is a full-text table."""
-        return self.module in FULL_TEXT_MODULES
 
     @property
     def is_loose(self) -> bool:
@@ -46,6 +41,11 @@ def indexes_of(schema: Schema | None) -> Mapping[str, Index]:
     """Return a schema's indexes by folded name."""
     indexes: Mapping[str, Index] = schema.keep(_of_schema, schema) if schema else {}
     return indexes
+
+
+def full_text_of(schema: Schema | None) -> Mapping[str, Index]:
+    """Return those of a schema's indexes that are full-text tables."""
+    return {name: index for name, index in indexes_of(schema).items() if "fts" in index.module}
 
 
 def _of_schema(schema: Schema) -> Mapping[str, Index]:

@@ -1,20 +1,15 @@
 """Rewrite a write for the Raft log. The pad is separate, because writes share it."""
 
 from pyrqlite._plan.binding.column_values import names_in
-from pyrqlite._plan.binding.used_tables import (
-    is_recursive,
-    reach,
-    relations_in,
-    used_tables,
-    views_in,
-)
-from pyrqlite._plan.determinism.evaluated_parts import all_changes
-from pyrqlite._plan.fatal_codes.indexes import indexes_of
+from pyrqlite._plan.binding.used_tables import is_recursive, reach, relations_in, used_tables
+from pyrqlite._plan.determinism.evaluated_parts import all_changes, relations_read
+from pyrqlite._plan.fatal_codes.indexes import full_text_of, indexes_of
 from pyrqlite._plan.fatal_codes.stale_hits import check_hits
 from pyrqlite._plan.stable_column_names import rewrite
 from pyrqlite._protocol.error_mapping import refuse_with
 from pyrqlite._sql import tree
-from pyrqlite._sql.pragmas.pragma_statements import is_integrity_check
+from pyrqlite._sql.identifiers import fold
+from pyrqlite._sql.parameters import ParameterSets
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema, reachable
 from pyrqlite._sql.statement import Statement, parse_once
 from pyrqlite._sql.text_edits import Edit
@@ -35,12 +30,23 @@ def without_fatal_codes(statement: Statement, schema: Schema | None) -> Statemen
     return check_hits(statement, schema)
 
 
-def _check_commands(statement: Statement, schema: Schema) -> Statement:
-    """Refuse 'integrity-check' in a trigger, and make a command fail if it computes that word.
+def is_integrity_check(command: tree.AstNode, parameter_sets: ParameterSets = ()) -> bool:
+    """Return whether a full-text table's command is known to be 'integrity-check'."""
+    values: list[object] = []
+    match command:
+        case tree.Literal(value) | tree.Reference(name=tree.Name(value, quote='"')):
+            values = [value]
+        case tree.Parameter(number):
+            values = [parameters[number - 1] for parameters in parameter_sets if parameters]
+    return any(isinstance(value, str) and fold(value) == "integrity-check" for value in values)
 
-    `_engine/pragmas/integrity_checks.py` runs a statement's own literal or parameter on a copy.
+
+def _check_commands(statement: Statement, schema: Schema) -> Statement:
+    """Refuse 'integrity-check' in a script, file or trigger. Make a command fail if it computes it.
+
+    `_engine/pragmas/integrity_checks.py` has run a single statement's literal or parameter on a copy.
     """
-    full_text = {name for name, index in indexes_of(schema).items() if index.is_full_text}
+    full_text = full_text_of(schema)
     for trigger in reach(statement, schema).triggers:
         for insert in trigger.definition.walk(tree.Insert):
             is_index = insert.target.name.folded in full_text
@@ -48,17 +54,12 @@ def _check_commands(statement: Statement, schema: Schema) -> Statement:
                 raise NotSupportedError(f"{_REFUSAL}, and remove it from trigger {trigger.name}")
 
     edits = []
-    root = statement.tree
-    if isinstance(root, tree.Insert) and root.target.name.folded in full_text:
-        for command in root.commands:
-            is_quoted_word = isinstance(command, tree.Reference) and bool(root.rows)
-            if not (
-                isinstance(command, tree.Literal | tree.Parameter | tree.Star) or is_quoted_word
-            ):
-                edits.append(
-                    Edit(command.start, command.start, f"(SELECT {_COMMAND} FROM (SELECT ")
-                )
-                edits.append(Edit(command.stop, command.stop, f" AS {_ONCE}))"))
+    for command in statement.commands if statement.subject in full_text else ():
+        if is_integrity_check(command):
+            raise NotSupportedError(_REFUSAL)
+        if not isinstance(command, tree.Literal | tree.Parameter | tree.Star):
+            edits.append(Edit(command.start, command.start, f"(SELECT {_COMMAND} FROM (SELECT "))
+            edits.append(Edit(command.stop, command.stop, f" AS {_ONCE}))"))
     return rewrite(statement, edits)
 
 
@@ -69,7 +70,7 @@ def _finish_scans(statement: Statement, schema: Schema) -> Statement:
     because finishing its scan for each row would take quadratic time.
     """
     root = statement.tree
-    rtrees = {name for name, index in indexes_of(schema).items() if not index.is_full_text}
+    rtrees = indexes_of(schema).keys() - full_text_of(schema)
     if not (rtrees and isinstance(root, tree.Write)):
         return statement
 
@@ -93,11 +94,8 @@ def _finish_scans(statement: Statement, schema: Schema) -> Statement:
             continue
 
         joins = [core.from_ for core in query.cores if isinstance(core, tree.Select)]
-        scanned: list[tree.AstNode] = [
-            part for part in (query.with_, *joins, *outer) if part is not None
-        ]
-        scanned += [view.definition for view in views_in(scanned, schema)]
-        if any(changed & relations_in(part) for part in scanned):
+        scanned = filter(None, (query.with_, *joins, *outer))
+        if any(changed.intersection(relations_read(part, schema)) for part in scanned):
             stop = query.stop if query.limit is None else query.limit.start
             edits.append(Edit(query.start, query.start, f"WITH {_ONCE} AS MATERIALIZED ("))
             edits.append(Edit(stop, stop, f") SELECT * FROM {_ONCE} "))

@@ -14,10 +14,6 @@ from pyrqlite._sql.statement import Statement
 from pyrqlite.errors import OperationalError
 
 
-class ShadowTableError(OperationalError):
-    """A statement would change a shadow table."""
-
-
 class ShadowTables:
     """Follows the committed indexes through uncommitted DDL."""
 
@@ -30,7 +26,7 @@ class ShadowTables:
         for table in changed_tables(statement, schema) if self._indexes else ():
             owner, _, suffix = table.rpartition("_")
             if owner in self._indexes and suffix in self._indexes[owner].suffixes:
-                raise ShadowTableError(
+                raise OperationalError(
                     f"table {table} may not be modified, because the virtual table {owner} stores "
                     f"its data there: change or drop {owner} instead"
                 )

@@ -15,7 +15,6 @@ would also affect sound indexes.
 """
 
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
 
 from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.used_tables import used_tables
@@ -35,13 +34,6 @@ _HIT = f"{INTERNAL_PREFIX}hit"
 _USES_INDEX = {"LIKE": "'*[^%_][^%_][^%_]*'", "GLOB": "'*[^*?][^*?][^*?]*'"}
 
 
-class _Search(NamedTuple):
-    table: Index
-    column: str
-    operator: str  # MATCH, LIKE or GLOB
-    text: tree.Expression
-
-
 def check_hits(statement: Statement, schema: Schema | None) -> Statement:
     """Rewrite a statement so that its searches of loose indexes first check their hits."""
     root = statement.tree
@@ -51,9 +43,12 @@ def check_hits(statement: Statement, schema: Schema | None) -> Statement:
 
     edits = []
     for scope in root.walk(tree.AstNode):
-        for search in _searches(scope, schema):
-            if faults := _faults(search.table, _uses(search.table, statement, schema)):
-                edits += _wrap(search, faults, _only_rowid(scope, statement))
+        for index, column, operator, text in _searches(scope, schema):
+            if faults := _faults(index, _uses(index, statement, schema)):
+                hits = _check(index, column, operator, faults, _only_rowid(scope, statement))
+                opening = f"(SELECT coalesce(({hits}), {_TEXT}) FROM (SELECT "
+                edits.append(Edit(text.start, text.start, opening))
+                edits.append(Edit(text.stop, text.stop, f" AS {_TEXT}))"))
 
     # A check may repeat a parameter.
     return rewrite(statement, edits and edits + numbering(statement.placeholders.all))
@@ -74,8 +69,8 @@ def _only_rowid(scope: tree.AstNode, statement: Statement) -> str:
     return ""
 
 
-def _wrap(search: _Search, faults: Sequence[str], rowid: str) -> list[Edit]:
-    index, column, operator, text = search
+def _check(index: Index, column: str, operator: str, faults: Sequence[str], rowid: str) -> str:
+    """Return a query that has no rows, but fails if a hit has one of these faults."""
     is_sound = f"iif({' OR '.join(faults)}, {index.fail}, 0)"
     # SQLite tests LIKE again on the column, which is the fatal step. It tests the terms that have
     # correlated subqueries in their order, so the first term here keeps it from getting that far.
@@ -84,16 +79,13 @@ def _wrap(search: _Search, faults: Sequence[str], rowid: str) -> list[Edit]:
         condition += f" AND {_TEXT} GLOB {_USES_INDEX[operator]}"
     if rowid:  # otherwise, looking up each hit in turn would take quadratic time
         condition += f" AND {_HIT}.rowid = {rowid}"
-
-    hits = f"SELECT 1 FROM main.{quote_name(index.name)} AS {_HIT} WHERE {condition}"
-    return [
-        Edit(text.start, text.start, f"(SELECT coalesce(({hits}), {_TEXT}) FROM (SELECT "),
-        Edit(text.stop, text.stop, f" AS {_TEXT}))"),
-    ]
+    return f"SELECT 1 FROM main.{quote_name(index.name)} AS {_HIT} WHERE {condition}"
 
 
-def _searches(scope: tree.AstNode, schema: Schema) -> Iterator[_Search]:
-    """Yield the searches of a SELECT, UPDATE or DELETE, without those of its subqueries."""
+def _searches(
+    scope: tree.AstNode, schema: Schema
+) -> Iterator[tuple[Index, str, str, tree.AstNode]]:
+    """Yield the index, column, operator and text of each search, except in subqueries."""
     if not isinstance(scope, tree.Select | tree.Update | tree.Delete):
         return
 
@@ -112,7 +104,7 @@ def _searches(scope: tree.AstNode, schema: Schema) -> Iterator[_Search]:
             continue
 
         if table.arguments and table.arguments.items:
-            yield _Search(index, index.name, "MATCH", table.arguments.items[0])
+            yield index, index.name, "MATCH", table.arguments.items[0]
         # If FTS4 lists no columns, it takes those of its content.
         content = schema.table(fold(index.options["content"]))
         inherited = [fold(column.name) for column in content.columns] if content else []
@@ -124,13 +116,13 @@ def _searches(scope: tree.AstNode, schema: Schema) -> Iterator[_Search]:
                 continue
 
             if name == table.name.folded and operator in ("MATCH", "="):
-                yield _Search(index, name, "MATCH", text)
+                yield index, name, "MATCH", text
             elif name in columns and operator == "MATCH":
-                yield _Search(index, name, operator, text)
+                yield index, name, operator, text
             elif name in columns and operator in _USES_INDEX and has_trigrams:
                 # A pattern from the same row cannot use the index, and would be checked for each row.
                 if names_in(text).isdisjoint(columns) or _is_outside(text, source.qualifier):
-                    yield _Search(index, name, operator, text)
+                    yield index, name, operator, text
 
 
 def _is_outside(expression: tree.Expression, qualifier: str) -> bool:

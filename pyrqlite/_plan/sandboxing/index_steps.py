@@ -7,7 +7,7 @@ goes to the server if such a trigger fires.
 from collections.abc import Sequence
 
 from pyrqlite._plan.binding.cascades import writes_of
-from pyrqlite._plan.sandboxing.supported_writes import is_search_index
+from pyrqlite._plan.fatal_codes.indexes import full_text_of
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import ROWID_NAMES, Schema, Trigger
@@ -15,13 +15,9 @@ from pyrqlite._sql.schema import ROWID_NAMES, Schema, Trigger
 
 def may_repeat_rowid(step: tree.Write, trigger: Trigger, schema: Schema) -> bool:
     """Return whether a step gives a full-text table a rowid that it can be expected to have."""
-    table = schema.table(step.target.name.folded)
-    if table is None or not is_search_index(table) or not isinstance(step, tree.Insert):
-        return False
-
-    # An index without its own copy of the rows does not check rowids.
-    assert isinstance(table.definition, tree.CreateVirtualTable)
-    if "content" in table.definition.options or step.columns is None:
+    # A loose index does not check rowids.
+    index = full_text_of(schema).get(step.target.name.folded)
+    if index is None or index.is_loose or not isinstance(step, tree.Insert) or not step.columns:
         return False
 
     gives_rowid = not {"docid", *ROWID_NAMES}.isdisjoint(step.columns.folded)

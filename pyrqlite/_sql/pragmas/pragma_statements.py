@@ -2,7 +2,6 @@
 
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
-from pyrqlite._sql.parameters import ParameterSets
 from pyrqlite._sql.pragmas.pragma_settings import boolean, canonical
 from pyrqlite._sql.pragmas.pragma_table import PRAGMAS, UNLISTED, Pragma, PragmaKind, Trait
 from pyrqlite._sql.statement import Statement, StatementKind
@@ -91,22 +90,3 @@ def own_setting(statement: Statement) -> tuple[str, bool] | None:
     if argument is None or not has_trait(statement, Trait.SWITCH):
         return None
     return pragma_name(statement), boolean(argument)
-
-
-def is_integrity_check(command: tree.AstNode, parameter_sets: ParameterSets = ()) -> bool:
-    """Return whether a full-text table's command is known to be 'integrity-check'."""
-    values: list[object] = []
-    match command:
-        case tree.Literal(value) | tree.Reference(name=tree.Name(value, quote='"')):
-            values = [value]
-        case tree.Parameter(number):
-            values = [parameters[number - 1] for parameters in parameter_sets if parameters]
-    return any(isinstance(value, str) and fold(value) == "integrity-check" for value in values)
-
-
-def checked_index(statement: Statement, parameter_sets: ParameterSets) -> str | None:
-    """Return the folded name of the table that an INSERT gives the command 'integrity-check'."""
-    if not any(is_integrity_check(command, parameter_sets) for command in statement.commands):
-        return None
-    assert isinstance(statement.tree, tree.Insert)
-    return statement.tree.target.name.folded

@@ -20,14 +20,12 @@ from pyrqlite.admin._backup.file_access import (
     open_database,
     temporary_copy,
 )
-from pyrqlite.admin._backup.full_text import StaleIndex
 from pyrqlite.admin._backup.integrity import database_size, is_sqlite
 from pyrqlite.admin._backup.source_checks import (
     check_integrity,
     check_no_journal,
     check_not_replica,
     check_system_tables,
-    find_stale_indexes,
     refuse_replica,
 )
 from pyrqlite.admin._sql_files.script_file import (
@@ -49,8 +47,7 @@ class SourceFile:
     """A file to load.
 
     For a SQL script, `script` has its statements, and `file` is not read again.
-    For a SQLite file, `reindex` has the statements that must follow the load, and `stale_indexes`
-    has the full-text indexes that do not match their rows.
+    For a SQLite file, `reindex` has the statements that must follow the load.
     """
 
     file: BinaryIO
@@ -58,7 +55,6 @@ class SourceFile:
     size: int
     script: ScriptFile | None = None
     reindex: Sequence[str] = ()
-    stale_indexes: Sequence[StaleIndex] = ()
 
     @property
     def is_database(self) -> bool:
@@ -199,15 +195,13 @@ def inspect_source(
             "Nothing was sent."
         )
 
-    stale = []
     if check:
         check_integrity(file.name, name)
         check_system_tables(file.name, name)
-        stale = find_stale_indexes(file)
 
     with open_database(file.name) as database:
         reindex = reindex_statements(database)
-    return SourceFile(file, name, size, reindex=reindex, stale_indexes=stale)
+    return SourceFile(file, name, size, reindex=reindex)
 
 
 def _inspect_script(file: BinaryIO, name: str) -> ScriptFile:

@@ -6,10 +6,8 @@ from contextlib import suppress
 from typing import BinaryIO
 
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS, POSITION
-from pyrqlite._plan.fatal_codes.indexes import find_indexes
 from pyrqlite._sql.schema import INTERNAL_PREFIX, REPLICA_ID
-from pyrqlite.admin._backup.file_access import open_database, temporary_copy
-from pyrqlite.admin._backup.full_text import StaleIndex, examine_indexes, full_text_indexes
+from pyrqlite.admin._backup.file_access import open_database
 from pyrqlite.admin._backup.integrity import is_sqlite
 from pyrqlite.admin._backup.redefined_tables import SYSTEM_COLUMNS, redefined_tables
 from pyrqlite.errors import ProgrammingError
@@ -129,17 +127,3 @@ def check_system_tables(path: str, name: str) -> None:
             "`pyrqlite export`. If you have only this file, run `pyrqlite export file:FILE clean.db` "
             "on it, and load clean.db."
         )
-
-
-def find_stale_indexes(file: BinaryIO) -> list[StaleIndex]:
-    """Examine the indexes with external content, which `PRAGMA quick_check` does not compare."""
-    query = "SELECT sql FROM sqlite_schema WHERE sql LIKE 'CREATE VIRTUAL %content%'"
-    with open_database(file.name) as database:
-        indexes = full_text_indexes(find_indexes(str(sql) for [sql] in database.execute(query)))
-    if not indexes:
-        return []
-
-    file.seek(0)
-    with temporary_copy(file) as copy:
-        stale, _ = examine_indexes(copy.name, indexes)
-    return stale

@@ -40,11 +40,11 @@ class IndexGuards:
         if without_fatal_codes(statement, schema) is not statement:
             self._rewritten[id(statement)] = schema
 
-        may_defer = self._has_deferred_key or self._definitions.has_deferred_key
+        may_defer = self._has_deferred_key or self._definitions.defers_keys
         if use.shares and may_defer and may_use_foreign_keys([statement], schema):
             self._commit_alone.add(id(statement))
 
-    def kind(self, step: Step, *, is_in_transaction: bool) -> str | None:
+    def kind(self, step: Step, *, is_in_transaction: bool = False) -> str | None:
         """Return "padded" or "plain" if a step may share a chunk with others of that kind."""
         use = self._uses[id(step.statement)]
         if not self._has_pads:

@@ -90,4 +90,4 @@ def test_load_succeeds_although_its_index_cannot_be_examined(tmp_path, monkeypat
     with EmbeddedServer(None, Options(auth="users.json")) as server:
         assert main(["load", server.url, script(STALE_INDEX)]) == 0
 
-    assert "warning: full-text indexes were not examined" in capsys.readouterr().out
+    assert "full-text indexes were not examined" in capsys.readouterr().out

@@ -15,9 +15,8 @@ import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._cli import main
 from pyrqlite._plan.fatal_codes.indexes import find_indexes
-from pyrqlite.admin import Finding, check
-from pyrqlite.admin._backup.full_text import _describe, full_text_indexes
-from pyrqlite.admin._diagnosis.stale_indexes import find_stale_indexes
+from pyrqlite.admin import Finding, _diagnosis, check
+from pyrqlite.admin._diagnosis.stale_indexes import _describe
 from pyrqlite.admin._diagnosis.survey import take_survey
 from rqlite_embedded import EmbeddedServer, Options
 from tests.integration.admin.check.staged import Stage, kinds
@@ -94,25 +93,30 @@ def test_index_that_needs_an_extension_is_advice(stage: Stage) -> None:
     assert "cannot be examined on this machine: of_view (" in finding.problem
 
 
-def test_blocked_node_prevents_the_backup(db: Connection) -> None:
+def test_blocked_node_prevents_the_backup(
+    db: Connection, server: RunningServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     db.executescript(POSTS + EMPTY_INDEX)
     survey = take_survey(db, wait=60)
     survey.blocked.append(survey.examined[0].address)
+    monkeypatch.setattr(_diagnosis, "take_survey", lambda *_: survey)
 
-    assert list(find_stale_indexes(survey)) == []
+    assert "full-text" not in kinds(check(server.url, read_only=True))
 
 
-def test_only_full_text_modules_are_examined() -> None:
-    arguments = {
-        "a": "fts5(body, content = '')",
-        "b": "fts5(body, content='post')",
-        "c": "fts4(body, content=post)",
-        "d": 'fts4(body, content="")',
-        "e": "rtree(id, low, high)",
-        "f": "(newer syntax)",
-    }
-    definitions = [f"CREATE VIRTUAL TABLE {name} USING {arguments[name]}" for name in arguments]
-    assert [index.name for index in full_text_indexes(find_indexes(definitions))] == ["a", "b", "c"]
+def test_only_full_text_modules_are_examined(db: Connection, server: RunningServer) -> None:
+    db.executescript(f"""
+        {POSTS}
+        CREATE VIRTUAL TABLE new USING fts5(body, content=post);
+        CREATE VIRTUAL TABLE old USING fts4(body, content=post);
+        CREATE VIRTUAL TABLE bare USING fts4(body, content="");
+        CREATE VIRTUAL TABLE place USING rtree(id, low, high);
+    """)
+
+    found = findings(server.url, read_only=True)
+
+    names = {finding.problem.split()[3]: finding.is_error for finding in found}
+    assert names == {"new": True, "old": False}
 
 
 def test_user_without_the_backup_permission(tmp_path: Path) -> None:
@@ -131,30 +135,25 @@ def write_file(path: Path, script: str) -> str:
     return str(path)
 
 
-def test_load_asks_first(
+def test_load_names_a_stale_index_first(
     db: Connection, server: RunningServer, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = write_file(tmp_path / "blog.db", POSTS + EMPTY_INDEX)
     content = Path(path).read_bytes()
-    with pytest.raises(SystemExit, match="2"):
-        main(["load", server.url, path])
+    assert main(["load", server.url, path, "--dry-run"]) == 0
     assert REBUILD in capsys.readouterr().out
     assert query(db, "SELECT name FROM sqlite_schema") == []
 
     assert main(["load", server.url, path, "--yes"]) == 0
     assert Path(path).read_bytes() == content
-    capsys.readouterr()
+    assert REBUILD in capsys.readouterr().out
+
+    assert main(["load", server.url, path, "--yes", "--no-check"]) == 0
+    assert REBUILD not in capsys.readouterr().out
 
     write_file(Path(path), REBUILD)
     assert main(["load", server.url, path, "--yes"]) == 0
     assert "full-text" not in capsys.readouterr().out
-
-
-def test_method_logs_a_warning(
-    db: Connection, tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    db.admin.load(write_file(tmp_path / "blog.db", POSTS + EMPTY_INDEX))
-    assert REBUILD in caplog.text
 
 
 @pytest.mark.parametrize("ending", ["", REBUILD])
@@ -182,6 +181,6 @@ def test_load_examines_the_result_of_a_script_that_runs_singly(
 
 def test_contentless_index_is_not_rebuilt() -> None:
     indexes = find_indexes(["CREATE VIRTUAL TABLE bare USING fts5(body, content='')"])
-    repair = _describe(indexes["bare"]).repair
+    repair = _describe(indexes["bare"]).remedy
     assert "'delete-all'" in repair
     assert "'rebuild'" not in repair

@@ -11,7 +11,7 @@ from pyrqlite._database.schema_loader import current_schema
 from pyrqlite._plan.binding.system_table_names import PREAMBLE
 from pyrqlite._plan.conflicts.schema_fingerprint import fingerprint
 from pyrqlite._transport.sans_io import NotSent, ResponseLost
-from tests.integration.driver.full_text.documents import RANKS, Logged
+from tests.integration.driver.full_text.documents import RANKS, Logged, by_file, by_script
 from tests.support.clients import count_requests, query
 from tests.support.plain_http import post
 
@@ -244,6 +244,26 @@ def test_a_script_refuses_an_integrity_check_that_shares_a_plan(other):
 
     with pytest.raises(pyrqlite.NotSupportedError, match="would run the integrity check"):
         other.executescript(script)
+
+
+@pytest.mark.parametrize("run", [by_script, by_file])
+@pytest.mark.parametrize("name", ["search", "own"])
+def test_a_script_or_file_refuses_an_integrity_check(other, run, name):
+    statements = [
+        f"INSERT INTO {name} ({name}) VALUES ('{word}')" for word in ("optimize", "Integrity-Check")
+    ]
+    logged = Logged(other)
+
+    with pytest.raises(pyrqlite.NotSupportedError, match="would run the integrity check"):
+        run(other, ["CREATE VIRTUAL TABLE own USING fts5(body)", *statements])
+
+    assert not any("Integrity-Check" in request for request in logged.requests)
+
+
+def test_a_command_may_have_double_quotes(other):
+    other.execute('INSERT INTO search (search) VALUES ("delete-all")')
+
+    assert query(other, RANKS) == []
 
 
 def test_other_integrity_checks_are_refused(other):

@@ -129,6 +129,53 @@ def test_a_file_keeps_what_sqlite_keeps(other):
     assert_as_in_sqlite(other, kept)
 
 
+def in_transactions(statements):
+    return [sql for statement in statements for sql in ("BEGIN", statement, "COMMIT")]
+
+
+def test_a_files_short_transactions_share_a_pad(other):
+    logged = Logged(other)
+
+    by_file(other, in_transactions(UPDATES[:40]))
+
+    assert logged.pads == [2]
+    assert_as_in_sqlite(other, UPDATES[:40])
+
+
+@pytest.mark.parametrize("resolution", ["ABORT", "FAIL", "ROLLBACK"])
+def test_a_file_keeps_the_transactions_before_one_that_fails(other, resolution):
+    failing = ["BEGIN", UPDATES[2], f"UPDATE OR {resolution} doc SET slug = 'a'", "COMMIT"]
+    statements = [*in_transactions(UPDATES[:2]), *failing, *in_transactions(UPDATES[3:5])]
+
+    with pytest.raises(pyrqlite.IntegrityError, match=r"line 9: UNIQUE.*line 7 was rolled back"):
+        by_file(other, statements)
+
+    assert_as_in_sqlite(other, UPDATES[:2])
+
+
+def test_a_files_rollback_is_not_shared(other):
+    by_file(other, [*in_transactions(UPDATES[:2]), "BEGIN", UPDATES[2], "ROLLBACK"])
+
+    assert_as_in_sqlite(other, UPDATES[:2])
+
+
+@pytest.mark.parametrize(
+    ("key", "first"),
+    [("DEFERRABLE INITIALLY DEFERRED", "SELECT 1"), ("", "PRAGMA defer_foreign_keys = ON")],
+)
+def test_a_file_checks_deferred_keys_at_each_commit(connect, key, first):
+    connection = connect(autocommit=True, foreign_keys=True)
+    connection.executescript(
+        f"CREATE TABLE tag (doc REFERENCES doc {key}); INSERT INTO tag VALUES (2)"
+    )
+    statements = [first, *in_transactions(["DELETE FROM doc WHERE id = 2", "DELETE FROM tag"])]
+
+    with pytest.raises(pyrqlite.IntegrityError, match="FOREIGN KEY"):
+        by_file(connection, statements)
+
+    assert_as_in_sqlite(connection, [])
+
+
 def test_other_ddl_does_not_give_each_write_of_a_file_its_own_pad(connect):
     connection = connect(autocommit=True, foreign_keys=True)
     connection.execute("CREATE TABLE tag (doc REFERENCES doc)")

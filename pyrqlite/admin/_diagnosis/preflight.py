@@ -1,16 +1,18 @@
 """Check a SQLite file for compatibility with a cluster before loading it."""
 
+import shutil
 from collections.abc import Iterator
 from typing import NamedTuple
 
 import apsw
 
 from pyrqlite._plan.determinism.refusals import schema_refusals
+from pyrqlite._plan.fatal_codes.indexes import full_text_of
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite.admin._backup.file_access import open_database
-from pyrqlite.admin._backup.full_text import shadow_triggers
+from pyrqlite.admin._diagnosis.stale_indexes import find_stale_indexes
 from pyrqlite.admin._import.standalone_file import sqlite_errors
 from pyrqlite.admin._schema_needs import schema_needs
 from pyrqlite.connection import Connection
@@ -27,7 +29,7 @@ class PreflightIssue(NamedTuple):
     is_missing: bool = False
 
 
-def find_concerns(path: str, connection: Connection) -> list[PreflightIssue]:
+def find_concerns(path: str, connection: Connection, *, check: bool) -> list[PreflightIssue]:
     """Return the problems that the file's schema would have on this cluster.
 
     The checks must not load the cluster's schema. The process would learn the old version clock with
@@ -44,8 +46,11 @@ def find_concerns(path: str, connection: Connection) -> list[PreflightIssue]:
             )
             concerns.append(PreflightIssue(f"the driver {verdict} {refusal}"))
 
-        for trigger in shadow_triggers(schema):
-            concerns.append(PreflightIssue(f"{trigger.problem} {trigger.repair}".removesuffix(".")))
+        # The file's `quick_check` has covered the indexes that have their own content.
+        is_needed = check and any(index.is_loose for index in full_text_of(schema).values())
+        copy_to = (lambda copy: shutil.copyfile(path, copy.name)) if is_needed else None
+        for finding in find_stale_indexes(schema, copy_to):
+            concerns.append(PreflightIssue(f"{finding.problem} {finding.remedy}".removesuffix(".")))
 
         children = sorted(table.name for table in schema.tables.values() if table.foreign_keys)
         if children:
@@ -91,17 +96,14 @@ def _broken_foreign_keys(
 
 def _tokenizers(schema: Schema, database: apsw.Connection) -> Iterator[PreflightIssue]:
     """Warn about custom FTS tokenizers. We cannot check whether the server has them."""
-    for table in schema.tables.values():
-        if table.kind != "virtual":
-            continue
-
-        name = quote_name(table.name)
+    for index in full_text_of(schema).values():
+        name = quote_name(index.name)
         try:
             database.execute(f"SELECT 1 FROM {name} WHERE {name} MATCH 'a' LIMIT 1").fetchall()
-        except apsw.SQLError as error:  # non-FTS virtual tables also raise this
+        except apsw.SQLError as error:
             if "tokenizer" in str(error):
                 yield PreflightIssue(
-                    f"table {table.name} needs an extension on each node ({error})"
+                    f"table {index.name} needs an extension on each node ({error})"
                 )
 
 
