@@ -16,8 +16,9 @@ from pyrqlite._sql.text_edits import Edit
 from pyrqlite.errors import NotSupportedError
 
 _ONCE = f"{INTERNAL_PREFIX}once"
-_REFUSAL = "every node would run the integrity check of a full-text table: run it separately"
-_COMMAND = f"iif(lower({_ONCE}) = 'integrity-check', {refuse_with(_REFUSAL)}, {_ONCE})"
+_REFUSAL = "every node would run the integrity check of {}: run it separately"
+_FAIL = refuse_with(_REFUSAL.format("a full-text table"))
+_COMMAND = f"iif(lower({_ONCE}) = 'integrity-check', {_FAIL}, {_ONCE})"
 
 
 def without_fatal_codes(statement: Statement, schema: Schema | None) -> Statement:
@@ -49,14 +50,14 @@ def _check_commands(statement: Statement, schema: Schema) -> Statement:
     full_text = full_text_of(schema)
     for trigger in reach(statement, schema).triggers:
         for insert in trigger.definition.walk(tree.Insert):
-            is_index = insert.target.name.folded in full_text
-            if is_index and any(map(is_integrity_check, insert.commands)):
-                raise NotSupportedError(f"{_REFUSAL}, and remove it from trigger {trigger.name}")
+            name = insert.target.name.folded
+            if name in full_text and any(map(is_integrity_check, insert.commands)):
+                raise NotSupportedError(f"{_REFUSAL.format(name)}, not in trigger {trigger.name}")
 
     edits = []
     for command in statement.commands if statement.subject in full_text else ():
         if is_integrity_check(command):
-            raise NotSupportedError(_REFUSAL)
+            raise NotSupportedError(_REFUSAL.format(statement.subject))
         if not isinstance(command, tree.Literal | tree.Parameter | tree.Star):
             edits.append(Edit(command.start, command.start, f"(SELECT {_COMMAND} FROM (SELECT "))
             edits.append(Edit(command.stop, command.stop, f" AS {_ONCE}))"))
