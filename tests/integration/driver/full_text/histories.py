@@ -237,6 +237,8 @@ class History:
             connection.executescript(";".join(statements))
             return None
         if route == "file":
+            if len(statements) % 2:  # short transactions share their pads too
+                statements = [f"BEGIN; {sql}; COMMIT" for sql in statements]
             connection.admin.load(io.BytesIO(";\n".join([*statements, ""]).encode()))
             return None
         if route == "autocommit":
