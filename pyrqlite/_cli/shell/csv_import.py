@@ -45,9 +45,9 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
             columns = _named_columns(file, known, table) if known else _new_columns(file)
         else:
             columns = stored
-            first_row = {(field or "").strip().casefold() for c in file.columns for field in c[:1]}
+            first_row = {(name or "").strip().casefold() for name in file.first_row[: len(stored)]}
             if first_row == {column.name.casefold() for column in stored}:
-                raise file.error(file.line_of(0), "this is the header, which --skip must include")
+                raise file.error(file.first_line, "this is the header, which --skip must include")
         places = {column: place for place, column in enumerate(columns) if not column.generated}
         values = {column: values_of(file, at, column, not known) for column, at in places.items()}
         rows = list(zip(*values.values(), strict=True))
@@ -136,14 +136,16 @@ def _new_columns(file: CsvFile) -> list[Column]:
 def _find_second_header(file: CsvFile) -> int | None:
     """Return the position of a row that seems to name the columns better than the header does."""
     rows = list(islice(zip(*file.columns, strict=True), 1000))
-    full = (position for position, row in enumerate(rows) if all(row))
-    position = 0 if file.header[-1] else next(full, 0)  # a title may have several short rows
-    tops = [field or "" for field in rows[position]] if rows else []
+    position = next((at for at, row in enumerate(rows) if any(row)), 0)
+    if not file.header[-1]:  # a title may have several short rows
+        position = next((at for at, row in enumerate(rows) if all(row)), position)
+    null = file.options.null_value
+    tops = [field if field and field != null else "" for field in rows[position]] if rows else []
     has_only_words = bool(tops) and not any(re.match(r"\W*(\d|$|inf$|X')", top) for top in tops)
     if file.header[0] and not any(file.header[1:]):
         return position if has_only_words or len(tops) > 2 else None
     for place, top in enumerate(tops):
-        if has_only_words and top != file.options.null_value and not _NO_NAME.fullmatch(top):
+        if has_only_words and not _NO_NAME.fullmatch(top):
             below = [field for row in rows[position + 1 :] if (field := row[place])]
             if below and all(re.fullmatch(r" *[+-]?\d+([.,]\d{3})*([.,]\d+)? *", f) for f in below):
                 return position

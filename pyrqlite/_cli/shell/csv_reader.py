@@ -21,7 +21,6 @@ MAX_BYTES = 100_000_000
 MAX_LINES = 2_000_000
 MAX_COLUMNS = 2000  # as in SQLite
 TITLE_ADVICE = "If the file has a title above its header, leave the title out with --skip"
-LITERAL = re.compile(r"X'(?:[0-9A-F]{2})*+'|-?inf|-?[0-9]++(?:\.[0-9]++)?(?:e[+-][0-9]++)?")
 _SEPARATORS = {",": "commas", ";": "semicolons", "\t": "tabs"}
 _DECIMAL_COMMA = re.compile(r"[-+\s$€£]*+(\d++,(?!\d{3}\b)|\d++\.[\d.]++,)\d++[^\d,]{0,4}")
 
@@ -55,23 +54,22 @@ class CsvFile:
         rows, starts = self._read()
 
         index, first = next((pair for pair in enumerate(rows) if _used(pair[1])), (len(rows), ()))
+        self.first_row = first
         self.first_line = _line_at(self.text, starts[index])
         self.first_bare = [bare or "" for [bare] in self._bare(zip(first), [starts[index]])]
-        unquoted = "".join(self.text[: starts[min(index + 1, len(rows))]].split('"')[::2])
         self.header = first if not width or options.skip is None else ()
         if not first and (not width or options.skip is None):
             raise DataError(f"{name} has no header")
         if self.header:
             del rows[: index + 1], starts[: index + 1]
 
-        # A spreadsheet's empty row is the export's row of NULLs, but the export quotes all text.
-        words = unquoted.replace(self.separator, " ").split()
-        may_be_export = options.mode == "tabs" or all(map(LITERAL.fullmatch, words))
+        # An empty row is also the export's row of NULLs, if the table and the settings allow one.
         length = len(self.header) or width
         fits = takes_nulls and length >= width and self.separator == (options.separator or ",")
-        null_row = (None,) * length if may_be_export and fits and not options.null_value else None
+        null_row = (None,) * length if fits and not options.null_value else None
         if null_row and (count := rows.count(null_row)):
-            self.notes.append(f"empty rows that were stored as rows of NULLs: {count}")
+            advice = "To leave such rows out, run `.nullvalue NULL` first"
+            self.notes.append(f"empty rows that were stored as rows of NULLs: {count}. {advice}")
         blank = (at for at, row in enumerate(rows) if not _used(row) and row != null_row)
         if empty := {at for at in blank if '"' not in self.text[starts[at] : starts[at + 1]]}:
             self.notes.append(f"empty rows that were left out: {len(empty)}")

@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 
-from pyrqlite._cli.shell.csv_reader import LITERAL, CsvFile, Fields
+from pyrqlite._cli.shell.csv_reader import CsvFile, Fields
 from pyrqlite._sql.schema import Column
 from pyrqlite.types import Value
 
@@ -13,6 +13,7 @@ _NUMERIC = "(?P<BOOLEAN>BOOL)|(?P<DECIMAL>DECIMAL|NUMERIC|NUMBER|MONEY)"
 _KINDS = re.compile(f"(?i)(?P<BLOB>^ANY$)|(?P<STRING>DATE|TIME|JSON|[UG]UID|STRING)|{_NUMERIC}")
 _BOOLEANS = {"true": 1, "t": 1, "1": 1, "1.0": 1, "false": 0, "f": 0, "0": 0, "0.0": 0}
 _USE_SQL = "To convert such values with SQL, import the file into a new table"
+_BLOB = re.compile("X'(?:[0-9A-F]{2})*+'")
 _NUMBER = re.compile(r"(?i)[+-]?(?:(?:[0-9]++\.?[0-9]*+|\.[0-9]++)(?:e[+-]?[0-9]++)?|inf)")
 _GROUPED = re.compile(r" *[+-]?[1-9][0-9]{0,2}\.[0-9]{3} *")  # thousands, in some languages
 _DIGITS = r"\d++(([,'\s]\d{2,3})*+(\.\d++)?|([.'\s]\d{3})*+,\d++)"  # 1,234.5 but not 10.0.0.1
@@ -53,7 +54,7 @@ def _literal(text: str) -> Value:
     try:
         number = _number(text, "NUMERIC")
     except ValueError:
-        return bytes.fromhex(text[2:-1]) if text[0] == "X" and LITERAL.fullmatch(text) else text
+        return bytes.fromhex(text[2:-1]) if _BLOB.fullmatch(text) else text
     return number if str(number) == text else text
 
 

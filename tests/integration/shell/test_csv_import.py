@@ -1,5 +1,6 @@
 """The shell's `.import`."""
 
+import csv
 import gc
 import gzip
 import io
@@ -116,9 +117,9 @@ def test_new_table_keeps_text(db, capsys):
 
 
 def test_one_column(db, capsys):
-    assert run_import('\nemail\n a\n\n  \n""\n"b;c"\n\n', "new") == 0
+    assert run_import('\nemail\n a\n\n  \n""\n"b;c"\n', "new") == 0
 
-    assert query(db, "SELECT email FROM new") == [(" a",), ("",), ("b;c",)]
+    assert query(db, "SELECT email FROM new") == [(" a",), (None,), ("",), ("b;c",)]
     assert 'line 2 has named the columns of new: "email"' in capsys.readouterr().err
 
 
@@ -323,11 +324,8 @@ def import_locally(tmp_path, monkeypatch, capsys):
         ('"a"\n1\n\n', "a, b", "", [(1, None)]),
         ('"a","b"\n1,2\n\n', "a, b", "", [(1, 2)]),
         ('"a","b"\n" ",\n', "a, b", "", [(" ", None)]),
-        ('"x y",z\n,\n', "a, b", "--skip 0", [("x y", "z")]),
-        ("2026-01-02,2\n,\n", "a, b", "--skip 0", [("2026-01-02", 2)]),
-        ("a,b\n1,2\n,\n", "a, b", "--skip 1", [(1, 2)]),
-        ('"Sales, May",\na,b\nx,y\n,\n', "", "--skip 1", [("x", "y")]),
-        ("a,b\nx,y\n,\n", "", "", [("x", "y")]),
+        ("a,b\nx,y\n,\n", "a, b", "--skip 1", [("x", "y"), (None, None)]),
+        ("a,b\nx,y\n,\n", "", "", [("x", "y"), (None, None)]),
         ("1,-2.5e-07\n,\n", "a, b", "--skip 0", [(1, -2.5e-07), (None, None)]),
         ("a,b\n1,2\n,\n", "a INTEGER PRIMARY KEY, b", "", [(1, 2)]),
         ("a;b\n1;2\n;\n", "a, b", "", [(1, 2)]),
@@ -373,7 +371,7 @@ def test_doubtful_file(import_locally, content, columns, options, rows):
     [
         ("a,b\n1,2\n", "a, b", ""),
         ('"a","b"\n1,2\n', "", 'in.csv: line 1 has named the columns of t: "a", "b"\n'),
-        ("a,b\n1,2\n,\n", "a, b", "in.csv: empty rows that were left out: 1\n"),
+        ("a,b\n1,2\n\n", "a, b", "in.csv: empty rows that were left out: 1\n"),
         ('"a","b"\n1,2\n,\n', "a NOT NULL, b", "in.csv: empty rows that were left out: 1\n"),
         ('"a","b"\n" ",\n', "a, b", ""),
     ],
@@ -458,6 +456,7 @@ STRAY = 'a\tb\n1\t"Slow\n2\tmix 12"\n'
         ('a,b\nNA,"NA"\n"NA",NA\n', "a TEXT, b INT", [".nullvalue NA"], [(None, None), ("NA", None)]),
         ('"a"\n\\N\n5\n\n', "", [r".nullvalue \N"], [(None,), (5,)]),
         ("a,b\nx,gap\ny,1\n", "", [".nullvalue gap"], [("x", None), ("y", "1")]),
+        ('"a","b"\nNA,"x"\n"y",1\n', "", [".nullvalue NA"], [(None, "x"), ("y", 1)]),
         ("a,b,c\n1,,\n", "a INT, b TEXT NOT NULL, c TEXT DEFAULT 'x'", [], [(1, "", None)]),
         ("a,b\n,\"\"\nx,2\n", "a TEXT NOT NULL DEFAULT new, b INT NOT NULL DEFAULT (2 + 3)", [],
          [("new", 5), ("x", 2)]),
@@ -504,13 +503,14 @@ def test_file_loads(import_locally, content, columns, before, rows):
         ("a\tb\n12%\t1\n", "a AMOUNT, b", TABS, "is not a number"),
         ('"Sales",""\n"name","count"\n"bolt",3\n', "", [], "line 2: this row looks like a"),
         ("Sales,\nname,place\n", "", [], "line 2: this row looks like a header"),
+        ("Sales,May\n,\nname,count\nbolt,3\n", "", [], "line 3: this row looks like a header"),
         ("a,b\n1,2\n3,4\nDoe, J,\n", "", [], "line 4: the number of fields is 3"),
         ("a,b\n1,2,\n3,4,5\n", "", [], "line 3: the number of fields is 3"),
         ("a,b\n1,2\n", "", TABS, "the header has one column, but the file has a ','"),
         ("a,b\n1,2\n", "", [".separator ::"], "choose one character"),
         ("a," * 2001 + '\n"', "", [], "over 2,000 columns"),
     ],
-    ids=range(30),
+    ids=range(31),
 )
 def test_file_is_refused(import_locally, content, columns, before, message):
     rows, messages = import_locally(content, columns, before=before)
@@ -550,6 +550,40 @@ def test_quotes_in_the_header_change_nothing(import_locally, columns, separator)
 
         # Quoted names beside a stray quote make a file ambiguous, which is an error.
         assert quoted == plain or (quoted is None and "Big" in row)
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("quoting", [csv.QUOTE_MINIMAL, csv.QUOTE_STRINGS, csv.QUOTE_NOTNULL])
+@pytest.mark.parametrize(
+    ("columns", "before", "is_stored"),
+    [
+        ("", [], True),
+        ("name, code", [], True),
+        ("name, code", [".nullvalue NULL"], False),
+        ("name TEXT NOT NULL, code TEXT", [], False),
+        ("id INTEGER PRIMARY KEY, name, code", [], False),
+    ],
+)
+def test_rows_do_not_depend_on_the_writer(import_locally, quoting, columns, before, is_stored):
+    written = [("Dune", "007"), (None, None), ("1984", "42")]
+    content = io.StringIO()
+    csv.writer(content, quoting=quoting).writerows([("name", "code"), *written])
+
+    rows, messages = import_locally(content.getvalue(), columns, before=before)
+
+    if is_stored:
+        assert rows == written
+        assert "rows of NULLs: 1. To leave such rows out, run `.nullvalue NULL` first" in messages
+    else:
+        assert [row[-2:] for row in rows] == written[::2]
+        assert "empty rows that were left out: 1" in messages
+
+
+def test_header_below_an_empty_row_is_not_data(import_locally):
+    rows, messages = import_locally("Sales,\n,\na,b\nx,y\n", "a TEXT, b TEXT", "--skip 1")
+
+    assert rows is None
+    assert "line 3: this is the header" in messages
 
 
 def test_generated_names_are_listed_and_match_again(db, capsys):
