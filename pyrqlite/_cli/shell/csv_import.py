@@ -16,6 +16,7 @@ from pyrqlite._sql.identifiers import fold, quote_name, quote_string
 from pyrqlite._sql.schema import Column
 from pyrqlite.connection import Connection
 from pyrqlite.errors import DatabaseError, IntegrityError, OperationalError
+from pyrqlite.types import Value
 
 _NO_NAME = re.compile(r"(?i)\W*(n/?a|nan|inf(inity)?|null|none|nil|unknown|missing|n)\W*|\D*\d.*")
 
@@ -55,27 +56,23 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     names = ", ".join(quote_name(column.name) for column in values)
     cells = ", ".join(_placeholder(c) if c.not_null and None in values[c] else "?" for c in values)
     insert = f"INSERT INTO {quote_name(table)} ({names}) VALUES ({cells})"
-    # A row may precede its parent. In the user's transaction, the PRAGMA would last too long.
-    keys = connection.execute(f"PRAGMA foreign_key_list({quote_string(table)})").fetchall()
-    defers_keys = not connection.in_transaction and any(fold(key[2]) == fold(table) for key in keys)
-
-    # `executemany` is atomic by itself, and a transaction would run it twice.
-    transaction = connection.transaction() if not known or defers_keys else nullcontext()
     try:
-        with progress(f"Storing {len(rows):,} rows"), transaction:
+        with progress(f"Storing {len(rows):,} rows"):
+            count = _insert(connection, insert, rows) if known else len(rows)
             if not known:
                 mixed = {c for c in values if {int, float, bytes} & set(map(type, values[c]))}
                 types = (quote_name(c.name) + ("" if c in mixed else " TEXT") for c in values)
-                connection.execute(f"CREATE TABLE {quote_name(table)} ({', '.join(types)})")
-            if defers_keys:
-                connection.execute("PRAGMA defer_foreign_keys = ON")
-            count = connection.executemany(insert, rows).rowcount
+                # A pipeline saves a dry run, but delays its errors until the commit.
+                pipeline = nullcontext() if connection.in_transaction else connection.pipeline()
+                with connection.transaction(), pipeline:
+                    connection.execute(f"CREATE TABLE {quote_name(table)} ({', '.join(types)})")
+                    connection.executemany(insert, rows)
     except DatabaseError as error:
         if isinstance(error, IntegrityError) or isinstance(error.__cause__, IntegrityError):
             by_name = {fold(column.name): values[column] for column in values}
             with suppress(DatabaseError):  # the first error matters more than its line
                 row, detail = find_failed_row(connection, error, table, insert, by_name)
-                line = "" if row is None else f", line {file.line_of(row)}"
+                line = "" if row is None else f", line {file.lines[row]}"
                 error.args = (f"{name}{line}: {error}{detail}",)
         raise
 
@@ -85,11 +82,23 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     return count
 
 
+def _insert(connection: Connection, insert: str, rows: list[tuple[Value, ...]]) -> int:
+    try:
+        return connection.executemany(insert, rows).rowcount  # a transaction would run it twice
+    except IntegrityError as error:
+        # A row may precede its parent. In the user's transaction, the PRAGMA would last too long.
+        if connection.in_transaction or error.sqlite_errorname != "SQLITE_CONSTRAINT_FOREIGNKEY":
+            raise
+    with connection.transaction():
+        connection.execute("PRAGMA defer_foreign_keys = ON")
+        return connection.executemany(insert, rows).rowcount
+
+
 def _names_in(file: CsvFile) -> list[str]:
     """Return the header's names, with generated ones for those that are missing or repeated."""
     names: dict[str, str] = {}
     for place, written in enumerate(file.header):
-        name = file.first_bare[place].strip() or (written or "")
+        name = (file.first_bare[place] or "").strip() or (written or "")
         while not name.strip() or fold(name) in names:
             name = f"{name.strip() or 'column'}_{place + 1}"
         names[fold(name)] = name
@@ -126,8 +135,8 @@ def _new_columns(file: CsvFile) -> list[Column]:
         remedy = "create the table first" if file.options.skip else "give --skip 0"
         problem = f"this row looks like a header. {TITLE_ADVICE}. If not, {remedy}"
         if not all(file.header) or any(fields[position] for fields in file.bare_columns):
-            raise file.error(file.line_of(position), problem)
-        file.notes.append(f"line {file.line_of(position)} looks like a header. {TITLE_ADVICE}")
+            raise file.error(file.lines[position], problem)
+        file.notes.append(f"line {file.lines[position]} looks like a header. {TITLE_ADVICE}")
 
     # A program that puts quotes around all names also tells text from numbers that way.
     return [Column(name, "TEXT" if any(file.first_bare) else "") for name in _names_in(file)]
@@ -136,16 +145,14 @@ def _new_columns(file: CsvFile) -> list[Column]:
 def _find_second_header(file: CsvFile) -> int | None:
     """Return the position of a row that seems to name the columns better than the header does."""
     rows = list(islice(zip(*file.columns, strict=True), 1000))
-    position = next((at for at, row in enumerate(rows) if any(row)), 0)
-    if not file.header[-1]:  # a title may have several short rows
-        position = next((at for at, row in enumerate(rows) if all(row)), position)
-    null = file.options.null_value
-    tops = [field if field and field != null else "" for field in rows[position]] if rows else []
+    is_filled = any if file.header[-1] else all  # a title may have several short rows
+    position = next((at for at, row in enumerate(rows) if is_filled(row)), 0)
+    tops = [field or "" for field in rows[position]] if rows else []
     has_only_words = bool(tops) and not any(re.match(r"\W*(\d|$|inf$|X')", top) for top in tops)
     if file.header[0] and not any(file.header[1:]):
         return position if has_only_words or len(tops) > 2 else None
     for place, top in enumerate(tops):
-        if has_only_words and not _NO_NAME.fullmatch(top):
+        if has_only_words and file.options.null_value not in tops and not _NO_NAME.fullmatch(top):
             below = [field for row in rows[position + 1 :] if (field := row[place])]
             if below and all(re.fullmatch(r" *[+-]?\d+([.,]\d{3})*([.,]\d+)? *", f) for f in below):
                 return position

@@ -1,5 +1,6 @@
 """Convert CSV fields to values. A call for each field is slow, so this works on whole columns."""
 
+import json
 import re
 from collections.abc import Sequence
 from contextlib import suppress
@@ -27,26 +28,30 @@ def values_of(file: CsvFile, place: int, column: Column, is_new: bool) -> Sequen
     takes_text = kind in ("TEXT", "STRING", "BLOB", "NUMERIC")
     has_no_quoting = file.options.mode == "tabs"
 
-    fields = file.columns[place]
+    fields, bare_fields = file.columns[place], file.bare_columns[place]
     if (null := file.options.null_value) and (has_no_quoting or null in fields):
         empty = "" if has_no_quoting else None  # such a file has no other way to write empty text
-        pairs = zip(fields, file.bare_columns[place] if takes_text else fields, strict=True)
+        pairs = zip(fields, bare_fields if takes_text else fields, strict=True)
         fields = [None if bare == null else empty if f is None else f for f, bare in pairs]
-    if not takes_text:
-        return _numbers(file, place, fields, column, kind)
-    if kind == "TEXT" or (kind == "STRING" and "X'" not in file.text):
+        bare_fields = [None if bare == null else bare for bare in bare_fields]
+    if kind == "TEXT" or (kind == "STRING" and "X'" not in "".join(filter(None, fields))):
         return fields
 
-    bare_fields = file.bare_columns[place]
-    literals = {bare: _literal(bare) for bare in set(bare_fields) if bare and bare != null}
-    has_text = str in map(type, literals.values()) and (is_new or not has_no_quoting)
+    doubts_points = kind == "INTEGER" or _doubts_points(file, place, kind)
+    may_be_plain = bare_fields == fields if takes_text else kind != "BOOLEAN"
+    if may_be_plain and (numbers := _plain_numbers(fields, doubts_points, is_exact=takes_text)):
+        return numbers
+    if not takes_text:
+        return _numbers(file, fields, column, kind, doubts_points)
+
+    literals: dict[str | None, Value] = {bare: _literal(bare) for bare in set(bare_fields) if bare}
     if kind == "NUMERIC":  # such as ENUM or CURRENCY: amounts and unquoted text must be numbers
         wrong = {f for f in set(fields) if f and _AMOUNT.fullmatch(f)}
-        wrong |= {bare for bare in literals if literals[bare] == bare and not has_no_quoting}
-        _numbers(file, place, [f if f in wrong else None for f in fields], column, kind)
-    elif has_text or _doubts_points(file, place, "BLOB"):  # beside 007 or Dune, 1984 is text too
-        return fields
-    return [literals.get(bare or "", f) for bare, f in zip(bare_fields, fields, strict=True)]
+        wrong |= {f for f in literals if f and literals[f] == f and not has_no_quoting}
+        _numbers(file, [f if f in wrong else None for f in fields], column, kind, doubts_points)
+    elif doubts_points or (str in map(type, literals.values()) and (is_new or not has_no_quoting)):
+        return fields  # beside 007 or Dune, 1984 is text too
+    return list(map(literals.get, bare_fields, fields, strict=True))
 
 
 def _literal(text: str) -> Value:
@@ -67,28 +72,32 @@ def _doubts_points(file: CsvFile, place: int, kind: str) -> bool:
     has_semicolons = file.separator == ";" and not file.options.separator
     # Beside a number without quotes, "4,50" is text. An untyped column keeps "1.234" as text.
     both_have_quotes = None in file.decimal_commas and first not in file.bare_columns[place]
-    return any(file.decimal_commas) or (kind != "BLOB" and (has_semicolons or both_have_quotes))
+    is_numeric = kind not in ("BLOB", "STRING")
+    return any(file.decimal_commas) or (is_numeric and (has_semicolons or both_have_quotes))
 
 
-def _numbers(file: CsvFile, place: int, fields: Fields, column: Column, kind: str) -> list[Value]:
-    characters = "".join(filter(None, fields))
-    doubts_points = "." in characters and (kind == "INTEGER" or _doubts_points(file, place, kind))
+def _plain_numbers(fields: Fields, only_whole: bool, is_exact: bool) -> Sequence[Value]:
+    """Convert a column as one JSON array, or return nothing if its fields need a closer look."""
+    pattern = r"(?:[0-9 -]++|\.0\b)*+" if only_whole else "[0-9 .eE+-]*"
+    if re.fullmatch(pattern, " ".join(filter(None, fields))):
+        array = f"[{', '.join(field or 'null' for field in fields)}]"
+        with suppress(ValueError):
+            numbers: list[float] = json.loads(array)
+            fits = max(map(abs, filter(None, numbers)), default=0) < 2**63
+            return numbers if fits and (not is_exact or json.dumps(numbers) == array) else []
+    return []
 
-    if kind != "BOOLEAN" and not doubts_points and re.fullmatch("[0-9.eE+-]*", characters):
-        convert = float if "." in characters or kind == "REAL" else int
-        with suppress(ValueError):  # the loop below names the line
-            if kind == "REAL" or max(map(len, filter(None, fields)), default=0) <= 15:  # is exact
-                return [convert(field) if field else None for field in fields]
 
+def _numbers(file: CsvFile, fields: Fields, column: Column, kind: str, doubts: bool) -> list[Value]:
     numbers: dict[str | None, Value] = dict.fromkeys(fields)
     for field in filter(None, numbers):
         try:
-            if doubts_points and _GROUPED.fullmatch(field):
+            if doubts and _GROUPED.fullmatch(field):
                 raise ValueError(f"is ambiguous: the point may separate thousands. {_USE_SQL}")
             numbers[field] = _number(field.strip(), kind) if field.strip() else None
         except ValueError as error:
             problem = f"{field[:100]!r} in the {column.declared_type} column {column.name} {error}"
-            raise file.error(file.line_of(fields.index(field)), problem) from None
+            raise file.error(file.lines[fields.index(field)], problem) from None
     return [numbers[field] for field in fields]
 
 

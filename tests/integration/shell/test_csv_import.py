@@ -12,7 +12,9 @@ import pytest
 
 import pyrqlite
 from pyrqlite._cli import main
-from tests.support.clients import query
+from pyrqlite._cli.shell.csv_import import import_csv
+from pyrqlite._cli.shell.csv_reader import ImportOptions
+from tests.support.clients import count_requests, query
 
 STAR = "CREATE TABLE star (id INTEGER PRIMARY KEY, name TEXT UNIQUE, magnitude REAL)"
 CLEAN = 'id,name,magnitude\n1,"Vega, λ Lyr",0.03\n2,007,\n'
@@ -358,6 +360,11 @@ def import_locally(tmp_path, monkeypatch, capsys):
         ('"\0"\n', "a", "--skip 0", [("\0",)]),
         ('"a"\n1e+20\n', "a TEXT", "", [("1e+20",)]),
         ("a\n9007199254740993\n", "a INTEGER", "", [(9007199254740993,)]),
+        ("a,b\n5.0,007\n9007199254740993,+1\n", "a INT, b INT", "", [(5, 7), (2**53 + 1, 1)]),
+        ("a,b\n1.5,-0\n9007199254740993,1\n", "a DECIMAL, b", "", [(1.5, "-0"), (2**53 + 1, "1")]),
+        ("a,b\n1.50,9223372036854775808\n", "a, b", "", [("1.50", "9223372036854775808")]),
+        ("a;b\n1,2;1 2\n", "a, b", "", [("1,2", "1 2")]),
+        ('a,b\n5" x,""""\n"",""""""\n', "a, b", "", [('5" x', '"'), ("", '""')]),
         ("a,b\n,1\n 2 ,1\n", "a INTEGER, b INTEGER", "", [(None, 1), (2, 1)]),
     ],
 )
@@ -453,6 +460,8 @@ STRAY = 'a\tb\n1\t"Slow\n2\tmix 12"\n'
         # NULL and empty fields
         ('"a","b"\nx,y\n,\n', "", [".nullvalue NA"], [("x", "y")]),
         ("a\tb\nNA\t\n", "", [*TABS, ".nullvalue NA"], [(None, "")]),
+        ("a\tb\n1\t\n\t2\n", "a, b ENUM", [*TABS, ".nullvalue NA"], [(1, ""), ("", 2)]),
+        ('a,b\n1,2,""\n', "", [], [("1", "2")]),
         ('a,b\nNA,"NA"\n"NA",NA\n', "a TEXT, b INT", [".nullvalue NA"], [(None, None), ("NA", None)]),
         ('"a"\n\\N\n5\n\n', "", [r".nullvalue \N"], [(None,), (5,)]),
         ("a,b\nx,gap\ny,1\n", "", [".nullvalue gap"], [("x", None), ("y", "1")]),
@@ -650,6 +659,22 @@ def test_trigger_error_names_the_line_and_keeps_the_index_empty(db, capsys):
     assert run_import(CLEAN + "3,Proxima,11\n4,Deneb,1\n") == 1
     assert "in.csv, line 4: too faint" in capsys.readouterr().err
     assert query(db, "SELECT * FROM search") == []
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("table", ["new", "staff"])
+def test_rows_are_sent_once(fk_server, tmp_path, table):
+    path = tmp_path / "in.csv"
+    path.write_text("id,name,boss\n" + "".join(f"{n},person {n},0\n" for n in range(3000)))
+    options = ImportOptions("utf-8", None, None, None, None)
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as db:
+        db.execute("CREATE TABLE staff (id INTEGER PRIMARY KEY, name, boss REFERENCES staff)")
+        counting = count_requests(db)
+
+        assert import_csv(db, str(path), table, options) == 3000
+
+        assert sum(b"person 2999" in (request.body or b"") for request in counting.requests) == 1
+        assert query(db, f"SELECT count(*) FROM {table}") == [(3000,)]
 
 
 def test_count_leaves_out_ignored_rows(db, capsys, monkeypatch):
