@@ -9,14 +9,13 @@ from itertools import islice
 from pyrqlite._cli.progress import step
 from pyrqlite._cli.shell.csv_reader import TITLE_ADVICE, CsvFile, ImportOptions
 from pyrqlite._cli.shell.csv_values import values_of
-from pyrqlite._cli.shell.failed_row import find_failed_row
+from pyrqlite._cli.shell.failed_row import find_place
 from pyrqlite._cli.terminal_text import printable, report
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_string
 from pyrqlite._sql.schema import Column
 from pyrqlite.connection import Connection
 from pyrqlite.errors import DatabaseError, IntegrityError, OperationalError
-from pyrqlite.types import Value
 
 _NO_NAME = re.compile(r"(?i)\W*(n/?a|nan|inf(inity)?|null|none|nil|unknown|missing|n)\W*|\D*\d.*")
 
@@ -42,13 +41,12 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     progress = step if sys.stderr.isatty() else nullcontext
     with progress(printable(f"Reading {name}")):
         file = CsvFile(name, options, len(stored), takes_nulls)
+        columns = stored
+        first_row = {(field or "").strip().casefold() for field in file.first_row[: len(stored)]}
         if file.header:
             columns = _named_columns(file, known, table) if known else _new_columns(file)
-        else:
-            columns = stored
-            first_row = {(name or "").strip().casefold() for name in file.first_row[: len(stored)]}
-            if first_row == {column.name.casefold() for column in stored}:
-                raise file.error(file.first_line, "this is the header, which --skip must include")
+        elif first_row == {column.name.casefold() for column in stored}:
+            raise file.error(file.first_line, "this is the header, which --skip must include")
         places = {column: place for place, column in enumerate(columns) if not column.generated}
         values = {column: values_of(file, at, column, not known) for column, at in places.items()}
         rows = list(zip(*values.values(), strict=True))
@@ -71,8 +69,8 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
         if isinstance(error, IntegrityError) or isinstance(error.__cause__, IntegrityError):
             by_name = {fold(column.name): values[column] for column in values}
             with suppress(DatabaseError):  # the first error matters more than its line
-                row, detail = find_failed_row(connection, error, table, insert, by_name)
-                line = "" if row is None else f", line {file.lines[row]}"
+                row, detail = find_place(connection, error, table, insert, by_name)
+                line = "" if row is None else f", line {file.line_of(row)}"
                 error.args = (f"{name}{line}: {error}{detail}",)
         raise
 
@@ -82,7 +80,7 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     return count
 
 
-def _insert(connection: Connection, insert: str, rows: list[tuple[Value, ...]]) -> int:
+def _insert(connection: Connection, insert: str, rows: list[tuple[object, ...]]) -> int:
     try:
         return connection.executemany(insert, rows).rowcount  # a transaction would run it twice
     except IntegrityError as error:
@@ -98,7 +96,7 @@ def _names_in(file: CsvFile) -> list[str]:
     """Return the header's names, with generated ones for those that are missing or repeated."""
     names: dict[str, str] = {}
     for place, written in enumerate(file.header):
-        name = (file.first_bare[place] or "").strip() or (written or "")
+        name = file.first_bare[place].strip() or (written or "")
         while not name.strip() or fold(name) in names:
             name = f"{name.strip() or 'column'}_{place + 1}"
         names[fold(name)] = name
@@ -135,8 +133,8 @@ def _new_columns(file: CsvFile) -> list[Column]:
         remedy = "create the table first" if file.options.skip else "give --skip 0"
         problem = f"this row looks like a header. {TITLE_ADVICE}. If not, {remedy}"
         if not all(file.header) or any(fields[position] for fields in file.bare_columns):
-            raise file.error(file.lines[position], problem)
-        file.notes.append(f"line {file.lines[position]} looks like a header. {TITLE_ADVICE}")
+            raise file.error(file.line_of(position), problem)
+        file.notes.append(f"line {file.line_of(position)} looks like a header. {TITLE_ADVICE}")
 
     # A program that puts quotes around all names also tells text from numbers that way.
     return [Column(name, "TEXT" if any(file.first_bare) else "") for name in _names_in(file)]

@@ -37,51 +37,52 @@ class CsvFile:
 
     def __init__(self, name: str, options: ImportOptions, width: int, takes_nulls: bool) -> None:
         self.name = name
-        self._text = _read_text(name, options.encoding)
-        hint = re.match(r'sep=([^"\r\n])[\r\n]', self._text)  # Excel's convention
+        self.text = text = _read_text(name, options.encoding)
+        hint = re.match(r'sep=([^"\r\n])[\r\n]', text)  # Excel's convention
         self.options = options._replace(separator=hint[1]) if hint else options
         self.notes: list[str] = []
-        self._stream = io.StringIO(self._text, newline="")
-        self._quote = '"'
-        csv.field_size_limit(3 * MAX_BYTES)
+        self._stream = io.StringIO(text, newline="")
+        self._has_quotes = '"' in text
+        csv.field_size_limit(MAX_BYTES)
 
         self.separator = self.options.separator or self._find_separator(width)
         first, *_ = self._sample(self.separator) or [()]
         if _used(first) > MAX_COLUMNS:
             raise DataError(f"{name} has over {MAX_COLUMNS:,} columns, which no table can have")
         self._skips_spaces = options.mode != "tabs" and {f[0] for f in first[1:] if f} == {" "}
-        rows, self.lines = self._read()
+        rows, starts = self._read()
 
-        filled = ((at, row) for at, row in enumerate(rows) if _used(self._unquote(row)))
-        index, first = next(filled, (len(rows), ()))
-        self.first_row = self._unquote(first)
-        self.first_bare = self._bare(first)
-        self.first_line = self.lines[index]
-        self.header = self.first_row if not width or options.skip is None else ()
+        index, first = next((pair for pair in enumerate(rows) if _used(pair[1])), (len(rows), ()))
+        self.first_line = _line_at(text, starts[index])
+        self.first_row = first
+        self.first_bare = [bare or "" for [bare] in self._bare(zip(first), [starts[index]])]
+        self.header = first if not width or options.skip is None else ()
         if not first and (not width or options.skip is None):
             raise DataError(f"{name} has no header")
         if self.header:
-            del rows[: index + 1], self.lines[: index + 1]
+            del rows[: index + 1], starts[: index + 1]
 
         # An empty row is also the export's row of NULLs, if the table and the settings allow one.
         length = len(self.header) or width
         fits = takes_nulls and length >= width and self.separator == (options.separator or ",")
         null_row = (None,) * length if fits and not options.null_value else None
-        if null_row and (count := rows.count(null_row)):
-            advice = "To leave such rows out, run `.nullvalue NULL` first"
-            self.notes.append(f"empty rows that were stored as rows of NULLs: {count}. {advice}")
-        candidates = (at for at, row in enumerate(rows) if not (row[0] or "").strip())
-        if empty := {at for at in candidates if not _used(rows[at]) and rows[at] != null_row}:
+        blank = [at for at, row in enumerate(rows) if not ((row[0] or "").strip() or _used(row))]
+        if nulls := {at for at in blank if rows[at] == null_row}:
+            fix = "To leave such rows out, run `.nullvalue NULL` first"
+            self.notes.append(f"empty rows that were stored as rows of NULLs: {len(nulls)}. {fix}")
+        if empty := {at for at in blank if '"' not in text[starts[at] : starts[at + 1]]} - nulls:
             self.notes.append(f"empty rows that were left out: {len(empty)}")
             rows = [row for at, row in enumerate(rows) if at not in empty]
-            self.lines = [line for at, line in enumerate(self.lines) if at not in empty]
-
-        columns = self._transpose(rows, length)
-        self.columns = list(map(self._unquote, columns))
-        self.bare_columns = list(map(self._bare, columns))
-        self.header = self.header[: len(columns)]
+        self._starts = [start for at, start in enumerate(starts) if at not in empty]
+        self.columns = self._transpose(rows, length)
+        self.header = self.header[: len(self.columns)]
         if options.mode == "tabs" and self.bare_columns != self.columns:
             self.notes.append("the quotes around fields were removed")
+
+    @cached_property
+    def bare_columns(self) -> Sequence[Fields]:
+        """Like `columns`, but with None for each field that has quotes."""
+        return self._bare(self.columns, self._starts.copy()) if self._has_quotes else self.columns
 
     @cached_property
     def decimal_commas(self) -> set[str | None]:
@@ -89,14 +90,18 @@ class CsvFile:
         pairs = zip(chain(*self.columns), chain(*self.bare_columns), strict=True)
         return {bare for f, bare in pairs if f and "," in f and _DECIMAL_COMMA.fullmatch(f)}
 
+    def line_of(self, row_position: int) -> int:
+        return _line_at(self.text, self._starts[row_position])
+
     def error(self, line: int, problem: str) -> DataError:
         return DataError(f"{self.name}, line {line}: {problem}")
 
     def _reader(self, separator: str, lines: Iterable[str], strict: bool, **dialect: Any) -> Any:
         """Return a reader that stands after the skipped rows, whose quotes may be wrong."""
         self._stream.seek(0)
-        skip = self.options.skip or int(self._text[:6].rstrip("\r\n") == f"sep={separator}")
-        dialect |= {"delimiter": separator, "quotechar": self._quote}
+        skip = self.options.skip or int(self.text[:6].rstrip("\r\n") == f"sep={separator}")
+        # No text has a surrogate. QUOTE_NONE would not yield None for empty fields.
+        dialect |= {"delimiter": separator, "quotechar": '"' if self._has_quotes else "\ud800"}
         deque(islice(csv.reader(self._stream, **dialect), skip), maxlen=0)
         return csv.reader(lines, quoting=csv.QUOTE_NOTNULL, strict=strict, **dialect)
 
@@ -120,35 +125,33 @@ class CsvFile:
         return best[0] if best else ","
 
     def _read(self) -> tuple[list[Fields], list[int]]:
-        """Return the rows, whose fields keep their quotes, and the line at which each begins."""
+        """Return the rows, and the offset of each in the text, followed by the text's end."""
         separator, mode = self.separator, self.options.mode
         # Many programs write tabs and pipes without any quoting, as `.mode tabs` does.
-        doubts_quotes = self._quote == '"' and separator not in ",;" and mode != "csv"
-        # `csv` does not tell which fields have quotes, but it reads """a""" as "a".
-        tripled = (line.replace(self._quote, '"""') for line in self._stream)
-        reader = self._reader(separator, tripled, True, skipinitialspace=self._skips_spaces)
+        doubts_quotes = self._has_quotes and separator not in ",;" and mode != "csv"
+        reader = self._reader(separator, self._stream, True, skipinitialspace=self._skips_spaces)
         rows: list[Fields] = []
-        lines = [top := _line_at(self._text, self._stream.tell())]
+        starts = [self._stream.tell()]
         try:
             for row in reader:
-                end = top + reader.line_num
-                if doubts_quotes and end > lines[-1] + 1 and _joins_rows(row, separator):
+                if doubts_quotes and reader.line_num > len(starts) and _joins_rows(row, separator):
                     raise csv.Error("it would join several rows")
                 rows.append(tuple(row) or (None,))
-                lines.append(end)
-            return rows, lines
+                starts.append(self._stream.tell())
+            return rows, starts
         except csv.Error as error:
             problem = f"a quote is not closed, or a quote inside a field is not doubled ({error})"
 
+        line = _line_at(self.text, starts[-1])
         if doubts_quotes:
-            self._quote = "\ud800"  # no text has a surrogate, and QUOTE_NONE would not yield None
-            rows, plain_lines = self._read()
+            self._has_quotes = False
+            rows, starts = self._read()
             # A quote at the end of a field may close it.
             if mode == "tabs" or not any(f and f[-1] == '"' for f in chain.from_iterable(rows)):
-                self.notes.append(f"line {lines[-1]} has a stray quote, so quotes are read as text")
-                return rows, plain_lines
+                self.notes.append(f"line {line} has a stray quote, so quotes were read as text")
+                return rows, starts
             problem += ". If quotes are text, run `.mode tabs`, or else `.mode csv` and .separator"
-        raise self.error(lines[-1], problem)
+        raise self.error(line, problem)
 
     def _transpose(self, rows: list[Fields], width: int) -> list[Fields]:
         """Return the columns, without those that trailing separators have added."""
@@ -157,33 +160,37 @@ class CsvFile:
         lengths = Counter(map(len, rows))
         usual = max([width, *(n for n in lengths if n >= needed)], key=lambda n: lengths[n])
         for position, row in enumerate(rows):
-            if len(row) != usual or (usual > width and _used(self._unquote(row[width:]))):
+            if len(row) != usual or (usual > width and _used(row) > width):
                 model = f"the {'header' if self.header else 'table'} has {width}"
                 expected = model if len(row) != width else f"most rows have {usual}"
                 problem = f"the number of fields is {len(row)}, but {expected}"
                 advice = "Put quotes around a field that has the separator, or state the .separator"
-                raise self.error(self.lines[position], f"{problem}. {advice}. {TITLE_ADVICE}")
+                raise self.error(self.line_of(position), f"{problem}. {advice}. {TITLE_ADVICE}")
 
         columns: list[Fields] = [[row[at] for row in rows] for at in range(min(usual, width))]
-        while len(columns) > needed and not _used(self._unquote(columns[-1])):
+        while len(columns) > needed and not _used(columns[-1]):
             columns.pop()
         return columns
 
-    def _unquote(self, fields: Fields) -> Fields:
-        """Return the text of fields that `_read` has left with their quotes."""
-        if self._quote not in "".join(filter(None, fields)):
-            return fields
-        return [f and (f[1:-1] if f[0] == '"' else f).replace('"""', '"') for f in fields]
-
-    def _bare(self, fields: Fields) -> Fields:
-        """Like `_unquote`, but return None for each field that has quotes around it."""
-        return self._unquote([None if f and f[0] == self._quote else f for f in fields])
+    def _bare(self, columns: Iterable[Fields], offsets: list[int]) -> Sequence[Fields]:
+        """Blank the fields that have quotes. `csv` does not tell, but their lengths locate them."""
+        bare_columns = [list(fields) for fields in columns]
+        for fields in bare_columns:
+            for position, field in enumerate(fields):
+                offset = offsets[position]
+                while self._skips_spaces and self.text.startswith(" ", offset):
+                    offset += 1
+                if field is not None and self._has_quotes and self.text[offset] == '"':
+                    fields[position] = None
+                    offset += 2 + field.count('"')
+                offsets[position] = offset + len(field or "") + 1
+        return bare_columns
 
 
 def _joins_rows(row: Fields, separator: str) -> bool:
-    """Return whether the first and last of a row's lines are whole rows by themselves."""
-    lines = re.split("[\r\n]", separator.join(field or "" for field in row))
-    return min(lines[0].count(separator), lines[-1].count(separator)) >= len(row) - 1
+    """Return whether a row has several lines, whose first and last are whole rows by themselves."""
+    top, *others = re.split("[\r\n]", separator.join(field or "" for field in row))
+    return bool(others) and min(top.count(separator), others[-1].count(separator)) >= len(row) - 1
 
 
 def _used(fields: Fields) -> int:

@@ -14,7 +14,6 @@ _NUMERIC = "(?P<BOOLEAN>BOOL)|(?P<DECIMAL>DECIMAL|NUMERIC|NUMBER|MONEY)"
 _KINDS = re.compile(f"(?i)(?P<BLOB>^ANY$)|(?P<STRING>DATE|TIME|JSON|[UG]UID|STRING)|{_NUMERIC}")
 _BOOLEANS = {"true": 1, "t": 1, "1": 1, "1.0": 1, "false": 0, "f": 0, "0": 0, "0.0": 0}
 _USE_SQL = "To convert such values with SQL, import the file into a new table"
-_BLOB = re.compile("X'(?:[0-9A-F]{2})*+'")
 _NUMBER = re.compile(r"(?i)[+-]?(?:(?:[0-9]++\.?[0-9]*+|\.[0-9]++)(?:e[+-]?[0-9]++)?|inf)")
 _GROUPED = re.compile(r" *[+-]?[1-9][0-9]{0,2}\.[0-9]{3} *")  # thousands, in some languages
 _DIGITS = r"\d++(([,'\s]\d{2,3})*+(\.\d++)?|([.'\s]\d{3})*+,\d++)"  # 1,234.5 but not 10.0.0.1
@@ -28,22 +27,22 @@ def values_of(file: CsvFile, place: int, column: Column, is_new: bool) -> Sequen
     takes_text = kind in ("TEXT", "STRING", "BLOB", "NUMERIC")
     has_no_quoting = file.options.mode == "tabs"
 
-    fields, bare_fields = file.columns[place], file.bare_columns[place]
+    fields = file.columns[place]
     if (null := file.options.null_value) and (has_no_quoting or null in fields):
         empty = "" if has_no_quoting else None  # such a file has no other way to write empty text
-        pairs = zip(fields, bare_fields if takes_text else fields, strict=True)
+        pairs = zip(fields, file.bare_columns[place] if takes_text else fields, strict=True)
         fields = [None if bare == null else empty if f is None else f for f, bare in pairs]
-        bare_fields = [None if bare == null else bare for bare in bare_fields]
     if kind == "TEXT" or (kind == "STRING" and "X'" not in "".join(filter(None, fields))):
         return fields
 
-    doubts_points = kind == "INTEGER" or _doubts_points(file, place, kind)
-    may_be_plain = bare_fields == fields if takes_text else kind != "BOOLEAN"
-    if may_be_plain and (numbers := _plain_numbers(fields, doubts_points, is_exact=takes_text)):
-        return numbers
+    doubts_points = kind == "INTEGER" or _doubts_points(file, place, kind not in ("BLOB", "STRING"))
     if not takes_text:
-        return _numbers(file, fields, column, kind, doubts_points)
+        plain = kind != "BOOLEAN" and _plain_numbers(fields, doubts_points, is_exact=False)
+        return plain or _numbers(file, fields, column, kind, doubts_points)
 
+    bare_fields = [None if bare == null else bare for bare in file.bare_columns[place]]
+    if bare_fields == fields and (numbers := _plain_numbers(fields, doubts_points, is_exact=True)):
+        return numbers
     literals: dict[str | None, Value] = {bare: _literal(bare) for bare in set(bare_fields) if bare}
     if kind == "NUMERIC":  # such as ENUM or CURRENCY: amounts and unquoted text must be numbers
         wrong = {f for f in set(fields) if f and _AMOUNT.fullmatch(f)}
@@ -56,14 +55,14 @@ def values_of(file: CsvFile, place: int, column: Column, is_new: bool) -> Sequen
 
 def _literal(text: str) -> Value:
     """Return the number or blob that the export writes as `text`, or else `text`, such as 007."""
-    try:
-        number = _number(text, "NUMERIC")
-    except ValueError:
-        return bytes.fromhex(text[2:-1]) if _BLOB.fullmatch(text) else text
+    if not _NUMBER.fullmatch(text):
+        return bytes.fromhex(text[2:-1]) if re.fullmatch("X'(?:[0-9A-F]{2})*+'", text) else text
+    is_whole = len(text) <= 20 and text.lstrip("-").isdigit() and -(2**63) <= int(text) < 2**63
+    number = int(text) if is_whole else float(text)
     return number if str(number) == text else text
 
 
-def _doubts_points(file: CsvFile, place: int, kind: str) -> bool:
+def _doubts_points(file: CsvFile, place: int, is_numeric: bool) -> bool:
     """Return whether a column's only decimals are like 1.234, and the file suggests 1234."""
     points = (field for field in file.columns[place] if field and "." in field and "," not in field)
     first = next(points, "")
@@ -72,17 +71,15 @@ def _doubts_points(file: CsvFile, place: int, kind: str) -> bool:
     has_semicolons = file.separator == ";" and not file.options.separator
     # Beside a number without quotes, "4,50" is text. An untyped column keeps "1.234" as text.
     both_have_quotes = None in file.decimal_commas and first not in file.bare_columns[place]
-    is_numeric = kind not in ("BLOB", "STRING")
     return any(file.decimal_commas) or (is_numeric and (has_semicolons or both_have_quotes))
 
 
 def _plain_numbers(fields: Fields, only_whole: bool, is_exact: bool) -> Sequence[Value]:
     """Convert a column as one JSON array, or return nothing if its fields need a closer look."""
     pattern = r"(?:[0-9 -]++|\.0\b)*+" if only_whole else "[0-9 .eE+-]*"
-    if re.fullmatch(pattern, " ".join(filter(None, fields))):
-        array = f"[{', '.join(field or 'null' for field in fields)}]"
-        with suppress(ValueError):
-            numbers: list[float] = json.loads(array)
+    array = f"[{', '.join(field or 'null' for field in fields)}]"
+    with suppress(ValueError):
+        if re.fullmatch(pattern, " ".join(filter(None, fields))) and (numbers := json.loads(array)):
             fits = max(map(abs, filter(None, numbers)), default=0) < 2**63
             return numbers if fits and (not is_exact or json.dumps(numbers) == array) else []
     return []
@@ -97,7 +94,7 @@ def _numbers(file: CsvFile, fields: Fields, column: Column, kind: str, doubts: b
             numbers[field] = _number(field.strip(), kind) if field.strip() else None
         except ValueError as error:
             problem = f"{field[:100]!r} in the {column.declared_type} column {column.name} {error}"
-            raise file.error(file.lines[fields.index(field)], problem) from None
+            raise file.error(file.line_of(fields.index(field)), problem) from None
     return [numbers[field] for field in fields]
 
 

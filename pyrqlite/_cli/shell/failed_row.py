@@ -15,9 +15,7 @@ type Columns = Mapping[str, Sequence[Any]]  # by folded name
 type Place = tuple[int | None, str]  # a row's position, and text that names its columns
 
 
-def find_failed_row(
-    connection: Connection, error: Error, name: str, insert: str, values: Columns
-) -> Place:
+def find_place(connection: Connection, error: Error, name: str, sql: str, values: Columns) -> Place:
     """Return the place of `error`. Its text is empty if `error` already names the columns."""
     schema = connection._run(visible_schema(connection._session))
     table = schema.table(name) if schema else None
@@ -29,7 +27,7 @@ def find_failed_row(
     for label, check in pairwise(table.definition.walk(tree.Constraint) if table else ()):
         if isinstance(label, tree.ConstraintName) and str(error).endswith(f": {label.name.text}"):
             names = sorted({reference.name.text for reference in check.walk(tree.Reference)})
-    position = _bisect(connection, str(error), insert, list(zip(*values.values(), strict=True)))
+    position = _bisect(connection, str(error), sql, list(zip(*values.values(), strict=True)))
     return position, f" for {', '.join(names)}" if names else ""
 
 
