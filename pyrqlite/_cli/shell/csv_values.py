@@ -43,14 +43,14 @@ def values_of(file: CsvFile, place: int, column: Column, is_new: bool) -> Sequen
     bare_fields = [None if bare == null else bare for bare in file.bare_columns[place]]
     if bare_fields == fields and (numbers := _plain_numbers(fields, doubts_points, is_exact=True)):
         return numbers
-    literals: dict[str | None, Value] = {bare: _literal(bare) for bare in set(bare_fields) if bare}
+    texts = (bare for bare in bare_fields if bare and isinstance(_literal(bare), str))
     if kind == "NUMERIC":  # such as ENUM or CURRENCY: amounts and unquoted text must be numbers
         wrong = {f for f in set(fields) if f and _AMOUNT.fullmatch(f)}
-        wrong |= {f for f in literals if f and literals[f] == f and not has_no_quoting}
+        wrong.update(() if has_no_quoting else texts)
         _numbers(file, [f if f in wrong else None for f in fields], column, kind, doubts_points)
-    elif doubts_points or (str in map(type, literals.values()) and (is_new or not has_no_quoting)):
+    elif doubts_points or ((is_new or not has_no_quoting) and any(texts)):
         return fields  # beside 007 or Dune, 1984 is text too
-    return list(map(literals.get, bare_fields, fields, strict=True))
+    return [_literal(bare) if bare else f for bare, f in zip(bare_fields, fields, strict=True)]
 
 
 def _literal(text: str) -> Value:
