@@ -36,7 +36,7 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     described = connection.execute(f"PRAGMA table_xinfo({quote_string(table)})")
     known = [Column(*row[1:]) for row in described if row[-1] != 1]  # 1 is a hidden column
     stored = [column for column in known if not column.generated]
-    takes_nulls = not any(column.not_null or column.primary_key for column in stored)
+    takes_nulls = not (options.null_value or any(c.not_null or c.primary_key for c in stored))
 
     progress = step if sys.stderr.isatty() else nullcontext
     with progress(printable(f"Reading {name}")):
@@ -60,11 +60,13 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
             if not known:
                 mixed = {c for c in values if {int, float, bytes} & set(map(type, values[c]))}
                 types = (quote_name(c.name) + ("" if c in mixed else " TEXT") for c in values)
-                # A pipeline saves a dry run, but delays its errors until the commit.
+                # A pipeline saves a dry run, but delays its errors, and forgets `total_changes()`.
                 pipeline = nullcontext() if connection.in_transaction else connection.pipeline()
+                total = connection._session.state.total_changes
                 with connection.transaction(), pipeline:
                     connection.execute(f"CREATE TABLE {quote_name(table)} ({', '.join(types)})")
                     connection.executemany(insert, rows)
+                connection._session.state.total_changes = None if total is None else total + count
     except DatabaseError as error:
         if isinstance(error, IntegrityError) or isinstance(error.__cause__, IntegrityError):
             by_name = {fold(column.name): values[column] for column in values}

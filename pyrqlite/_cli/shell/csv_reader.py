@@ -33,7 +33,7 @@ class ImportOptions(NamedTuple):
 
 
 class CsvFile:
-    """A file for a table of `width` columns (0 if it is new), which may take rows of NULLs."""
+    """A file for a table of `width` columns (0 if it is new), whose empty rows may be NULLs."""
 
     def __init__(self, name: str, options: ImportOptions, width: int, takes_nulls: bool) -> None:
         self.name = name
@@ -65,9 +65,8 @@ class CsvFile:
         # An empty row is also the export's row of NULLs, if the table and the settings allow one.
         length = len(self.header) or width
         fits = takes_nulls and length >= width and self.separator == (options.separator or ",")
-        null_row = (None,) * length if fits and not options.null_value else None
         blank = [at for at, row in enumerate(rows) if not ((row[0] or "").strip() or _used(row))]
-        if nulls := {at for at in blank if rows[at] == null_row}:
+        if nulls := {at for at in blank if fits and rows[at] == (None,) * length}:
             fix = "To leave such rows out, run `.nullvalue NULL` first"
             self.notes.append(f"empty rows that were stored as rows of NULLs: {len(nulls)}. {fix}")
         if empty := {at for at in blank if '"' not in text[starts[at] : starts[at + 1]]} - nulls:

@@ -55,11 +55,10 @@ def values_of(file: CsvFile, place: int, column: Column, is_new: bool) -> Sequen
 
 def _literal(text: str) -> Value:
     """Return the number or blob that the export writes as `text`, or else `text`, such as 007."""
-    if not _NUMBER.fullmatch(text):
-        return bytes.fromhex(text[2:-1]) if re.fullmatch("X'(?:[0-9A-F]{2})*+'", text) else text
-    is_whole = len(text) <= 20 and text.lstrip("-").isdigit() and -(2**63) <= int(text) < 2**63
-    number = int(text) if is_whole else float(text)
-    return number if str(number) == text else text
+    with suppress(ValueError):
+        if text[0] != "X" and str(number := _number(text, "NUMERIC")) == text:
+            return number
+    return bytes.fromhex(text[2:-1]) if re.fullmatch("X'(?:[0-9A-F]{2})*+'", text) else text
 
 
 def _doubts_points(file: CsvFile, place: int, is_numeric: bool) -> bool:
