@@ -9,7 +9,7 @@ from itertools import islice
 from pyrqlite._cli.progress import step
 from pyrqlite._cli.shell.csv_reader import TITLE_ADVICE, CsvFile, ImportOptions
 from pyrqlite._cli.shell.csv_values import values_of
-from pyrqlite._cli.shell.failed_row import find_failed_row
+from pyrqlite._cli.shell.failed_row import find_place
 from pyrqlite._cli.terminal_text import printable, report
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_string
@@ -36,18 +36,17 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     described = connection.execute(f"PRAGMA table_xinfo({quote_string(table)})")
     known = [Column(*row[1:]) for row in described if row[-1] != 1]  # 1 is a hidden column
     stored = [column for column in known if not column.generated]
-    takes_nulls = not any(column.not_null or column.primary_key for column in stored)
+    takes_nulls = not (options.null_value or any(c.not_null or c.primary_key for c in stored))
 
     progress = step if sys.stderr.isatty() else nullcontext
     with progress(printable(f"Reading {name}")):
         file = CsvFile(name, options, len(stored), takes_nulls)
+        columns = stored
+        first_row = {(field or "").strip().casefold() for field in file.first_row[: len(stored)]}
         if file.header:
             columns = _named_columns(file, known, table) if known else _new_columns(file)
-        else:
-            columns = stored
-            first_row = {(field or "").strip().casefold() for c in file.columns for field in c[:1]}
-            if first_row == {column.name.casefold() for column in stored}:
-                raise file.error(file.line_of(0), "this is the header, which --skip must include")
+        elif first_row == {column.name.casefold() for column in stored}:
+            raise file.error(file.first_line, "this is the header, which --skip must include")
         places = {column: place for place, column in enumerate(columns) if not column.generated}
         values = {column: values_of(file, at, column, not known) for column, at in places.items()}
         rows = list(zip(*values.values(), strict=True))
@@ -55,26 +54,24 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     names = ", ".join(quote_name(column.name) for column in values)
     cells = ", ".join(_placeholder(c) if c.not_null and None in values[c] else "?" for c in values)
     insert = f"INSERT INTO {quote_name(table)} ({names}) VALUES ({cells})"
-    # A row may precede its parent. In the user's transaction, the PRAGMA would last too long.
-    keys = connection.execute(f"PRAGMA foreign_key_list({quote_string(table)})").fetchall()
-    defers_keys = not connection.in_transaction and any(fold(key[2]) == fold(table) for key in keys)
-
-    # `executemany` is atomic by itself, and a transaction would run it twice.
-    transaction = connection.transaction() if not known or defers_keys else nullcontext()
     try:
-        with progress(f"Storing {len(rows):,} rows"), transaction:
+        with progress(f"Storing {len(rows):,} rows"):
+            count = _insert(connection, insert, rows) if known else len(rows)
             if not known:
                 mixed = {c for c in values if {int, float, bytes} & set(map(type, values[c]))}
                 types = (quote_name(c.name) + ("" if c in mixed else " TEXT") for c in values)
-                connection.execute(f"CREATE TABLE {quote_name(table)} ({', '.join(types)})")
-            if defers_keys:
-                connection.execute("PRAGMA defer_foreign_keys = ON")
-            count = connection.executemany(insert, rows).rowcount
+                # A pipeline saves a dry run, but delays its errors, and forgets `total_changes()`.
+                pipeline = nullcontext() if connection.in_transaction else connection.pipeline()
+                total = connection._session.state.total_changes
+                with connection.transaction(), pipeline:
+                    connection.execute(f"CREATE TABLE {quote_name(table)} ({', '.join(types)})")
+                    connection.executemany(insert, rows)
+                connection._session.state.total_changes = None if total is None else total + count
     except DatabaseError as error:
         if isinstance(error, IntegrityError) or isinstance(error.__cause__, IntegrityError):
             by_name = {fold(column.name): values[column] for column in values}
             with suppress(DatabaseError):  # the first error matters more than its line
-                row, detail = find_failed_row(connection, error, table, insert, by_name)
+                row, detail = find_place(connection, error, table, insert, by_name)
                 line = "" if row is None else f", line {file.line_of(row)}"
                 error.args = (f"{name}{line}: {error}{detail}",)
         raise
@@ -83,6 +80,18 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     for note in named + file.notes:
         report(f"{name}: {note}")
     return count
+
+
+def _insert(connection: Connection, insert: str, rows: list[tuple[object, ...]]) -> int:
+    try:
+        return connection.executemany(insert, rows).rowcount  # a transaction would run it twice
+    except IntegrityError as error:
+        # A row may precede its parent. In the user's transaction, the PRAGMA would last too long.
+        if connection.in_transaction or error.sqlite_errorname != "SQLITE_CONSTRAINT_FOREIGNKEY":
+            raise
+    with connection.transaction():
+        connection.execute("PRAGMA defer_foreign_keys = ON")
+        return connection.executemany(insert, rows).rowcount
 
 
 def _names_in(file: CsvFile) -> list[str]:
@@ -136,14 +145,14 @@ def _new_columns(file: CsvFile) -> list[Column]:
 def _find_second_header(file: CsvFile) -> int | None:
     """Return the position of a row that seems to name the columns better than the header does."""
     rows = list(islice(zip(*file.columns, strict=True), 1000))
-    full = (position for position, row in enumerate(rows) if all(row))
-    position = 0 if file.header[-1] else next(full, 0)  # a title may have several short rows
+    is_filled = any if file.header[-1] else all  # a title may have several short rows
+    position = next((at for at, row in enumerate(rows) if is_filled(row)), 0)
     tops = [field or "" for field in rows[position]] if rows else []
     has_only_words = bool(tops) and not any(re.match(r"\W*(\d|$|inf$|X')", top) for top in tops)
     if file.header[0] and not any(file.header[1:]):
         return position if has_only_words or len(tops) > 2 else None
     for place, top in enumerate(tops):
-        if has_only_words and top != file.options.null_value and not _NO_NAME.fullmatch(top):
+        if has_only_words and file.options.null_value not in tops and not _NO_NAME.fullmatch(top):
             below = [field for row in rows[position + 1 :] if (field := row[place])]
             if below and all(re.fullmatch(r" *[+-]?\d+([.,]\d{3})*([.,]\d+)? *", f) for f in below):
                 return position

@@ -6,7 +6,6 @@ import os
 import re
 from collections import Counter, deque
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from functools import cached_property, partial
 from itertools import chain, islice
 from typing import Any, NamedTuple
@@ -21,7 +20,6 @@ MAX_BYTES = 100_000_000
 MAX_LINES = 2_000_000
 MAX_COLUMNS = 2000  # as in SQLite
 TITLE_ADVICE = "If the file has a title above its header, leave the title out with --skip"
-LITERAL = re.compile(r"X'(?:[0-9A-F]{2})*+'|-?inf|-?[0-9]++(?:\.[0-9]++)?(?:e[+-][0-9]++)?")
 _SEPARATORS = {",": "commas", ";": "semicolons", "\t": "tabs"}
 _DECIMAL_COMMA = re.compile(r"[-+\s$€£]*+(\d++,(?!\d{3}\b)|\d++\.[\d.]++,)\d++[^\d,]{0,4}")
 
@@ -35,16 +33,16 @@ class ImportOptions(NamedTuple):
 
 
 class CsvFile:
-    """A file for a table of `width` columns (0 if it is new), which may take rows of NULLs."""
+    """A file for a table of `width` columns (0 if it is new), whose empty rows may be NULLs."""
 
     def __init__(self, name: str, options: ImportOptions, width: int, takes_nulls: bool) -> None:
         self.name = name
-        self.text = _read_text(name, options.encoding)
-        hint = re.match(r'sep=([^"\r\n])[\r\n]', self.text)  # Excel's convention
+        self.text = text = _read_text(name, options.encoding)
+        hint = re.match(r'sep=([^"\r\n])[\r\n]', text)  # Excel's convention
         self.options = options._replace(separator=hint[1]) if hint else options
         self.notes: list[str] = []
-        self._stream = io.StringIO(self.text, newline="")
-        self._has_quotes = '"' in self.text
+        self._stream = io.StringIO(text, newline="")
+        self._has_quotes = '"' in text
         csv.field_size_limit(MAX_BYTES)
 
         self.separator = self.options.separator or self._find_separator(width)
@@ -55,25 +53,23 @@ class CsvFile:
         rows, starts = self._read()
 
         index, first = next((pair for pair in enumerate(rows) if _used(pair[1])), (len(rows), ()))
-        self.first_line = _line_at(self.text, starts[index])
+        self.first_line = _line_at(text, starts[index])
+        self.first_row = first
         self.first_bare = [bare or "" for [bare] in self._bare(zip(first), [starts[index]])]
-        unquoted = "".join(self.text[: starts[min(index + 1, len(rows))]].split('"')[::2])
         self.header = first if not width or options.skip is None else ()
         if not first and (not width or options.skip is None):
             raise DataError(f"{name} has no header")
         if self.header:
             del rows[: index + 1], starts[: index + 1]
 
-        # A spreadsheet's empty row is the export's row of NULLs, but the export quotes all text.
-        words = unquoted.replace(self.separator, " ").split()
-        may_be_export = options.mode == "tabs" or all(map(LITERAL.fullmatch, words))
+        # An empty row is also the export's row of NULLs, if the table and the settings allow one.
         length = len(self.header) or width
         fits = takes_nulls and length >= width and self.separator == (options.separator or ",")
-        null_row = (None,) * length if may_be_export and fits and not options.null_value else None
-        if null_row and (count := rows.count(null_row)):
-            self.notes.append(f"empty rows that were stored as rows of NULLs: {count}")
-        blank = (at for at, row in enumerate(rows) if not _used(row) and row != null_row)
-        if empty := {at for at in blank if '"' not in self.text[starts[at] : starts[at + 1]]}:
+        blank = [at for at, row in enumerate(rows) if not ((row[0] or "").strip() or _used(row))]
+        if nulls := {at for at in blank if fits and rows[at] == (None,) * length}:
+            fix = "To leave such rows out, run `.nullvalue NULL` first"
+            self.notes.append(f"empty rows that were stored as rows of NULLs: {len(nulls)}. {fix}")
+        if empty := {at for at in blank if '"' not in text[starts[at] : starts[at + 1]]} - nulls:
             self.notes.append(f"empty rows that were left out: {len(empty)}")
             rows = [row for at, row in enumerate(rows) if at not in empty]
         self._starts = [start for at, start in enumerate(starts) if at not in empty]
@@ -83,7 +79,7 @@ class CsvFile:
             self.notes.append("the quotes around fields were removed")
 
     @cached_property
-    def bare_columns(self) -> list[Fields]:
+    def bare_columns(self) -> Sequence[Fields]:
         """Like `columns`, but with None for each field that has quotes."""
         return self._bare(self.columns, self._starts.copy()) if self._has_quotes else self.columns
 
@@ -91,11 +87,10 @@ class CsvFile:
     def decimal_commas(self) -> set[str | None]:
         """The fields such as 4,50 or 2,5 kg, and None for those that have quotes."""
         pairs = zip(chain(*self.columns), chain(*self.bare_columns), strict=True)
-        return {bare for field, bare in pairs if field and _DECIMAL_COMMA.fullmatch(field)}
+        return {bare for f, bare in pairs if f and "," in f and _DECIMAL_COMMA.fullmatch(f)}
 
-    def line_of(self, position: int) -> int:
-        """Return the line at which a row begins, given its position in the columns."""
-        return _line_at(self.text, self._starts[position])
+    def line_of(self, row_position: int) -> int:
+        return _line_at(self.text, self._starts[row_position])
 
     def error(self, line: int, problem: str) -> DataError:
         return DataError(f"{self.name}, line {line}: {problem}")
@@ -111,11 +106,7 @@ class CsvFile:
 
     def _sample(self, separator: str) -> list[Fields]:
         lines = iter(partial(self._stream.readline, 1_000_000), "")
-        rows: list[Fields] = []
-        with suppress(csv.Error):  # `_read` names the line
-            reader = self._reader(separator, lines, strict=False)
-            rows += islice(filter(_used, reader), 100)
-        return rows
+        return list(islice(filter(_used, self._reader(separator, lines, strict=False)), 100))
 
     def _find_separator(self, width: int) -> str:
         faults = {}
@@ -142,11 +133,10 @@ class CsvFile:
         starts = [self._stream.tell()]
         try:
             for row in reader:
-                end = self._stream.tell()
-                if doubts_quotes and _joins_rows(self.text[starts[-1] : end], separator, len(row)):
+                if doubts_quotes and reader.line_num > len(starts) and _joins_rows(row, separator):
                     raise csv.Error("it would join several rows")
                 rows.append(tuple(row) or (None,))
-                starts.append(end)
+                starts.append(self._stream.tell())
             return rows, starts
         except csv.Error as error:
             problem = f"a quote is not closed, or a quote inside a field is not doubled ({error})"
@@ -176,12 +166,12 @@ class CsvFile:
                 advice = "Put quotes around a field that has the separator, or state the .separator"
                 raise self.error(self.line_of(position), f"{problem}. {advice}. {TITLE_ADVICE}")
 
-        columns: list[Fields] = [*islice(zip(*rows, strict=True), width)] or [()] * width
+        columns: list[Fields] = [[row[at] for row in rows] for at in range(min(usual, width))]
         while len(columns) > needed and not _used(columns[-1]):
             columns.pop()
         return columns
 
-    def _bare(self, columns: Iterable[Fields], offsets: list[int]) -> list[Fields]:
+    def _bare(self, columns: Iterable[Fields], offsets: list[int]) -> Sequence[Fields]:
         """Blank the fields that have quotes. `csv` does not tell, but their lengths locate them."""
         bare_columns = [list(fields) for fields in columns]
         for fields in bare_columns:
@@ -193,21 +183,18 @@ class CsvFile:
                     fields[position] = None
                     offset += 2 + field.count('"')
                 offsets[position] = offset + len(field or "") + 1
-        return list(map(tuple, bare_columns))
+        return bare_columns
 
 
-def _joins_rows(written: str, separator: str, width: int) -> bool:
+def _joins_rows(row: Fields, separator: str) -> bool:
     """Return whether a row has several lines, whose first and last are whole rows by themselves."""
-    first, *others = written.replace("\r", "\n").strip("\n").split("\n")
-    return bool(others) and min(first.count(separator), others[-1].count(separator)) >= width - 1
+    top, *others = re.split("[\r\n]", separator.join(field or "" for field in row))
+    return bool(others) and min(top.count(separator), others[-1].count(separator)) >= len(row) - 1
 
 
 def _used(fields: Fields) -> int:
     """Return the number of fields up to the last that is not blank."""
-    count = len(fields)
-    while count and not (fields[count - 1] or "").strip():
-        count -= 1
-    return count
+    return next((end for end in range(len(fields), 0, -1) if (fields[end - 1] or "").strip()), 0)
 
 
 def _read_text(name: str, encoding: str) -> str:

@@ -1,10 +1,11 @@
 """Convert CSV fields to values. A call for each field is slow, so this works on whole columns."""
 
+import json
 import re
 from collections.abc import Sequence
 from contextlib import suppress
 
-from pyrqlite._cli.shell.csv_reader import LITERAL, CsvFile, Fields
+from pyrqlite._cli.shell.csv_reader import CsvFile, Fields
 from pyrqlite._sql.schema import Column
 from pyrqlite.types import Value
 
@@ -31,33 +32,36 @@ def values_of(file: CsvFile, place: int, column: Column, is_new: bool) -> Sequen
         empty = "" if has_no_quoting else None  # such a file has no other way to write empty text
         pairs = zip(fields, file.bare_columns[place] if takes_text else fields, strict=True)
         fields = [None if bare == null else empty if f is None else f for f, bare in pairs]
-    if not takes_text:
-        return _numbers(file, place, fields, column, kind)
-    if kind == "TEXT" or (kind == "STRING" and "X'" not in file.text):
+    if kind == "TEXT" or (kind == "STRING" and "X'" not in "".join(filter(None, fields))):
         return fields
 
-    bare_fields = file.bare_columns[place]
-    literals = {bare: _literal(bare) for bare in set(bare_fields) if bare and bare != null}
-    has_text = str in map(type, literals.values()) and (is_new or not has_no_quoting)
+    doubts_points = kind == "INTEGER" or _doubts_points(file, place, kind not in ("BLOB", "STRING"))
+    if not takes_text:
+        plain = kind != "BOOLEAN" and _plain_numbers(fields, doubts_points, is_exact=False)
+        return plain or _numbers(file, fields, column, kind, doubts_points)
+
+    bare_fields = [None if bare == null else bare for bare in file.bare_columns[place]]
+    if bare_fields == fields and (numbers := _plain_numbers(fields, doubts_points, is_exact=True)):
+        return numbers
+    texts = (bare for bare in bare_fields if bare and isinstance(_literal(bare), str))
     if kind == "NUMERIC":  # such as ENUM or CURRENCY: amounts and unquoted text must be numbers
         wrong = {f for f in set(fields) if f and _AMOUNT.fullmatch(f)}
-        wrong |= {bare for bare in literals if literals[bare] == bare and not has_no_quoting}
-        _numbers(file, place, [f if f in wrong else None for f in fields], column, kind)
-    elif has_text or _doubts_points(file, place, "BLOB"):  # beside 007 or Dune, 1984 is text too
-        return fields
-    return [literals.get(bare or "", f) for bare, f in zip(bare_fields, fields, strict=True)]
+        wrong.update(() if has_no_quoting else texts)
+        _numbers(file, [f if f in wrong else None for f in fields], column, kind, doubts_points)
+    elif doubts_points or ((is_new or not has_no_quoting) and any(texts)):
+        return fields  # beside 007 or Dune, 1984 is text too
+    return [_literal(bare) if bare else f for bare, f in zip(bare_fields, fields, strict=True)]
 
 
 def _literal(text: str) -> Value:
     """Return the number or blob that the export writes as `text`, or else `text`, such as 007."""
-    try:
-        number = _number(text, "NUMERIC")
-    except ValueError:
-        return bytes.fromhex(text[2:-1]) if text[0] == "X" and LITERAL.fullmatch(text) else text
-    return number if str(number) == text else text
+    with suppress(ValueError):
+        if text[0] != "X" and str(number := _number(text, "NUMERIC")) == text:
+            return number
+    return bytes.fromhex(text[2:-1]) if re.fullmatch("X'(?:[0-9A-F]{2})*+'", text) else text
 
 
-def _doubts_points(file: CsvFile, place: int, kind: str) -> bool:
+def _doubts_points(file: CsvFile, place: int, is_numeric: bool) -> bool:
     """Return whether a column's only decimals are like 1.234, and the file suggests 1234."""
     points = (field for field in file.columns[place] if field and "." in field and "," not in field)
     first = next(points, "")
@@ -66,23 +70,25 @@ def _doubts_points(file: CsvFile, place: int, kind: str) -> bool:
     has_semicolons = file.separator == ";" and not file.options.separator
     # Beside a number without quotes, "4,50" is text. An untyped column keeps "1.234" as text.
     both_have_quotes = None in file.decimal_commas and first not in file.bare_columns[place]
-    return any(file.decimal_commas) or (kind != "BLOB" and (has_semicolons or both_have_quotes))
+    return any(file.decimal_commas) or (is_numeric and (has_semicolons or both_have_quotes))
 
 
-def _numbers(file: CsvFile, place: int, fields: Fields, column: Column, kind: str) -> list[Value]:
-    characters = "".join(filter(None, fields))
-    doubts_points = "." in characters and (kind == "INTEGER" or _doubts_points(file, place, kind))
+def _plain_numbers(fields: Fields, only_whole: bool, is_exact: bool) -> Sequence[Value]:
+    """Convert a column as one JSON array, or return nothing if its fields need a closer look."""
+    pattern = r"(?:[0-9 -]++|\.0\b)*+" if only_whole else "[0-9 .eE+-]*"
+    array = f"[{', '.join(field or 'null' for field in fields)}]"
+    with suppress(ValueError):
+        if re.fullmatch(pattern, " ".join(filter(None, fields))) and (numbers := json.loads(array)):
+            fits = max(map(abs, filter(None, numbers)), default=0) < 2**63
+            return numbers if fits and (not is_exact or json.dumps(numbers) == array) else []
+    return []
 
-    if kind != "BOOLEAN" and not doubts_points and re.fullmatch("[0-9.eE+-]*", characters):
-        convert = float if "." in characters or kind == "REAL" else int
-        with suppress(ValueError):  # the loop below names the line
-            if kind == "REAL" or max(map(len, filter(None, fields)), default=0) <= 15:  # is exact
-                return [convert(field) if field else None for field in fields]
 
+def _numbers(file: CsvFile, fields: Fields, column: Column, kind: str, doubts: bool) -> list[Value]:
     numbers: dict[str | None, Value] = dict.fromkeys(fields)
     for field in filter(None, numbers):
         try:
-            if doubts_points and _GROUPED.fullmatch(field):
+            if doubts and _GROUPED.fullmatch(field):
                 raise ValueError(f"is ambiguous: the point may separate thousands. {_USE_SQL}")
             numbers[field] = _number(field.strip(), kind) if field.strip() else None
         except ValueError as error:
