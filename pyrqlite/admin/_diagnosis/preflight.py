@@ -27,6 +27,7 @@ class PreflightIssue(NamedTuple):
 
     message: str
     is_missing: bool = False
+    can_stop_nodes: bool = False
 
 
 def find_concerns(path: str, connection: Connection, *, check: bool) -> list[PreflightIssue]:
@@ -50,7 +51,8 @@ def find_concerns(path: str, connection: Connection, *, check: bool) -> list[Pre
         is_needed = check and any(index.is_loose for index in full_text_of(schema).values())
         copy_to = (lambda copy: shutil.copyfile(path, copy.name)) if is_needed else None
         for finding in find_stale_indexes(schema, copy_to):
-            concerns.append(PreflightIssue(f"{finding.problem} {finding.remedy}".removesuffix(".")))
+            message = f"{finding.problem} {finding.remedy}".removesuffix(".")
+            concerns.append(PreflightIssue(message, can_stop_nodes=finding.is_error))
 
         children = sorted(table.name for table in schema.tables.values() if table.foreign_keys)
         if children:

@@ -135,12 +135,13 @@ def write_file(path: Path, script: str) -> str:
     return str(path)
 
 
-def test_load_names_a_stale_index_first(
+def test_load_asks_first(
     db: Connection, server: RunningServer, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = write_file(tmp_path / "blog.db", POSTS + EMPTY_INDEX)
     content = Path(path).read_bytes()
-    assert main(["load", server.url, path, "--dry-run"]) == 0
+    with pytest.raises(SystemExit, match="2"):
+        main(["load", server.url, path])
     assert REBUILD in capsys.readouterr().out
     assert query(db, "SELECT name FROM sqlite_schema") == []
 
