@@ -11,11 +11,10 @@ import os
 import re
 import subprocess
 import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from pathlib import Path
+from subprocess import PIPE, STDOUT
 
 import django
 
@@ -52,72 +51,35 @@ select_related_regress serializers sessions_tests string_lookup swappable_models
 update update_only_fields validation xor_lookups
 """
 
-SETTINGS = """
-from tests.support.known_syntax import require_known_syntax
-from tests.support.recorded_queries import record_queries
 
-require_known_syntax()
-record_queries()
-DATABASES = {{
-    alias: {{"ENGINE": "django_rqlite", "NAME": ":memory:", "TEST": {{"NAME": name}}}}
-    for alias, name in {names!r}.items()
-}}
-SECRET_KEY = "for tests"
-PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
-USE_TZ = False
-{more}
-"""
+def run(labels: str, urls: list[str], tests: Path) -> bool:
+    """Run space-separated labels in a new process, so that each flush empties only their tables.
 
-
-@dataclass
-class Outcome:
-    """The result and output of one process, which ran the space-separated `labels`."""
-
-    labels: str
-    passed: bool
-    output: str
-    seconds: float
-
-
-def run(labels: str, urls: list[str], tests: Path) -> Outcome:
-    """Run space-separated labels in a new process, so that each flush empties only their tables."""
-    names = dict(zip(("default", "other"), urls or (":memory:", ":memory:"), strict=True))
-    more = ""
-    if django.VERSION < (6,):  # These versions' tests expect the old default.
-        more = 'DEFAULT_AUTO_FIELD = "django.db.models.AutoField"'
+    Print a summary line, after the full output if a test failed. Return whether all tests passed.
+    """
+    command = [sys.executable, "-W", "ignore", "runtests.py", "--noinput", "--parallel", "1"]
+    command += ["--settings", "tests.conformance.django_settings", *labels.split()]
+    path = os.pathsep.join([str(ROOT), os.environ.get("PYTHONPATH", "")])
+    environment = os.environ | {
+        "PYTHONPATH": path,
+        "SUITE_URLS": " ".join(urls or [":memory:"] * 2),
+    }
     began = time.monotonic()
-    with tempfile.TemporaryDirectory() as folder:
-        text = SETTINGS.format(names=names, more=more)
-        Path(folder, "settings_of_the_suite.py").write_text(text)
-        command = [sys.executable, "-W", "ignore", "runtests.py", "--noinput", "--parallel", "1"]
-        command += ["--settings", "settings_of_the_suite", *labels.split()]
-        path = os.pathsep.join([folder, str(ROOT), os.environ.get("PYTHONPATH", "")])
-        environment = {**os.environ, "PYTHONPATH": path}
-        done = subprocess.run(
-            command,
-            cwd=tests,
-            env=environment,
-            check=False,
-            text=True,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-        )
-    return Outcome(labels, done.returncode == 0, done.stdout, time.monotonic() - began)
-
-
-def report(outcome: Outcome) -> None:
-    """Print a summary line, preceded by the full output if a test failed."""
-    if not outcome.passed:
-        print(outcome.output)
-    ran = re.findall(r"^(?:Ran|OK|FAILED).*", outcome.output, re.MULTILINE)
-    print(f"{outcome.labels}: {', '.join(ran)} ({outcome.seconds:.1f} s in all)", flush=True)
-
-
-def main(arguments: list[str] | None = None) -> int:
-    """Run the labels selected on the command line and return the exit status."""
-    parser = argparse.ArgumentParser(
-        prog="python -m tests.conformance.django_suite", description=__doc__
+    done = subprocess.run(
+        command, cwd=tests, env=environment, text=True, stdout=PIPE, stderr=STDOUT
     )
+
+    ran = ", ".join(re.findall(r"^(?:Ran|OK|FAILED).*", done.stdout, re.MULTILINE))
+    details = done.stdout if done.returncode else ""
+    print(
+        f"{details}{labels}: {ran} ({time.monotonic() - began:.1f} s in all)\n", end="", flush=True
+    )
+    return done.returncode == 0
+
+
+def main() -> int:
+    """Run the labels selected on the command line and return the exit status."""
+    parser = argparse.ArgumentParser(prog=f"python -m {__spec__.name}", description=__doc__)
     parser.add_argument("labels", nargs="*", metavar="LABEL")
     parser.add_argument("--quick", action="store_true", help="the labels of `make test-more`")
     parser.add_argument("--slow", action="store_true", help="the labels of `make test-slow`")
@@ -127,7 +89,7 @@ def main(arguments: list[str] | None = None) -> int:
     )
     parser.add_argument("--parallel", type=int, default=1, help="processes (embedded server only)")
     parser.add_argument("--tests", type=Path, help="the tests/ of an unpacked Django")
-    given = parser.parse_args(arguments)
+    given = parser.parse_args()
     if len(given.url) not in (0, 2):
         parser.error("the suite needs two databases: give --url twice")
 
@@ -143,12 +105,9 @@ def main(arguments: list[str] | None = None) -> int:
         groups = MINIMUM.split()
 
     tests = given.tests or unpacked_source("django", django.get_version()) / "tests"
-    failed = []
     with ThreadPoolExecutor(1 if given.url else given.parallel) as pool:
-        for outcome in pool.map(lambda labels: run(labels, given.url, tests), groups):
-            report(outcome)
-            if not outcome.passed:
-                failed.append(outcome.labels)
+        passed = pool.map(lambda labels: run(labels, given.url, tests), groups)
+        failed = [labels for labels, is_ok in zip(groups, passed, strict=True) if not is_ok]
 
     count = sum(len(labels.split()) for labels in groups)
     print(f"failed: {' '.join(failed)}" if failed else f"all {count} labels passed")

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests import ROOT
-from tests.cluster.failover.endurance import network
+from tests.cluster.failover import machines
 from tests.support.haproxy import needs_haproxy
 
 
@@ -18,7 +18,7 @@ from tests.support.haproxy import needs_haproxy
 def test_one_round_of_all_faults(tmp_path: Path) -> None:
     pytest.importorskip("gunicorn")
     pytest.importorskip("psutil")
-    if reason := network.find_obstacle():
+    if reason := machines.find_obstacle():
         pytest.skip(reason)
     options = ["--rounds=1", "--fault-seconds=5", f"--logs={tmp_path}"]
     subprocess.run(

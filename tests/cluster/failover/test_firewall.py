@@ -1,7 +1,6 @@
 """Group commits are serializable and applied exactly once during firewall partitions."""
 
 import json
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -9,35 +8,32 @@ from pathlib import Path
 import pytest
 
 from tests import ROOT
-from tests.cluster.failover.endurance.network import UNSHARE
 from tests.cluster.failover.firewall.judge import anomalies
 from tests.cluster.failover.firewall.workload import Call
+from tests.cluster.failover.machines import UNSHARE, find_obstacle
 
 # Not every kernel lets `ss` kill a socket.
 PROBE = """
 import socket, subprocess
 with socket.create_server(("", 4001)):
-    script = "ip link add hub type bridge && nft add table ip faults && ss -Hlt --kill | grep 4001"
-    subprocess.run(script, shell=True, check=True)
+    subprocess.run("ss -Hlt --kill | grep 4001", shell=True, check=True)
 """
 
 
 def has_firewall() -> bool:
     command = [*UNSHARE, sys.executable, "-Sc", PROBE]
-    if shutil.which("unshare") is None:
-        return False
-    return subprocess.run(command, capture_output=True).returncode == 0
+    return not find_obstacle() and subprocess.run(command, capture_output=True).returncode == 0
 
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.cluster,
-    pytest.mark.skipif(not has_firewall(), reason="needs root, nftables and ss --kill"),
+    pytest.mark.skipif(not has_firewall(), reason="needs root, iptables and ss --kill"),
 ]
 
 
 def find_anomalies(binary: Path, folder: Path, *flags: str) -> list[str]:
-    program = [*UNSHARE, sys.executable, "-m", "tests.cluster.failover.firewall"]
+    program = [sys.executable, "-m", "tests.cluster.failover.firewall"]
     subprocess.run([*program, binary, folder, *flags], cwd=ROOT, check=True)
     calls, tables = json.loads((folder / "history.json").read_text())
     return list(anomalies([Call(**fields) for fields in calls], tables))

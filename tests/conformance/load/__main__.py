@@ -1,24 +1,21 @@
 """Run third-party applications under load, with leader kills and a hang. See tests/README.md."""
 
 import argparse
-import os
 import shutil
-import socket
-import subprocess
 import sys
-import threading
 from collections import Counter
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor, wait
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager
 from pathlib import Path
 from uuid import uuid4
 
 import pyrqlite
-from pyrqlite.local_cluster import find_rqlited
 from tests import ROOT
 from tests.conformance.load.sites.hanging import HANG_SECONDS, MARKER_FILE
 from tests.conformance.load.users import Customer, Member, User, Write
+from tests.support.background import Process
+from tests.support.own_servers import require_rqlited
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
@@ -33,61 +30,39 @@ MAX_WAIT_SECONDS = 20  # for any other request while a view hangs
 PAUSE_SECONDS = 15  # between a user's visits while a view hangs
 
 
-def start_python(arguments: list[str], url: str, folder: Path) -> subprocess.Popen[bytes]:
-    """Start an application process that uses the database at `url`."""
-    environment = {
-        **os.environ,
-        "DATABASE_URL": url,
-        "PYTHONPATH": str(ROOT),
-        "XDG_RUNTIME_DIR": str(folder),  # for gunicorn's control socket
-    }
-    with (folder / "application.log").open("ab") as log:
-        return subprocess.Popen(
-            [sys.executable, *arguments], env=environment, cwd=folder, stdout=log, stderr=log
-        )
-
-
-def is_listening(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
+def start_module(command: str, url: str, folder: Path) -> Process:
+    """Run `python -m COMMAND` with the database at `url`."""
+    arguments = [sys.executable, "-m", *command.split()]
+    log = folder / "application.log"
+    return Process(arguments, log, folder, DATABASE_URL=url, PYTHONPATH=str(ROOT))
 
 
 @contextmanager
-def running_site(site: str, url: str, folder: Path) -> Iterator[str]:
-    """Serve the site with gunicorn, and yield its address."""
+def users_of_site(user_class: type[User], url: str, folder: Path) -> Iterator[list[User]]:
+    """Serve an application with gunicorn, and yield its users."""
     port = free_port()
-    address = f"127.0.0.1:{port}"
-    arguments = ["-m", "gunicorn", "--preload", "--workers=4", f"--bind={address}"]
-    # By default, gunicorn would kill the worker that hangs.
-    arguments.append(f"--timeout={2 * HANG_SECONDS}")
-    with start_python([*arguments, site], url, folder) as server:
-        try:
-            wait_until(lambda: is_listening(port), what="gunicorn listens", seconds=120)
-            yield address
-        finally:
-            server.terminate()
+    options = f"--preload --workers=4 --bind=127.0.0.1:{port} --no-control-socket"
+    timeout = f"--timeout={2 * HANG_SECONDS}"  # by default, gunicorn would kill a worker that hangs
+    with start_module(f"gunicorn {user_class.site} {options} {timeout}", url, folder) as server:
+        server.wait_for_port(port)
+        yield [user_class(username, f"127.0.0.1:{port}") for username in USERNAMES]
+        server.terminate()
+        server.wait()
 
 
 def run_with_leader_kill(users: list[User], visits: int, cluster: RqlitedCluster) -> Counter[Write]:
     """Run the users in parallel, kill the leader, and return the accepted writes."""
     accepted: list[Write] = []
-    writing = threading.Event()
 
     def browse(user: User) -> None:
         user.log_in()
         for _ in range(visits):
-            for write in user.visit(uuid4().hex):
-                accepted.append(write)
-                writing.set()
+            accepted.extend(user.visit(uuid4().hex))
 
     with ThreadPoolExecutor(len(users)) as pool:
         futures = [pool.submit(browse, user) for user in users]
         # The users advance together, so the others are writing when the first write is accepted.
-        wait_until(
-            lambda: writing.is_set() or all(future.done() for future in futures),
-            what="a write is accepted",
-            seconds=300,
-        )
+        wait_until(lambda: accepted or all(map(Future.done, futures)), what="a write", seconds=300)
         cluster.leader().kill()
         for future in futures:
             future.result()
@@ -113,28 +88,9 @@ def run_with_hang(users: list[User], label: str, folder: Path) -> Counter[Write]
         wait_until((folder / MARKER_FILE).exists, what="the view hangs", seconds=60)
         accepted = Counter(write for writes in pool.map(browse, users) for write in writes)
         hung_request.result()
-    slowest = max(response_times(users))
+    slowest = max(seconds for user in users for seconds in user.response_times)
     assert slowest <= MAX_WAIT_SECONDS, f"a user waited for {slowest:.1f} s"
     return accepted
-
-
-def response_times(users: list[User]) -> list[float]:
-    return [seconds for user in users for seconds in user.response_times]
-
-
-def open_database(cluster: RqlitedCluster) -> closing[pyrqlite.Connection]:
-    return closing(pyrqlite.connect(cluster.leader().url, autocommit=True, level="strong"))
-
-
-def check_writes(user_class: type[User], accepted: Counter[Write], cluster: RqlitedCluster) -> None:
-    with open_database(cluster) as database:
-        stored = Counter(user_class.stored_writes(database))
-    assert stored == accepted, f"lost: {accepted - stored}, unexpected: {stored - accepted}"
-
-
-def report(scenario: str, users: list[User]) -> None:
-    times = response_times(users)
-    print(f"  {scenario}: passed, {len(times)} requests, slowest {max(times):.1f} s", flush=True)
 
 
 def run_application(name: str, visits: int, cluster: RqlitedCluster, folder: Path) -> None:
@@ -144,29 +100,31 @@ def run_application(name: str, visits: int, cluster: RqlitedCluster, folder: Pat
     url = user_class.database_url.format(
         hosts=",".join(hosts), first_host=hosts[0], other_hosts=",".join(hosts[1:])
     )
-    status = start_python(["-m", user_class.site, *USERNAMES], url, folder).wait()
-    assert status == 0, "the installation failed"
-    accepted: Counter[Write] = Counter()
-    separator = "&" if "?" in url else "?"
-    for mode, query in {"no replica": "", "replica": f"{separator}replica=replica.db"}.items():
-        cluster.revive()
-        with running_site(user_class.site, url + query, folder) as address:
-            users = [user_class(username, address) for username in USERNAMES]
-            accepted += run_with_leader_kill(users, visits, cluster)
-        check_writes(user_class, accepted, cluster)
-        assert (folder / "replica.db").exists() == bool(query), "the replica option had no effect"
-        report(mode, users)
+    start_module(" ".join([user_class.site, *USERNAMES]), url, folder).finish(seconds=1800)
 
-    cluster.revive()
+    replica_url = f"{url}{'&' if '?' in url else '?'}replica=replica.db"
     label = uuid4().hex
-    with running_site(user_class.site, url, folder) as address:
-        users = [user_class(username, address) for username in USERNAMES]
-        accepted += run_with_hang(users, label, folder)
-    check_writes(user_class, accepted, cluster)
-    with open_database(cluster) as database:
-        [(stored_label,)] = database.execute(user_class.hang_label_query)
-    assert stored_label == label, "the hung request did not commit"
-    report("hanging view", users)
+    accepted: Counter[Write] = Counter()
+    for scenario in ("no replica", "replica", "hanging view"):
+        cluster.revive()
+        has_replica = scenario == "replica"
+        with users_of_site(user_class, replica_url if has_replica else url, folder) as users:
+            if scenario == "hanging view":
+                accepted += run_with_hang(users, label, folder)
+            else:
+                accepted += run_with_leader_kill(users, visits, cluster)
+                assert (folder / "replica.db").exists() == has_replica, "`replica` had no effect"
+
+        with closing(pyrqlite.connect(cluster.leader().url, autocommit=True, level="strong")) as db:
+            stored = Counter(user_class.stored_writes(db))
+            [(stored_label,)] = db.execute(user_class.hang_label_query)
+        assert stored == accepted, f"lost: {accepted - stored}, unexpected: {stored - accepted}"
+        assert scenario != "hanging view" or stored_label == label, "the hung request is not stored"
+
+        times = [seconds for user in users for seconds in user.response_times]
+        print(
+            f"  {scenario}: passed, {len(times)} requests, slowest {max(times):.1f} s", flush=True
+        )
 
 
 def main() -> None:
@@ -175,15 +133,12 @@ def main() -> None:
     parser.add_argument("--visits", type=int, default=2, help="visits per user (default: 2)")
     parser.add_argument("--no-fk", action="store_true", help="start rqlited without -fk")
     args = parser.parse_args()
-    rqlited = find_rqlited()
-    if rqlited is None:
-        parser.error("rqlited was not found: put it on PATH, or set RQLITED_PATH")
     options = NodeOptions(foreign_keys=not args.no_fk, raft_timeout="1s")
     for name in [args.only] if args.only else APPLICATIONS:
         folder = ROOT / ".cache/load" / name
         shutil.rmtree(folder, ignore_errors=True)
         print(f"{name} (logs in {folder})", flush=True)
-        with running_cluster(rqlited, folder, options=options) as cluster:
+        with running_cluster(require_rqlited(), folder, options=options) as cluster:
             run_application(name, args.visits, cluster, folder)
 
 

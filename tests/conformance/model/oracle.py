@@ -28,27 +28,27 @@ def contents(query: Callable[[str], Iterable[Any]]) -> Contents:
     return found
 
 
+def _opened(state: bytes) -> closing[apsw.Connection]:
+    db = apsw.Connection(":memory:")
+    db.deserialize("main", state)
+    return closing(db)
+
+
 def contents_of(state: bytes) -> Contents:
-    with closing(apsw.Connection(":memory:")) as db:
-        db.deserialize("main", state)
+    with _opened(state) as db:
         return contents(db.execute)
 
 
 def altered_tables(before: bytes, after: bytes) -> set[str]:
     """Return the tables and views whose definitions, indexes or triggers differ in two states."""
-    return {table for table, _ in _definitions(before) ^ _definitions(after)}
-
-
-def _definitions(state: bytes) -> set[Any]:
-    with closing(apsw.Connection(":memory:")) as db:
-        db.deserialize("main", state)
-        return set(db.execute("SELECT tbl_name, sql FROM sqlite_master"))
+    query = "SELECT tbl_name, sql FROM sqlite_master"
+    with _opened(before) as old, _opened(after) as new:
+        return {table for table, _ in set(old.execute(query)) ^ set(new.execute(query))}
 
 
 def keys_in(state: bytes, table: str) -> list[int]:
-    with closing(apsw.Connection(":memory:")) as db:
-        db.deserialize("main", state)
-        return [key for (key,) in list[Any](db.execute(f"SELECT id FROM {table}"))]
+    with _opened(state) as db:
+        return [key for (key,) in db.execute(f"SELECT id FROM {table}")]
 
 
 def first_state(setup: Iterable[str]) -> bytes:
@@ -90,10 +90,8 @@ class Oracle:
         if self.db.in_transaction:
             self.db.execute("ROLLBACK")
         for name, file in ("main", state), ("temp", self._temporary):
-            with closing(apsw.Connection(":memory:")) as source:
-                source.deserialize("main", file)
-                with self.db.backup(name, source, "main") as backup:
-                    backup.step()
+            with _opened(file) as source, self.db.backup(name, source, "main") as backup:
+                backup.step()
         self._set_functions(*functions)
 
     def _set_functions(self, rowid: int, changes: int) -> None:

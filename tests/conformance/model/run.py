@@ -1,7 +1,6 @@
 """Run one program through the driver, and have the model judge each step."""
 
 import io
-import json
 import warnings
 from collections import Counter
 from collections.abc import Sequence
@@ -22,7 +21,7 @@ from tests.conformance.model.program import Difference, Outcome, Program
 from tests.support.batch_limits import large_batches_above
 from tests.support.fake_clock import installed_clock
 from tests.support.generators.steps import Step
-from tests.support.plain_http import send_once
+from tests.support.plain_http import post, send_once
 from tests.support.rqlited import wait_until
 from tests.support.simulated_processes import as_process
 
@@ -82,8 +81,13 @@ class Run:
         self.operator = stack.enter_context(closing(pyrqlite.connect(urls[0], autocommit=True)))
         self.shell = Oracle("autocommit", program.fk)
         self.models = [Model(mode, program.fk, self.states, counts) for mode in program.modes]
+        self.rival_model = Model("autocommit", program.fk, self.states, counts)
         # The garbage collector cannot see reference cycles through SQLite user functions.
-        for oracle in (self.shell, *(model.oracle for model in self.models)):
+        for oracle in (
+            self.shell,
+            self.rival_model.oracle,
+            *(model.oracle for model in self.models),
+        ):
             stack.callback(oracle.db.close)
         self.file = Replica(urls[0], stack) if program.replica else None
         # The state after the last client write. An older replica must not serve reads.
@@ -99,8 +103,6 @@ class Run:
         plain = Program((), (), ())
         rival = Client(urls[-1], "autocommit", plain, None, lock_timeout=0, **as_process(1))
         self.rival = stack.enter_context(closing(rival))
-        self.rival_model = Model("autocommit", program.fk, self.states, counts)
-        stack.callback(self.rival_model.oracle.db.close)
 
         calls = {step.call for step in program.steps}
         if ("shell" in calls and program.tracks) or program.replica:
@@ -164,17 +166,14 @@ class Run:
                 # Any trigger changes the order in which SQLite visits rows, so the model needs some too.
                 events = ["AFTER INSERT", "AFTER UPDATE", "AFTER DELETE"]
                 # This one makes a STRICT table check types before it skips a duplicate row.
-                if self._captures_before_insert(name):
+                found = post(self.urls[0], "/db/query", [[CAPTURES_BEFORE_INSERT, name]])
+                if "values" in found["results"][0]:
                     events.append("BEFORE INSERT")
                 setup += tuple(
                     f"CREATE TRIGGER _pyrqlite_{number}_{name} {event} ON {name} BEGIN SELECT 1; END"
                     for number, event in enumerate(events)
                 )
         self.states[0] = first_state(setup)
-
-    def _captures_before_insert(self, table: str) -> bool:
-        body = json.dumps([[CAPTURES_BEFORE_INSERT, table]]).encode()
-        return "values" in send_once(self.urls[0], "POST", "/db/query", body).json["results"][0]
 
     def _load(self, file: bytes) -> None:
         response = send_once(self.urls[0], "POST", "/db/load", file)
@@ -200,8 +199,7 @@ class Run:
         self.states.append(self.states[state])
 
     def _write_without_driver(self, step: Step) -> None:
-        response = send_once(self.urls[0], "POST", "/db/execute", json.dumps([step.sql]).encode())
-        error = response.json["results"][0].get("error", "")
+        error = post(self.urls[0], "/db/execute", [step.sql])["results"][0].get("error", "")
         self.shell.load(self.states[-1], (0, 0))
         truth = self.shell.run(step)
         if bool(error) != bool(truth.error):

@@ -4,21 +4,16 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from textwrap import indent
 from unittest import mock
 
 import apsw
 
-from pyrqlite.local_cluster import find_rqlited
-from rqlite_embedded import EmbeddedServer, Options
 from tests.conformance.model.oracle import first_state
 from tests.conformance.model.program import Difference, Program
 from tests.conformance.model.run import check
-from tests.support.rqlited import NodeOptions, running_cluster
+from tests.support.own_servers import own_server
 from tests.support.sqlite_versions import load_apsw
-
-SERVERS = ("embedded", "rqlited", "cluster")
 
 
 class Checker(ExitStack):
@@ -49,7 +44,8 @@ class Checker(ExitStack):
 
     def _difference(self, program: Program, counts: Counter[str]) -> Difference | None:
         if program.fk not in self._urls:
-            self._urls[program.fk] = self._start(program.fk)
+            nodes = self.enter_context(own_server(self.server, fk=program.fk))
+            self._urls[program.fk] = [node.url for node in nodes]
         try:
             check(program, self._urls[program.fk], counts)
         except Difference as difference:
@@ -76,17 +72,6 @@ class Checker(ExitStack):
             _shrink(program.steps, lambda steps: keep(program._replace(steps=steps)))
             _shrink(program.setup, lambda setup: keep(program._replace(setup=setup)))
         return f"{indent(str(difference), '# ')}\n{program.source(self.server)}\n"
-
-    def _start(self, fk: bool) -> list[str]:
-        if self.server == "embedded":
-            return [self.enter_context(EmbeddedServer(None, Options(fk=fk))).url]
-        binary = find_rqlited()
-        assert binary, "install rqlited, or set RQLITED_PATH"
-        directory = Path(self.enter_context(TemporaryDirectory()))
-        size = 3 if self.server == "cluster" else 1
-        return self.enter_context(
-            running_cluster(binary, directory, size, NodeOptions(foreign_keys=fk))
-        ).urls
 
 
 def _shrink[T](items: tuple[T, ...], keep: Callable[[tuple[T, ...]], bool]) -> None:

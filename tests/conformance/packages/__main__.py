@@ -8,34 +8,26 @@ import argparse
 import compileall
 import json
 import os
-import subprocess
 import sys
-from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
+from tests import ROOT
 from tests.conformance.packages.known import KNOWN
 from tests.conformance.packages.suites import SUITES
+from tests.support.background import Process
 from tests.support.sdists import unpacked_source
 
-HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[2]
+WORKER = Path(__file__).with_name("worker.py")
 _TIMEOUT_SECONDS = 1800
 
 
-@dataclass(frozen=True)
-class SuiteResult:
+class SuiteResult(NamedTuple):
     """The result of one suite on one database, as saved by worker.py."""
 
     passed: list[str]
     cpu_seconds: float
     used_rqlite: bool
-
-
-def download(name: str, folder: Path) -> Path:
-    """Return the unpacked source distribution, downloading it on first use."""
-    source = unpacked_source(name, SUITES[name].version, folder)
-    compileall.compile_dir(source, quiet=2)  # Keep compilation out of the first run's CPU time.
-    return source
 
 
 def run(name: str, database: str, source: Path) -> SuiteResult:
@@ -45,24 +37,18 @@ def run(name: str, database: str, source: Path) -> SuiteResult:
     for filename, content in suite.files.items():
         (directory / filename).write_text(content)
     result_file = source.with_name(f"{name}.{database}.json")
-    result_file.unlink(missing_ok=True)
-    worker = [sys.executable, str(HERE / "worker.py"), database, suite.interface, str(result_file)]
-    environment = {
-        **os.environ,
-        **suite.environment,
+    log = result_file.with_suffix(".log")
+    for file in result_file, log:
+        file.unlink(missing_ok=True)
+
+    command = [sys.executable, WORKER, database, suite.interface, result_file]
+    variables = {
         "PYTHONPATH": os.pathsep.join([str(source), str(ROOT)]),
         "PYTHONHASHSEED": "0",  # Some test IDs depend on the order of a set.
+        **suite.environment,
     }
-    with result_file.with_suffix(".log").open("w") as log:
-        subprocess.run(
-            [*worker, *suite.command.split()],
-            cwd=directory,
-            env=environment,
-            stdout=log,
-            stderr=log,
-            timeout=_TIMEOUT_SECONDS,
-            check=False,
-        )
+    with Process([*command, *suite.command.split()], log, directory, **variables) as worker:
+        worker.wait(_TIMEOUT_SECONDS)
     return SuiteResult(**json.loads(result_file.read_text()))
 
 
@@ -87,20 +73,19 @@ def compare(name: str, sqlite: SuiteResult, rqlite: SuiteResult) -> bool:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog=f"python -m {__package__}", description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="PACKAGE", help=", ".join(SUITES))
+    parser.add_argument("names", nargs="*", choices=SUITES, metavar="PACKAGE", help="%(choices)s")
     parser.add_argument(
         "--folder", type=Path, default=ROOT / ".cache" / "packages", help="for downloads and logs"
     )
     arguments = parser.parse_args()
-    if unknown := set(arguments.names) - set(SUITES):
-        parser.error(f"unknown packages: {', '.join(sorted(unknown))}")
     folder = arguments.folder.resolve()
     folder.mkdir(parents=True, exist_ok=True)
     # Otherwise a package without pytest settings would inherit this project's settings.
     (folder / "pytest.ini").touch()
     failed = []
     for name in arguments.names or SUITES:
-        source = download(name, folder)
+        source = unpacked_source(name, SUITES[name].version, folder)
+        compileall.compile_dir(source, quiet=2)  # Keep compilation out of the first run's CPU time.
         if not compare(name, run(name, "sqlite", source), run(name, "rqlite", source)):
             failed.append(name)
     if failed:

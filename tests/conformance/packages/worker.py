@@ -21,12 +21,6 @@ from unittest.mock import patch
 outcomes: dict[str, str] = {}
 
 
-def record(test: str, outcome: str) -> None:
-    """Record an outcome. A failure in any subtest or phase fails the whole test."""
-    if outcomes.get(test) != "failed":
-        outcomes[test] = outcome
-
-
 def redirect_django() -> None:
     """Change the ENGINE of every SQLite database."""
     handler = import_module("django.db.utils").ConnectionHandler
@@ -85,17 +79,14 @@ class PytestRecorder:
         items[:] = items[:: config.option.every]
 
     def pytest_runtest_logreport(self, report: Any) -> None:
-        if report.when == "call" or not report.passed:
-            record(report.nodeid, report.outcome)
+        """A failure in any subtest or phase fails the whole test."""
+        if outcomes.get(report.nodeid) != "failed" and (report.when == "call" or not report.passed):
+            outcomes[report.nodeid] = report.outcome
 
 
-def record_unittest() -> None:
-    """Record the tests that pass. unittest reports success only if all subtests have passed."""
-
-    def add_success(_result: unittest.TestResult, test: unittest.TestCase) -> None:
-        record(test.id(), "passed")
-
-    patch("unittest.TestResult.addSuccess", add_success).start()
+def record_success(_result: unittest.TestResult, test: unittest.TestCase) -> None:
+    """Record a test that passes. unittest reports success only if all subtests have passed."""
+    outcomes[test.id()] = "passed"
 
 
 def main() -> None:
@@ -115,7 +106,7 @@ def main() -> None:
                 options += ["-p", "no:django"]
             import_module("pytest").main([*options, *arguments], [PytestRecorder()])
         else:
-            record_unittest()
+            patch("unittest.TestResult.addSuccess", record_success).start()
             run = runpy.run_path if program.endswith(".py") else runpy.run_module
             run(program, run_name="__main__")
     finally:

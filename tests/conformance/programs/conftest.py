@@ -6,17 +6,19 @@ program twice: on a SQLite file, and on a cluster through `pyrqlite run`.
 """
 
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from rqlite_embedded import EmbeddedServer, Options
+from rqlite_embedded import EmbeddedServer
 from tests.conformance.programs.expected_warnings import unexpected_warnings
 from tests.conformance.programs.running import (
     FOREIGN_KEY_WARNING,
     PAGE,
     Program,
     ScenarioComparison,
+    ScenarioSite,
 )
 from tests.support.pages import reader, steps
 from tests.support.rqlited import NodeOptions, RqlitedCluster
@@ -39,25 +41,21 @@ def program(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Program]
     part = tmp_path / "part.md"
     part.write_text(rest.partition("\n## ")[0])
     with reader(tmp_path) as follower:
-        leader = None
         if request.param == "embedded":
-            server = EmbeddedServer(None, Options())
-            url = follower.stack.enter_context(server).url
+            leader, url = None, follower.stack.enter_context(EmbeddedServer()).url
         else:
-            start = request.getfixturevalue("cluster_factory")
-            cluster = start()
+            cluster = request.getfixturevalue("cluster_factory")()
             leader, url = cluster.leader(), cluster.followers()[0].url
         follower.ports["4001"] = url.rpartition(":")[2]
         for step in steps(part):
             follower.follow(step)
         command, *_ = [step.text.strip() for step in steps(part) if step.language == "bash"]
-        started = Program(tmp_path, url, leader, command.replace("4001", follower.ports["4001"]))
-        follower.stack.callback(started.stop)
-        yield started
+        with closing(ScenarioSite(tmp_path)) as site:
+            yield Program(site, url, leader, command.replace("4001", follower.ports["4001"]))
 
     # A reader who follows the recipe should not be told to change its URL.
-    for process in started.processes:
-        assert FOREIGN_KEY_WARNING not in process.log.read_text(), process.command
+    for process in site.processes:
+        assert FOREIGN_KEY_WARNING not in process.log.read_text(), process.args
 
 
 @pytest.fixture

@@ -4,19 +4,14 @@ import signal
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import Any
-from urllib.parse import urlencode
 
 import pyrqlite
-from tests.conformance.programs.running import TIMEOUT, Process
+from tests.conformance.programs.running import TIMEOUT, Process, hosts
+from tests.support.node_contents import rows
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 
 WORKERS = 8
 BATCH = 40  # jobs for each fault
-
-
-def hosts(cluster: RqlitedCluster) -> str:
-    """Return a comma-separated list of all node addresses."""
-    return ",".join(node.http_address for node in cluster.nodes)
 
 
 def work_through_faults(
@@ -62,18 +57,12 @@ def wait_for_count(cluster: RqlitedCluster, sql: str, least: int) -> None:
         )
 
 
-def rows_of_all_nodes(cluster: RqlitedCluster, sql: str) -> list[Any]:
+def rows_of_all_nodes(cluster: RqlitedCluster, sql: str) -> list[tuple[Any, ...]]:
     """Wait until every table, including the driver's, matches on all nodes, then run `sql`."""
-    tables = _own_rows(cluster.leader(), "SELECT name FROM sqlite_master WHERE type = 'table'")
+    tables = rows(cluster.leader(), "SELECT name FROM sqlite_master WHERE type = 'table'")
 
     def contents(node: RqlitedNode) -> str:
-        return repr([_own_rows(node, f'SELECT * FROM "{name}"') for (name,) in tables])
+        return repr([rows(node, f'SELECT * FROM "{name}"') for (name,) in tables])
 
     wait_until(lambda: len(set(map(contents, cluster.nodes))) == 1, what="the nodes agree")
-    return _own_rows(cluster.leader(), sql)
-
-
-def _own_rows(node: RqlitedNode, sql: str) -> list[Any]:
-    [result] = node.send("GET", f"/db/query?level=none&{urlencode({'q': sql})}").json["results"]
-    assert "error" not in result, result
-    return list(result.get("values", ()))
+    return rows(cluster.leader(), sql)

@@ -3,8 +3,6 @@
 import os
 import re
 import shlex
-import signal
-import subprocess
 import sys
 from collections.abc import Callable
 from contextlib import closing
@@ -12,34 +10,29 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests import ROOT
-from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
+from tests.support import background
+from tests.support.background import TIMEOUT
+from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode
 from tests.support.servers import ClusterFactory
 
 PAGE = ROOT / "examples" / "programs" / "README.md"
 SCENARIOS = Path(__file__).parent / "scenarios"  # scripts and projects for the programs
-TIMEOUT = 300.0  # seconds
 FOREIGN_KEY_WARNING = "Foreign keys are not enforced"
 
 
-class Process:
-    """A subprocess in its own process group, with its output captured in a log file."""
+def hosts(cluster: RqlitedCluster) -> str:
+    """Return a comma-separated list of all node addresses."""
+    return ",".join(node.http_address for node in cluster.nodes)
 
-    def __init__(self, command: str, folder: Path, number: int) -> None:
-        self.command = command
-        self.log = folder / f"process-{number}.log"
+
+class Process(background.Process):
+    """A shell command, which finds the programs of this Python's environment."""
+
+    def __init__(self, command: str, log: Path) -> None:
         path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
-
         # Tests wait for lines of output, and Python's buffer can take many minutes to fill.
-        environment = {**os.environ, "PATH": path, "PYTHONUNBUFFERED": "1"}
-        with self.log.open("wb") as log:
-            self._process = subprocess.Popen(
-                ["bash", "-c", f"exec {command}"],
-                cwd=folder,
-                env=environment,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-            )
+        variables = {"PATH": path, "PYTHONUNBUFFERED": "1"}
+        super().__init__(["bash", "-c", f"exec {command}"], log, log.parent, **variables)
 
     @property
     def output(self) -> str:
@@ -49,84 +42,22 @@ class Process:
         logged = r"(?:WARNING:pyrqlite:)?http://\S+ is not responding\n"
         return re.sub(f"{ours}|{logged}", "", self.log.read_text())
 
-    def wait_for(self, text: str, seconds: float = TIMEOUT) -> None:
-        """Wait until `text` appears in the output."""
-        wait_until(
-            lambda: text in self.output or self._process.poll() is not None,
-            what=f"{self.command} prints {text!r}",
-            seconds=seconds,
-        )
-        assert text in self.output, self.output
-
-    def finish(self, seconds: float = TIMEOUT) -> str:
-        """Wait for the process to exit, assert that it succeeded, and return its output."""
-        assert self._process.wait(seconds) == 0, self.output
-        return self.output
-
-    @property
-    def was_killed(self) -> bool:
-        """Whether the process was terminated by SIGKILL."""
-        return self._process.poll() == -signal.SIGKILL
-
-    def send_signal(self, number: int) -> None:
-        """Send a signal to the process, unless it has already exited."""
-        self._process.send_signal(number)
-
-    def kill(self) -> None:
-        """Kill the whole process group with SIGKILL, simulating a power failure."""
-        if self._process.poll() is None:
-            os.killpg(self._process.pid, signal.SIGKILL)
-            self._process.wait()
-
-
-@dataclass
-class Program:
-    """A program from examples/programs/README.md, set up in `folder` and started by `command`.
-
-    On a cluster, `url` points to a follower that stays up, and `leader` is the leader node. On the
-    embedded server, `url` points to that server, and `leader` is None.
-    """
-
-    folder: Path
-    url: str
-    leader: RqlitedNode | None
-    command: str
-    processes: list[Process] = field(default_factory=list)
-
-    def start(self, arguments: str = "", *, command: str = "") -> Process:
-        """Start `command` (by default, the documented command) with `arguments`."""
-        text = f"{command or self.command} {arguments}"
-        self.processes.append(Process(text, self.folder, len(self.processes)))
-        return self.processes[-1]
-
-    def lose(self, process: Process) -> None:
-        """Kill `process` and, on a cluster, the leader."""
-        process.kill()
-        if self.leader is not None:
-            self.leader.kill()
-
-    def stop(self) -> None:
-        """Kill all processes."""
-        for process in self.processes:
-            process.kill()
-
 
 @dataclass
 class ScenarioSite:
-    """A scenario's working directory. If `cluster` is set, `file` is redirected to the cluster."""
+    """A program's working directory. If `cluster` is set, `file` is redirected to the cluster."""
 
     folder: Path
-    file: str
+    file: str = ""
     cluster: RqlitedCluster | None = None
     processes: list[Process] = field(default_factory=list)
 
-    def start(self, command: str) -> Process:
+    def start(self, command: str, *, redirect: bool = True) -> Process:
         """Start a shell command. To set environment variables, prefix the command with `env`."""
-        if self.cluster is not None:
-            nodes = ",".join(node.http_address for node in self.cluster.nodes)
-            database = shlex.quote(f"{self.file}=http://{nodes}")
+        if redirect and self.cluster is not None:
+            database = shlex.quote(f"{self.file}=http://{hosts(self.cluster)}")
             command = f"python -m pyrqlite run --database {database} -- {command}"
-        self.processes.append(Process(command, self.folder, len(self.processes)))
+        self.processes.append(Process(command, self.folder / f"process-{len(self.processes)}.log"))
         return self.processes[-1]
 
     def run(self, command: str, seconds: float = TIMEOUT) -> str:
@@ -150,6 +81,30 @@ class ScenarioSite:
         """Kill all processes."""
         for process in self.processes:
             process.kill()
+
+
+@dataclass
+class Program:
+    """A program from examples/programs/README.md, set up in `site` and started by `command`.
+
+    On a cluster, `url` points to a follower that stays up, and `leader` is the leader node. On the
+    embedded server, `url` points to that server, and `leader` is None.
+    """
+
+    site: ScenarioSite
+    url: str
+    leader: RqlitedNode | None
+    command: str
+
+    def start(self, arguments: str = "", *, command: str = "") -> Process:
+        """Start `command` (by default, the documented command) with `arguments`."""
+        return self.site.start(f"{command or self.command} {arguments}")
+
+    def lose(self, process: Process) -> None:
+        """Kill `process` and, on a cluster, the leader."""
+        process.kill()
+        if self.leader is not None:
+            self.leader.kill()
 
 
 @dataclass

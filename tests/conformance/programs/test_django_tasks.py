@@ -9,12 +9,11 @@ import pytest
 import pyrqlite
 from tests.conformance.programs.faults import (
     WORKERS,
-    hosts,
     rows_of_all_nodes,
     wait_for_count,
     work_through_faults,
 )
-from tests.conformance.programs.running import TIMEOUT, Program, ScenarioSite
+from tests.conformance.programs.running import TIMEOUT, Program, ScenarioSite, hosts
 from tests.support.rqlited import RqlitedCluster, wait_until
 
 pytest.importorskip("django.tasks", reason="Django has tasks since version 6")
@@ -76,7 +75,7 @@ def test_each_task_is_claimed_once(three_nodes: RqlitedCluster, tmp_path: Path) 
     manage = "env DJANGO_SETTINGS_MODULE=settings python -m django"
     add = f"{manage} shell --command 'import jobs; [*map(jobs.report.enqueue, %r)]'"
     count = f"SELECT count(*) FROM {TABLE} WHERE status"
-    with closing(ScenarioSite(tmp_path, "")) as site:
+    with closing(ScenarioSite(tmp_path)) as site:
         site.run(f"{manage} migrate")
         workers = [site.start(f"{manage} db_worker --no-reload") for _ in range(WORKERS)]
         for worker in workers:

@@ -1,14 +1,13 @@
 """Users post, edit and delete comments on an Isso server."""
 
 import json
-import socket
 import urllib.request
 from typing import Any
 
 import pytest
 
 from tests.conformance.programs.running import TIMEOUT, ScenarioComparison, ScenarioSite
-from tests.support.rqlited import free_port, wait_until
+from tests.support.rqlited import free_port
 
 pytest.importorskip("isso")
 pytestmark = pytest.mark.cluster
@@ -43,8 +42,7 @@ def test_comments(compare: ScenarioComparison, foreign_keys: bool) -> None:
 
         port = free_port()
         (site.folder / "isso.cfg").write_text(CONFIG.format(port=port))
-        site.start("isso -c isso.cfg run")
-        wait_until(lambda: is_listening(port), what="Isso listens", seconds=TIMEOUT)
+        site.start("isso -c isso.cfg run").wait_for_port(port)
         outputs = [write(n) for n in range(5)]
         site.kill_leader()
         return [
@@ -59,8 +57,3 @@ def test_comments(compare: ScenarioComparison, foreign_keys: bool) -> None:
         ]
 
     assert compare(scenario, "comments.db", foreign_keys=foreign_keys)[-1] == [8, 0]
-
-
-def is_listening(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0

@@ -27,7 +27,7 @@ def test_asyncio(program: Program) -> None:
     from langgraph.checkpoint.sqlite.aio import AsyncSqliteSaver
     from langgraph.graph import StateGraph
 
-    file = str(program.folder / "agent.db")
+    file = str(program.site.folder / "agent.db")
 
     async def count() -> list[Any]:
         async with AsyncSqliteSaver.from_conn_string(file) as saver:

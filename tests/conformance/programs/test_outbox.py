@@ -1,13 +1,14 @@
 """Eight processes relay outbox messages with SKIP LOCKED on a three-node cluster."""
 
+import signal
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from tests.conformance.programs.faults import WORKERS, hosts, rows_of_all_nodes, work_through_faults
-from tests.conformance.programs.running import SCENARIOS, Process, ScenarioSite
+from tests.conformance.programs.faults import WORKERS, rows_of_all_nodes, work_through_faults
+from tests.conformance.programs.running import SCENARIOS, Process, ScenarioSite, hosts
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.cluster]
@@ -19,7 +20,7 @@ DELIVERED = "SELECT number FROM delivery JOIN message ON message.id = message_id
 def start(three_nodes: RqlitedCluster, tmp_path: Path) -> Iterator[Start]:
     """Create the outbox tables, and return a function that starts an outbox command."""
     program = f"python {SCENARIOS / 'outbox.py'} 'rqlite://[{hosts(three_nodes)}]/'"
-    with closing(ScenarioSite(tmp_path, "")) as site:
+    with closing(ScenarioSite(tmp_path)) as site:
         site.run(f"{program} create")
         yield lambda command: site.start(f"{program} {command}")
 
@@ -29,7 +30,7 @@ def test_all_workers_hold_a_job_at_once(three_nodes: RqlitedCluster, start: Star
     start(f"add 0 {WORKERS}").finish()
     for worker in [start(f"meet {WORKERS}") for _ in range(WORKERS)]:
         worker.finish()
-    assert rows_of_all_nodes(three_nodes, DELIVERED) == [[number] for number in range(WORKERS)]
+    assert rows_of_all_nodes(three_nodes, DELIVERED) == [(number,) for number in range(WORKERS)]
 
 
 def test_each_job_is_committed_once(
@@ -49,9 +50,9 @@ def test_each_job_is_committed_once(
     )
     (tmp_path / "stop").touch()
     for worker in workers:
-        if not worker.was_killed:
+        if worker.poll() != -signal.SIGKILL:
             worker.finish()
-    assert rows_of_all_nodes(three_nodes, DELIVERED) == [[job] for job in jobs]
+    assert rows_of_all_nodes(three_nodes, DELIVERED) == [(job,) for job in jobs]
     output = "".join(worker.output for worker in workers)
     assert "Warning" not in output
     assert all(output.count(f"sending {trapped}\n") > 1 for trapped in (50, 140))

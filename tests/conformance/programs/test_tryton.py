@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from tests.conformance.programs.running import SCENARIOS, Process, ScenarioComparison, ScenarioSite
+from tests.conformance.programs.running import SCENARIOS, ScenarioComparison, ScenarioSite
 from tests.support.rqlited import free_port
 
 pytest.importorskip("trytond")
@@ -33,8 +33,7 @@ def test_installation_and_users(compare: ScenarioComparison) -> None:
 
         server = site.start("trytond -v -c trytond.conf -d shop")
         server.wait_for("Running on")
-        users = Process(f"python {USERS} {port}", site.folder, len(site.processes))
-        site.processes.append(users)
+        users = site.start(f"python {USERS} {port}", redirect=False)
         users.wait_for("halfway")
         site.kill_leader()
 

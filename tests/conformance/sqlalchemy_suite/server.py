@@ -8,12 +8,9 @@ Two environment variables configure it:
 
 import contextlib
 import os
-import tempfile
 from collections.abc import Iterator
-from pathlib import Path
 
-from pyrqlite.local_cluster import find_rqlited
-from tests.support.rqlited import running_node
+from tests.support.own_servers import own_server
 from tests.support.servers import dialect_url
 
 
@@ -24,24 +21,7 @@ def running_server() -> Iterator[str]:
     driver = os.environ.get("RQLITE_SUITE_DRIVER", "pyrqlite")
     if "://" in kind:
         yield kind
-    elif kind == "embedded":
-        from rqlite_embedded import EmbeddedServer
-
-        with EmbeddedServer(None) as server:
-            yield dialect_url(server.url, driver)
-    elif kind == "rqlited":
-        binary = find_rqlited()
-        if binary is None:
-            raise FileNotFoundError("rqlited not found: install it or set RQLITED_PATH")
-        with (
-            tempfile.TemporaryDirectory(prefix="suite-", dir=_fast_directory()) as directory,
-            running_node(binary, Path(directory)) as node,
-        ):
-            yield dialect_url(node.url, driver)
     else:
-        raise ValueError(f"RQLITE_SUITE_SERVER={kind} is none of embedded, rqlited, a URL")
-
-
-def _fast_directory() -> str | None:
-    memory = "/dev/shm"
-    return memory if os.access(memory, os.W_OK) else None
+        memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None  # faster than a disk
+        with own_server(kind, parent=memory) as [node]:
+            yield dialect_url(node.url, driver)

@@ -9,14 +9,12 @@ import os
 import subprocess
 import sys
 from importlib.metadata import version
-from pathlib import Path
 
+from tests import ROOT
 from tests.conformance.sqlalchemy_suite import known
 from tests.conformance.sqlalchemy_suite.server import running_server
 from tests.support.sdists import unpacked_source
 
-HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[2]
 TEST_CFG = """\
 [sqla_testing]
 requirement_cls = tests.conformance.sqlalchemy_suite.tree_requirements:Requirements
@@ -41,12 +39,12 @@ def main() -> int:
         plugin = ("-p", "tests.conformance.sqlalchemy_suite.plugin", "-p", "no:warnings")
         command = (sys.executable, "-s", *PYTEST, *plugin, *SQLALCHEMY_TESTS, *arguments)
         environment = {**os.environ, "PYTHONPATH": str(ROOT)}
-        return subprocess.run(command, cwd=directory, env=environment, check=False).returncode
+        return subprocess.call(command, cwd=directory, env=environment)
     # Alembic's `tests` package hides ours, so the plugin cannot start the server.
     with running_server() as url:
         selection = ("-k", f"not ({' or '.join(known.ALEMBIC)})")
         command = (sys.executable, *PYTEST, "--dburi", url, *selection, *(arguments or ["tests"]))
-        return subprocess.run(command, cwd=directory, check=False).returncode
+        return subprocess.call(command, cwd=directory)
 
 
 if __name__ == "__main__":

@@ -12,12 +12,12 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import ModuleType
 
-from pyrqlite.local_cluster import find_rqlited
 from tests.conformance.sqlite_replay.record import Event, find_files, fixed_half, other_half, record
 from tests.conformance.sqlite_replay.replay import MODES, Replay
 from tests.conformance.sqlite_replay.report import check
 from tests.support.isolation import isolate_global_state
-from tests.support.rqlited import NodeOptions, RqlitedNode, running_node
+from tests.support.own_servers import own_server
+from tests.support.rqlited import RqlitedNode
 from tests.support.sqlite_versions import load_apsw
 
 _FILES_PER_NODE = 40  # each loaded database stays in the node's Raft log
@@ -35,13 +35,10 @@ def _arguments() -> argparse.Namespace:
     return parser.parse_intermixed_args()
 
 
-def _nodes(binary: Path) -> Generator[RqlitedNode]:
+def _nodes() -> Generator[RqlitedNode]:
     """Yield a node for each test file."""
     while True:
-        with (
-            TemporaryDirectory() as folder,
-            running_node(binary, Path(folder), NodeOptions(foreign_keys=True)) as node,
-        ):
+        with own_server("rqlited", fk=True) as [node]:
             yield from [node] * _FILES_PER_NODE
 
 
@@ -58,9 +55,9 @@ def _events(path: Path, cache: Path, apsw: ModuleType) -> list[Event]:
 
 
 def main() -> int:
-    args, binary = _arguments(), find_rqlited()
-    if binary is None or shutil.which("tclsh") is None:
-        sys.exit("This suite needs rqlited and tclsh on PATH.")
+    args = _arguments()
+    if shutil.which("tclsh") is None:
+        sys.exit("This suite needs tclsh on PATH.")
     paths = {path.stem: path for path in find_files(args.source)}
     if not paths or args.files - paths.keys():
         sys.exit(f"No such test files in {args.source}.")
@@ -69,7 +66,7 @@ def main() -> int:
     cache = Path(".cache/sqlite-replay", (args.source / "VERSION").read_text().strip())
     known = tomllib.loads(Path(__file__).with_name("known.toml").read_text()).get("difference", [])
     half = other_half if args.other_half else fixed_half
-    with closing(_nodes(binary)) as nodes:
+    with closing(_nodes()) as nodes:
         for mode in args.mode or MODES:
             results = {}
             for name in args.files or paths:

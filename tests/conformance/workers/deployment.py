@@ -3,19 +3,17 @@
 import json
 import os
 import signal
-import socket
-import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from tests import ROOT
 from tests.conformance.workers.journal import Journal
+from tests.support.background import Process
 from tests.support.plain_http import PlainResponse, post, send_once
 from tests.support.rqlited import free_port, wait_until
 
@@ -27,8 +25,7 @@ SCHEMA = [
 ]
 
 
-@dataclass(frozen=True)
-class Worker:
+class Worker(NamedTuple):
     """A kind of worker.
 
     Args:
@@ -63,17 +60,16 @@ class Result(NamedTuple):
     on_commit_calls: int
 
 
-class Deployment:
-    """Servers that run the shop on one database. Each starts when it gets its first job.
+class Deployment(ExitStack):
+    """Servers that run the shop on one database. Each starts with its first job, and ends on exit.
 
     Args:
-        node_url: A node, from which the test reads the stored rows without the driver.
+        node_url: A node, on which the test creates and reads the tables without the driver.
         environment: Environment variables for `shop.py`.
     """
 
-    def __init__(
-        self, worker: Worker, folder: Path, node_url: str, environment: dict[str, str]
-    ) -> None:
+    def __init__(self, worker: Worker, folder: Path, node_url: str, **environment: str) -> None:
+        super().__init__()
         self.worker = worker
         self.journal = Journal(folder)
         self._folder = folder
@@ -82,12 +78,12 @@ class Deployment:
         self._ports: dict[int, int] = {}
         self._jobs: list[str] = []
         self._responses: list[Future[PlainResponse]] = []
-        self._cleanup = ExitStack()
-        self._clients = self._cleanup.enter_context(ThreadPoolExecutor(16))
-        (folder / "log").touch()
 
-    def close(self) -> None:
-        self._cleanup.close()
+        for sql in SCHEMA:
+            self._query(sql, "/db/execute")
+        (folder / "log").touch()
+        self.callback(lambda: print(self.log))  # pytest shows this if the test has failed
+        self._clients = self.enter_context(ThreadPoolExecutor(16))
 
     @property
     def log(self) -> str:
@@ -190,10 +186,10 @@ class Deployment:
         [[rows]] = self._query(f"SELECT count(*) FROM shop_sale WHERE job = '{job}'")
         return Result(outcome, rows, len(self.journal.read(job, "on_commit")))
 
-    def _query(self, sql: str) -> Any:
-        [result] = post(self._node_url, "/db/query", [sql])["results"]
+    def _query(self, sql: str, path: str = "/db/query") -> Any:
+        [result] = post(self._node_url, path, [sql])["results"]
         assert "error" not in result, result
-        return result["values"]
+        return result.get("values")
 
     def _start_server(self, server: int) -> None:
         port = free_port()
@@ -201,46 +197,15 @@ class Deployment:
         folder = self._folder / f"server-{server}"
         folder.mkdir()
 
-        environment = {
-            **os.environ,
+        process = Process(
+            [sys.executable, "-m", *self.worker.command.format(port=port).split()],
+            self._folder / "log",
+            folder,
+            JOURNAL=str(self.journal.folder),
+            PYTHONPATH=str(ROOT),
+            TIME_LIMIT=self.worker.time_limit,
             **self._environment,
-            "JOURNAL": str(self.journal.folder),
-            "PYTHONPATH": str(ROOT),
-            "TIME_LIMIT": self.worker.time_limit,
-        }
-        with (self._folder / "log").open("a") as log:
-            process = subprocess.Popen(
-                [sys.executable, "-m", *self.worker.command.format(port=port).split()],
-                cwd=folder,
-                env=environment,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-            )
-        self._cleanup.callback(process.wait)
-        self._cleanup.callback(os.killpg, process.pid, signal.SIGKILL)
-
+        )
+        self.enter_context(process)
         if self.worker.time_limit != "celery":
-            self._wait_until(lambda: _is_listening(port), "the server listens")
-
-
-def _is_listening(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
-@contextmanager
-def deployed(
-    worker: Worker, folder: Path, node_url: str, **environment: str
-) -> Iterator[Deployment]:
-    """Create the shop's tables and yield a deployment. Kill its servers on exit."""
-    for result in post(node_url, "/db/execute", SCHEMA)["results"]:
-        assert "error" not in result, result
-
-    deployment = Deployment(worker, folder, node_url, environment)
-    try:
-        yield deployment
-    finally:
-        deployment.close()
-        print(deployment.log)  # pytest shows this if the test has failed
+            process.wait_for_port(port)

@@ -12,14 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.conformance.workers.deployment import (
-    SECONDS,
-    WORKERS,
-    Deployment,
-    Result,
-    Worker,
-    deployed,
-)
+from tests.conformance.workers.deployment import SECONDS, WORKERS, Deployment, Result, Worker
 from tests.support.proxy import APPLY, Message, Proxy, Reply
 from tests.support.servers import RunningServer, reset_server
 
@@ -70,7 +63,7 @@ def node_urls(request: pytest.FixtureRequest) -> list[str]:
 @pytest.fixture
 def shop(worker: Worker, node_urls: list[str], tmp_path: Path) -> Iterator[Deployment]:
     url = "http://" + ",".join(url.removeprefix("http://") for url in node_urls)
-    with deployed(worker, tmp_path, node_urls[-1], DATABASE_URL=url) as deployment:
+    with Deployment(worker, tmp_path, node_urls[-1], DATABASE_URL=url) as deployment:
         yield deployment
 
 
@@ -105,7 +98,9 @@ class StallingProxy(Proxy):
 def test_gevent_with_a_lowered_limit_for_long_blocks(server: RunningServer, tmp_path: Path) -> None:
     """This is the only quick test here, so it combines a long block, a wait and a time limit."""
     worker = WORKERS["gevent"]
-    with deployed(worker, tmp_path, server.url, DATABASE_URL=server.url, SLOW_SECONDS="0") as shop:
+    with Deployment(
+        worker, tmp_path, server.url, DATABASE_URL=server.url, SLOW_SECONDS="0"
+    ) as shop:
         shop.hold_lock("holder")
         shop.start("waiter")
         shop.start("limited", has_time_limit=True)
@@ -203,7 +198,7 @@ def test_time_limit_in_a_commit(
 ) -> None:
     with (
         StallingProxy(node_urls[0], stalls) as proxy,
-        deployed(worker, tmp_path, node_urls[-1], DATABASE_URL=proxy.url) as shop,
+        Deployment(worker, tmp_path, node_urls[-1], DATABASE_URL=proxy.url) as shop,
     ):
         # An error handler may run another block, which must not inherit the callbacks.
         if has_handler:
@@ -234,7 +229,7 @@ def test_time_limit_in_a_write_outside_a_block(
 ) -> None:
     with (
         StallingProxy(node_urls[0], "response") as proxy,
-        deployed(worker, tmp_path, node_urls[-1], DATABASE_URL=proxy.url) as shop,
+        Deployment(worker, tmp_path, node_urls[-1], DATABASE_URL=proxy.url) as shop,
     ):
         shop.start("stalled", has_block=False, has_time_limit=True, next_job="handler")
         assert proxy.has_stalled.wait(SECONDS)

@@ -1,7 +1,7 @@
 """Act as another client of the `shop` database, and read what was stored."""
 
-import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from django.db import connections
@@ -11,22 +11,10 @@ from tests.support.django_project.shop.models import Customer
 
 def in_a_thread(function: Callable[[], Any]) -> Any:
     """Run a function in another thread, so that it uses separate connections."""
-    outcome: list[Any] = []
-
-    def run() -> None:
-        try:
-            outcome.append(function())
-        except BaseException as error:
-            outcome.append(error)
-        finally:
-            connections.close_all()
-
-    thread = threading.Thread(target=run)
-    thread.start()
-    thread.join()
-    if isinstance(outcome[0], BaseException):
-        raise outcome[0]
-    return outcome[0]
+    with ThreadPoolExecutor(1) as pool:
+        result = pool.submit(function)
+        pool.submit(connections.close_all).result()
+    return result.result()
 
 
 def names() -> list[str]:

@@ -1,6 +1,5 @@
 """Apply migration operations to a database, and inspect the result."""
 
-import json
 import re
 from typing import Any
 
@@ -9,7 +8,7 @@ from django.db.migrations.state import ProjectState
 from django.test.utils import CaptureQueriesContext
 
 from pyrqlite import quote_name
-from tests.support.plain_http import send_once
+from tests.support.plain_http import post
 
 
 def apply(editor: Any, state: Any, operations: list[Any]) -> Any:
@@ -56,12 +55,9 @@ class Project:
     def rows(self, sql: str) -> list[Any]:
         return rows(self.database, sql)
 
-    def http(self, sql: str, path: str = "/db/request") -> Any:
+    def http(self, sql: str) -> Any:
         """Run a statement without the driver, and return its rows or its error message."""
-        url = self.database.settings_dict["NAME"]
-        body = json.dumps([sql]).encode()
-        response = send_once(url, "POST", path, body, {"Content-Type": "application/json"})
-        [result] = response.json["results"]
+        [result] = post(self.database.settings_dict["NAME"], "/db/request", [sql])["results"]
         return result.get("error") or result.get("values", [])
 
     def describe(self) -> dict[str, Any]:

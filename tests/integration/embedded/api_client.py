@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from typing import Any
 
 from rqlite_embedded import Handler
@@ -37,14 +37,15 @@ class Reply:
         return self.status, self.body.decode()
 
 
-Send = Callable[[str, str, bytes, Mapping[str, str]], Reply]
+# Takes the arguments of `Handler.handle`, and returns the status, the headers and the body.
+Handle = Callable[[str, str, Mapping[str, str], bytes], tuple[int, Any, bytes]]
 
 
 class ApiClient:
     """A test client. Its shortcuts ask for errors as plain text, unless `q` sets `errors`."""
 
-    def __init__(self, send: Send) -> None:
-        self._send = send
+    def __init__(self, handle: Handle) -> None:
+        self._handle = handle
 
     def __call__(
         self,
@@ -54,7 +55,10 @@ class ApiClient:
         headers: Mapping[str, str] | None = None,
     ) -> Reply:
         content = body if isinstance(body, bytes) else json.dumps(body).encode()
-        return self._send(method, target, content, headers or {})
+        status, received, content = self._handle(method, target, headers or {}, content)
+        return Reply(
+            status, {name.lower(): value for name, value in dict(received).items()}, content
+        )
 
     def execute(self, *statements: Any, q: str = "") -> Reply:
         return self("POST", f"/db/execute?{q}&errors=v1", list(statements))
@@ -74,20 +78,13 @@ class ApiClient:
 
 def in_process(handler: Handler) -> ApiClient:
     """Return a test client that calls `handler` directly."""
-
-    def send(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Reply:
-        status, received, content = handler.handle(method, target, headers, body)
-        return Reply(status, {k.lower(): v for k, v in received.items()}, content)
-
-    return ApiClient(send)
+    return ApiClient(handler.handle)
 
 
 def over_http(client: PlainClient) -> ApiClient:
     """Return a test client that sends requests over HTTP."""
-
-    def send(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Reply:
-        response = client.send(method, target, body or None, headers)
-        received = {k.lower(): v for k, v in response.headers}
-        return Reply(response.status, received, response.body)
-
-    return ApiClient(send)
+    return ApiClient(
+        lambda method, target, headers, body: astuple(
+            client.send(method, target, body or None, headers)
+        )
+    )

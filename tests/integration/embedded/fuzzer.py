@@ -11,13 +11,14 @@ import socket
 import subprocess
 import sys
 import tempfile
-import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from rqlite_embedded.server import _MAX_RESULT
+from tests import ROOT
 from tests.integration.embedded.processes import process
 from tests.support.guard_inputs import SLOW_QUERY
 from tests.support.plain_http import PlainClient
@@ -42,95 +43,76 @@ _ROWS = (
     "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 200000) SELECT {} FROM c"
 )
 _VALUES = (
-    *(
-        "1",
-        "NULL",
-        "'a'",
-        "x'ff'",
-        "a",
-        "1e999",
-        "-9223372036854775808",
-        "random()",
-        "?",
-        "'\U0001f600'",
-    ),
-    *(
-        "randomblob(1000000)",
-        "zeroblob(10000000)",
-        "hex(zeroblob(3000000))",
-        "printf('%2000000d', 1)",
-    ),
-    *(
-        "instr('abc', 'c')",
-        "replace(hex(zeroblob(100000)), '0', 'xyz')",
-        "json('[1')",
-    ),
+    "1",
+    "NULL",
+    "'a'",
+    "x'ff'",
+    "a",
+    "1e999",
+    "-9223372036854775808",
+    "random()",
+    "?",
+    "'\U0001f600'",
+    "randomblob(1000000)",
+    "zeroblob(10000000)",
+    "hex(zeroblob(3000000))",
+    "printf('%2000000d', 1)",
+    "instr('abc', 'c')",
+    "replace(hex(zeroblob(100000)), '0', 'xyz')",
+    "json('[1')",
     *("'abc' REGEXP '^a.*c$'", "abs(-9223372036854775808)", "t.a"),
-    *(
-        "(SELECT count(*) FROM t, t, t)",
-        "char(0, 1, 55296)",
-        "CAST(x'ff00' AS TEXT)",
-        "date('now')",
-    ),
+    "(SELECT count(*) FROM t, t, t)",
+    "char(0, 1, 55296)",
+    "CAST(x'ff00' AS TEXT)",
+    "date('now')",
 )
 _STATEMENTS = (
-    *(
-        "SELECT {}, {}",
-        "SELECT {} FROM t",
-        "INSERT INTO t VALUES ({})",
-        "DELETE FROM t WHERE a = {}",
-    ),
-    *(
-        "INSERT INTO t SELECT {} FROM t LIMIT 100",
-        "UPDATE t SET a = {} RETURNING *",
-        "VALUES ({}), ({})",
-    ),
-    *(
-        "CREATE TABLE t (a)",
-        "CREATE TABLE u AS SELECT {}",
-        "DROP TABLE t",
-        "CREATE INDEX i ON t (a)",
-    ),
-    *("CREATE TRIGGER r AFTER INSERT ON t BEGIN INSERT INTO t SELECT {} FROM t LIMIT 9; END",),
-    *(
-        "CREATE VIRTUAL TABLE f USING fts5(a)",
-        "CREATE TEMP TABLE t (a)",
-        "ALTER TABLE t ADD b",
-        "REINDEX",
-    ),
-    *(
-        "BEGIN",
-        "BEGIN EXCLUSIVE",
-        "COMMIT",
-        "ROLLBACK",
-        "SAVEPOINT s",
-        "RELEASE s",
-        "VACUUM",
-        "ANALYZE",
-    ),
-    *(
-        "ATTACH '/tmp/x' AS x",
-        "VACUUM INTO '/tmp/x'",
-        "DETACH main",
-        "EXPLAIN SELECT {}",
-        ";;",
-        "/*",
-    ),
+    "SELECT {}, {}",
+    "SELECT {} FROM t",
+    "INSERT INTO t VALUES ({})",
+    "DELETE FROM t WHERE a = {}",
+    "INSERT INTO t SELECT {} FROM t LIMIT 100",
+    "UPDATE t SET a = {} RETURNING *",
+    "VALUES ({}), ({})",
+    "CREATE TABLE t (a)",
+    "CREATE TABLE u AS SELECT {}",
+    "DROP TABLE t",
+    "CREATE INDEX i ON t (a)",
+    "CREATE TRIGGER r AFTER INSERT ON t BEGIN INSERT INTO t SELECT {} FROM t LIMIT 9; END",
+    "CREATE VIRTUAL TABLE f USING fts5(a)",
+    "CREATE TEMP TABLE t (a)",
+    "ALTER TABLE t ADD b",
+    "REINDEX",
+    "BEGIN",
+    "BEGIN EXCLUSIVE",
+    "COMMIT",
+    "ROLLBACK",
+    "SAVEPOINT s",
+    "RELEASE s",
+    "VACUUM",
+    "ANALYZE",
+    "ATTACH '/tmp/x' AS x",
+    "VACUUM INTO '/tmp/x'",
+    "DETACH main",
+    "EXPLAIN SELECT {}",
+    ";;",
+    "/*",
     *(_ROWS, SLOW_QUERY),
     *("PRAGMA cache_size=100", "PRAGMA user_version=1", "PRAGMA journal_mode=delete", "PRAGMA {}"),
 )
+_PARAMETERS = (None, True, 10**30, "x'00'", "é", [1, 255], [256], {"a": 1}, {"": []}, 1e308)
 
 
 class Attacker:
     """One hostile client. The same seed gives the same requests."""
 
     def __init__(self, port: int, seed: str) -> None:
-        self.sent = 0
         self._port = port
         self._random = random.Random(seed)
 
-    def run(self, end: float) -> None:
-        """Send requests until the monotonic clock reaches `end`."""
+    def run(self, end: float) -> int:
+        """Send requests until the monotonic clock reaches `end`, and return their number."""
+        sent = 0
         while time.monotonic() < end:
             with (
                 suppress(OSError),
@@ -139,9 +121,10 @@ class Attacker:
                 client.settimeout(self._random.choice((0.01, 0.1, 1.0)))
                 for _ in range(self._random.randint(1, 5)):
                     client.sendall(self.request())
-                    self.sent += 1
+                    sent += 1
                     if self._random.random() < 0.8:
                         client.recv(1 << 16)
+        return sent
 
     def request(self) -> bytes:
         """Return a request, often a broken one."""
@@ -150,10 +133,8 @@ class Attacker:
         path = choose.choice(_PATHS[:3] if choose.random() < 0.7 else _PATHS)
         params = "&".join(choose.sample(_PARAMS, choose.choice((0, 0, 1, 2))))
         headers = ["Host: x", *choose.sample(_HEADERS, choose.choice((0, 0, 0, 1, 3)))]
-        lines = [
-            f"{choose.choice(('POST', 'POST', 'GET', 'PUT'))} {path}?{params} HTTP/1.1",
-            *headers,
-        ]
+        method = choose.choice(("POST", "POST", "GET", "PUT"))
+        lines = [f"{method} {path}?{params} HTTP/1.1", *headers]
         head = "\r\n".join([*lines, f"Content-Length: {len(body)}", "", ""]).encode("latin-1")
         data = head + body
         return self._damaged(data) if choose.random() < 0.2 else data
@@ -179,19 +160,9 @@ class Attacker:
             text = text.replace("{}", choose.choice(_VALUES), 1)
         if choose.random() < 0.1:
             text = self._damaged(text.encode()).decode("latin-1")
-        odd: list[object] = [
-            None,
-            True,
-            10**30,
-            "x'00'",
-            "é",
-            [1, 255],
-            [256],
-            {"a": 1},
-            {"": []},
-            1e308,
-        ]
-        return [text, *choose.sample(odd, choose.randint(1, 3))] if choose.random() < 0.2 else text
+        if choose.random() < 0.2:
+            return [text, *choose.sample(_PARAMETERS, choose.randint(1, 3))]
+        return text
 
     def _damaged(self, data: bytes) -> bytes:
         choose = self._random
@@ -221,7 +192,7 @@ class Report:
         )
 
 
-def fuzz(seconds: float, seed: int, connections: int = 16, max_result: int = _MAX_RESULT) -> Report:
+def fuzz(seconds: float, seed: int, connections: int, max_result: int = _MAX_RESULT) -> Report:
     """Fuzz a server and measure a normal client's latency. Raise if any of its reads fails.
 
     `max_result` is the server's limit on the results of one request, in bytes.
@@ -232,20 +203,13 @@ def fuzz(seconds: float, seed: int, connections: int = 16, max_result: int = _MA
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         attacked = process(folder / "attacked", "-extensions", program=program)
         server, url = stack.enter_context(attacked)
-        # Drain the server's log, so that the server does not block on a full pipe.
-        threading.Thread(target=sys.stderr.writelines, args=(server.stderr,), daemon=True).start()
         _, idle_url = stack.enter_context(process(folder / "idle"))
         clients = [stack.enter_context(PlainClient(address)) for address in (url, idle_url)]
-        command = [sys.executable, "-m", __spec__.name, "--port", url.rpartition(":")[2]]
-        options = [
-            "--seed",
-            str(seed),
-            "--seconds",
-            str(seconds),
-            "--connections",
-            str(connections),
-        ]
-        attack = subprocess.Popen([*command, *options], stdout=subprocess.PIPE, text=True)
+
+        # In this process, the attackers would delay the normal client.
+        port = int(url.rpartition(":")[2])
+        code = f"from {__spec__.name} import attack; attack{port, seconds, seed, connections}"
+        attack = subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE, cwd=ROOT)
         stack.callback(attack.kill)
         while attack.poll() is None:
             for client, times in zip(clients, (report.attacked, report.idle), strict=True):
@@ -256,39 +220,22 @@ def fuzz(seconds: float, seed: int, connections: int = 16, max_result: int = _MA
             time.sleep(0.001)
         assert server.poll() is None
         report.requests = int(attack.communicate()[0])
-        report.memory = _peak(server.pid)
+        status = Path(f"/proc/{server.pid}/status").read_text()
+        report.memory = int(status.partition("VmHWM:")[2].split()[0]) * 1024
     return report
 
 
-def _peak(process_id: int) -> int:
-    status = Path(f"/proc/{process_id}/status").read_text()
-    return int(status.partition("VmHWM:")[2].split()[0]) * 1024
-
-
-def attack(port: int, seconds: float, seed: int, connections: int) -> int:
-    """Run all attackers; return how many requests they have sent."""
+def attack(port: int, seconds: float, seed: int, connections: int) -> None:
+    """Run all attackers, and print how many requests they have sent."""
     attackers = [Attacker(port, f"{seed} {number}") for number in range(connections)]
     end = time.monotonic() + seconds
-    threads = [threading.Thread(target=attacker.run, args=(end,)) for attacker in attackers]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    return sum(attacker.sent for attacker in attackers)
+    with ThreadPoolExecutor(connections) as pool:
+        print(sum(pool.map(lambda attacker: attacker.run(end), attackers)))
 
 
-def main() -> None:
+if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=float, default=600)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--connections", type=int, default=16)
-    parser.add_argument("--port", type=int, help="attack this server only")
-    options = parser.parse_args()
-    if options.port:
-        print(attack(options.port, options.seconds, options.seed, options.connections))
-    else:
-        print(fuzz(options.seconds, options.seed, options.connections))
-
-
-if __name__ == "__main__":
-    main()
+    print(fuzz(**vars(parser.parse_args())))

@@ -1,16 +1,20 @@
-"""Run the embedded server in a subprocess."""
+"""Run the embedded server in a subprocess, and end it while clients write."""
 
-import socket
+import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from http.client import HTTPException
 from pathlib import Path
 
-from tests.support.plain_http import send_once
+from tests.support.plain_http import PlainClient, post
+from tests.support.rqlited import wait_until
 
-DEADLINE = 20.0
+WRITERS = 4
+# With sequential keys, the next run would reuse a lost key and hide the loss.
+_INSERT = b'["INSERT INTO t VALUES (random())"]'
 
 
 @contextmanager
@@ -18,38 +22,41 @@ def process(
     directory: Path, *flags: str, program: tuple[str, ...] = ("-m", "rqlite_embedded")
 ) -> Iterator[tuple[subprocess.Popen[str], str]]:
     """Start a server, yield its process and URL when it is ready, and kill it on exit."""
-    url = f"127.0.0.1:{free_port()}"
-    server = subprocess.Popen(
-        [sys.executable, *program, "-http-addr", url, *flags, str(directory)],
-        stderr=subprocess.PIPE,
-        text=True,
-    )
-    try:
-        wait_until(lambda: server.poll() is not None or is_ready(f"http://{url}"))
-        assert server.poll() is None, server.stderr
-        yield server, f"http://{url}"
-    finally:
-        server.kill()
-        server.communicate()
+    command = [sys.executable, *program, "-http-addr", "127.0.0.1:0", *flags, directory]
+    server = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
+    with server, ThreadPoolExecutor(1) as pool:
+        try:
+            greeting = server.stderr.readline()
+            pool.submit(sys.stderr.writelines, server.stderr)  # a full pipe would block the server
+            assert greeting.startswith("rqlite_embedded serves"), greeting
+            yield server, greeting.split()[-1]
+        finally:
+            server.kill()
 
 
-def is_ready(url: str) -> bool:
-    """Whether a server is ready at ``url``."""
-    with suppress(OSError):
-        return send_once(url, "GET", "/readyz").status == 200
-    return False
+def _insert_until_stopped(url: str, acknowledged: list[int]) -> None:
+    with PlainClient(url) as client, suppress(OSError, HTTPException):
+        # A server that is stopping rejects writes with 503.
+        while (reply := client.send("POST", "/db/execute", _INSERT)).status != 503:
+            acknowledged.append(reply.json["results"][0]["last_insert_id"])
 
 
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
+def end_under_load(folder: Path, number: signal.Signals) -> set[int]:
+    """Start a server, signal it while clients write, and return the acknowledged keys."""
+    acknowledged: list[list[int]] = [[] for _ in range(WRITERS)]
+    with ThreadPoolExecutor(WRITERS) as pool, process(folder) as (server, url):
+        post(url, "/db/execute", ["CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY)"])
+        writers = [pool.submit(_insert_until_stopped, url, keys) for keys in acknowledged]
+        wait_until(lambda: min(map(len, acknowledged)) >= 50, what="all write", seconds=120)
+        server.send_signal(number)
+        for writer in writers:
+            writer.result()
+        server.wait()
+    return set().union(*acknowledged)
 
 
-def wait_until(condition: Callable[[], bool]) -> None:
-    """Poll until `condition` is true, or fail after `DEADLINE` seconds."""
-    end = time.monotonic() + DEADLINE
-    while not condition():
-        assert time.monotonic() < end, "the deadline has passed"
-        time.sleep(0.005)
+def stored_keys(folder: Path) -> set[int]:
+    """Restart the server and return the stored keys."""
+    with process(folder) as (_, url):
+        [result] = post(url, "/db/query", ["SELECT id FROM t"])["results"]
+    return {key for (key,) in result["values"]}

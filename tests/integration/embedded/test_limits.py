@@ -20,8 +20,8 @@ from rqlite_embedded._store.session import SqliteSession, TimedOut
 from rqlite_embedded._store.writer import OPEN_TRANSACTION
 from rqlite_embedded._wire.body import RequestStatement
 from tests.integration.embedded.api_client import ApiClient, in_process, over_http
-from tests.integration.embedded.processes import wait_until
 from tests.support.plain_http import PlainClient
+from tests.support.rqlited import wait_until
 from tests.support.stopped_queries import QUERY_TO_STOP
 from tests.support.stopped_queries import stopped_queries as stopped_queries
 
@@ -123,7 +123,7 @@ def test_disconnected_clients_are_cleaned_up(http_server: EmbeddedServer) -> Non
     server = http_server._running
     with PlainClient(http_server.url) as client:
         over_http(client).execute("CREATE TABLE t (a)")
-    wait_until(lambda: not server._connections)
+    wait_until(lambda: not server._connections, what="the connection closes")
     server.service.database.stop_late()
     with PlainClient(http_server.url) as client:
         assert over_http(client).column("SELECT a FROM t") == []
@@ -275,7 +275,7 @@ def test_a_server_leaves_no_threads() -> None:
         assert over_http(client).query(QUERY_TO_STOP, q=SOON).results == [
             {"error": "query timeout"}
         ]
-    wait_until(lambda: set(threading.enumerate()) <= before)
+    wait_until(lambda: set(threading.enumerate()) <= before, what="the threads end")
 
 
 def test_a_dump_sends_long_values_in_chunks(local_api: ApiClient) -> None:
@@ -299,7 +299,7 @@ def test_shutdown_interrupts_waiting_writes(tmp_path: Path) -> None:
             for _number in range(3):
                 client = stack.enter_context(closing(HTTPConnection("127.0.0.1", server.port)))
                 client.request("POST", "/db/execute", json.dumps([QUERY_TO_STOP]))
-            wait_until(lambda: len(running) == 3)
+            wait_until(lambda: len(running) == 3, what="three queries run")
 
         writer.exclusively(send)
         server.stop()

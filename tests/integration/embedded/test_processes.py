@@ -14,10 +14,10 @@ import pytest
 
 from rqlite_embedded import DatabaseInUse, EmbeddedServer, open_database
 from tests.integration.embedded.api_client import in_process
-from tests.integration.embedded.kills import end_under_load, stored_keys
-from tests.integration.embedded.processes import process, wait_until
+from tests.integration.embedded.processes import end_under_load, process, stored_keys
 from tests.support.guard_inputs import SLOW_QUERY
 from tests.support.plain_http import PlainClient, send_once
+from tests.support.rqlited import wait_until
 
 
 def test_acknowledged_writes_survive_a_kill(tmp_path: Path) -> None:
@@ -102,7 +102,10 @@ def test_sigterm_ends_a_busy_server(tmp_path: Path) -> None:
     with process(tmp_path) as (server, url), ThreadPoolExecutor(1) as pool:
         with PlainClient(url) as client:
             long = pool.submit(send_once, url, "POST", "/db/query", body)
-            wait_until(lambda: "queries" in client.send("GET", "/debug/vars").json["http"])
+            wait_until(
+                lambda: "queries" in client.send("GET", "/debug/vars").json["http"],
+                what="the query runs",
+            )
         server.send_signal(signal.SIGTERM)
         assert server.wait(20) == 0
         with pytest.raises(RemoteDisconnected):  # a response would suggest a SQL error
@@ -140,7 +143,8 @@ def test_a_signal_ends_a_server_that_cannot_be_interrupted(
             stuck.request("POST", f"/db/{endpoint}", json.dumps(body))
             counter = {"queries": 1} if endpoint == "query" else {"executions": 2}
             wait_until(
-                lambda: counter.items() <= client.send("GET", "/debug/vars").json["http"].items()
+                lambda: counter.items() <= client.send("GET", "/debug/vars").json["http"].items(),
+                what="the statement runs",
             )
             count = b'["SELECT count(*) FROM t"]'
             for _ in range(5):

@@ -1,28 +1,20 @@
 """Helpers for counting the HTTP requests that an engine sends."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import Any
+from unittest import mock
 
 from sqlalchemy import Engine
 
-from pyrqlite import Connection
 from pyrqlite._cluster.leader_probe import LEADER_READ
-
-
-def driver_connection(engine: Engine) -> Connection:
-    """Return a driver connection from the pool. All pooled connections share its cluster."""
-    pooled = engine.raw_connection()
-    connection = pooled.driver_connection
-    pooled.close()
-    assert isinstance(connection, Connection)
-    return connection
 
 
 @contextmanager
 def requests(engine: Engine) -> Iterator[list[str]]:
     """Record the path and query string of each database request sent inside the block."""
-    transport: Any = driver_connection(engine)._session.cluster.transport
+    with closing(engine.raw_connection()) as pooled:  # all pooled connections share a cluster
+        transport = pooled.driver_connection._session.cluster.transport
     send, sent = transport.send, []
 
     def record(node: Any, request: Any) -> Any:
@@ -31,8 +23,5 @@ def requests(engine: Engine) -> Iterator[list[str]]:
             sent.append(request.target)
         return send(node, request)
 
-    transport.send = record
-    try:
+    with mock.patch.object(transport, "send", record):
         yield sent
-    finally:
-        del transport.send

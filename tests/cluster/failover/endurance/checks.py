@@ -7,7 +7,7 @@ from statistics import median
 from tests.cluster.failover.endurance.bank import BALANCE
 from tests.cluster.failover.endurance.clients import Page
 from tests.cluster.failover.endurance.deployment import SITES, Deployment
-from tests.cluster.failover.endurance.faults import Fault
+from tests.cluster.failover.endurance.faults import WITHOUT_ERRORS
 
 _WRONG_BALANCES = """
     SELECT count(*) FROM bank_account AS a WHERE balance != ?
@@ -18,7 +18,7 @@ _MAX_GROWTH = 1.1
 _MAX_SECONDS = 10.0
 
 
-def check_pages(fault: Fault, pages: Sequence[Page]) -> Iterator[str]:
+def check_pages(fault: str, pages: Sequence[Page]) -> Iterator[str]:
     """Check the responses and their latency during one fault."""
     for site in SITES:
         own = [page for page in pages if page.site == site]
@@ -36,7 +36,7 @@ def check_pages(fault: Fault, pages: Sequence[Page]) -> Iterator[str]:
         yield from {
             f"{site.name}: {page.error}"
             for page in own
-            if page.is_wrong or (page.error and not fault.allows_errors)
+            if page.is_wrong or (page.error and fault in WITHOUT_ERRORS)
         }
 
 

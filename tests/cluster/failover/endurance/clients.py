@@ -1,17 +1,17 @@
 """HTTP clients that generate load and record each response."""
 
-import json
 import random
 import threading
 import time
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPException
 
 from tests.cluster.failover.endurance.deployment import SITES, Site
+from tests.support.plain_http import send_once
 
 # Each client makes one transfer and reads one page per period.
 PERIOD_SECONDS = 1.0
@@ -35,15 +35,10 @@ def visit(site: Site, name: str) -> Page:
     """Request a page."""
     token, began = uuid.uuid4().hex, time.monotonic()
     try:
-        with closing(HTTPConnection(site.machine, timeout=120)) as connection:
-            connection.request("GET", f"/{name}/{token}")
-            fields = json.load(connection.getresponse())
+        fields = send_once(f"http://{site.machine}", "GET", f"/{name}/{token}", timeout=120).json
     except (OSError, HTTPException, ValueError) as error:
-        fields = {
-            "error": f"no response from the worker: {error!r}",
-            "is_wrong": True,
-            "is_unknown": True,
-        }
+        message = f"no response from the worker: {error!r}"
+        fields = {"error": message, "is_wrong": True, "is_unknown": True}
     return Page(site, name, token, time.monotonic() - began, **fields)
 
 

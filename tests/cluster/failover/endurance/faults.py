@@ -1,106 +1,47 @@
-"""Faults to inject. Each lasts `seconds`, after which the caller repairs the network."""
+"""The faults. Each is a list of actions, and lasts until the caller repairs the nodes and network."""
 
 from collections.abc import Callable
-from time import sleep
-from typing import NamedTuple
 
-from tests.cluster.failover.endurance import network
 from tests.cluster.failover.endurance.clients import Page, visit
-from tests.cluster.failover.endurance.deployment import (
-    DIRECT,
-    LIMITED,
-    NODES,
-    PORT,
-    SITES,
-    Deployment,
-)
+from tests.cluster.failover.endurance.deployment import DIRECT, LIMITED, SITES, Deployment
+from tests.cluster.failover.machines import HUB, cut, forget_connections
 
 
-def do_nothing(deployment: Deployment, seconds: float) -> None:
-    sleep(seconds)
-
-
-def stream(deployment: Deployment, seconds: float) -> list[Page]:
-    pages = []
-    for site in SITES:
-        pages.append(visit(site, "stream"))
-        sleep(seconds / len(SITES))
-    return pages
-
-
-def migration(deployment: Deployment, seconds: float) -> None:
-    deployment.migrate("rebuild")
-    sleep(seconds)
-
-
-def stepdown(deployment: Deployment, seconds: float) -> None:
-    for _ in range(3):
-        deployment.connection.admin.step_down()
-        sleep(seconds / 3)
-
-
-def killed_leader(deployment: Deployment, seconds: float) -> None:
-    leader = deployment.leader()
-    deployment.processes[leader].kill()
-    deployment.processes[leader].wait()
-    sleep(seconds)
-    deployment.start_node(leader)
-
-
-def frozen_leader(deployment: Deployment, seconds: float) -> None:
-    process = deployment.processes[deployment.leader()]
-    process.suspend()
-    sleep(seconds)
-    process.resume()
-
-
-def cut_from_leader(deployment: Deployment, seconds: float) -> None:
+def cut_from_leader(deployment: Deployment) -> None:
     """The nodes reach each other, but neither the sites nor HAProxy reach the leader."""
-    network.cut(deployment.leader(), [DIRECT.machine, LIMITED.machine, network.HUB])
-    sleep(seconds)
+    leader, _ = deployment.sides()
+    cut([leader], [DIRECT.machine, LIMITED.machine, HUB])
 
 
-def forgotten_sockets(deployment: Deployment, seconds: float) -> None:
+def forgotten_sockets(deployment: Deployment) -> None:
     for site in SITES:
-        network.forget_connections(site.machine, PORT)
-    sleep(seconds)
+        forget_connections(site.machine)
 
 
-def isolated_leader(deployment: Deployment, seconds: float) -> None:
+def isolated_leader(deployment: Deployment) -> None:
     """The leader loses the other nodes. All sites reach both sides."""
-    leader = deployment.leader()
-    network.cut(leader, set(NODES) - {leader})
-    sleep(seconds)
+    leader, followers = deployment.sides()
+    cut([leader], followers)
 
 
-def partition(deployment: Deployment, seconds: float) -> None:
+def partition(deployment: Deployment) -> None:
     """One site is on the side of the old leader, one on the other side. HAProxy reaches both."""
-    leader = deployment.leader()
-    others = set(NODES) - {leader}
-    network.cut(leader, [*others, LIMITED.machine])
-    network.cut(DIRECT.machine, others)
-    sleep(seconds)
+    leader, followers = deployment.sides()
+    cut([leader], [*followers, LIMITED.machine])
+    cut([DIRECT.machine], followers)
 
 
-class Fault(NamedTuple):
-    """A fault, and whether a request may raise OperationalError meanwhile."""
-
-    cause: Callable[[Deployment, float], list[Page] | None]
-    allows_errors: bool = True
-
-
-FAULTS = {
-    fault.cause.__name__: fault
-    for fault in (
-        Fault(do_nothing, allows_errors=False),
-        Fault(stream, allows_errors=False),
-        Fault(migration, allows_errors=False),
-        Fault(stepdown),
-        Fault(killed_leader),
-        Fault(frozen_leader),
-        Fault(cut_from_leader),
-        Fault(forgotten_sockets),
-        Fault(isolated_leader),
-        Fault(partition),
-    )
+FAULTS: dict[str, list[Callable[[Deployment], Page | None]]] = {
+    "do_nothing": [lambda _: None],
+    "stream": [lambda _, site=site: visit(site, "stream") for site in SITES],
+    "migration": [lambda deployment: deployment.migrate("rebuild")],
+    "stepdown": [lambda deployment: deployment.connection.admin.step_down()] * 3,
+    "killed_leader": [lambda deployment: deployment.cluster.leader().kill()],
+    "frozen_leader": [lambda deployment: deployment.cluster.leader().suspend()],
+    "cut_from_leader": [cut_from_leader],
+    "forgotten_sockets": [forgotten_sockets],
+    "isolated_leader": [isolated_leader],
+    "partition": [partition],
 }
+# During the other faults, a request may raise OperationalError.
+WITHOUT_ERRORS = ("do_nothing", "stream", "migration")

@@ -1,12 +1,10 @@
 """Inject each fault until it takes effect, and write the history to history.json.
 
-Arguments: the rqlited binary, an output directory, and optionally --fk or --broken. Must run as PID
-1 under `network.UNSHARE`, so that all processes and firewall rules are removed on exit.
+Arguments: the rqlited binary, an output directory, and optionally --fk or --broken. The program
+runs in namespaces of its own, so that all processes and firewall rules are removed on exit.
 """
 
 import json
-import os
-import shlex
 import subprocess
 import sys
 import threading
@@ -16,38 +14,16 @@ from contextlib import closing
 from pathlib import Path
 
 import pyrqlite
-from tests.cluster.failover.endurance import network
+from tests.cluster.failover import machines
 from tests.cluster.failover.firewall.workload import SCHEMA
+from tests.cluster.failover.machines import NODES, command_on, cut, drop
 from tests.support.node_contents import differing_tables, rows, wait_for_replication
-from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
+from tests.support.rqlited import NodeOptions, RqlitedCluster, wait_until
 
-NODES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 BUSY, OTHER = "10.0.0.21", "10.0.0.22"  # the clients
 MACHINES = (*NODES, BUSY, OTHER)
 THREADS = 12  # the busy client runs this many threads and this many tasks
 DEADLINE_SECONDS = 180
-
-
-class Node(RqlitedNode):
-    """A node on a machine of its own."""
-
-    def __init__(self, binary: str, folder: Path, machine: str, options: NodeOptions) -> None:
-        script = folder / f"rqlited-{machine}"
-        script.write_text(
-            f'#!/bin/sh\nexec {shlex.join([*network.command_prefix(machine), binary])} "$@"\n'
-        )
-        script.chmod(0o700)
-        join = [f"{node}:4002" for node in NODES]
-        super().__init__(script, folder / machine, options, join=join, bootstrap_expect=len(join))
-        self.machine = machine
-
-    @property
-    def http_address(self) -> str:
-        return f"{self.machine}:4001"
-
-    @property
-    def _raft_listener(self) -> str:
-        return f"{self.machine}:4002"
 
 
 class Client:
@@ -55,19 +31,15 @@ class Client:
 
     def __init__(self, url: str, machine: str, workers: int, flags: Sequence[str]) -> None:
         self.events, self.calls = Counter[str](), list[object]()
-        command = [
-            *network.command_prefix(machine),
-            sys.executable,
-            "-m",
-            "tests.cluster.failover.firewall.client",
-        ]
-        command += [url, machine, str(workers), *flags]
+        module = f"{__package__}.client"
+        command = command_on(
+            machine, sys.executable, "-m", module, url, machine, str(workers), *flags
+        )
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         self._reader = threading.Thread(target=self._read, daemon=True)
         self._reader.start()
 
     def _read(self) -> None:
-        assert self._process.stdout is not None
         for event, call in map(json.loads, self._process.stdout):
             self.events[event] += 1
             if call:
@@ -87,25 +59,9 @@ class Client:
         self.wait(3, "transfer", "lists", "append", "read")
 
     def stop(self) -> None:
-        assert self._process.stdin is not None
         self._process.stdin.close()
         assert self._process.wait(DEADLINE_SECONDS) == 0
         self._reader.join()
-
-
-def drop(senders: Sequence[str], receivers: Sequence[str]) -> None:
-    """Have the receivers drop the packets of the senders. The other direction stays open."""
-    match = f"ip saddr {{ {','.join(senders)} }}"
-    table = (
-        f"table ip faults {{ chain input {{ type filter hook input priority 0; {match} drop; }}; }}"
-    )
-    for machine in receivers:
-        subprocess.run([*network.command_prefix(machine), "nft", table], check=True)
-
-
-def cut(ones: Sequence[str], others: Sequence[str]) -> None:
-    drop(ones, others)
-    drop(others, ones)
 
 
 class Faults:
@@ -135,9 +91,7 @@ class Faults:
 
         def reset() -> bool:
             self.busy.wait(1, "append")
-            subprocess.run(
-                [*network.command_prefix(BUSY), "ss", "--tcp", "--kill"], capture_output=True
-            )
+            subprocess.run(command_on(BUSY, "ss", "--tcp", "--kill"), capture_output=True)
             return min(events["lost group of threads"], events["lost group of tasks"]) >= 8
 
         wait_until(reset, what="groups lose responses", seconds=DEADLINE_SECONDS)
@@ -175,26 +129,22 @@ class Faults:
         self.other.wait_for_commits()
 
     def _leader(self) -> str:
-        return NODES[self.cluster.nodes.index(self.cluster.leader(DEADLINE_SECONDS))]
+        return self.cluster.leader(DEADLINE_SECONDS).host
 
     def _wait_for_leader(self, among: list[str]) -> None:
         wait_until(lambda: self._leader() in among, what="a new leader", seconds=DEADLINE_SECONDS)
 
     def _heal(self) -> None:
-        for machine in MACHINES:
-            subprocess.run([*network.command_prefix(machine), "nft", "flush ruleset"], check=True)
+        machines.heal(MACHINES)
         self.cluster.wait_ready(DEADLINE_SECONDS)
         self.busy.wait(3, "group of threads", "group of tasks")
         self.other.wait_for_commits()
 
 
-def main(binary: str, folder: Path, flags: Sequence[str]) -> None:
-    network.create(MACHINES)
+def main(binary: Path, folder: Path, flags: Sequence[str]) -> None:
+    machines.enter(MACHINES)
     options = NodeOptions(foreign_keys="--fk" in flags, raft_timeout="1s")
-    cluster = RqlitedCluster([Node(binary, folder, machine, options) for machine in NODES])
-    for node in cluster.nodes:
-        node.spawn()
-    cluster.wait_ready(DEADLINE_SECONDS)
+    cluster = machines.start_nodes(binary, folder, options)
     url = "http://" + ",".join(node.http_address for node in cluster.nodes)
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         connection.executescript(SCHEMA)
@@ -211,8 +161,4 @@ def main(binary: str, folder: Path, flags: Sequence[str]) -> None:
 
 
 if __name__ == "__main__":
-    if os.getpid() != 1:
-        sys.exit(
-            "This changes the network. Run it through tests/cluster/failover/test_firewall.py."
-        )
-    main(sys.argv[1], Path(sys.argv[2]), sys.argv[3:])
+    main(Path(sys.argv[1]), Path(sys.argv[2]), sys.argv[3:])

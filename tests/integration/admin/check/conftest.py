@@ -1,5 +1,4 @@
 from collections.abc import Iterator
-from contextlib import ExitStack
 
 import pytest
 
@@ -9,8 +8,8 @@ from tests.integration.admin.check.staged import Stage
 @pytest.fixture
 def stage() -> Iterator[Stage]:
     """A simulated cluster with no nodes yet."""
-    with ExitStack() as stack:
-        yield Stage(stack)
+    with Stage() as stage:
+        yield stage
 
 
 @pytest.fixture

@@ -9,8 +9,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from typing import Any
-
-import pytest
+from unittest import mock
 
 from pyrqlite.admin import Diagnosis, check
 from rqlite_embedded import EmbeddedServer, Options
@@ -30,31 +29,28 @@ class StagedNode:
     is_blocked: bool = False
 
 
-class Stage:
+class Stage(ExitStack):
     """A simulated cluster. Add nodes with `add`; they act as a cluster only during `check`."""
 
-    def __init__(self, stack: ExitStack) -> None:
+    def __init__(self) -> None:
+        super().__init__()
         self.nodes: list[StagedNode] = []
         self.has_leader = True
-        self._stack = stack
         self._has_ended = threading.Event()
 
     def add(self, **options: Any) -> StagedNode:
         name = str(len(self.nodes) + 1)
         server = EmbeddedServer(None, Options(node_id=name, raft_addr=f"n{name}:4002", **options))
-        self.nodes.append(StagedNode(self._stack.enter_context(server)))
+        self.nodes.append(StagedNode(self.enter_context(server)))
         return self.nodes[-1]
 
     def check(self, **options: Any) -> Diagnosis:
-        respond = Service.respond
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(
-                Service,
-                "respond",
-                lambda service, request: (
-                    self._intercept(service, request) or respond(service, request)
-                ),
-            )
+        original = Service.respond
+
+        def respond(service: Service, request: ServerRequest) -> ServerResponse:
+            return self._intercept(service, request) or original(service, request)
+
+        with mock.patch.object(Service, "respond", respond):
             try:
                 return check(self.nodes[0].server.url, **options)
             finally:

@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.admin.verify.nodes import execute, rows
+from tests.integration.admin.verify.nodes import execute
+from tests.support.node_contents import rows
 from tests.support.rqlited import RqlitedCluster, running_cluster
 
 

@@ -10,24 +10,13 @@ from typing import Any
 
 import apsw
 
+from tests.support.node_contents import post
 from tests.support.rqlited import RqlitedNode
 
 
-def execute(node: RqlitedNode, *statements: Any) -> list[dict[str, Any]]:
+def execute(node: RqlitedNode, *statements: Any) -> None:
     """Execute statements in one transaction, without the driver's deterministic rewrites."""
-    response = node.send("POST", "/db/execute?transaction", json.dumps(statements).encode()).json
-    errors = [result["error"] for result in response["results"] if "error" in result]
-    assert not errors, errors
-    assert "error" not in response, response
-    found: list[dict[str, Any]] = response["results"]
-    return found
-
-
-def rows(node: RqlitedNode, sql: str, level: str = "none") -> list[list[Any]]:
-    """Return a query's rows. By default, read the node's local copy of the database."""
-    response = node.send("POST", f"/db/query?level={level}", json.dumps([sql]).encode()).json
-    found: list[list[Any]] = response["results"][0].get("values", [])
-    return found
+    post(node, "/db/execute?transaction", statements)
 
 
 def database_file(node: RqlitedNode) -> Path:
@@ -59,7 +48,3 @@ def change_stopped_file(node: RqlitedNode, script: str) -> None:
     changed = datetime.datetime.fromtimestamp(int(status.st_mtime), datetime.UTC)
     mark = {"mod_time": changed.strftime("%Y-%m-%dT%H:%M:%SZ"), "size": status.st_size}
     (node.directory / "data" / "clean_snapshot").write_text(json.dumps(mark))
-
-
-def snapshot(node: RqlitedNode) -> None:
-    assert node.send("POST", "/snapshot").status in (200, 204)

@@ -18,9 +18,8 @@ from tests.integration.admin.verify.nodes import (
     change_file,
     change_stopped_file,
     execute,
-    rows,
-    snapshot,
 )
+from tests.support.node_contents import rows, snapshot
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
@@ -179,7 +178,7 @@ def test_file_changed_while_the_node_is_stopped(empty_cluster: RqlitedCluster) -
         "INSERT INTO wider SELECT * FROM t",
     )
     wait_until(
-        lambda: rows(follower, "SELECT max(id) FROM wider") == [[100]], what="all is applied"
+        lambda: rows(follower, "SELECT max(id) FROM wider") == [(100,)], what="all is applied"
     )
     snapshot(follower)
     follower.terminate()
@@ -253,7 +252,7 @@ def test_verify_and_repair_during_writes(
     [table] = [table for table in found.tables if table.name == "t"]
     assert [row.name["id"] for row in table.shown] == list(range(20, 1001, 20))
     assert verify(leader.url).equal
-    assert rows(follower, "SELECT sum(n), sum(at = 'now') FROM t") == [[sum(done), 0]]
+    assert rows(follower, "SELECT sum(n), sum(at = 'now') FROM t") == [(sum(done), 0)]
 
 
 def test_an_unresponsive_node(

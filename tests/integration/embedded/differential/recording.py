@@ -4,7 +4,6 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from tests.integration.embedded.differential.responses import NormalizedResponse
 
@@ -23,15 +22,11 @@ class Recording:
 def load(file: Path = RECORDED) -> Recording:
     document = json.loads(file.read_text(encoding="utf-8"))
     headers = document["headers"]
-
-    def response(status: int, number: int, body: Any) -> NormalizedResponse:
-        return NormalizedResponse(status, headers[number], body)
-
-    cases = document["cases"]
-    return Recording(
-        document["server"],
-        {name: [response(*fields) for fields in responses] for name, responses in cases.items()},
-    )
+    responses = {
+        name: [NormalizedResponse(status, headers[number], body) for status, number, body in fields]
+        for name, fields in document["cases"].items()
+    }
+    return Recording(document["server"], responses)
 
 
 def save(recording: Recording, file: Path = RECORDED) -> None:

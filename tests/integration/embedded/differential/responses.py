@@ -5,13 +5,12 @@ import hashlib
 import json
 import re
 import sqlite3
-import tempfile
 from contextlib import closing
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from pyrqlite import quote_name
 from tests.integration.embedded.differential.model import Compare, Step
 from tests.support.plain_http import PlainResponse
 
@@ -31,10 +30,7 @@ HEADERS = (
 )
 NUMBER = r"-?[0-9]+(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?"
 MASKS = (
-    (
-        re.compile(rf'("(?:raft_index|sequence_number)":\s*){NUMBER}'),
-        r"\g<1>0",
-    ),
+    (re.compile(rf'("(?:raft_index|sequence_number)":\s*){NUMBER}'), r"\g<1>0"),
     (re.compile(r'("(?:version|commit)":\s*)"[^"]*"'), r'\g<1>"VERSION"'),
     (re.compile(r'("time_s":\s*)"[^"]*"'), r'\g<1>"TIME"'),
 )
@@ -50,57 +46,39 @@ class NormalizedResponse:
     headers: str
     body: Any
 
-    def as_json(self) -> dict[str, Any]:
-        return {"status": self.status, "headers": self.headers, "body": self.body}
 
-    @classmethod
-    def from_json(cls, document: dict[str, Any]) -> NormalizedResponse:
-        return cls(document["status"], document["headers"], document["body"])
+def normalize(step: Step, response: PlainResponse, url: str) -> NormalizedResponse:
+    """Mask the values that depend on the server at `url`, such as addresses, versions and timings."""
+    headers = []
+    for name in HEADERS:
+        if (value := response.header(name)) is not None:
+            shown = "VERSION" if name == "x-rqlite-version" else _without_addresses(value, url)
+            headers.append(f"{name}: {shown}")
+    return NormalizedResponse(response.status, "\n".join(headers), _body(step, response, url))
 
 
-class Normalizer:
-    """Masks server-specific values in responses, such as addresses, versions and timings.
+def _body(step: Step, response: PlainResponse, url: str) -> Any:
+    text = _without_addresses(response.body.decode("utf-8", "backslashreplace"), url)
+    masks = [*MASKS, TIME] if "timings" in step.target or "/db/" not in step.target else MASKS
+    for pattern, replacement in masks:
+        text = pattern.sub(replacement, text)
 
-    Args:
-        url: The server's URL, used to distinguish its HTTP address from Raft addresses.
-    """
-
-    def __init__(self, url: str) -> None:
-        self._own = urlsplit(url).netloc
-
-    def normalize(self, step: Step, response: PlainResponse) -> NormalizedResponse:
-        headers = []
-        for name in HEADERS:
-            value = response.header(name)
-            if value is not None:
-                shown = "VERSION" if name == "x-rqlite-version" else self._addresses(value)
-                headers.append(f"{name}: {shown}")
-        return NormalizedResponse(response.status, "\n".join(headers), self._body(step, response))
-
-    def _body(self, step: Step, response: PlainResponse) -> Any:
-        if step.compare is Compare.NOTHING:
+    match step.compare, response.status:
+        case Compare.NOTHING, _:
             return None
-        if response.status == 200:
-            if step.compare is Compare.DATABASE:
-                return database_content(response.body)
-            if step.compare is Compare.COLUMNS:
-                return without_values(json.loads(response.body))
-            if step.compare is Compare.KEYS:
-                document = json.loads(self._masked(step, response.body))
-                return {key: look_up(document, key) for key in step.keys}
-        text = self._masked(step, response.body)
-        return text if len(text) <= LONG else summarize_body(text)
+        case Compare.DATABASE, 200:
+            return database_content(response.body)
+        case Compare.COLUMNS, 200:
+            return without_values(response.json)
+        case Compare.KEYS, 200:
+            document = json.loads(text)
+            return {key: look_up(document, key) for key in step.keys}
+    return text if len(text) <= LONG else summarize_body(text)
 
-    def _masked(self, step: Step, body: bytes) -> str:
-        text = self._addresses(body.decode("utf-8", "backslashreplace"))
-        masks = [*MASKS, TIME] if "timings" in step.target or "/db/" not in step.target else MASKS
-        for pattern, replacement in masks:
-            text = pattern.sub(replacement, text)
-        return text
 
-    def _addresses(self, text: str) -> str:
-        text = text.replace(self._own, "HTTP-ADDRESS")
-        return re.sub(r"(?:127\.0\.0\.1|localhost):[0-9]+", "RAFT-ADDRESS", text)
+def _without_addresses(text: str, url: str) -> str:
+    text = text.replace(urlsplit(url).netloc, "HTTP-ADDRESS")
+    return re.sub(r"(?:127\.0\.0\.1|localhost):[0-9]+", "RAFT-ADDRESS", text)
 
 
 def database_content(body: bytes) -> Any:
@@ -109,40 +87,31 @@ def database_content(body: bytes) -> Any:
     data = gzip.decompress(body) if compressed else body
     if not data.startswith(b"SQLite format 3\0"):
         return {"compressed": compressed, "text": data.decode("utf-8")}
-    with tempfile.TemporaryDirectory() as directory:
-        file = Path(directory) / "backup.db"
-        file.write_bytes(data)
-        with closing(sqlite3.connect(file)) as connection:
-            content = table_contents(connection)
-            version = connection.execute("PRAGMA user_version").fetchone()[0]
-    return {
-        "compressed": compressed,
-        "format": list(data[18:20]),
-        "user_version": version,
-        "content": content,
-    }
 
-
-def identifier(name: str) -> str:
-    """Quote an SQL identifier."""
-    return '"' + name.replace('"', '""') + '"'
+    with closing(sqlite3.connect(":memory:")) as connection:
+        connection.deserialize(data[:18] + b"\1\1" + data[20:])  # a file in memory has no WAL
+        return {
+            "compressed": compressed,
+            "format": list(data[18:20]),
+            "user_version": connection.execute("PRAGMA user_version").fetchone()[0],
+            "content": table_contents(connection),
+        }
 
 
 def table_contents(connection: sqlite3.Connection) -> dict[str, Any]:
     """The schema of a database, and the rows of its ordinary tables as SQL literals."""
-    schema = connection.execute(
-        "SELECT type, name, tbl_name, sql FROM sqlite_master ORDER BY type, name"
-    ).fetchall()
+
+    def query(sql: str) -> list[list[Any]]:
+        return list(map(list, connection.execute(sql)))
+
+    schema = query("SELECT type, name, tbl_name, sql FROM sqlite_master ORDER BY type, name")
     rows = {}
     for kind, name, _, sql in schema:
         if kind == "table" and not sql.startswith("CREATE VIRTUAL"):
-            table = identifier(name)
-            columns = connection.execute(f"PRAGMA table_info({table})").fetchall()
-            literals = ", ".join(f"quote({identifier(column[1])})" for column in columns)
-            rows[name] = [
-                list(row) for row in connection.execute(f"SELECT {literals} FROM {table}")
-            ]
-    return {"schema": [list(entry) for entry in schema], "rows": rows}
+            columns = query(f"PRAGMA table_info({quote_name(name)})")
+            literals = ", ".join(f"quote({quote_name(column[1])})" for column in columns)
+            rows[name] = query(f"SELECT {literals} FROM {quote_name(name)}")
+    return {"schema": schema, "rows": rows}
 
 
 def summarize_body(text: str) -> dict[str, Any]:

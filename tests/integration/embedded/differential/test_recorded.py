@@ -62,7 +62,7 @@ def perform(
 ) -> Iterator[tuple[Case, int, NormalizedResponse, NormalizedResponse]]:
     """Run a subject's cases, and yield (case, index, recorded, actual) for each response."""
     for case in SUBJECTS[subject]:
-        responses = targets[case.profile].perform(case)
+        responses = targets.perform(case)
         pairs = zip(recording.responses[case.id], responses, strict=True)
         for number, (expected, actual) in enumerate(pairs):
             yield case, number, expected, actual

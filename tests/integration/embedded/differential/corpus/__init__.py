@@ -1,34 +1,10 @@
 """All cases of the differential suite, by subject."""
 
-from tests.integration.embedded.differential.corpus import (
-    auth,
-    backup,
-    bodies,
-    http,
-    levels,
-    nodes,
-    parameters,
-    queue,
-    results,
-    rewriting,
-    scripts,
-    transactions,
-    values,
-)
-from tests.integration.embedded.differential.model import Case
+from importlib import import_module
 
-CASES: tuple[Case, ...] = (
-    *http.CASES,
-    *bodies.CASES,
-    *parameters.CASES,
-    *values.CASES,
-    *results.CASES,
-    *transactions.CASES,
-    *scripts.CASES,
-    *levels.CASES,
-    *queue.CASES,
-    *backup.CASES,
-    *nodes.CASES,
-    *rewriting.CASES,
-    *auth.CASES,
+# The modules, in the order of recorded.json.
+_SUBJECTS = (
+    *("http", "bodies", "parameters", "values", "results", "transactions", "scripts"),
+    *("levels", "queue", "backup", "nodes", "rewriting", "auth"),
 )
+CASES = tuple(case for name in _SUBJECTS for case in import_module(f"{__name__}.{name}").CASES)
