@@ -50,6 +50,12 @@ raw_query reserved_names reverse_lookup save_delete_hooks select_related select_
 select_related_regress serializers sessions_tests string_lookup swappable_models test_runner unmanaged_models
 update update_only_fields validation xor_lookups
 """
+SLOW = [label for label in MINIMUM.split() if label not in QUICK.split()]
+SELECTIONS = {
+    "--quick": (QUICK.strip().splitlines(), "the labels of `make test-more`"),
+    "--slow": (SLOW, "the labels of `make test-slow`"),
+    "--all": ((MINIMUM + OTHERS).split(), "all labels that use a database"),
+}
 
 
 def run(labels: str, urls: list[str], tests: Path) -> bool:
@@ -81,9 +87,8 @@ def main() -> int:
     """Run the labels selected on the command line and return the exit status."""
     parser = argparse.ArgumentParser(prog=f"python -m {__spec__.name}", description=__doc__)
     parser.add_argument("labels", nargs="*", metavar="LABEL")
-    parser.add_argument("--quick", action="store_true", help="the labels of `make test-more`")
-    parser.add_argument("--slow", action="store_true", help="the labels of `make test-slow`")
-    parser.add_argument("--all", action="store_true", help="all labels that use a database")
+    for option, (groups, text) in SELECTIONS.items():
+        parser.add_argument(option, dest="groups", action="store_const", const=groups, help=text)
     parser.add_argument(
         "--url", action="append", default=[], help="an empty server to use; give two"
     )
@@ -93,17 +98,7 @@ def main() -> int:
     if len(given.url) not in (0, 2):
         parser.error("the suite needs two databases: give --url twice")
 
-    if given.labels:
-        groups = given.labels
-    elif given.all:
-        groups = (MINIMUM + OTHERS).split()
-    elif given.quick:
-        groups = QUICK.strip().splitlines()
-    elif given.slow:
-        groups = [label for label in MINIMUM.split() if label not in QUICK.split()]
-    else:
-        groups = MINIMUM.split()
-
+    groups = given.labels or given.groups or MINIMUM.split()
     tests = given.tests or unpacked_source("django", django.get_version()) / "tests"
     with ThreadPoolExecutor(1 if given.url else given.parallel) as pool:
         passed = pool.map(lambda labels: run(labels, given.url, tests), groups)

@@ -2,21 +2,14 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
-from tests.support.rqlited import NodeOptions, RqlitedCluster, User, running_cluster
+from tests.support.rqlited import NodeOptions, RqlitedCluster, User
 from tests.support.wires import Wire
 
 FAULTS = ("cut from the leader", "frozen leader", "frozen leader behind a proxy")
 USERS = (User("admin", "secret", ("all",)), User("no-status", "secret", ("query", "execute")))
-
-
-@contextmanager
-def cluster_with_users(binary: Path, directory: Path) -> Iterator[RqlitedCluster]:
-    """Run three nodes with USERS and rqlite's default timeouts."""
-    options = NodeOptions(users=(*USERS, User("*", "", ("join",))), raft_timeout="1s")
-    with running_cluster(binary, directory, options=options) as cluster:
-        yield cluster
+# Nodes with USERS and rqlite's default timeouts.
+OPTIONS = NodeOptions(users=(*USERS, User("*", "", ("join",))), raft_timeout="1s")
 
 
 @contextmanager

@@ -15,9 +15,9 @@ from tests.cluster.failover.clients import (
     write,
 )
 from tests.cluster.failover.clusters import hosts_of
-from tests.cluster.failover.silence import FAULTS, cluster_with_users, prepare_fault
+from tests.cluster.failover.silence import FAULTS, OPTIONS, prepare_fault
 from tests.support.io_modes import ASYNCIO, SYNC
-from tests.support.rqlited import RqlitedCluster
+from tests.support.rqlited import RqlitedCluster, running_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 def nodes(
     rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[RqlitedCluster]:
-    with cluster_with_users(rqlited_binary, tmp_path_factory.mktemp("silence")) as cluster:
+    with running_cluster(rqlited_binary, tmp_path_factory.mktemp("silence"), 3, OPTIONS) as cluster:
         yield cluster
 
 

@@ -11,10 +11,10 @@ from pyrqlite._transport.network_errors import connect_error
 from pyrqlite._transport.sans_io import HandshakeAborted
 from rqlite_embedded import TLS, EmbeddedServer, Options
 from tests.cluster.failover.partitions import CAN_TELL_NODES_APART, Network
-from tests.cluster.failover.silence import USERS
+from tests.cluster.failover.silence import OPTIONS, USERS
 from tests.support.connections import Files, files  # noqa: F401
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
-from tests.support.rqlited import NodeOptions, User, free_port, running_cluster, wait_until
+from tests.support.rqlited import free_port, running_cluster, wait_until
 from tests.support.wires import Wire
 
 
@@ -37,10 +37,9 @@ def test_errors_that_mean_an_aborted_handshake(error: type[OSError]) -> None:
 @pytest.mark.slow
 @pytest.mark.skipif(not CAN_TELL_NODES_APART, reason="there is no /proc")
 def test_sockets_to_a_node_that_is_cut_off(rqlited_binary: Path, tmp_path: Path) -> None:
-    options = NodeOptions(users=(*USERS, User("*", "", ("join",))), raft_timeout="1s")
     with (
         Network() as net,
-        running_cluster(rqlited_binary, tmp_path, 3, options, advertise=net.add) as cluster,
+        running_cluster(rqlited_binary, tmp_path, 3, OPTIONS, advertise=net.add) as cluster,
         ExitStack() as stack,
     ):
         old, others = cluster.leader(), cluster.followers()

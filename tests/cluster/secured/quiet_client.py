@@ -8,9 +8,8 @@ which keeps references to them.
 import json
 import sys
 import time
-from collections.abc import Callable, Sequence
-from contextlib import closing
-from functools import partial
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from typing import Any, TypedDict
 
 PAUSE = 70.0
@@ -39,15 +38,23 @@ class Clocks:
         return lambda: real() + self.skipped
 
 
-def record_probes(
-    report: Report, io_operation: Any, results: Sequence[Any], is_enough: bool
-) -> None:
+@contextmanager
+def watched(report: Report, io_operation: Any) -> Iterator[tuple[Any, list[Any]]]:
+    """Yield the probes to send and a list for their results. Afterwards, record them."""
+    verdicts, results = [], []
+
+    def enough(so_far: Any) -> bool:
+        verdicts.append(io_operation.enough(so_far))
+        return verdicts[-1]
+
+    yield io_operation._replace(enough=enough), results
+
     awaited = [send for send in io_operation.sends if not send.request.is_background]
     for send in io_operation.sends:
         kept = report["probes"] if send in awaited else report["background_probes"]
         kept.append(f"{send.node} {send.request.path}")
 
-    has_timed_out = not is_enough and len(results) < len(awaited)
+    has_timed_out = not any(verdicts) and len(results) < len(awaited)
     has_slow_list = any(
         b"timeout waiting" in getattr(each.outcome, "body", b"") for each in results
     )
@@ -63,23 +70,14 @@ def watch_driver(report: Report) -> None:
     send_in_threads = _runner.send_in_threads
     send_in_tasks = async_runner._send_all
 
-    def watched(io_operation: Any, verdicts: list[bool]) -> Any:
-        def enough(results: Any) -> bool:
-            verdicts.append(io_operation.enough(results))
-            return verdicts[-1]
-
-        return io_operation._replace(enough=enough)
-
     def in_threads(io_operation: Any, send: Any) -> Any:
-        verdicts: list[bool] = []
-        results = send_in_threads(watched(io_operation, verdicts), send)
-        record_probes(report, io_operation, results, any(verdicts))
+        with watched(report, io_operation) as (probes, results):
+            results += send_in_threads(probes, send)
         return results
 
     async def in_tasks(io_operation: Any, send: Any) -> Any:
-        verdicts: list[bool] = []
-        results = await send_in_tasks(watched(io_operation, verdicts), send)
-        record_probes(report, io_operation, results, any(verdicts))
+        with watched(report, io_operation) as (probes, results):
+            results += await send_in_tasks(probes, send)
         return results
 
     def record_requests(call: events.Call) -> None:
@@ -114,11 +112,7 @@ def main(url: str, mode: str) -> None:
         print(json.dumps(report), flush=True)
 
         # A real pause is long enough for this.
-        wait_until(partial(has_no_pending_list, capabilities), what="the list of versions arrives")
-
-
-def has_no_pending_list(capabilities: Any) -> bool:
-    return not capabilities.is_list_pending
+        wait_until(lambda known=capabilities: not known.is_list_pending, what="the versions arrive")
 
 
 if __name__ == "__main__":

@@ -1,16 +1,35 @@
-"""A pytest plugin that starts a server for SQLAlchemy's tests and marks known failures."""
+"""A pytest plugin that starts a server for SQLAlchemy's tests and marks known failures.
+
+Two environment variables configure the server:
+
+- RQLITE_SUITE_SERVER: `embedded` (the default), `rqlited`, or a SQLAlchemy URL.
+- RQLITE_SUITE_DRIVER: `pyrqlite` (the default) or `aiopyrqlite`.
+"""
 
 import contextlib
+import os
 import warnings
 
 import pytest
 
 from tests.conformance.sqlalchemy_suite import known
-from tests.conformance.sqlalchemy_suite.server import running_server
 from tests.support.known_syntax import require_known_syntax
+from tests.support.own_servers import own_server
 from tests.support.recorded_queries import record_queries
+from tests.support.servers import dialect_url
 
 _servers = contextlib.ExitStack()
+
+
+def start_server(stack: contextlib.ExitStack) -> str:
+    """Return the configured server's SQLAlchemy URL. If necessary, run the server in `stack`."""
+    kind = os.environ.get("RQLITE_SUITE_SERVER", "embedded")
+    if "://" in kind:
+        return kind
+
+    memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None  # faster than a disk
+    [node] = stack.enter_context(own_server(kind, parent=memory))
+    return dialect_url(node.url, os.environ.get("RQLITE_SUITE_DRIVER", "pyrqlite"))
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -19,7 +38,7 @@ def pytest_configure(config: pytest.Config) -> None:
     require_known_syntax()
     record_queries()
     config.add_cleanup(_servers.close)
-    config.option.dburi = [_servers.enter_context(running_server())]
+    config.option.dburi = [start_server(_servers)]
 
 
 @pytest.hookimpl(trylast=True)
@@ -34,12 +53,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if uses_second_schema(item):
             item.add_marker(pytest.mark.skip(reason="there is no ATTACH, so no second schema"))
-        skipped = known.reason(item.nodeid, known.SKIPPED)
-        if skipped:
-            item.add_marker(pytest.mark.skip(reason=skipped))
-        failing = known.reason(item.nodeid, known.FAILING)
-        if failing:
-            item.add_marker(pytest.mark.xfail(reason=failing, strict=True))
+        if reason := known.reason(item.nodeid, known.SKIPPED):
+            item.add_marker(pytest.mark.skip(reason=reason))
+        if reason := known.reason(item.nodeid, known.FAILING):
+            item.add_marker(pytest.mark.xfail(reason=reason, strict=True))
 
 
 def pytest_collection_finish() -> None:

@@ -8,11 +8,12 @@ Source distributions are downloaded into `.cache`, which is safe to delete.
 import os
 import subprocess
 import sys
+from contextlib import ExitStack
 from importlib.metadata import version
 
 from tests import ROOT
 from tests.conformance.sqlalchemy_suite import known
-from tests.conformance.sqlalchemy_suite.server import running_server
+from tests.conformance.sqlalchemy_suite.plugin import start_server
 from tests.support.sdists import unpacked_source
 
 TEST_CFG = """\
@@ -41,7 +42,8 @@ def main() -> int:
         environment = {**os.environ, "PYTHONPATH": str(ROOT)}
         return subprocess.call(command, cwd=directory, env=environment)
     # Alembic's `tests` package hides ours, so the plugin cannot start the server.
-    with running_server() as url:
+    with ExitStack() as stack:
+        url = start_server(stack)
         selection = ("-k", f"not ({' or '.join(known.ALEMBIC)})")
         command = (sys.executable, *PYTEST, "--dburi", url, *selection, *(arguments or ["tests"]))
         return subprocess.call(command, cwd=directory)

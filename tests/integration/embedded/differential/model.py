@@ -41,20 +41,16 @@ class Step:
     load_response: bool = False
 
     def replace(self, **changes: object) -> Step:
-        return replace(self, **changes)  # type: ignore[arg-type]
+        return replace(self, **changes)
 
 
-@dataclass(frozen=True)
 class Case:
     """A uniquely named sequence of requests, and the server profile it needs."""
 
-    id: str
-    steps: tuple[Step, ...]
-    profile: str = "plain"
-
-
-def case(name: str, *steps: Step, profile: str = "plain") -> Case:
-    return Case(name, steps, profile)
+    def __init__(self, name: str, *steps: Step, profile: str = "plain") -> None:
+        self.id = name
+        self.steps = steps
+        self.profile = profile
 
 
 def get(target: str, **headers: str) -> Step:

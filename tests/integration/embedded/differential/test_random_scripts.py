@@ -26,5 +26,5 @@ scripts = st.lists(requests, min_size=1, max_size=4).map(script)
 @examples(60)
 @given(steps=scripts)
 def test_scripts(steps: tuple[Step, ...], embedded_targets: Targets, rqlited: Targets) -> None:
-    case = Case("random script", steps)
+    case = Case("random script", *steps)
     assert embedded_targets.perform(case) == rqlited.perform(case)

@@ -1,6 +1,6 @@
 """Authentication cases: every permission at every endpoint, and invalid credentials."""
 
-from tests.integration.embedded.differential.model import Case, Compare, Step, case, get, post
+from tests.integration.embedded.differential.model import Case, Compare, Step, get, post
 from tests.integration.embedded.differential.profiles import ALL_PERMISSIONS, PASSWORD
 from tests.support.plain_http import basic_authorization
 
@@ -66,7 +66,7 @@ def as_user(step: Step, authorization: str) -> Step:
 
 def matrix(profile: str, name: str, authorization: str) -> Case:
     steps = [as_user(step, authorization) for step in ENDPOINTS.values()]
-    return case(f"auth/{profile}/{name}", *steps, profile=profile)
+    return Case(f"auth/{profile}/{name}", *steps, profile=profile)
 
 
 CASES: tuple[Case, ...] = (
@@ -85,12 +85,12 @@ CASES: tuple[Case, ...] = (
             "star as user": basic_authorization("*", PASSWORD),
         }.items()
     ),
-    case(
+    Case(
         "auth/headers without authentication",
         *(as_user(get("/db/query?q=SELECT%201"), value) for value in CREDENTIALS.values()),
     ),
     *(
-        case(
+        Case(
             f"auth/cross-origin/{profile}",
             *(
                 Step(method, "/db/query?q=SELECT%201", headers=(("Origin", "https://example.org"),))

@@ -9,7 +9,6 @@ from tests.integration.embedded.differential.model import (
     Case,
     Compare,
     Step,
-    case,
     execute,
     get,
     post,
@@ -100,11 +99,11 @@ def after_load() -> tuple[Step, ...]:
 
 
 def load_case(name: str, body: str | bytes, flags: str = "", **headers: str) -> Case:
-    return case(f"load/{name}", post(f"/db/load{flags}", body, **headers), *after_load())
+    return Case(f"load/{name}", post(f"/db/load{flags}", body, **headers), *after_load())
 
 
 def round_trip(flags: str, endpoint: str = "/db/load") -> Case:
-    return case(
+    return Case(
         f"load/backup {flags} into {endpoint}",
         setup(*CONTENT),
         get(f"/db/backup?{flags}").replace(compare=Compare.NOTHING),
@@ -117,26 +116,26 @@ def round_trip(flags: str, endpoint: str = "/db/load") -> Case:
 
 CASES: tuple[Case, ...] = (
     *(
-        case(
+        Case(
             f"backup/{flags}",
             setup(*CONTENT),
             get(f"/db/backup?{flags}").replace(compare=Compare.DATABASE),
         )
         for flags in BINARY
     ),
-    *(case(f"backup/{flags}", setup(*CONTENT), get(f"/db/backup?{flags}")) for flags in TEXT),
-    case(
+    *(Case(f"backup/{flags}", setup(*CONTENT), get(f"/db/backup?{flags}")) for flags in TEXT),
+    Case(
         "backup/sql, compressed",
         setup(*CONTENT),
         get("/db/backup?fmt=sql&compress").replace(compare=Compare.DATABASE),
     ),
-    case(
+    Case(
         "backup/nothing",
         get("/db/backup").replace(compare=Compare.DATABASE),
         get("/db/backup?fmt=sql"),
         get("/db/backup?fmt=delete").replace(compare=Compare.DATABASE),
     ),
-    case(
+    Case(
         "backup/virtual tables",
         setup("CREATE VIRTUAL TABLE f USING fts5(a)", "INSERT INTO f VALUES ('some words')"),
         get("/db/backup").replace(compare=Compare.DATABASE),
@@ -153,13 +152,13 @@ CASES: tuple[Case, ...] = (
     load_case("sql with index", "CREATE TABLE t (a)", "?raft_index"),
     load_case("file, compressed", b"\x1f\x8b" + database_file()),
     load_case("header in other case", b"sqlite format 3\x00"),
-    case(
+    Case(
         "load/replaces everything",
         setup("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)", "CREATE VIEW v AS SELECT 1"),
         post("/db/load", database_file()),
         *after_load(),
     ),
-    case(
+    Case(
         "load/adds to what is there",
         setup("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)"),
         post("/db/load", "INSERT INTO t VALUES (2); CREATE TABLE t (a); INSERT INTO t VALUES (3)"),
@@ -167,15 +166,15 @@ CASES: tuple[Case, ...] = (
     ),
     *(round_trip(flags) for flags in ("", "fmt=binary&vacuum", "fmt=delete", "fmt=sql")),
     *(round_trip(flags, "/boot") for flags in ("", "fmt=delete")),
-    case(
+    Case(
         "boot/file",
         setup("CREATE TABLE t (a)"),
         post("/boot", database_file()),
         *after_load(),
     ),
-    case("boot/file in WAL mode", post("/boot", database_file("WAL")), *after_load()),
-    case("boot/file, chunked", post("/boot", database_file(), Transfer_Encoding="chunked")),
-    case(
+    Case("boot/file in WAL mode", post("/boot", database_file("WAL")), *after_load()),
+    Case("boot/file, chunked", post("/boot", database_file(), Transfer_Encoding="chunked")),
+    Case(
         "boot/what is no file",
         post("/boot", ""),
         post("/boot", "short"),

@@ -1,11 +1,10 @@
 """Valid and invalid request bodies, for every content type and SQL endpoint."""
 
 import gzip
+from functools import partial
 
 from tests.integration.embedded.differential.model import (
     Case,
-    Step,
-    case,
     execute,
     get,
     post,
@@ -104,21 +103,15 @@ PLAIN_TEXTS = {
 }
 
 
-def post_queued(body: str | bytes) -> Step:
-    return post("/db/execute?queue", body)
-
-
 def content_type_case(content_type: str) -> Case:
     json_steps = (post(target, '["SELECT 1"]', Content_Type=content_type) for target in TARGETS)
     text_steps = (post(target, "SELECT 1", Content_Type=content_type) for target in TARGETS)
-    return case(f"bodies/content type {content_type!r}", *json_steps, *text_steps)
+    return Case(f"bodies/content type {content_type!r}", *json_steps, *text_steps)
 
 
 def plain_text_case(name: str, text: str) -> Case:
-    def plain(target: str) -> Step:
-        return post(target, text, Content_Type="text/plain")
-
-    return case(
+    plain = partial(post, body=text, Content_Type="text/plain")
+    return Case(
         f"bodies/plain text {name}",
         setup("CREATE TABLE t (a INTEGER)"),
         *(plain(target) for target in TARGETS),
@@ -131,16 +124,12 @@ def plain_text_case(name: str, text: str) -> Case:
 
 CASES = (
     *(
-        case(
-            f"bodies/{name}",
-            *(post(target, body) for target in TARGETS),
-            post_queued(body),
-        )
+        Case(f"bodies/{name}", *(post(target, body) for target in (*TARGETS, "/db/execute?queue")))
         for name, body in BODIES.items()
     ),
     *(content_type_case(content_type) for content_type in CONTENT_TYPES),
     *(plain_text_case(name, text) for name, text in PLAIN_TEXTS.items()),
-    case(
+    Case(
         "bodies/large",
         setup("CREATE TABLE t (a)"),
         execute(["INSERT INTO t VALUES (?)", "x" * 3_000_000]),

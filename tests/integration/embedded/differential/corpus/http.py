@@ -4,7 +4,6 @@ from tests.integration.embedded.differential.model import (
     Case,
     Compare,
     Step,
-    case,
     execute,
     get,
     post,
@@ -152,21 +151,21 @@ SQL_IN_URLS = (
 
 def method_case(endpoint: str, query_string: str) -> Case:
     target = f"{endpoint}?{query_string}" if query_string else endpoint
-    return case(f"http/methods{endpoint}", *(Step(method, target) for method in METHODS))
+    return Case(f"http/methods{endpoint}", *(Step(method, target) for method in METHODS))
 
 
 CASES = (
     *(method_case(*item) for item in ENDPOINTS.items()),
     *(
-        case(
+        Case(
             f"http/methods{endpoint}",
             *(Step(method, endpoint, compare=Compare.NOTHING) for method in METHODS),
         )
         for endpoint in FOREIGN
     ),
-    *(case(f"http/path {path}", get(path), Step("OPTIONS", path)) for path in PATHS),
+    *(Case(f"http/path {path}", get(path), Step("OPTIONS", path)) for path in PATHS),
     *(
-        case(
+        Case(
             f"http/query string {text}",
             get(f"/db/query?q=SELECT%201&{text}"),
             post(f"/db/execute?{text}", '["CREATE TABLE a (b)"]'),
@@ -174,15 +173,15 @@ CASES = (
         )
         for text in QUERY_STRINGS
     ),
-    *(case(f"http/sql in url {text}", get(f"/db/query?{text}")) for text in SQL_IN_URLS),
-    case(
+    *(Case(f"http/sql in url {text}", get(f"/db/query?{text}")) for text in SQL_IN_URLS),
+    Case(
         "http/options come before everything",
         *(
             Step("OPTIONS", target)
             for target in ("/db/query?timeout=abc", "/nope?a;b", "/db/execute?a=%zz")
         ),
     ),
-    case(
+    Case(
         "http/pretty",
         setup("CREATE TABLE t (a, b)"),
         execute("INSERT INTO t VALUES (1, 2)", "INSERT INTO nope VALUES (1)", flags="pretty"),
@@ -200,7 +199,7 @@ CASES = (
         execute("INSERT INTO t VALUES (1, 2)", flags="pretty&raft_index"),
         query(["SELECT ?", "<>&\u2028"], flags="pretty"),
     ),
-    case(
+    Case(
         "http/timings",
         setup("CREATE TABLE t (a, b)"),
         execute("INSERT INTO t VALUES (1, 2)", "INSERT INTO nope VALUES (1)", flags="timings"),
@@ -213,7 +212,7 @@ CASES = (
         post("/db/load?timings", "INSERT INTO t VALUES (1, 2)"),
         query("SELECT * FROM t", flags="timings&pretty"),
     ),
-    case(
+    Case(
         "http/chunked bodies",
         post("/db/execute", '["CREATE TABLE a (b)"]', Transfer_Encoding="chunked"),
         post("/db/query", '["SELECT * FROM a"]', Transfer_Encoding="chunked"),

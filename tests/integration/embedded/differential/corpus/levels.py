@@ -1,14 +1,6 @@
 """Read levels, freshness, the Raft index and the other flags of a single node."""
 
-from tests.integration.embedded.differential.model import (
-    Case,
-    case,
-    execute,
-    get,
-    query,
-    request,
-    setup,
-)
+from tests.integration.embedded.differential.model import Case, execute, get, query, request, setup
 from tests.support.guard_inputs import SLOW_QUERY
 
 LEVELS = (
@@ -30,7 +22,7 @@ FLAGS = (
 
 CASES: tuple[Case, ...] = (
     *(
-        case(
+        Case(
             f"levels/{level}",
             setup("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)"),
             # A new leader upgrades its first linearizable read to a strong read.
@@ -45,7 +37,7 @@ CASES: tuple[Case, ...] = (
         for level in LEVELS
     ),
     *(
-        case(
+        Case(
             f"levels/flags {flags}",
             setup("CREATE TABLE t (a)"),
             execute("INSERT INTO t VALUES (1)", "INSERT INTO nope VALUES (1)", flags=flags),
@@ -57,7 +49,7 @@ CASES: tuple[Case, ...] = (
         )
         for flags in FLAGS
     ),
-    case(
+    Case(
         "levels/time limits",
         setup("CREATE TABLE t (a)"),
         query(SLOW_QUERY, flags="db_timeout=150ms"),

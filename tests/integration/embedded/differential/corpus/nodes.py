@@ -1,11 +1,9 @@
 """Endpoints about the node and its cluster, on a single node."""
 
 from tests.integration.embedded.differential.model import (
-    JSON,
     Case,
     Compare,
     Step,
-    case,
     execute,
     get,
     post,
@@ -101,54 +99,51 @@ STEPDOWNS = {
 }
 
 
-def kind_keys() -> tuple[str, ...]:
-    """Return the keys in `KINDS`, marked so that only the value types are compared."""
-    return tuple(f"{key}:kind" for key in KINDS)
-
-
 def status(target: str = "/status") -> Step:
-    return get(target).replace(compare=Compare.KEYS, keys=(*KEYS, *kind_keys()))
+    """Return a step that compares the values of `KEYS`, and the types of the values of `KINDS`."""
+    kinds = [f"{key}:kind" for key in KINDS]
+    return get(target).replace(compare=Compare.KEYS, keys=(*KEYS, *kinds))
 
 
 CASES: tuple[Case, ...] = (
-    *(case(f"nodes/readyz{flags}", get(f"/readyz{flags}")) for flags in READYZ),
-    *(case(f"nodes/nodes{flags}", get(f"/nodes{flags}")) for flags in NODES),
-    case("nodes/leader", get("/leader"), get("/leader?timeout=1s"), get("/leader?pretty")),
+    *(Case(f"nodes/readyz{flags}", get(f"/readyz{flags}")) for flags in READYZ),
+    *(Case(f"nodes/nodes{flags}", get(f"/nodes{flags}")) for flags in NODES),
+    Case("nodes/leader", get("/leader"), get("/leader?timeout=1s"), get("/leader?pretty")),
     *(
-        case(
+        Case(
             f"nodes/step down {name}",
-            post("/leader", body, Content_Type=JSON),
+            post("/leader", body),
             query("SELECT 1", flags="level=strong"),
         )
         for name, body in STEPDOWNS.items()
     ),
-    *(case(f"nodes/status key {key!r}", get(f"/status?key={key}")) for key in STATUS_KEYS),
-    case("nodes/status", status(), status("/status?pretty"), status("/status?key=")),
-    case("nodes/status with foreign keys", status(), profile="fk"),
-    case(
+    *(Case(f"nodes/status key {key!r}", get(f"/status?key={key}")) for key in STATUS_KEYS),
+    Case("nodes/status", status(), status("/status?pretty"), status("/status?key=")),
+    Case("nodes/status with foreign keys", status(), profile="fk"),
+    Case(
         "nodes/status shows an open transaction",
         execute("BEGIN"),
         get("/status?key=store.sqlite3.transaction"),
         status(),
     ),
     *(
-        case(f"nodes/remove {name}", Step("DELETE", "/remove", body.encode()))
+        Case(f"nodes/remove {name}", Step("DELETE", "/remove", body.encode()))
         for name, body in REMOVALS.items()
     ),
     *(
-        case(
+        Case(
             f"nodes/{action}",
             get(f"/{action}"),
             *(post(f"/{action}", it) for it in REMOVALS.values()),
         )
         for action in ("promote", "demote")
     ),
-    case(
+    Case(
         "nodes/remove with flags",
         Step("DELETE", "/remove?redirect&timeout=1s", b'{"id":"nobody"}'),
         post("/remove", '{"id":"nobody"}'),
     ),
-    case(
+    Case(
         "nodes/snapshot",
         execute("CREATE TABLE t (a)"),
         post("/snapshot"),

@@ -2,7 +2,7 @@
 
 import json
 
-from tests.integration.embedded.differential.model import Case, case, post, setup
+from tests.integration.embedded.differential.model import Case, post, setup
 
 LITERALS = (
     *("0", "-0", "1", "-1", "9223372036854775807", "-9223372036854775808"),
@@ -104,7 +104,7 @@ def body(statement: str, parameters: str) -> str:
 def literal_case(literal: str) -> Case:
     shown = "SELECT ?1 AS v, typeof(?1) AS t, hex(?1) AS h"
     named = "SELECT :a AS v, typeof(:a) AS t, hex(:a) AS h"
-    return case(
+    return Case(
         f"parameters/literal {literal}",
         setup("CREATE TABLE t (a)"),
         post("/db/query", body(shown, literal)),
@@ -117,7 +117,7 @@ def literal_case(literal: str) -> Case:
 
 def binding_case(name: str, statement: str, parameters: str) -> Case:
     text = body(statement, parameters)
-    return case(
+    return Case(
         f"parameters/binding {name}",
         *(post(f"/db/{where}", text) for where in ("query", "request", "execute")),
         post("/db/query?level=strong&associative", text),
@@ -127,7 +127,7 @@ def binding_case(name: str, statement: str, parameters: str) -> Case:
 def write_case(name: str, statement: str, parameters: str) -> Case:
     text = body(statement, parameters)
     table = '["SELECT * FROM t"]'
-    return case(
+    return Case(
         f"parameters/write {name}",
         setup("CREATE TABLE t (a, b)"),
         post("/db/execute", text),

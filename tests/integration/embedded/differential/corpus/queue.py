@@ -1,14 +1,6 @@
 """Queued writes."""
 
-from tests.integration.embedded.differential.model import (
-    Case,
-    Step,
-    case,
-    execute,
-    get,
-    post,
-    setup,
-)
+from tests.integration.embedded.differential.model import Case, Step, execute, get, post, setup
 
 TABLE = setup("CREATE TABLE t (id INTEGER PRIMARY KEY, a)")
 
@@ -20,7 +12,7 @@ def poll_until_written(count: int) -> Step:
 
 
 CASES: tuple[Case, ...] = (
-    case(
+    Case(
         "queue/without waiting",
         TABLE,
         execute("INSERT INTO t (a) VALUES (1)", flags="queue"),
@@ -28,7 +20,7 @@ CASES: tuple[Case, ...] = (
         poll_until_written(3),
         get("/db/query?q=SELECT%20*%20FROM%20t"),
     ),
-    case(
+    Case(
         "queue/waiting",
         TABLE,
         execute("INSERT INTO t (a) VALUES (1)", flags="queue&wait"),
@@ -37,7 +29,7 @@ CASES: tuple[Case, ...] = (
         execute("INSERT INTO t (a) VALUES (4)", flags="queue=false&wait=false"),
         get("/db/query?q=SELECT%20*%20FROM%20t"),
     ),
-    case(
+    Case(
         "queue/errors are not told",
         TABLE,
         execute("INSERT INTO nope VALUES (1)", flags="queue&wait"),
@@ -50,7 +42,7 @@ CASES: tuple[Case, ...] = (
         execute(["INSERT INTO t (a) VALUES (?)"], flags="queue&wait"),
         get("/db/query?q=SELECT%20*%20FROM%20t"),
     ),
-    case(
+    Case(
         "queue/flags that mean nothing here",
         TABLE,
         execute("INSERT INTO t (a) VALUES (1)", flags="queue&wait&associative&raft_index"),
@@ -60,7 +52,7 @@ CASES: tuple[Case, ...] = (
         execute("SELECT 1", flags="queue&wait"),
         get("/db/query?q=SELECT%20*%20FROM%20t"),
     ),
-    case(
+    Case(
         "queue/bodies",
         TABLE,
         execute(flags="queue"),
@@ -73,13 +65,13 @@ CASES: tuple[Case, ...] = (
         get("/db/execute?queue"),
         get("/db/query?q=SELECT%20*%20FROM%20t"),
     ),
-    case(
+    Case(
         "queue/wait time-out",
         TABLE,
         execute("INSERT INTO t (a) VALUES (1)", flags="queue&wait&timeout=1ns"),
         poll_until_written(1),
     ),
-    case(
+    Case(
         "queue/ignored by the unified endpoint",
         TABLE,
         post("/db/request?queue", '["INSERT INTO t (a) VALUES (5)"]'),

@@ -5,7 +5,6 @@ from tests.integration.embedded.differential.model import (
     Compare,
     Statement,
     Step,
-    case,
     execute,
     get,
     query,
@@ -187,7 +186,7 @@ EXPLAINED = (
 
 def writing_case(name: str, statement: Statement, form: tuple[str, str]) -> Case:
     endpoint, flags = form
-    return case(
+    return Case(
         f"results/{name}/{endpoint}?{flags}",
         setup(*TABLE),
         statements(endpoint, flags, [statement]),
@@ -199,7 +198,7 @@ def writing_case(name: str, statement: Statement, form: tuple[str, str]) -> Case
 
 def reading_case(name: str, statement: Statement) -> Case:
     steps = [statements(*form, [statement]) for form in READING_FORMS]
-    return case(f"results/{name}/query", setup(*TABLE), *steps, LOOK)
+    return Case(f"results/{name}/query", setup(*TABLE), *steps, LOOK)
 
 
 def explain_steps(statement: str) -> list[Step]:
@@ -212,15 +211,15 @@ def explain_steps(statement: str) -> list[Step]:
 CASES = (
     *(writing_case(name, sql, form) for name, sql in SINGLE.items() for form in WRITING_FORMS),
     *(reading_case(name, sql) for name, sql in SINGLE.items()),
-    *(case(f"results/{sql}", setup(*TABLE), *explain_steps(sql)) for sql in EXPLAINED),
-    case(
+    *(Case(f"results/{sql}", setup(*TABLE), *explain_steps(sql)) for sql in EXPLAINED),
+    Case(
         "results/explain beside a write",
         setup(*TABLE),
         request("EXPLAIN QUERY PLAN UPDATE t SET a = 1", "UPDATE t SET a = 1"),
         request("EXPLAIN QUERY PLAN SELECT 1", "UPDATE t SET a = 1"),
         request("EXPLAIN QUERY PLAN UPDATE t SET a = 1", "SELECT 1"),
     ),
-    case(
+    Case(
         "results/counts belong to the connection",
         execute("CREATE TABLE t (a)"),
         execute("INSERT INTO t VALUES (1), (2)"),
@@ -231,7 +230,7 @@ CASES = (
         execute("INSERT INTO t (rowid) VALUES (-5)", "INSERT INTO t (rowid) VALUES (0)"),
         execute("CREATE TABLE p (id PRIMARY KEY) WITHOUT ROWID", "INSERT INTO p VALUES (9)"),
     ),
-    case(
+    Case(
         "results/forms of errors",
         setup(*TABLE),
         *(
@@ -240,7 +239,7 @@ CASES = (
             for form in ("v1", "V2", "v2&associative", "v3")
         ),
     ),
-    case(
+    Case(
         "results/triggers and counts",
         setup(
             "CREATE TABLE t (a)",
@@ -253,7 +252,7 @@ CASES = (
         request("INSERT INTO t VALUES (1) RETURNING rowid", "SELECT * FROM log"),
         query("SELECT * FROM log"),
     ),
-    case(
+    Case(
         "results/instead of triggers",
         setup(
             "CREATE TABLE t (a)",
@@ -263,7 +262,7 @@ CASES = (
         execute("INSERT INTO v VALUES (1)", "DELETE FROM v"),
         query("SELECT * FROM v"),
     ),
-    case(
+    Case(
         "results/autoincrement",
         setup("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a)"),
         execute("INSERT INTO t (a) VALUES (1)", "DELETE FROM t", "INSERT INTO t (a) VALUES (2)"),
@@ -271,7 +270,7 @@ CASES = (
         execute("INSERT INTO t (id) VALUES (9223372036854775807)", "INSERT INTO t (a) VALUES (1)"),
         query("SELECT * FROM sqlite_sequence"),
     ),
-    case(
+    Case(
         "results/many rows",
         setup(
             "CREATE TABLE t (a INTEGER, b TEXT)",
@@ -282,7 +281,7 @@ CASES = (
         query("SELECT * FROM t LIMIT 3 OFFSET 490", flags="associative"),
         execute("UPDATE t SET a = a + 1"),
     ),
-    case(
+    Case(
         "results/qualified columns",
         setup(*TABLE, "CREATE TABLE u (id INTEGER, c)", "INSERT INTO u VALUES (10, 'c')"),
         *(
@@ -300,13 +299,13 @@ CASES = (
         request("INSERT INTO t (a) VALUES (1)", "SELECT a FROM t", flags="qualify_columns"),
         execute("INSERT INTO t (a) VALUES (1) RETURNING a", flags="qualify_columns"),
     ),
-    case(
+    Case(
         "results/reads see earlier writes of the list",
         request("CREATE TABLE t (a)", "INSERT INTO t VALUES (1)", "SELECT * FROM t"),
         request("INSERT INTO t VALUES (2)", "SELECT * FROM t", "DELETE FROM t", "SELECT * FROM t"),
         request("SELECT * FROM t", "DROP TABLE t", "SELECT * FROM t", flags="transaction"),
     ),
-    case(
+    Case(
         "results/temporary tables",
         execute("CREATE TEMP TABLE t (a)", "INSERT INTO t VALUES (1)"),
         query("SELECT * FROM t"),
@@ -314,7 +313,7 @@ CASES = (
         execute("SELECT * FROM t"),
         get("/db/query?level=strong&q=SELECT%20*%20FROM%20t"),
     ),
-    case(
+    Case(
         "results/attached databases",
         execute("ATTACH ':memory:' AS other", "CREATE TABLE other.t (a)"),
         execute("INSERT INTO other.t VALUES (1)"),

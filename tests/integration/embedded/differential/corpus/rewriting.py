@@ -1,13 +1,6 @@
 """Statements with time and random functions, which the server must run unchanged."""
 
-from tests.integration.embedded.differential.model import (
-    Case,
-    case,
-    execute,
-    query,
-    request,
-    setup,
-)
+from tests.integration.embedded.differential.model import Case, execute, query, request, setup
 
 TABLE = ("CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)", "INSERT INTO t (a) VALUES (1), (2), (3)")
 
@@ -68,7 +61,7 @@ FLAG_SETS = ("", "norwrandom&norwtime")
 
 CASES: tuple[Case, ...] = (
     *(
-        case(
+        Case(
             f"rewriting/{name}/{flags}",
             setup(*TABLE),
             execute(write, flags=flags),
@@ -78,7 +71,7 @@ CASES: tuple[Case, ...] = (
         for name, (write, look) in EFFECTS.items()
         for flags in FLAG_SETS
     ),
-    case(
+    Case(
         "rewriting/reads",
         query("SELECT typeof(random()), typeof(date('now'))", "SELECT date('2024-01-02')"),
         query("SELECT date('2024-01-02')", "SELECT typeof(random()) AS r", flags="level=strong"),

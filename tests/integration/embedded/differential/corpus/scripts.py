@@ -90,7 +90,7 @@ def random_case(seed: int) -> Case:
             for _ in range(1 + int(random.random() * 6))
         ]
         steps.append((random.choice(ENDPOINTS), flags, items))
-    return Case(f"scripts/{seed}", script(steps))
+    return Case(f"scripts/{seed}", *script(steps))
 
 
 CASES = tuple(random_case(seed) for seed in range(150))

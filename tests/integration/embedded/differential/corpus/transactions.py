@@ -3,7 +3,6 @@
 from tests.integration.embedded.differential.model import (
     Case,
     Statement,
-    case,
     execute,
     query,
     request,
@@ -124,7 +123,7 @@ def failure_case(
     endpoint, flags = form
     items = [*AROUND[:place], statement, *AROUND[place:]]
     keys = "" if profile == "plain" else f"{profile}/"
-    return case(
+    return Case(
         f"transactions/{keys}{name}/{place}/{endpoint}?{flags}",
         setup(*SCHEMA),
         statements(endpoint, flags, items),
@@ -140,7 +139,7 @@ def reading_case(name: str, statement: Statement) -> Case:
     """Return a case with the failure in a read-only batch, which takes a separate code path."""
     items = ("SELECT 1", statement, "SELECT id FROM t")
     flag_sets = ("", "transaction", "level=strong", "level=strong&transaction", "associative")
-    return case(
+    return Case(
         f"transactions/among reads/{name}",
         setup(*SCHEMA),
         *(query(*items, flags=flags) for flags in flag_sets),
@@ -174,7 +173,7 @@ CASES = (
     ),
     *(reading_case(name, FAILURES[name]) for name in READ_FAILURES),
     *(
-        case(
+        Case(
             f"transactions/writes for /db/query/{name}",
             setup(*SCHEMA),
             query("SELECT 1", FAILURES[name], "SELECT 2"),
@@ -184,7 +183,7 @@ CASES = (
         )
         for name in WRITES_FOR_QUERY
     ),
-    case(
+    Case(
         "transactions/flag is a flag",
         setup(*SCHEMA),
         execute("INSERT INTO t (id) VALUES (10)", "SELEC", flags="transaction=false"),
@@ -192,7 +191,7 @@ CASES = (
         execute("INSERT INTO t (id) VALUES (10)", "SELEC", flags="Transaction"),
         query("SELECT id FROM t"),
     ),
-    case(
+    Case(
         "transactions/begin to commit in one list",
         setup(*SCHEMA),
         execute("BEGIN", "INSERT INTO t (id) VALUES (10)", "COMMIT"),
@@ -205,7 +204,7 @@ CASES = (
         ),
         query("SELECT id FROM t"),
     ),
-    case(
+    Case(
         "transactions/begin stays open",
         setup(*SCHEMA),
         execute("BEGIN"),
@@ -220,7 +219,7 @@ CASES = (
         execute("ROLLBACK"),
         query("SELECT id, n FROM t"),
     ),
-    case(
+    Case(
         "transactions/begin on a reading connection",
         setup(*SCHEMA),
         query("BEGIN", "SELECT id FROM t", "COMMIT"),
@@ -229,7 +228,7 @@ CASES = (
         request("ROLLBACK"),
         query("BEGIN IMMEDIATE"),
     ),
-    case(
+    Case(
         "transactions/deferred keys and check",
         setup(*SCHEMA),
         execute(

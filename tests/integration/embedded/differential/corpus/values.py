@@ -1,6 +1,6 @@
 """Cases for encoding results: every storage class under every declared type."""
 
-from tests.integration.embedded.differential.model import Case, case, execute, query, request, setup
+from tests.integration.embedded.differential.model import Case, execute, query, request, setup
 from tests.support.sqlite_versions import STORED_ANEW
 
 DECLARED_TYPES = (
@@ -76,7 +76,7 @@ def stored_case(declared: str) -> Case:
     fine = (
         "SELECT id, c FROM t WHERE typeof(c) <> 'integer' OR c BETWEEN -1e13 AND 1e13 ORDER BY id"
     )
-    return case(
+    return Case(
         f"values/stored {declared}",
         setup(
             f"CREATE TABLE t (id INTEGER PRIMARY KEY, c {declared})",
@@ -90,7 +90,7 @@ def stored_case(declared: str) -> Case:
 
 def returning_case(declared: str) -> Case:
     inserts = [f"INSERT INTO t (c) VALUES ({value}) RETURNING c, +c AS d" for value in IN_RANGE]
-    return case(
+    return Case(
         f"values/returning {declared}",
         setup(f"CREATE TABLE t (id INTEGER PRIMARY KEY, c {declared})"),
         execute(*inserts),
@@ -101,7 +101,7 @@ def returning_case(declared: str) -> Case:
 
 def expression_case(declared: str) -> Case:
     rows = range(1, len(IN_RANGE) + 1)
-    return case(
+    return Case(
         f"values/expressions {declared}",
         setup(
             f"CREATE TABLE t (id INTEGER PRIMARY KEY, c {declared})",
@@ -117,7 +117,7 @@ def expression_case(declared: str) -> Case:
 
 def first_row_case(first: str) -> Case:
     pairs = [f"SELECT {STORAGE[first]} AS v UNION ALL SELECT {value}" for value in STORAGE.values()]
-    return case(
+    return Case(
         f"values/first row {first}",
         query(*pairs),
         query(*pairs, flags="associative"),
@@ -134,7 +134,7 @@ CASES = (
         for declared in ("", "INTEGER", "BOOLEAN", "DATETIME", "REAL", "TEXT", "JSON", "BLOB")
     ),
     *(first_row_case(first) for first in STORAGE),
-    case(
+    Case(
         "values/year out of range",
         setup("CREATE TABLE t (id INTEGER PRIMARY KEY, d DATETIME)"),
         execute("INSERT INTO t (d) VALUES (99999999999999999)"),
@@ -152,13 +152,13 @@ CASES = (
         query("SELECT d FROM t", "SELECT 1", "SELECT id, +d FROM t"),
         query("SELECT d FROM t", flags="associative"),
     ),
-    case(
+    Case(
         "values/negative zero",
         setup("CREATE TABLE t (a, x TEXT, b BLOB)", "INSERT INTO t VALUES (-0.0, -0.0, -0.0)"),
         query("SELECT *, -0.0 FROM t"),
         query("SELECT *, -0.0 FROM t", flags="associative"),
     ),
-    case(
+    Case(
         "values/stored anew",
         setup(
             "CREATE TABLE t (i INTEGER, n NUMERIC, b BOOLEAN)",
@@ -166,7 +166,7 @@ CASES = (
         ),
         query("SELECT *, typeof(i), typeof(n), typeof(b) FROM t"),
     ),
-    case(
+    Case(
         "values/infinity",
         setup("CREATE TABLE t (a)"),
         query("SELECT 9e999"),
@@ -177,7 +177,7 @@ CASES = (
         request("INSERT INTO t VALUES (1)", "SELECT a FROM t"),
         query("SELECT typeof(a), quote(a) FROM t"),
     ),
-    case(
+    Case(
         "values/strict tables",
         setup(
             "CREATE TABLE t (i INT, r REAL, x TEXT, b BLOB, a ANY) STRICT",
@@ -188,7 +188,7 @@ CASES = (
         query("SELECT * FROM t", flags="associative&blob_array"),
         query("SELECT * FROM t ORDER BY a DESC"),
     ),
-    case(
+    Case(
         "values/generated columns and defaults",
         setup(
             "CREATE TABLE t (a INTEGER DEFAULT 5, b BOOLEAN DEFAULT TRUE, c BLOB AS (x'ff'), "
@@ -197,7 +197,7 @@ CASES = (
         ),
         query("SELECT * FROM t", "SELECT c, d FROM t", "SELECT rowid, _rowid_, oid FROM t"),
     ),
-    case(
+    Case(
         "values/json functions",
         query(
             "SELECT json('[1, 2]')",
@@ -208,7 +208,7 @@ CASES = (
             "SELECT '{\"a\":1}' -> 'a', '{\"a\":1}' ->> 'a'",
         ),
     ),
-    case(
+    Case(
         "values/booleans",
         query("SELECT TRUE, FALSE, 1 = 1, 1 IS NULL, NOT 5"),
         query(["SELECT ?, ?", True, False]),
