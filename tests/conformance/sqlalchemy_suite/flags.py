@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 
 from sqlalchemy.testing import exclusions
+from sqlalchemy.testing.requirements import SuiteRequirements
 
 # Disabled by default, but enabled for SQLite in SQLAlchemy's own tests.
 OPEN_LIKE_SQLITE = (
@@ -106,3 +107,13 @@ def set_flags(requirements: type, opened: Iterable[str], closed: Mapping[str, st
 
 def _closed_requirement(reason: str) -> property:
     return property(lambda self: exclusions.skip_if(lambda: True, reason))
+
+
+class Requirements(SuiteRequirements):
+    """The requirements of the compliance suite, with overrides for SQLite and rqlite."""
+
+    def get_order_by_collation(self, config: object) -> str:
+        return "NOCASE"
+
+
+set_flags(Requirements, (*OPEN_LIKE_SQLITE, *OPEN), CLOSED_LIKE_SQLITE | CLOSED)

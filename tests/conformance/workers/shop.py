@@ -11,6 +11,7 @@ hits the intended step. It reaches the job as it would in production. `TIME_LIMI
 
 import asyncio
 import json
+import logging
 import os
 import time
 from collections.abc import Iterator
@@ -48,18 +49,13 @@ def database(**options: float) -> dict[str, object]:
     }
 
 
+logging.basicConfig()  # the tests look for warnings and tracebacks in the output
 settings.configure(
     ALLOWED_HOSTS=["*"],
     DATABASES={
         "default": database(),
         "impatient": database(lock_timeout=1),
         "deadline": database(deadline=3),
-    },
-    LOGGING={
-        "version": 1,
-        "disable_existing_loggers": False,
-        "handlers": {"console": {"class": "logging.StreamHandler"}},
-        "root": {"handlers": ["console"], "level": "WARNING"},
     },
     ROOT_URLCONF=__name__,
     SECRET_KEY="test",

@@ -1,24 +1,15 @@
-"""Fuzz the embedded server: `python -m tests.integration.embedded.fuzzer`.
+"""Fuzz the embedded server with malformed HTTP, unusual JSON and random SQL, beside a normal client."""
 
-Hostile clients send malformed HTTP, unusual JSON and random SQL. To measure their effect on
-latency, a normal client alternates reads between the fuzzed server and an idle server.
-"""
-
-import argparse
 import json
 import random
 import socket
-import subprocess
-import sys
-import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
-from dataclasses import dataclass, field
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import urlsplit
 
-from rqlite_embedded.server import _MAX_RESULT
-from tests import ROOT
 from tests.integration.embedded.processes import process
 from tests.support.guard_inputs import SLOW_QUERY
 from tests.support.plain_http import PlainClient
@@ -171,71 +162,32 @@ class Attacker:
         return data[:start] + middle + data[end:]
 
 
-@dataclass
-class Report:
-    """Read latencies in seconds, peak server memory in bytes, and the hostile request count."""
-
-    attacked: list[float] = field(default_factory=list)
-    idle: list[float] = field(default_factory=list)
-    memory: int = 0
-    requests: int = 0
-
-    def __str__(self) -> str:
-        def waits(times: list[float]) -> str:
-            ordered = sorted(times)
-            rank = ordered[int(len(ordered) * 0.99)]
-            return f"{len(times)} reads, 99 % within {rank * 1000:.1f} ms, longest {ordered[-1] * 1000:.0f} ms"
-
-        return (
-            f"attacked server: {waits(self.attacked)}\nidle server: {waits(self.idle)}\n"
-            f"memory: {self.memory / 1e6:.0f} MB; hostile requests: {self.requests}"
-        )
+class Report(NamedTuple):
+    hostile_requests: int
+    normal_reads: int
+    memory: int  # the server's peak, in bytes
 
 
-def fuzz(seconds: float, seed: int, connections: int, max_result: int = _MAX_RESULT) -> Report:
-    """Fuzz a server and measure a normal client's latency. Raise if any of its reads fails.
+def fuzz(folder: Path, seconds: float, seed: int, connections: int, max_result: int) -> Report:
+    """Fuzz a server, and raise if any read of the normal client fails.
 
     `max_result` is the server's limit on the results of one request, in bytes.
     """
-    program = ("-c", _SERVER.format(max_result))
-    report = Report()
-    with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        attacked = process(folder / "attacked", "-extensions", program=program)
-        server, url = stack.enter_context(attacked)
-        _, idle_url = stack.enter_context(process(folder / "idle"))
-        clients = [stack.enter_context(PlainClient(address)) for address in (url, idle_url)]
+    with (
+        process(folder, "-extensions", program=("-c", _SERVER.format(max_result))) as (server, url),
+        PlainClient(url) as client,
+        ThreadPoolExecutor(connections) as pool,
+    ):
+        end = time.monotonic() + seconds
+        attackers = [Attacker(urlsplit(url).port, f"{seed} {n}") for n in range(connections)]
+        attacks = [pool.submit(attacker.run, end) for attacker in attackers]
+        reads = 0
+        while wait(attacks, timeout=0.001).not_done:
+            reply = client.send("POST", "/db/query", b'["SELECT count(*) FROM sqlite_schema"]')
+            assert "values" in reply.json["results"][0], reply
+            reads += 1
 
-        # In this process, the attackers would delay the normal client.
-        port = int(url.rpartition(":")[2])
-        code = f"from {__spec__.name} import attack; attack{port, seconds, seed, connections}"
-        attack = subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE, cwd=ROOT)
-        stack.callback(attack.kill)
-        while attack.poll() is None:
-            for client, times in zip(clients, (report.attacked, report.idle), strict=True):
-                start = time.perf_counter()
-                reply = client.send("POST", "/db/query", b'["SELECT count(*) FROM sqlite_schema"]')
-                times.append(time.perf_counter() - start)
-                assert "values" in reply.json["results"][0], reply
-            time.sleep(0.001)
         assert server.poll() is None
-        report.requests = int(attack.communicate()[0])
         status = Path(f"/proc/{server.pid}/status").read_text()
-        report.memory = int(status.partition("VmHWM:")[2].split()[0]) * 1024
-    return report
-
-
-def attack(port: int, seconds: float, seed: int, connections: int) -> None:
-    """Run all attackers, and print how many requests they have sent."""
-    attackers = [Attacker(port, f"{seed} {number}") for number in range(connections)]
-    end = time.monotonic() + seconds
-    with ThreadPoolExecutor(connections) as pool:
-        print(sum(pool.map(lambda attacker: attacker.run(end), attackers)))
-
-
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seconds", type=float, default=600)
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--connections", type=int, default=16)
-    print(fuzz(**vars(parser.parse_args())))
+    memory = int(status.partition("VmHWM:")[2].split()[0]) * 1024
+    return Report(sum(attack.result() for attack in attacks), reads, memory)

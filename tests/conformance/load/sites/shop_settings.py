@@ -1,5 +1,6 @@
 """Settings for a django-oscar shop."""
 
+import logging
 import os
 
 import oscar
@@ -49,10 +50,4 @@ AUTHENTICATION_BACKENDS = ["oscar.apps.customer.auth_backends.EmailBackend"]
 PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]  # for speed
 EMAIL_BACKEND = "django.core.mail.backends.dummy.EmailBackend"
 HAYSTACK_CONNECTIONS = {"default": {"ENGINE": "haystack.backends.simple_backend.SimpleEngine"}}
-# Without DEBUG, Django does not print the cause of an HTTP 500 by default.
-LOGGING = {
-    "version": 1,
-    "disable_existing_loggers": False,
-    "handlers": {"stderr": {"class": "logging.StreamHandler"}},
-    "root": {"handlers": ["stderr"]},
-}
+logging.basicConfig()  # without DEBUG, Django does not print the cause of an HTTP 500 by default
