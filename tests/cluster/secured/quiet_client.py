@@ -8,7 +8,7 @@ which keeps references to them.
 import json
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any, TypedDict
 
@@ -26,16 +26,6 @@ class Report(TypedDict):
 
 def empty_report() -> Report:
     return Report(probes=[], background_probes=[], requests=[], waits=0)
-
-
-class Clocks:
-    def __init__(self) -> None:
-        self.skipped = 0.0
-        for name in ("monotonic", "perf_counter", "time"):
-            setattr(time, name, self._advanced(getattr(time, name)))
-
-    def _advanced(self, real: Callable[[], float]) -> Callable[[], float]:
-        return lambda: real() + self.skipped
 
 
 @contextmanager
@@ -90,7 +80,11 @@ def watch_driver(report: Report) -> None:
 
 
 def main(url: str, mode: str) -> None:
-    clocks = Clocks()
+    skipped = 0.0
+    for name in ("monotonic", "perf_counter", "time"):
+        real = getattr(time, name)
+        setattr(time, name, lambda real=real: real() + skipped)
+
     report = empty_report()
     watch_driver(report)
 
@@ -100,7 +94,7 @@ def main(url: str, mode: str) -> None:
     io_mode = ASYNCIO if mode == "asyncio" else SYNC
 
     for job in sys.stdin:
-        clocks.skipped += PAUSE
+        skipped += PAUSE
         report.update(empty_report())
 
         with closing(io_mode.connect(url, autocommit=True)) as connection:

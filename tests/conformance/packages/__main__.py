@@ -16,7 +16,7 @@ from tests import ROOT
 from tests.conformance.packages.known import KNOWN
 from tests.conformance.packages.suites import SUITES
 from tests.support.background import Process
-from tests.support.sdists import unpacked_source
+from tests.support.sdists import CACHE, unpacked_source
 
 WORKER = Path(__file__).with_name("worker.py")
 _TIMEOUT_SECONDS = 1800
@@ -74,11 +74,8 @@ def compare(name: str, sqlite: SuiteResult, rqlite: SuiteResult) -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser(prog=f"python -m {__package__}", description=__doc__)
     parser.add_argument("names", nargs="*", choices=SUITES, metavar="PACKAGE", help="%(choices)s")
-    parser.add_argument(
-        "--folder", type=Path, default=ROOT / ".cache" / "packages", help="for downloads and logs"
-    )
     arguments = parser.parse_args()
-    folder = arguments.folder.resolve()
+    folder = CACHE / "packages"  # for downloads and logs
     folder.mkdir(parents=True, exist_ok=True)
     # Otherwise a package without pytest settings would inherit this project's settings.
     (folder / "pytest.ini").touch()

@@ -1,7 +1,10 @@
 """Cancel a task at a chosen I/O operation, and inspect what it left behind."""
 
 import asyncio
-from typing import Any
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import count
+from unittest import mock
 
 import pytest
 
@@ -16,33 +19,24 @@ ALL = "SELECT id, n FROM t ORDER BY id"
 both = pytest.mark.parametrize("exactly_once", [False, True], ids=["plain", "exactly_once"])
 
 
-class Cancelling:
-    """Patch a connection's transport to cancel the task at its request with index `number`."""
+@contextmanager
+def cancelling(connection: AsyncConnection, number: int, behind: bool) -> Iterator[asyncio.Event]:
+    """Cancel the task at its request with index `number`. Yield an event that is set at that time."""
+    original = connection._transport.send
+    numbers = count()
+    happened = asyncio.Event()
 
-    def __init__(self, connection: AsyncConnection, number: int, behind: bool) -> None:
-        self._transport: Any = connection._transport
-        self._inner = self._transport.send
-        self._left = number
-        self._behind = behind
-        self.happened = False
-
-    def __enter__(self) -> Cancelling:
-        self._transport.send = self.send
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        self._transport.send = self._inner
-
-    async def send(self, node: Node, request: Request) -> Response:
-        self._left -= 1
-        if self._left != -1:
-            response: Response = await self._inner(node, request)
-            return response
-        self.happened = True
-        if not self._behind:
+    async def send(node: Node, request: Request) -> Response:
+        if next(numbers) != number:
+            return await original(node, request)
+        happened.set()
+        if not behind:
             raise asyncio.CancelledError from NotSent("cancelled")
-        await self._inner(node, request)
+        await original(node, request)
         raise asyncio.CancelledError
+
+    with mock.patch.object(connection._transport, "send", send):
+        yield happened
 
 
 async def previous_outcome(connection: AsyncConnection) -> OutcomeUnknownError | None:

@@ -15,9 +15,9 @@ from pyrqlite.node import Node
 from tests.integration.aio.cancelling import (
     ALL,
     COUNT,
-    Cancelling,
     Rows,
     both,
+    cancelling,
     previous_outcome,
     stored_rows,
 )
@@ -118,12 +118,12 @@ def test_cancellation_at_each_request(
             await work.run(connection)
             await reset(url)
         cancelled = False
-        with Cancelling(connection, number, behind) as cancelling:
+        with cancelling(connection, number, behind) as happened:
             try:
                 await work.run(connection)
             except asyncio.CancelledError:
                 cancelled = True
-        assert cancelled is cancelling.happened
+        assert cancelled is happened.is_set()
         await judge(connection, work, url, exactly_once, cancelled)
         await connection.close()
         return cancelled
@@ -184,7 +184,7 @@ def test_cancelled_statement_in_transaction_has_no_effect(url: str) -> None:
             await connection.execute("INSERT INTO t VALUES (2, 2)")
             for sql in ("SELECT * FROM t", "INSERT INTO t VALUES (3, 3)", "DELETE FROM t"):
                 for behind in (False, True):
-                    with Cancelling(connection, 0, behind), pytest.raises(asyncio.CancelledError):
+                    with cancelling(connection, 0, behind), pytest.raises(asyncio.CancelledError):
                         await connection.execute(sql)
             assert await (await connection.execute(ALL)).fetchall() == [(1, 0), (2, 2)]
         assert await stored_rows(url) == [(1, 0), (2, 2)]
@@ -216,7 +216,7 @@ def test_commit_reports_earlier_unknown_outcome(url: str) -> None:
     async def main() -> None:
         connection = await aio.connect(url)
         await connection.execute(COUNT)
-        with Cancelling(connection, 0, True), pytest.raises(asyncio.CancelledError):
+        with cancelling(connection, 0, True), pytest.raises(asyncio.CancelledError):
             await connection.commit()
         connection._rollback_nowait()  # like the end of a block; rollback() would discard the outcome
         with pytest.raises(OutcomeUnknownError, match="was interrupted"):
@@ -267,7 +267,7 @@ def test_outcome_resolution_can_be_cancelled(url: str) -> None:
         for _ in range(2):  # warm up, so that the next request is the write
             await connection.execute(COUNT)
         for behind in (True, False, True):
-            with Cancelling(connection, 0, behind), pytest.raises(asyncio.CancelledError):
+            with cancelling(connection, 0, behind), pytest.raises(asyncio.CancelledError):
                 await connection.execute(COUNT)
         reported = await previous_outcome(connection)
         assert reported is not None

@@ -6,7 +6,7 @@ import time
 import pytest
 
 from pyrqlite import aio
-from tests.integration.aio.cancelling import COUNT, Cancelling, both, previous_outcome, stored_rows
+from tests.integration.aio.cancelling import COUNT, both, cancelling, previous_outcome, stored_rows
 
 
 @both
@@ -16,7 +16,7 @@ def test_cancelled_write(url: str, exactly_once: bool, has_ended: bool) -> None:
         async with aio.connect(url, autocommit=True, exactly_once=exactly_once) as connection:
             for _ in range(2):
                 await connection.execute(COUNT)
-            with Cancelling(connection, 0, behind=True), pytest.raises(asyncio.CancelledError):
+            with cancelling(connection, 0, behind=True), pytest.raises(asyncio.CancelledError):
                 await (
                     asyncio.ensure_future(connection.execute(COUNT))
                     if has_ended

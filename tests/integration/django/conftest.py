@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from rqlite_embedded import EmbeddedServer, Options
 from tests.support.django_project.databases import make_tables, use
 from tests.support.secured import secured_url
 from tests.support.servers import Server, reset_server
@@ -13,8 +14,6 @@ from tests.support.servers import Server, reset_server
 @pytest.fixture(scope="session")
 def embedded_with_everything() -> Iterator[Server]:
     """An embedded server with foreign keys and extensions."""
-    from rqlite_embedded import EmbeddedServer, Options
-
     with EmbeddedServer(None, Options(fk=True, extensions=True)) as server:
         yield server
 

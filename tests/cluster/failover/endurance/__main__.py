@@ -57,11 +57,6 @@ def largest_resident_size(processes: Iterable[psutil.Process | RqlitedNode]) -> 
     return max(psutil.Process(process.pid).memory_info().rss for process in processes) / 1e6
 
 
-def cpu_seconds() -> float:
-    """Return the total CPU time of the run, including processes that have exited."""
-    return sum(sum(process.cpu_times()[:4]) for process in psutil.process_iter())
-
-
 def run(arguments: argparse.Namespace) -> int:
     """Deploy, cause the faults in turn for each round, and return the exit status."""
     arguments.logs.mkdir(parents=True, exist_ok=True)
@@ -70,7 +65,7 @@ def run(arguments: argparse.Namespace) -> int:
     deployment = Deployment(Path(folder))
     all_pages: list[Page] = []
     problems, megabytes = [], []
-    began, cpu = time.monotonic(), cpu_seconds()
+    began = time.monotonic()
     for name in arguments.faults * arguments.rounds:
         elapsed = time.monotonic() - began
         title = f"{elapsed // 60:02.0f}:{int(elapsed % 60):02} {name}"
@@ -81,10 +76,8 @@ def run(arguments: argparse.Namespace) -> int:
         megabytes.append(largest_resident_size(deployment.workers()))
         node = largest_resident_size(deployment.cluster.nodes)
         print(f"    largest worker {megabytes[-1]:.0f} MB, largest node {node:.0f} MB")
-    elapsed = time.monotonic() - began
-    longest, cores = max(page.seconds for page in all_pages), (cpu_seconds() - cpu) / elapsed
     print(
-        f"{len(all_pages)} pages, the longest in {longest:.1f} s. The run has used {cores:.2f} cores."
+        f"{len(all_pages)} pages, the longest in {max(page.seconds for page in all_pages):.1f} s."
     )
     problems += check_memory(megabytes, len(arguments.faults))
     if not (report := verify(deployment.url())).equal:
@@ -93,7 +86,7 @@ def run(arguments: argparse.Namespace) -> int:
     return 1 if problems else 0
 
 
-def main() -> int:
+if __name__ == "__main__":
     parser = argparse.ArgumentParser(prog=f"python -m {__package__}", description=__doc__)
     parser.add_argument("--rounds", type=int, default=4, help="how often each fault comes")
     parser.add_argument(
@@ -111,8 +104,4 @@ def main() -> int:
         parser.error("this needs haproxy")
 
     machines.enter(MACHINES)
-    return run(arguments)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(run(arguments))

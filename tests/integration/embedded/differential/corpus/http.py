@@ -28,7 +28,6 @@ ENDPOINTS = {
     "/status": "key=store.ready",
     "/snapshot": "",
 }
-FOREIGN = ("/debug/vars",)
 
 PATHS = (
     "/nope",
@@ -156,12 +155,9 @@ def method_case(endpoint: str, query_string: str) -> Case:
 
 CASES = (
     *(method_case(*item) for item in ENDPOINTS.items()),
-    *(
-        Case(
-            f"http/methods{endpoint}",
-            *(Step(method, endpoint, compare=Compare.NOTHING) for method in METHODS),
-        )
-        for endpoint in FOREIGN
+    Case(
+        "http/methods/debug/vars",
+        *(Step(method, "/debug/vars", compare=Compare.NOTHING) for method in METHODS),
     ),
     *(Case(f"http/path {path}", get(path), Step("OPTIONS", path)) for path in PATHS),
     *(
