@@ -1,6 +1,6 @@
 """Group commits are serializable and applied exactly once during firewall partitions."""
 
-import json
+import pickle
 import subprocess
 import sys
 from pathlib import Path
@@ -9,7 +9,6 @@ import pytest
 
 from tests import ROOT
 from tests.cluster.failover.firewall.judge import anomalies
-from tests.cluster.failover.firewall.workload import Call
 from tests.cluster.failover.machines import UNSHARE, find_obstacle
 
 # Not every kernel lets `ss` kill a socket.
@@ -35,8 +34,7 @@ pytestmark = [
 def find_anomalies(binary: Path, folder: Path, *flags: str) -> list[str]:
     program = [sys.executable, "-m", "tests.cluster.failover.firewall"]
     subprocess.run([*program, binary, folder, *flags], cwd=ROOT, check=True)
-    calls, tables = json.loads((folder / "history.json").read_text())
-    return list(anomalies([Call(**fields) for fields in calls], tables))
+    return list(anomalies(*pickle.loads((folder / "history.pickle").read_bytes())))
 
 
 @pytest.mark.parametrize("flags", [[], ["--fk"]], ids=["without -fk", "with -fk"])

@@ -5,14 +5,15 @@ of that page named by the module's `PROGRAM` constant. The `compare` fixture run
 program twice: on a SQLite file, and on a cluster through `pyrqlite run`.
 """
 
+import re
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from pyrqlite import errors
 from rqlite_embedded import EmbeddedServer
-from tests.conformance.programs.expected_warnings import unexpected_warnings
 from tests.conformance.programs.running import (
     FOREIGN_KEY_WARNING,
     PAGE,
@@ -24,13 +25,25 @@ from tests.support.pages import reader, steps
 from tests.support.rqlited import NodeOptions, RqlitedCluster
 from tests.support.servers import ClusterFactory
 
+# The start of each warning that a program is known to cause, by test module.
+# examples/programs/README.md explains them.
+EXPECTED_WARNINGS: dict[str, tuple[str, ...]] = {
+    "test_dbt": ("DeterminismWarning: a write uses the rowid of history,",),
+    "test_dlt": (
+        "DeterminismWarning: a write uses the rowid of orders",
+        "NotReplicatedWarning: writes to the attached file",
+    ),
+}
+_CATEGORIES = "|".join(name for name in errors.__all__ if re.fullmatch(r"\w+Warning", name))
+
 
 @pytest.fixture(autouse=True)
 def only_expected_warnings(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[None]:
     """Fail if any of the test's processes has printed a warning that is not listed."""
     yield
     for log in tmp_path.rglob("process-*.log"):
-        assert unexpected_warnings(request.path.stem, log.read_text()) == []
+        for warning in re.findall(rf"\b(?:{_CATEGORIES}): .*", log.read_text()):
+            assert warning.startswith(EXPECTED_WARNINGS.get(request.path.stem, ())), warning
 
 
 @pytest.fixture(params=["embedded", pytest.param("cluster", marks=pytest.mark.cluster)])

@@ -12,9 +12,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import ModuleType
 
+from tests.conformance.sqlite_replay.compare import check
 from tests.conformance.sqlite_replay.record import Event, find_files, fixed_half, other_half, record
 from tests.conformance.sqlite_replay.replay import MODES, Replay
-from tests.conformance.sqlite_replay.report import check
 from tests.support.isolation import isolate_global_state
 from tests.support.own_servers import own_server
 from tests.support.rqlited import RqlitedNode

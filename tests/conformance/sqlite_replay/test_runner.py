@@ -3,9 +3,8 @@
 import pytest
 
 import pyrqlite
-from tests.conformance.sqlite_replay.compare import Result, compare
+from tests.conformance.sqlite_replay.compare import Result, check, compare
 from tests.conformance.sqlite_replay.record import Event, fixed_half, other_half
-from tests.conformance.sqlite_replay.report import check
 
 
 @pytest.mark.every_case

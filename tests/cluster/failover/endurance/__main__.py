@@ -4,7 +4,7 @@ import argparse
 import sys
 import tempfile
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 import psutil
@@ -12,12 +12,13 @@ import psutil
 import pyrqlite
 from pyrqlite.admin import verify
 from tests.cluster.failover import machines
-from tests.cluster.failover.endurance.checks import check_books, check_memory, check_pages
-from tests.cluster.failover.endurance.clients import Page, run_clients
+from tests.cluster.failover.endurance.clients import Page, check_books, check_pages, run_clients
 from tests.cluster.failover.endurance.deployment import MACHINES, SITES, Deployment
-from tests.cluster.failover.endurance.faults import FAULTS
+from tests.cluster.failover.endurance.faults import FAULTS, WITHOUT_ERRORS
 from tests.support.haproxy import HAPROXY
 from tests.support.rqlited import RqlitedError, RqlitedNode, wait_until
+
+_MAX_GROWTH = 1.1
 
 
 def run_with_fault(
@@ -46,7 +47,7 @@ def run_with_fault(
         except RqlitedError as error:
             yield str(error)
     all_pages += pages
-    yield from check_pages(fault, pages)
+    yield from check_pages(pages, allows_errors=fault not in WITHOUT_ERRORS)
     yield from check_books(deployment, all_pages)
     if killed := workers - deployment.workers():
         yield f"{len(killed)} workers were killed"
@@ -55,6 +56,17 @@ def run_with_fault(
 def largest_resident_size(processes: Iterable[psutil.Process | RqlitedNode]) -> float:
     """Return the resident megabytes of the largest process."""
     return max(psutil.Process(process.pid).memory_info().rss for process in processes) / 1e6
+
+
+def check_memory(megabytes: Sequence[float], warm_up: int) -> Iterator[str]:
+    """Check that worker memory stops growing after the first `warm_up` faults fill the caches."""
+    if len(megabytes) <= warm_up:
+        print("Memory is not judged: that needs more than one round of faults.")
+        return
+    warm, last = max(megabytes[:warm_up]), megabytes[-1]
+    print(f"The largest worker had {warm:.0f} MB in the first round, and {last:.0f} MB at the end.")
+    if last > warm * _MAX_GROWTH:
+        yield "the memory of the workers grows"
 
 
 def run(arguments: argparse.Namespace) -> int:

@@ -14,8 +14,9 @@ from tests.support.haproxy import HAPROXY, configuration
 from tests.support.own_servers import require_rqlited
 from tests.support.rqlited import NodeOptions, TLSFiles, User, wait_until
 
+BALANCE = 1000  # each account's initial balance
 _BANK = "tests.cluster.failover.endurance.bank"
-_GUNICORN = "gunicorn django.core.wsgi:get_wsgi_application() --preload --no-control-socket"
+_GUNICORN = f"gunicorn {_BANK} --preload --no-control-socket"
 _USERS = (
     User("admin", "admin", ("all",)),
     User("app", "app", ("query", "execute", "status")),
@@ -91,6 +92,6 @@ class Deployment:
         return Process(
             command_on(site.machine, sys.executable, "-m", *module.split()),
             self._folder / f"{site.machine}.log",
-            DJANGO_SETTINGS_MODULE=f"{_BANK}.settings",
+            BALANCE=str(BALANCE),
             DATABASE_URL=self.url(site.user, site.hosts),
         )

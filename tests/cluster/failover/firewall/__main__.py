@@ -1,10 +1,11 @@
-"""Inject each fault until it takes effect, and write the history to history.json.
+"""Inject each fault until it takes effect, and write the history to history.pickle.
 
 Arguments: the rqlited binary, an output directory, and optionally --fk or --broken. The program
 runs in namespaces of its own, so that all processes and firewall rules are removed on exit.
 """
 
-import json
+import multiprocessing
+import pickle
 import subprocess
 import sys
 import threading
@@ -15,6 +16,7 @@ from pathlib import Path
 
 import pyrqlite
 from tests.cluster.failover import machines
+from tests.cluster.failover.firewall import client
 from tests.cluster.failover.firewall.workload import SCHEMA
 from tests.cluster.failover.machines import NODES, command_on, cut, drop
 from tests.support.node_contents import differing_tables, rows, wait_for_replication
@@ -24,23 +26,23 @@ BUSY, OTHER = "10.0.0.21", "10.0.0.22"  # the clients
 MACHINES = (*NODES, BUSY, OTHER)
 THREADS = 12  # the busy client runs this many threads and this many tasks
 DEADLINE_SECONDS = 180
+_SPAWN = multiprocessing.get_context("spawn")
 
 
 class Client:
     """A `client.py` subprocess and the events it has reported."""
 
-    def __init__(self, url: str, machine: str, workers: int, flags: Sequence[str]) -> None:
+    def __init__(self, url: str, machine: str, workers: int, is_broken: bool) -> None:
         self.events, self.calls = Counter[str](), list[object]()
-        module = f"{__package__}.client"
-        command = command_on(
-            machine, sys.executable, "-m", module, url, machine, str(workers), *flags
-        )
-        self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self._queue, self._stop = _SPAWN.SimpleQueue(), _SPAWN.Event()
+        arguments = (url, machine, workers, is_broken, self._queue, self._stop)
+        self._process = _SPAWN.Process(target=client.run, args=arguments, daemon=True)
+        self._process.start()
         self._reader = threading.Thread(target=self._read, daemon=True)
         self._reader.start()
 
     def _read(self) -> None:
-        for event, call in map(json.loads, self._process.stdout):
+        for event, call in iter(self._queue.get, None):
             self.events[event] += 1
             if call:
                 self.calls.append(call)
@@ -50,7 +52,7 @@ class Client:
         goals = {event: self.events[event] + more for event in events}
 
         def is_reached() -> bool:
-            assert self._process.poll() is None, "a client has crashed"
+            assert self._process.is_alive(), "a client has crashed"
             return all(self.events[event] >= goal for event, goal in goals.items())
 
         wait_until(is_reached, what=f"{more} more of {events}", seconds=DEADLINE_SECONDS)
@@ -59,8 +61,10 @@ class Client:
         self.wait(3, "transfer", "lists", "append", "read")
 
     def stop(self) -> None:
-        self._process.stdin.close()
-        assert self._process.wait(DEADLINE_SECONDS) == 0
+        self._stop.set()
+        self._process.join(DEADLINE_SECONDS)
+        assert self._process.exitcode == 0
+        self._queue.put(None)
         self._reader.join()
 
 
@@ -148,8 +152,9 @@ def main(binary: Path, folder: Path, flags: Sequence[str]) -> None:
     url = "http://" + ",".join(node.http_address for node in cluster.nodes)
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         connection.executescript(SCHEMA)
-    busy, other = Client(url, BUSY, THREADS, flags), Client(url, OTHER, 2, flags)
-    Faults(cluster, busy, other).run(only_resets="--broken" in flags)
+    is_broken = "--broken" in flags
+    busy, other = Client(url, BUSY, THREADS, is_broken), Client(url, OTHER, 2, is_broken)
+    Faults(cluster, busy, other).run(only_resets=is_broken)
     other.stop()
     busy.stop()
     print(busy.events + other.events)
@@ -157,7 +162,7 @@ def main(binary: Path, folder: Path, flags: Sequence[str]) -> None:
     assert not differing_tables(cluster)
     names = ("list", "item", "account", "ledger")
     tables = {name: rows(cluster.nodes[0], f"SELECT * FROM {name}") for name in names}
-    (folder / "history.json").write_text(json.dumps([busy.calls + other.calls, tables]))
+    (folder / "history.pickle").write_bytes(pickle.dumps([busy.calls + other.calls, tables]))
 
 
 if __name__ == "__main__":

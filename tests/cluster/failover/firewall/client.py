@@ -1,15 +1,16 @@
-"""Run the workload in threads and tasks until stdin closes, printing each event as JSON."""
+"""Run the workload in threads and tasks until told to stop, and report each event."""
 
 import asyncio
 import itertools
-import json
+import os
 import random
-import sys
 import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from multiprocessing.queues import SimpleQueue
+from multiprocessing.synchronize import Event
 from unittest import mock
 
 import pyrqlite
@@ -19,22 +20,15 @@ from pyrqlite._database.system_tables import idempotency_keys
 from pyrqlite._transport.sans_io import RequestKind
 from tests.cluster.failover.firewall.workload import TRANSACTIONS, WEIGHTS, Call, Steps
 
-_printing = threading.Lock()
 
-
-def report(event: str, call: Call | None = None) -> None:
-    with _printing:
-        print(json.dumps([event, call and vars(call)]), flush=True)
-
-
-def report_groups(method: str, event: str) -> None:
+def report_groups(events: SimpleQueue, method: str, event: str) -> None:
     """Patch `Group` to report `event` whenever `method` is called on a multi-write group."""
     original = getattr(Group, method)
 
     def reporting(group: Group, outcome: object) -> None:
         if len(group.members) > 1 and group.members[0].request.kind is RequestKind.WRITE:
             is_task = threading.current_thread() is threading.main_thread()
-            report(f"{event} of {'tasks' if is_task else 'threads'}")
+            events.put((f"{event} of {'tasks' if is_task else 'threads'}", None))
         original(group, outcome)
 
     setattr(Group, method, reporting)
@@ -56,8 +50,8 @@ def accept_used_keys() -> None:
 class Workers:
     """The threads and tasks of one machine, each with connections of its own."""
 
-    def __init__(self, url: str, machine: str) -> None:
-        self._url, self._machine, self._is_over = url, machine, False
+    def __init__(self, url: str, machine: str, events: SimpleQueue, stop: Event) -> None:
+        self._url, self._machine, self._events, self._stop = url, machine, events, stop
         self._numbers = itertools.count(int(machine.rpartition(".")[2]), 256)
 
     @contextmanager
@@ -67,21 +61,23 @@ class Workers:
         Report the outcome on exit.
         """
         [kind] = random.choices(list(WEIGHTS), list(WEIGHTS.values()))
-        call = Call(next(self._numbers), self._machine, kind.__name__, time.monotonic())
+        call = Call(
+            next(self._numbers), time.monotonic(), machine=self._machine, kind=kind.__name__
+        )
         try:
             yield kind(call), kind in TRANSACTIONS
         except (pyrqlite.OperationalError, pyrqlite.IntegrityError) as error:
             is_unknown = isinstance(error, pyrqlite.OutcomeUnknownError)
             call.outcome, call.error = "unknown" if is_unknown else "failed", type(error).__name__
             if not isinstance(error, pyrqlite.SerializationError | pyrqlite.IntegrityError):
-                report("gave up")
+                self._events.put(("gave up", None))
         call.end = time.monotonic()
-        report(call.error or call.kind, call)
+        self._events.put((call.error or call.kind, call))
 
     def _thread(self) -> None:
         manual = pyrqlite.connect(self._url)
         autocommit = pyrqlite.connect(self._url, autocommit=True)
-        while not self._is_over:
+        while not self._stop.is_set():
             with self._call() as (steps, is_transaction):
                 connection, cursor = manual if is_transaction else autocommit, None
                 with suppress(StopIteration):
@@ -95,7 +91,7 @@ class Workers:
     async def _task(self) -> None:
         manual = await pyrqlite.aio.connect(self._url)
         autocommit = await pyrqlite.aio.connect(self._url, autocommit=True)
-        while not self._is_over:
+        while not self._stop.is_set():
             with self._call() as (steps, is_transaction):
                 connection, cursor = manual if is_transaction else autocommit, None
                 with suppress(StopIteration):
@@ -111,21 +107,17 @@ class Workers:
         loop = asyncio.get_running_loop()
         with ThreadPoolExecutor(count) as pool:
             threads = [loop.run_in_executor(pool, self._thread) for _ in range(count)]
-            loop.add_reader(sys.stdin, self._stop)
             try:
                 await asyncio.gather(*threads, *(self._task() for _ in range(count)))
             finally:
-                self._stop()
-
-    def _stop(self) -> None:
-        self._is_over = True
-        asyncio.get_running_loop().remove_reader(sys.stdin)
+                self._stop.set()
 
 
-if __name__ == "__main__":
-    _, url, machine, count, *flags = sys.argv
-    report_groups("distribute", "group")
-    report_groups("fail", "lost group")
-    if "--broken" in flags:
+def run(url: str, machine: str, count: int, broken: bool, events: SimpleQueue, stop: Event) -> None:
+    """Move this process to `machine` and run the workers. Each event is a name and a call or None."""
+    os.setns(os.open(f"/run/netns/{machine}", os.O_RDONLY), os.CLONE_NEWNET)
+    report_groups(events, "distribute", "group")
+    report_groups(events, "fail", "lost group")
+    if broken:
         accept_used_keys()
-    asyncio.run(Workers(url, machine).run(int(count)))
+    asyncio.run(Workers(url, machine, events, stop).run(count))

@@ -2,11 +2,12 @@
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from math import inf
 from typing import Any
 
 from tests.cluster.failover.firewall.workload import ACCOUNTS, BALANCE, KEYS, Call
-from tests.support.histories import Anomaly, Elements, Transaction, check
+from tests.support.histories import Anomaly, Elements, check
 
 Tables = Mapping[str, Sequence[Sequence[Any]]]
 
@@ -68,13 +69,11 @@ def _of_order(applied: Sequence[Call], lists: Mapping[int, Elements]) -> Iterato
     }
     history = []
     for call in applied:
-        reads = [(key, tuple(seen), tuple(own)) for key, seen, own in call.reads]
-        appends = [(key, element) for key, element in call.appends]
-        if reads or appends:
+        if call.reads or call.appends:
             # An infinite end time disables real-time ordering, because a deposed leader may lack
             # other processes' writes.
-            history.append(Transaction(call.number, call.start, inf, True, appends, reads))
-        for key, seen, _ in reads:
+            history.append(replace(call, end=inf, committed=True))
+        for key, seen, _ in call.reads:
             missed = (
                 writers[appended] for appended in lists[key][len(seen) :] if appended in writers
             )

@@ -5,6 +5,8 @@ from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from tests.support.histories import Transaction
+
 # Even keys store a list in one `list` row. Odd keys store one `item` row per element.
 KEYS = 48
 ACCOUNTS = 60
@@ -26,20 +28,14 @@ _BOOK = "INSERT INTO ledger (call, payer, payee, amount) VALUES (?, ?, ?, ?)"
 Steps = Generator[tuple[str, tuple[object, ...]], Any]
 
 
-@dataclass
-class Call:
+@dataclass(kw_only=True)
+class Call(Transaction):
     """One transaction or autocommit statement. Times come from `time.monotonic()`."""
 
-    number: int
     machine: str
     kind: str
-    start: float
-    end: float = 0.0
     outcome: Literal["ok", "failed", "unknown"] = "ok"
     error: str = ""
-    appends: list[tuple[int, int]] = field(default_factory=list)
-    # (key, elements read, elements that this call had appended)
-    reads: list[tuple[int, list[int], list[int]]] = field(default_factory=list)
     rowcounts: list[int] = field(default_factory=list)
     rowid: int | None = None
     total: int | None = None
@@ -52,7 +48,7 @@ def _read(call: Call, key: int) -> Steps:
     else:
         cursor = yield "SELECT elements FROM list WHERE key = ?", (key,)
         seen = list(map(int, next(cursor)[0].split()))
-    call.reads.append((key, seen, [appended for other, appended in call.appends if other == key]))
+    call.read(key, tuple(seen))
 
 
 def _append(call: Call, key: int) -> Steps:

@@ -1,4 +1,4 @@
-"""Record the expected responses for the differential tests.
+"""Record and load the expected responses, in a JSON format that produces readable diffs.
 
 ``python -m tests.integration.embedded.differential.record`` runs all cases on rqlited (from RQLITED_PATH or
 PATH) and writes recorded.json. Run it after changing cases or upgrading rqlited, and review the
@@ -10,21 +10,62 @@ the command fail.
 """
 
 import argparse
+import json
 import sys
 import tempfile
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from tests.integration.embedded.differential.corpus import CASES
 from tests.integration.embedded.differential.differences import key, reasons_for
 from tests.integration.embedded.differential.model import get
 from tests.integration.embedded.differential.perform import Targets
-from tests.integration.embedded.differential.recording import (
-    KNOWN_DIFFERENCES,
-    Recording,
-    load,
-    save,
-)
+from tests.integration.embedded.differential.responses import NormalizedResponse
 from tests.support.own_servers import require_rqlited
+
+RECORDED = Path(__file__).with_name("recorded.json")
+KNOWN_DIFFERENCES = Path(__file__).with_name("known_differences.json")
+
+
+@dataclass(frozen=True)
+class Recording:
+    """Responses by case name, and the recorded server's rqlite and SQLite versions."""
+
+    server: Mapping[str, str]
+    responses: Mapping[str, Sequence[NormalizedResponse]]
+
+
+def load(file: Path = RECORDED) -> Recording:
+    document = json.loads(file.read_text(encoding="utf-8"))
+    headers = document["headers"]
+    responses = {
+        name: [NormalizedResponse(status, headers[number], body) for status, number, body in fields]
+        for name, fields in document["cases"].items()
+    }
+    return Recording(document["server"], responses)
+
+
+def save(recording: Recording, file: Path = RECORDED) -> None:
+    """Write one line per case. Header sets are stored once and referenced by index."""
+    numbers: dict[str, int] = {}
+    lines = []
+    for name, responses in recording.responses.items():
+        fields = [
+            [response.status, numbers.setdefault(response.headers, len(numbers)), response.body]
+            for response in responses
+        ]
+        lines.append(f"{_dumps(name)}: {_dumps(fields)}")
+    parts = [
+        f'"server": {_dumps(dict(recording.server))}',
+        '"headers": [\n' + ",\n".join(map(_dumps, numbers)) + "\n]",
+        '"cases": {\n' + ",\n".join(lines) + "\n}",
+    ]
+    file.write_text("{\n" + ",\n".join(parts) + "\n}\n", encoding="utf-8")
+
+
+def _dumps(value: object) -> str:
+    return json.dumps(value, separators=(",", ":"))
 
 
 def run_all(binary: Path | None) -> Recording:

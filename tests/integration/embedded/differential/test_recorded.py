@@ -10,7 +10,7 @@ from tests.integration.embedded.differential.corpus import CASES
 from tests.integration.embedded.differential.differences import REASONS, key, matches, reasons_for
 from tests.integration.embedded.differential.model import Case, Step
 from tests.integration.embedded.differential.perform import Targets
-from tests.integration.embedded.differential.recording import KNOWN_DIFFERENCES, Recording, load
+from tests.integration.embedded.differential.record import KNOWN_DIFFERENCES, Recording, load
 from tests.integration.embedded.differential.responses import NormalizedResponse
 
 
