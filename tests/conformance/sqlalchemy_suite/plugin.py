@@ -8,11 +8,13 @@ Two environment variables configure the server:
 
 import contextlib
 import os
+import re
 import warnings
 
 import pytest
 
 from tests.conformance.sqlalchemy_suite import known
+from tests.support.known_differences import reason_for
 from tests.support.known_syntax import require_known_syntax
 from tests.support.own_servers import own_server
 from tests.support.recorded_queries import record_queries
@@ -53,9 +55,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if uses_second_schema(item):
             item.add_marker(pytest.mark.skip(reason="there is no ATTACH, so no second schema"))
-        if reason := known.reason(item.nodeid, known.SKIPPED):
+
+        name = re.sub(r"_(rqlite|sqlite)\+[^:]*", "", item.nodeid, count=1)
+        function = name.partition("[")[0]
+        if reason := reason_for(function, known.SKIPPED):
             item.add_marker(pytest.mark.skip(reason=reason))
-        if reason := known.reason(item.nodeid, known.FAILING):
+        if reason := reason_for(name, known.FAILING) or reason_for(function, known.FAILING):
             item.add_marker(pytest.mark.xfail(reason=reason, strict=True))
 
 

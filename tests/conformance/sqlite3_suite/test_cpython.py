@@ -13,6 +13,7 @@ import pytest
 
 from pyrqlite import sqlite3
 from tests.conformance.sqlite3_suite import known
+from tests.support.known_differences import reason_for
 
 PACKAGE = "test.test_sqlite3"
 
@@ -34,7 +35,7 @@ def find_tests() -> Iterator[Any]:
             return
         for module in pkgutil.iter_modules(package.__path__, f"{PACKAGE}."):
             name = module.name.removeprefix(f"{PACKAGE}.")
-            reason = known.reason(name, known.NOT_RUN)
+            reason = reason_for(name, known.NOT_RUN)
             if reason is not None:
                 yield skipped_param(name, reason)
             elif name.startswith("test_"):
@@ -54,10 +55,10 @@ def flatten_suite(suite: Iterable[Any]) -> Iterator[unittest.TestCase]:
 def parameter(test: unittest.TestCase) -> Any:
     """Return a test as a pytest parameter, marked if it is listed in known.py."""
     name = ".".join(test.id().split(".")[-2:])
-    not_run = known.reason(name, known.NOT_RUN)
+    not_run = reason_for(name, known.NOT_RUN)
     if not_run is not None:
         return skipped_param(name, not_run)
-    failing = known.reason(name, known.FAILING)
+    failing = reason_for(name, known.FAILING)
     marks = () if failing is None else pytest.mark.xfail(reason=failing, strict=True)
     return pytest.param(test, id=name, marks=marks)
 

@@ -1,6 +1,5 @@
 """The files through which a test and the application's processes communicate."""
 
-import json
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -13,13 +12,10 @@ class Journal:
 
     def record(self, job: str, event: str, detail: object = "") -> None:
         with (self.folder / f"{job}.{event}").open("a") as file:
-            file.write(json.dumps(str(detail)) + "\n")
+            file.write(f"{detail}\n")
 
     def read(self, job: str, event: str) -> list[str]:
         """Return the detail of each occurrence of an event."""
         file = self.folder / f"{job}.{event}"
-        if not file.exists():
-            return []
-
-        lines = file.read_text().split("\n")
-        return [json.loads(line) for line in lines[:-1]]  # the last line is empty or incomplete
+        text = file.read_text() if file.exists() else ""
+        return text.split("\n")[:-1]  # the last line is empty or incomplete

@@ -33,5 +33,4 @@ def remote_api(http_server: EmbeddedServer) -> Iterator[ApiClient]:
 @pytest.fixture(params=["local_api", "remote_api"], ids=["local", "remote"])
 def api(request: pytest.FixtureRequest) -> ApiClient:
     """A client for an empty database, parametrized over in-process and HTTP access."""
-    fixture: ApiClient = request.getfixturevalue(request.param)
-    return fixture
+    return request.getfixturevalue(request.param)

@@ -23,12 +23,9 @@ def own_cluster(
 def empty_cluster(own_cluster: RqlitedCluster) -> RqlitedCluster:
     """The module's cluster, with all tables, views and triggers dropped."""
     leader = own_cluster.leader()
-    for kind in ("trigger", "view", "table"):
-        names = rows(
-            leader,
-            f"SELECT name FROM sqlite_schema WHERE type = '{kind}' AND name NOT GLOB 'sqlite_*'"
-            " AND (sql LIKE 'CREATE VIRTUAL%' OR name NOT GLOB 'f_*')",
-        )
-        for (name,) in names:
-            execute(leader, f'DROP {kind} IF EXISTS "{name}"')
+    objects = """
+        SELECT type, name FROM sqlite_schema WHERE type != 'index' AND name NOT GLOB 'sqlite_*'
+        AND (sql LIKE 'CREATE VIRTUAL%' OR name NOT GLOB 'f_*') ORDER BY type = 'table', rowid"""
+    for kind, name in rows(leader, objects):
+        execute(leader, f'DROP {kind} IF EXISTS "{name}"')
     return own_cluster

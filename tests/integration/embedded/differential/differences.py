@@ -4,7 +4,7 @@
 responses. The tests fail if a difference is unlisted, or if a listed difference disappears.
 """
 
-import re
+from tests.support.known_differences import matches
 
 NO_OPEN_TRANSACTIONS = (
     "the embedded server rolls back and reports an open transaction, "
@@ -70,8 +70,3 @@ def key(case: str, number: int) -> str:
 def reasons_for(name: str) -> list[str]:
     """Return the patterns in `REASONS` that match a response name."""
     return [pattern for pattern in REASONS if matches(pattern, name)]
-
-
-def matches(pattern: str, name: str) -> bool:
-    regex = re.escape(pattern).replace(r"\*", ".*")
-    return re.fullmatch(regex, name, re.DOTALL) is not None

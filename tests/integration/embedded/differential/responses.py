@@ -73,7 +73,10 @@ def _body(step: Step, response: PlainResponse, url: str) -> Any:
         case Compare.KEYS, 200:
             document = json.loads(text)
             return {key: look_up(document, key) for key in step.keys}
-    return text if len(text) <= LONG else summarize_body(text)
+    if len(text) > LONG:
+        digest = hashlib.sha256(text.encode()).hexdigest()
+        return {"begins": text[:300], "length": len(text), "sha256": digest}
+    return text
 
 
 def _without_addresses(text: str, url: str) -> str:
@@ -112,12 +115,6 @@ def table_contents(connection: sqlite3.Connection) -> dict[str, Any]:
             literals = ", ".join(f"quote({quote_name(column[1])})" for column in columns)
             rows[name] = query(f"SELECT {literals} FROM {quote_name(name)}")
     return {"schema": schema, "rows": rows}
-
-
-def summarize_body(text: str) -> dict[str, Any]:
-    """Summarize a long body as its prefix, length and hash."""
-    digest = hashlib.sha256(text.encode()).hexdigest()
-    return {"begins": text[:300], "length": len(text), "sha256": digest}
 
 
 def without_values(document: Any) -> Any:

@@ -7,11 +7,12 @@ import apsw
 import pytest
 
 from tests.integration.embedded.differential.corpus import CASES
-from tests.integration.embedded.differential.differences import REASONS, key, matches, reasons_for
+from tests.integration.embedded.differential.differences import REASONS, key, reasons_for
 from tests.integration.embedded.differential.model import Case, Step
 from tests.integration.embedded.differential.perform import Targets
 from tests.integration.embedded.differential.record import KNOWN_DIFFERENCES, Recording, load
 from tests.integration.embedded.differential.responses import NormalizedResponse
+from tests.support.known_differences import matches
 
 
 def subject_of(case: Case) -> str:
