@@ -24,10 +24,6 @@ class Report(TypedDict):
     waits: int
 
 
-def empty_report() -> Report:
-    return Report(probes=[], background_probes=[], requests=[], waits=0)
-
-
 @contextmanager
 def watched(report: Report, io_operation: Any) -> Iterator[tuple[Any, list[Any]]]:
     """Yield the probes to send and a list for their results. Afterwards, record them."""
@@ -85,7 +81,7 @@ def main(url: str, mode: str) -> None:
         real = getattr(time, name)
         setattr(time, name, lambda real=real: real() + skipped)
 
-    report = empty_report()
+    report = Report()
     watch_driver(report)
 
     from tests.support.io_modes import ASYNCIO, SYNC
@@ -95,7 +91,7 @@ def main(url: str, mode: str) -> None:
 
     for job in sys.stdin:
         skipped += PAUSE
-        report.update(empty_report())
+        report.update(probes=[], background_probes=[], requests=[], waits=0)
 
         with closing(io_mode.connect(url, autocommit=True)) as connection:
             connection.execute("SELECT count(*) FROM visit WHERE id = 1").fetchall()

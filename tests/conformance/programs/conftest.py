@@ -14,13 +14,7 @@ import pytest
 
 from pyrqlite import errors
 from rqlite_embedded import EmbeddedServer
-from tests.conformance.programs.running import (
-    FOREIGN_KEY_WARNING,
-    PAGE,
-    Program,
-    ScenarioComparison,
-    ScenarioSite,
-)
+from tests.conformance.programs.running import PAGE, Program, ScenarioComparison, ScenarioSite
 from tests.support.pages import reader, steps
 from tests.support.rqlited import NodeOptions, RqlitedCluster
 from tests.support.servers import ClusterFactory
@@ -68,7 +62,7 @@ def program(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Program]
 
     # A reader who follows the recipe should not be told to change its URL.
     for process in site.processes:
-        assert FOREIGN_KEY_WARNING not in process.log.read_text(), process.args
+        assert "Foreign keys are not enforced" not in process.log.read_text(), process.args
 
 
 @pytest.fixture

@@ -17,7 +17,6 @@ from tests.support.servers import ClusterFactory
 
 PAGE = ROOT / "examples" / "programs" / "README.md"
 SCENARIOS = Path(__file__).parent / "scenarios"  # scripts and projects for the programs
-FOREIGN_KEY_WARNING = "Foreign keys are not enforced"
 
 
 def hosts(cluster: RqlitedCluster) -> str:

@@ -53,7 +53,8 @@ def pytest_sessionfinish() -> None:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Mark known failures as skipped or expected to fail."""
     for item in items:
-        if uses_second_schema(item):
+        parameters = item.callspec.params if hasattr(item, "callspec") else {}
+        if any(parameters[name] is True for name in parameters if name.startswith("use_schema")):
             item.add_marker(pytest.mark.skip(reason="there is no ATTACH, so no second schema"))
 
         name = re.sub(r"_(rqlite|sqlite)\+[^:]*", "", item.nodeid, count=1)
@@ -71,9 +72,3 @@ def pytest_collection_finish() -> None:
     garbage collector would therefore fail whichever test is running.
     """
     warnings.filterwarnings("ignore", "unclosed database in <sqlite3.Connection", ResourceWarning)
-
-
-def uses_second_schema(item: pytest.Item) -> bool:
-    """Return whether a test is parametrized to use a second schema."""
-    parameters = item.callspec.params if hasattr(item, "callspec") else {}
-    return any(value is True for name, value in parameters.items() if name.startswith("use_schema"))

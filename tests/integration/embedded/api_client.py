@@ -2,24 +2,15 @@
 
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import astuple, dataclass
+from dataclasses import astuple
 from typing import Any
 
 from rqlite_embedded import Handler
-from tests.support.plain_http import PlainClient
+from tests.support.plain_http import PlainClient, PlainResponse
 
 
-@dataclass(frozen=True)
-class Reply:
-    """An HTTP response with lowercase header names."""
-
-    status: int
-    headers: Mapping[str, str]
-    body: bytes
-
-    @property
-    def json(self) -> Any:
-        return json.loads(self.body)
+class Reply(PlainResponse):
+    """A response, with shortcuts for the results in it."""
 
     @property
     def results(self) -> Any:
@@ -56,9 +47,7 @@ class ApiClient:
     ) -> Reply:
         content = body if isinstance(body, bytes) else json.dumps(body).encode()
         status, received, content = self._handle(method, target, headers or {}, content)
-        return Reply(
-            status, {name.lower(): value for name, value in dict(received).items()}, content
-        )
+        return Reply(status, tuple(dict(received).items()), content)
 
     def execute(self, *statements: Any, q: str = "") -> Reply:
         return self("POST", f"/db/execute?{q}&errors=v1", list(statements))

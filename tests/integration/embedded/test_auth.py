@@ -80,8 +80,8 @@ def test_invalid_credentials_are_rejected(api: ApiClient) -> None:
     ):
         reply = api("GET", "/db/query?q=SELECT+1", headers=headers)
         assert reply.refusal == (401, "")
-        assert reply.headers["www-authenticate"] == 'Basic realm="rqlite"'
-        assert reply.headers["access-control-allow-credentials"] == "true"
+        assert reply.header("www-authenticate") == 'Basic realm="rqlite"'
+        assert reply.header("access-control-allow-credentials") == "true"
         # A wrong password does not revoke the permissions that all users have.
         assert api("GET", "/readyz", headers=headers).status == 200
 

@@ -42,7 +42,7 @@ def read(path: Path, data: bytes, sql: str) -> list[Any]:
 )
 def test_binary_backup(filled_api: ApiClient, tmp_path: Path, query: str, mode: bytes) -> None:
     reply = filled_api("GET", "/db/backup?" + query)
-    assert reply.headers["content-type"] == "application/octet-stream"
+    assert reply.header("content-type") == "application/octet-stream"
     assert reply.body[18:20] == mode
     squeezed = filled_api("GET", f"/db/backup?{query}&compress").body
     for data in (reply.body, gzip.decompress(squeezed)):
@@ -52,7 +52,7 @@ def test_binary_backup(filled_api: ApiClient, tmp_path: Path, query: str, mode: 
 
 def test_sql_backup(filled_api: ApiClient) -> None:
     reply = filled_api("GET", "/db/backup?fmt=sql")
-    assert reply.headers["content-type"] == "application/sql"
+    assert reply.header("content-type") == "application/sql"
     text = reply.body.decode()
     assert text.startswith("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\nCREATE TABLE")
     assert text.endswith("COMMIT;\n")
@@ -76,7 +76,7 @@ def test_formats_that_cannot_be_vacuumed(local_api: ApiClient) -> None:
 def test_loading_sql(api: ApiClient) -> None:
     reply = api("POST", "/db/load", b"CREATE TABLE t (a); INSERT INTO t VALUES (1),(2);")
     assert reply.results == [{"last_insert_id": 2, "rows_affected": 2}]
-    assert reply.headers["content-type"] == "text/plain; charset=utf-8"
+    assert reply.header("content-type") == "text/plain; charset=utf-8"
     broken = api("POST", "/db/load", b"INSERT INTO t VALUES (3); INSERT INTO nope VALUES (1)")
     assert broken.results[0]["error"] == "no such table: nope"
     assert api.column("SELECT a FROM t") == [1, 2, 3]

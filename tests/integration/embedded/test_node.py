@@ -10,7 +10,7 @@ from tests.integration.embedded.api_client import ApiClient
 
 def test_status(remote_api: ApiClient, http_server: EmbeddedServer) -> None:
     status = remote_api("GET", "/status").json
-    assert status["build"]["version"] == remote_api("GET", "/nodes").headers["x-rqlite-version"]
+    assert status["build"]["version"] == remote_api("GET", "/nodes").header("x-rqlite-version")
     assert status["cluster"]["api_addr"] == http_server.url.removeprefix("http://")
     assert status["http"]["auth"] == "disabled"
     store = status["store"]

@@ -25,8 +25,8 @@ def test_query_strings_that_are_refused(api: ApiClient, query: str, message: str
     for method, path in (("GET", "/db/query"), ("PUT", "/nope")):
         reply = api(method, f"{path}?{query}")
         assert reply.refusal == (400, message + "\n")
-        assert reply.headers["content-type"] == "text/plain; charset=utf-8"
-        assert reply.headers["x-content-type-options"] == "nosniff"
+        assert reply.header("content-type") == "text/plain; charset=utf-8"
+        assert reply.header("x-content-type-options") == "nosniff"
 
 
 def test_query_strings_that_are_accepted(api: ApiClient) -> None:
@@ -150,6 +150,6 @@ def test_routes_and_methods(api: ApiClient, method: str, path: str, status: int)
     assert reply.status == status
     if status in (404, 405):
         assert reply.body == b""
-    assert reply.headers["access-control-allow-methods"] == "OPTIONS, GET, POST, DELETE"
-    assert reply.headers["access-control-allow-headers"] == "Content-Type"
-    assert reply.headers["x-rqlite-version"].startswith("v10.")
+    assert reply.header("access-control-allow-methods") == "OPTIONS, GET, POST, DELETE"
+    assert reply.header("access-control-allow-headers") == "Content-Type"
+    assert reply.header("x-rqlite-version").startswith("v10.")

@@ -24,8 +24,8 @@ def test_a_write_and_a_read(api: ApiClient) -> None:
     assert reply.body == (
         b'{"results":[{"columns":["id","a"],"types":["integer","text"],"values":[[1,"x"]]}]}'
     )
-    assert reply.headers["content-type"] == "application/json; charset=utf-8"
-    assert "x-rqlite-served-by" in reply.headers
+    assert reply.header("content-type") == "application/json; charset=utf-8"
+    assert reply.header("x-rqlite-served-by") is not None
 
 
 def test_batch_without_a_transaction_continues_after_errors(table: ApiClient) -> None:

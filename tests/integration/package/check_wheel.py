@@ -6,7 +6,6 @@ interpreter of another environment, which has the `embedded` extra.
 """
 
 import asyncio
-import re
 import subprocess
 import sys
 import tempfile
@@ -28,11 +27,9 @@ def run_server(python: str) -> Iterator[str]:
         command = [python, "-m", "rqlite_embedded", "-fk", "-http-addr", "127.0.0.1:0", folder]
         with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as server:
             try:
-                assert server.stderr is not None
-                first_line = server.stderr.readline()
-                url = re.search(r"http://\S+", first_line)
-                assert url, first_line
-                yield url[0]
+                greeting = server.stderr.readline()
+                assert greeting.startswith("rqlite_embedded serves"), greeting
+                yield greeting.split()[-1]
             finally:
                 server.terminate()
 

@@ -14,8 +14,9 @@ import json
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from tests.integration.embedded.differential.corpus import CASES
 from tests.integration.embedded.differential.differences import key, reasons_for
@@ -26,10 +27,10 @@ from tests.support.own_servers import require_rqlited
 
 RECORDED = Path(__file__).with_name("recorded.json")
 KNOWN_DIFFERENCES = Path(__file__).with_name("known_differences.json")
+_dumps = partial(json.dumps, separators=(",", ":"))
 
 
-@dataclass(frozen=True)
-class Recording:
+class Recording(NamedTuple):
     """Responses by case name, and the recorded server's rqlite and SQLite versions."""
 
     server: Mapping[str, str]
@@ -62,10 +63,6 @@ def save(recording: Recording, file: Path = RECORDED) -> None:
         '"cases": {\n' + ",\n".join(lines) + "\n}",
     ]
     file.write_text("{\n" + ",\n".join(parts) + "\n}\n", encoding="utf-8")
-
-
-def _dumps(value: object) -> str:
-    return json.dumps(value, separators=(",", ":"))
 
 
 def run_all(binary: Path | None) -> Recording:
