@@ -66,20 +66,15 @@ def run(labels: str, urls: list[str], tests: Path) -> bool:
     command = [sys.executable, "-W", "ignore", "runtests.py", "--noinput", "--parallel", "1"]
     command += ["--settings", "tests.conformance.django_settings", *labels.split()]
     path = os.pathsep.join([str(ROOT), os.environ.get("PYTHONPATH", "")])
-    environment = os.environ | {
-        "PYTHONPATH": path,
-        "SUITE_URLS": " ".join(urls or [":memory:"] * 2),
-    }
+    names = " ".join(urls or [":memory:"] * 2)
+    env = os.environ | {"PYTHONPATH": path, "SUITE_URLS": names}
     began = time.monotonic()
-    done = subprocess.run(
-        command, cwd=tests, env=environment, text=True, stdout=PIPE, stderr=STDOUT
-    )
+    done = subprocess.run(command, cwd=tests, env=env, text=True, stdout=PIPE, stderr=STDOUT)
+    seconds = time.monotonic() - began
 
     ran = ", ".join(re.findall(r"^(?:Ran|OK|FAILED).*", done.stdout, re.MULTILINE))
     details = done.stdout if done.returncode else ""
-    print(
-        f"{details}{labels}: {ran} ({time.monotonic() - began:.1f} s in all)\n", end="", flush=True
-    )
+    print(f"{details}{labels}: {ran} ({seconds:.1f} s in all)\n", end="", flush=True)
     return done.returncode == 0
 
 

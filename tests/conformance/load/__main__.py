@@ -122,9 +122,8 @@ def run_application(name: str, visits: int, cluster: RqlitedCluster, folder: Pat
         assert scenario != "hanging view" or stored_label == label, "the hung request is not stored"
 
         times = [seconds for user in users for seconds in user.response_times]
-        print(
-            f"  {scenario}: passed, {len(times)} requests, slowest {max(times):.1f} s", flush=True
-        )
+        summary = f"{len(times)} requests, slowest {max(times):.1f} s"
+        print(f"  {scenario}: passed, {summary}", flush=True)
 
 
 def main() -> None:

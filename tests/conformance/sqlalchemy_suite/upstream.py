@@ -16,7 +16,12 @@ from tests.conformance.sqlalchemy_suite import known
 from tests.conformance.sqlalchemy_suite.plugin import start_server
 from tests.support.sdists import unpacked_source
 
-REQUIREMENTS = "--requirements=tests.conformance.sqlalchemy_suite.tree_requirements:Requirements"
+TEST_CFG = """\
+[sqla_testing]
+requirement_cls = tests.conformance.sqlalchemy_suite.tree_requirements:Requirements
+[db]
+default = rqlite+pyrqlite://127.0.0.1:4001/
+"""
 PYTEST = ("-m", "pytest", "-q", "--tb=short", "--maxfail=100000")
 # Exclude profiling and typing tests, and tests for other databases.
 SQLALCHEMY_TESTS = (
@@ -30,17 +35,10 @@ def main() -> int:
     project, *arguments = sys.argv[1:]
     directory = unpacked_source(project, version(project))
     if project == "sqlalchemy":
+        (directory / "test.cfg").write_text(TEST_CFG)
         # With -s, the tests import the installed SQLAlchemy instead of the source tree.
         plugin = ("-p", "tests.conformance.sqlalchemy_suite.plugin", "-p", "no:warnings")
-        command = (
-            sys.executable,
-            "-s",
-            *PYTEST,
-            *plugin,
-            REQUIREMENTS,
-            *SQLALCHEMY_TESTS,
-            *arguments,
-        )
+        command = (sys.executable, "-s", *PYTEST, *plugin, *SQLALCHEMY_TESTS, *arguments)
         environment = {**os.environ, "PYTHONPATH": str(ROOT)}
         return subprocess.call(command, cwd=directory, env=environment)
     # Alembic's `tests` package hides ours, so the plugin cannot start the server.

@@ -36,5 +36,4 @@ def shop(url: str) -> Iterator[Any]:
     connection = use("default", url)
     make_tables(connection)
     yield connection
-    connection.close()
-    connection.settings_dict.update(NAME=":memory:", OPTIONS={})
+    use("default", ":memory:")
