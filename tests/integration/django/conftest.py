@@ -1,11 +1,13 @@
 """Fixtures for servers that enforce foreign keys, and for the `shop` app's tables."""
 
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 import pytest
 
 from rqlite_embedded import EmbeddedServer, Options
+from tests.integration.django.values import Evaluator
 from tests.support.django_project.databases import make_tables, use
 from tests.support.secured import secured_url
 from tests.support.servers import Server, reset_server
@@ -28,6 +30,12 @@ def url(request: pytest.FixtureRequest) -> str:
     server: Server = request.getfixturevalue(fixture[request.param])
     reset_server(server.url)
     return server.url
+
+
+@pytest.fixture(scope="module")
+def evaluator() -> Iterator[Evaluator]:
+    with closing(Evaluator()) as instance:
+        yield instance
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import json
 import math
 import operator
 import statistics
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import closing
 from typing import Any
 
@@ -31,13 +31,6 @@ WHOLE = st.integers(-(2**53), 2**53)
 REAL = st.floats(-1e15, 1e15, allow_subnormal=False)
 NUMBER = st.one_of(st.none(), WHOLE, REAL)
 EXTENSIONS = frozenset({"crypto_md5", "crypto_sha256", "regexp", "sqrt", "power", "tan", "log"})
-
-
-@pytest.fixture(scope="module")
-def evaluator() -> Iterator[Evaluator]:
-    instance = Evaluator()
-    yield instance
-    instance.close()
 
 
 def call(evaluator: Evaluator, name: str, *arguments: object) -> Any:

@@ -2,7 +2,6 @@
 
 import datetime
 import zoneinfo
-from collections.abc import Iterator
 
 import pytest
 from django.db.backends.sqlite3 import _functions as python
@@ -33,13 +32,6 @@ recent = st.datetimes(datetime.datetime(1880, 1, 1), datetime.datetime(2120, 1, 
 instants = st.one_of(moments, recent)
 durations = st.timedeltas(datetime.timedelta(-100_000), datetime.timedelta(100_000))
 offsets = st.sampled_from(["", "UTC+05:30", "UTC-01:00", "+03:00"])
-
-
-@pytest.fixture(scope="module")
-def evaluator() -> Iterator[Evaluator]:
-    instance = Evaluator()
-    yield instance
-    instance.close()
 
 
 @examples(60)
