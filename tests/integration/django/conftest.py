@@ -1,10 +1,13 @@
 """Fixtures for servers that enforce foreign keys, and for the `shop` app's tables."""
 
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 import pytest
 
+from rqlite_embedded import EmbeddedServer, Options
+from tests.integration.django.values import Evaluator
 from tests.support.django_project.databases import make_tables, use
 from tests.support.secured import secured_url
 from tests.support.servers import Server, reset_server
@@ -13,8 +16,6 @@ from tests.support.servers import Server, reset_server
 @pytest.fixture(scope="session")
 def embedded_with_everything() -> Iterator[Server]:
     """An embedded server with foreign keys and extensions."""
-    from rqlite_embedded import EmbeddedServer, Options
-
     with EmbeddedServer(None, Options(fk=True, extensions=True)) as server:
         yield server
 
@@ -31,11 +32,16 @@ def url(request: pytest.FixtureRequest) -> str:
     return server.url
 
 
+@pytest.fixture(scope="module")
+def evaluator() -> Iterator[Evaluator]:
+    with closing(Evaluator()) as instance:
+        yield instance
+
+
 @pytest.fixture
 def shop(url: str) -> Iterator[Any]:
     """The default connection with the `shop` tables created, on each kind of server."""
     connection = use("default", url)
     make_tables(connection)
     yield connection
-    connection.close()
-    connection.settings_dict.update(NAME=":memory:", OPTIONS={})
+    use("default", ":memory:")
