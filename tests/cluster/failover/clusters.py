@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from tests.cluster.failover.clients import SCHEMA, connection_factory
+from tests.support.fault_clients import SCHEMA, connection_factory
 from tests.support.node_contents import wait_for_replication
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
 from tests.support.wires import Wire

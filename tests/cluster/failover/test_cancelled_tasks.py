@@ -13,8 +13,8 @@ import pytest
 from pyrqlite import OperationalError, OutcomeUnknownError, SerializationError, aio
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.cluster.failover.clients import SECONDS, Operation, Tally, check, connection_factory
 from tests.cluster.failover.clusters import Fault, hosts_of, kill, step_down, stop
+from tests.support.fault_clients import SECONDS, Operation, Tally, check, connection_factory
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

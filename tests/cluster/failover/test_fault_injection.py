@@ -6,8 +6,8 @@ from contextlib import closing
 
 import pytest
 
-from tests.cluster.failover.clients import Clients, check, connection_factory, write
 from tests.cluster.failover.clusters import Wired, hosts_of
+from tests.support.fault_clients import Clients, check, connection_factory, write
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import RqlitedCluster
 

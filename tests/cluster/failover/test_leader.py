@@ -6,7 +6,9 @@ from contextlib import closing
 import pytest
 
 from pyrqlite.connection import Connection
-from tests.cluster.failover.clients import (
+from tests.cluster.failover.clusters import Fault, hosts_of, kill, step_down, stop
+from tests.cluster.failover.workloads import TRANSACTIONS, WRITES, Work
+from tests.support.fault_clients import (
     Clients,
     Operation,
     Perform,
@@ -14,8 +16,6 @@ from tests.cluster.failover.clients import (
     connection_factory,
     write,
 )
-from tests.cluster.failover.clusters import Fault, hosts_of, kill, step_down, stop
-from tests.cluster.failover.workloads import TRANSACTIONS, WRITES, Work
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
 

@@ -12,7 +12,7 @@ from pyrqlite._cluster.discovery import update_nodes
 from pyrqlite._runner import run
 from pyrqlite._runtime import monotonic
 from pyrqlite.connection import Connection
-from tests.cluster.failover.clients import SCHEMA, Clients, check, connection_factory, write
+from tests.support.fault_clients import SCHEMA, Clients, check, connection_factory, write
 from tests.support.io_modes import IOMode
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, free_port, wait_until
 from tests.support.servers import ClusterFactory

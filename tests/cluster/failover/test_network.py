@@ -11,8 +11,8 @@ import pyrqlite
 from pyrqlite import IntegrityError, OutcomeUnknownError
 from pyrqlite._database.state.database import forget_clusters
 from pyrqlite.connection import Connection
-from tests.cluster.failover.clients import Clients, check, connection_factory, write
 from tests.cluster.failover.clusters import Wired, hosts_of
+from tests.support.fault_clients import Clients, check, connection_factory, write
 from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

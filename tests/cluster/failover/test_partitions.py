@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 import tenacity
 
-from tests.cluster.failover.clients import Clients, check, connection_factory, write
 from tests.cluster.failover.clusters import attach_wires, heal, hosts_of
 from tests.cluster.failover.partitions import CAN_TELL_NODES_APART, Network
 from tests.cluster.failover.workloads import LEVELS, TRANSACTIONS, WRITES, Watch, Work
+from tests.support.fault_clients import Clients, check, connection_factory, write
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, running_cluster, wait_until
 

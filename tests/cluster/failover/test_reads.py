@@ -6,9 +6,9 @@ from contextlib import closing
 import pytest
 
 from pyrqlite import OperationalError
-from tests.cluster.failover.clients import Clients, connection_factory
 from tests.cluster.failover.clusters import hosts_of, kill, step_down, stop
 from tests.cluster.failover.workloads import LEVELS, Watch
+from tests.support.fault_clients import Clients, connection_factory
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

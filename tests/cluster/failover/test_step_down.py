@@ -4,8 +4,8 @@ from contextlib import closing
 
 import pytest
 
-from tests.cluster.failover.clients import Clients, check, connection_factory, write
 from tests.cluster.failover.clusters import hosts_of
+from tests.support.fault_clients import Clients, check, connection_factory, write
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]

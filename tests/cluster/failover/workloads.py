@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from pyrqlite.connection import Connection
-from tests.cluster.failover.clients import Operation, Perform, transact, write
+from tests.support.fault_clients import Operation, Perform, transact, write
 
 
 @dataclass(frozen=True)

@@ -1,13 +1,60 @@
-"""Connections, and the clocks for lock waits and transaction ages."""
+"""Servers, connections, and the clocks for lock waits and transaction ages."""
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 
 import pytest
 
+from pyrqlite import Connection
+from rqlite_embedded import EmbeddedServer, Options
 from tests.support.client_fixtures import client as client
 from tests.support.client_fixtures import connect as connect
 from tests.support.client_fixtures import other as other
 from tests.support.client_fixtures import schema_script as schema_script
+from tests.support.connections import ConnectTo
 from tests.support.fake_clock import FakeClock
+from tests.support.mirrored import both as both
+from tests.support.servers import RunningServer, reset_server
 from tests.support.waiting import Clock
+
+
+@pytest.fixture
+def empty_server(request: pytest.FixtureRequest) -> Iterator[Callable[[str, bool], str]]:
+    """A function that returns the URL of an empty "embedded" or "rqlited" server."""
+    with ExitStack() as stack:
+
+        def url_of(kind: str, has_fk: bool) -> str:
+            if kind == "embedded":
+                return stack.enter_context(EmbeddedServer(None, Options(fk=has_fk))).url
+
+            node = request.getfixturevalue("rqlited_with_keys" if has_fk else "rqlited_node")
+            reset_server(node.url)
+            return node.url
+
+        yield url_of
+
+
+@pytest.fixture(params=[True, False], ids=["fk", "no-fk"])
+def has_fk(request: pytest.FixtureRequest) -> bool:
+    return request.param
+
+
+@pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
+def any_server(request: pytest.FixtureRequest, has_fk: bool, empty_server: Callable) -> str:
+    """The URL of a server with an empty database, parametrized like `server` and over `-fk`."""
+    return empty_server(request.param, has_fk)
+
+
+@pytest.fixture
+def url(server: RunningServer) -> str:
+    """The URL of an empty database. Override this to give `connection` another server."""
+    return server.url
+
+
+@pytest.fixture
+def connection(url: str, connect_autocommit: ConnectTo) -> Connection:
+    """A connection to `url`, in autocommit mode."""
+    return connect_autocommit(url)
 
 
 @pytest.fixture

@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,6 +13,7 @@ from tests.support.clients import Connect
 from tests.support.replicas import without_timeouts
 
 _DDL = re.compile(r"\b(CREATE|ALTER|DROP) ")
+_EXECUTORS = ((Connection, "execute"), (Connection, "executescript"), (io_modes, "_call_blocking"))
 
 # Omits a test's variant with a replica.
 nodes_only = pytest.mark.parametrize("has_replica", [False], ids=["nodes"])
@@ -41,45 +41,39 @@ def connect(
     if not has_replica:
         yield connect
         return
-    replicas = _Replicas(connect, request.getfixturevalue("tmp_path"))
-    with without_timeouts(), pytest.MonkeyPatch.context() as patch:
-        for name in ("execute", "executescript"):
-            patch.setattr(Connection, name, replicas.waiting_after_ddl(getattr(Connection, name)))
-        patch.setattr(
-            io_modes, "_call_blocking", replicas.waiting_after_ddl(io_modes._call_blocking)
-        )
-        yield replicas.connect
 
+    folder = request.getfixturevalue("tmp_path")
+    opened: list[Connection] = []
 
-class _Replicas:
-    """Opens connections and waits for downloads, during which the nodes would serve the reads."""
-
-    def __init__(self, connect: Connect, folder: Path) -> None:
-        self._connect = connect
-        self._folder = folder
-        self._opened: list[Connection] = []
-
-    def connect(self, **options: Any) -> Connection:
+    def connect_with_replica(**options: Any) -> Connection:
         # Put each simulated process on a machine of its own.
-        path = self._folder / f"replica{options.get('process', 0)}.db"
-        connection = self._connect(**{"replica": path, **options})
-        self._opened.append(connection)
+        path = folder / f"replica{options.get('process', 0)}.db"
+        connection = connect(**{"replica": path, **options})
+        opened.append(connection)
         if not freshness_of(connection._session).asked_at:
             _wait_until_ready(connection)
         return connection
 
-    def waiting_after_ddl(self, execute: Callable[..., Any]) -> Callable[..., Any]:
-        def execute_and_wait(target: object, *args: Any, **kwargs: Any) -> Any:
-            result = execute(target, *args, **kwargs)
-            if args and isinstance(args[0], str) and _DDL.search(args[0]):
-                opened = [connection for connection in self._opened if not connection.closed]
-                # A download could wait for the lock of an open transaction.
-                if not any(connection.in_transaction for connection in opened):
-                    for connection in opened:
-                        _wait_until_ready(connection)
-            return result
+    with without_timeouts(), pytest.MonkeyPatch.context() as patch:
+        for owner, name in _EXECUTORS:
+            patch.setattr(owner, name, _waiting_after_ddl(getattr(owner, name), opened))
+        yield connect_with_replica
 
-        return execute_and_wait
+
+def _waiting_after_ddl(execute: Callable[..., Any], opened: list[Connection]) -> Callable[..., Any]:
+    """Make `execute` wait for downloads, during which the nodes would serve the reads."""
+
+    def execute_and_wait(target: object, *args: Any, **kwargs: Any) -> Any:
+        result = execute(target, *args, **kwargs)
+        if args and isinstance(args[0], str) and _DDL.search(args[0]):
+            still_open = [connection for connection in opened if not connection.closed]
+            # A download could wait for the lock of an open transaction.
+            if not any(connection.in_transaction for connection in still_open):
+                for connection in still_open:
+                    _wait_until_ready(connection)
+        return result
+
+    return execute_and_wait
 
 
 def _wait_until_ready(connection: Connection) -> None:

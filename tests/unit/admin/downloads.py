@@ -1,22 +1,13 @@
 """Canned responses to backup requests."""
 
 from collections.abc import Callable
-from contextlib import closing
-
-import apsw
 
 from pyrqlite._transport.sans_io import Request
 from pyrqlite.node import Node
 from tests.support.canned_nodes import Reply
+from tests.support.sqlite_oracle import database_with
 
-
-def _empty_database() -> bytes:
-    with closing(apsw.Connection(":memory:")) as database:
-        database.execute("PRAGMA page_size = 512; PRAGMA user_version = 1")
-        return database.serialize("main")
-
-
-PAGE = _empty_database()
+PAGE = database_with("PRAGMA page_size = 512; PRAGMA user_version = 1").serialize("main")
 # A backup of a given node first requests its status.
 HEALTHY = Reply(200, b'{"store": {"raft": {"commit_index": 58, "fsm_pending": 0}}}')
 

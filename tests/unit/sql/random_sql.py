@@ -1,11 +1,10 @@
 """Generate random, mostly valid SQL from https://www.sqlite.org/syntaxdiagrams.html."""
 
 import re
-from collections.abc import Iterator
 from random import Random
 
-# `<rule>` expands to one alternative, `<rule>,` to a list, and `{...}` is optional. A rule's first
-# alternative is never recursive.
+from tests.support.generators.grammar import Grammar, parse_rules
+
 _GRAMMAR = """
 statement: <query> ! <query> ! <write> ! <write> ! <create> ! <create> ! <alter> ! <other>
     ! EXPLAIN {QUERY PLAN} <write>
@@ -102,38 +101,18 @@ savepoint: {SAVEPOINT} <name>
 behavior: DEFERRED ! IMMEDIATE ! EXCLUSIVE
 transaction: TRANSACTION {<name>}
 """
-_RULES = {
-    name: re.split(r"\s!\s", choices)
-    for name, choices in re.findall(r"^(\w+):(.*(?:\n .*)*)", _GRAMMAR, re.MULTILINE)
-}
-_FLAT = (
-    "atom",
-    "column",
-    "infix",
-    "literal",
-    "name",
-    "postfix",
-    "prefix",
-)  # no choice is recursive
 _KEYWORDS = sorted(set(re.findall(r"\b[A-Z_]{2,}", _GRAMMAR)))
 _GAPS = [" "] * 12 + ["\n\t", "/* ; ' */", " -- ) \n"]
 
 
-def words_of(rule: str, random: Random, depth: int = 6) -> Iterator[str]:
-    """Yield the tokens of a random expansion of `rule`. `depth` limits recursion."""
-    may_grow = depth > 0
-    choice = random.choice(_RULES[rule]) if may_grow or rule in _FLAT else _RULES[rule][0]
-    chance = 0.4 if may_grow else 0
-    choice = re.sub(r"\{(.*?)\}", lambda part: part[1] if random.random() < chance else "", choice)
-    for word in choice.split():
-        inner = re.fullmatch(r"<(\w+)>(,?)", word)
-        if inner is None:
-            yield word
-            continue
-        yield from words_of(inner[1], random, depth - 1)
-        if inner[2] and random.random() < chance:
-            yield ","
-            yield from words_of(inner[1], random, depth - 1)
+class _Syntax(Grammar):
+    rules = parse_rules(_GRAMMAR)
+    flat = ("atom", "column", "infix", "literal", "name", "postfix", "prefix")
+
+
+def words_of(rule: str, random: Random, depth: int = 6) -> list[str]:
+    """Return the tokens of a random expansion of `rule`. `depth` limits recursion."""
+    return _Syntax(random).expand(f"<{rule}>", depth + 1).split()
 
 
 def join_randomly(words: list[str], random: Random) -> str:

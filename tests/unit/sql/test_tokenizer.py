@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from pyrqlite._sql.identifiers import quote_name, quote_string, words
 from pyrqlite._sql.tokenizer import Token, TokenKind, significant, unquote
+from tests.support.all_tokens import tokenize
 from tests.support.properties import examples
 from tests.support.sqlite_oracle import module_arguments
-from tests.unit.sql.all_tokens import tokenize
 
 TEXTS = st.text(st.characters(exclude_characters="\0", codec="utf-8"), max_size=30)
 WORDS = words(

@@ -1,13 +1,11 @@
-"""Fixtures that provide each transport implementation, and TLS certificates."""
+"""Fixtures that provide each transport implementation."""
 
-import ssl
 from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Any
 
 import pytest
 import requests
-import trustme
 
 from pyrqlite._transport.blocking import BlockingTransport
 from pyrqlite._transport.event_loop import AsyncioTransport
@@ -15,7 +13,7 @@ from pyrqlite._transport.requests_session import RequestsTransport
 from pyrqlite._transport.sans_io import Transport
 from pyrqlite._transport.transport_options import TransportOptions
 from tests.support.io_modes import BlockingTransportAdapter
-from tests.unit.transport.helpers import Certificates, MakeTransport
+from tests.unit.transport.helpers import MakeTransport
 
 
 @pytest.fixture(params=["urllib3", "requests", "loop"])
@@ -43,34 +41,3 @@ def make(name: str) -> Iterator[MakeTransport]:
             return transport
 
         yield make_one
-
-
-@pytest.fixture(scope="session")
-def certificates(tmp_path_factory: pytest.TempPathFactory) -> Certificates:
-    folder = tmp_path_factory.mktemp("certificates")
-    authority, other = trustme.CA(), trustme.CA()
-    authority.cert_pem.write_to_path(folder / "ca.pem")
-    other.cert_pem.write_to_path(folder / "other.pem")
-    client = authority.issue_cert("client@example.org")
-    client.private_key_and_cert_chain_pem.write_to_path(folder / "client.pem")
-    client.cert_chain_pems[0].write_to_path(folder / "cert.pem")
-    client.private_key_pem.write_to_path(folder / "key.pem")
-
-    def context(host: str) -> ssl.SSLContext:
-        made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        authority.issue_cert(host).configure_cert(made)
-        return made
-
-    mutual_tls = context("127.0.0.1")
-    mutual_tls.verify_mode = ssl.CERT_REQUIRED
-    authority.configure_trust(mutual_tls)
-    return Certificates(
-        folder / "ca.pem",
-        folder / "other.pem",
-        folder / "client.pem",
-        folder / "cert.pem",
-        folder / "key.pem",
-        context("127.0.0.1"),
-        context("example.org"),
-        mutual_tls,
-    )

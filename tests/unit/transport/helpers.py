@@ -1,27 +1,26 @@
-"""The types of the transport fixtures, and a sink for downloads."""
+"""The type of the `make` fixture, a test server's address and TLS context, and a sink for downloads."""
 
 import ssl
 from collections.abc import Callable
-from dataclasses import dataclass
-from pathlib import Path
 
 from pyrqlite._transport.sans_io import Transport
+from pyrqlite.node import Node
+from tests.support.socket_server import SocketServer
 
 MakeTransport = Callable[..., Transport]
 
 
-@dataclass(frozen=True)
-class Certificates:
-    """PEM files for two certificate authorities and a client, and server-side TLS contexts."""
+def node(server: SocketServer, scheme: str = "http") -> Node:
+    return Node(scheme, "127.0.0.1", server.port)
 
-    ca: Path
-    other_ca: Path
-    client: Path
-    client_cert: Path
-    client_key: Path
-    server: ssl.SSLContext
-    wrong_name: ssl.SSLContext
-    mutual_tls: ssl.SSLContext
+
+def server_context(*chain: str, client_ca: str | None = None) -> ssl.SSLContext:
+    """Return a server's TLS context. With `client_ca`, it requires client certificates."""
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=client_ca)
+    context.load_cert_chain(*chain)
+    if client_ca:
+        context.verify_mode = ssl.CERT_REQUIRED
+    return context
 
 
 class Sink:

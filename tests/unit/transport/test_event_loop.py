@@ -24,6 +24,7 @@ from pyrqlite.aio import _transports
 from pyrqlite.aio._transports import AsyncEmbeddedTransport
 from pyrqlite.node import Node
 from pyrqlite.options import Options
+from tests.support.connections import Files
 from tests.support.socket_server import (
     SocketServer,
     combine_actions,
@@ -31,17 +32,13 @@ from tests.support.socket_server import (
     respond,
     send_raw,
 )
-from tests.unit.transport.helpers import Certificates
+from tests.unit.transport.helpers import node, server_context
 
 SECONDS = 10.0
 
 
 def post(body: bytes = b"[]", **options: Any) -> Request:
     return Request("POST", "/db/x", body, RequestKind.WRITE, timeout=SECONDS, **options)
-
-
-def node(server: SocketServer) -> Node:
-    return Node("http", "127.0.0.1", server.port)
 
 
 def run(main: Coroutine[Any, Any, None]) -> None:
@@ -231,11 +228,11 @@ def test_cancelled_upload_was_not_sent() -> None:
 
 
 @pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
-def test_cancelled_download(certificates: Certificates, tls: bool) -> None:
+def test_cancelled_download(files: Files, tls: bool) -> None:
     """The node stalls in mid-response, and cancellation does not wait for the rest."""
 
     async def main() -> None:
-        transport = AsyncioTransport(TransportOptions({}, SECONDS, ca_cert=str(certificates.ca)))
+        transport = AsyncioTransport(TransportOptions({}, SECONDS, ca_cert=files.ca))
         download = Nowhere()
         request = Request("GET", "/db/backup", None, RequestKind.ADMIN, None, download=download)
         to = Node("https" if tls else "http", "127.0.0.1", server.port)
@@ -249,7 +246,8 @@ def test_cancelled_download(certificates: Certificates, tls: bool) -> None:
 
     half = send_raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab")
     with SocketServer(
-        [combine_actions(half, no_response)], tls=certificates.server if tls else None
+        [combine_actions(half, no_response)],
+        tls=server_context(files.cert, files.key) if tls else None,
     ) as server:
         run(main())
 

@@ -13,9 +13,10 @@ from pyrqlite._transport.sans_io import Request, RequestKind, Send, SendAll
 from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite._transport.wakeup import Wakeup
 from pyrqlite.node import Node
+from tests.support.connections import Files
 from tests.support.rqlited import wait_until
 from tests.support.socket_server import SECONDS, SocketServer, respond
-from tests.unit.transport.helpers import Certificates
+from tests.unit.transport.helpers import server_context
 
 STATUS = Request("GET", "/status")  # it never times out
 
@@ -41,21 +42,20 @@ def test_probes_of_an_unreachable_node_end() -> None:
 
 
 @pytest.mark.parametrize("scheme", ["http", "https"])
-def test_one_probe_of_a_frozen_node_remains(scheme: str, certificates: Certificates) -> None:
-    transport = BlockingTransport(TransportOptions({}, ca_cert=str(certificates.ca)))
+def test_one_probe_of_a_frozen_node_remains(scheme: str, files: Files) -> None:
+    transport = BlockingTransport(TransportOptions({}, ca_cert=files.ca))
     with closing(transport), socket.create_server(("127.0.0.1", 0)) as listener:
         threads = search(transport, Node(scheme, *listener.getsockname()), 8)
         wait_until(lambda: sum(t.is_alive() for t in threads) <= 1, what="the probes have ended")
 
 
-def test_slow_handshake_leaves_a_socket_for_the_next_search(
-    certificates: Certificates, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_slow_handshake_leaves_a_socket_for_the_next_search(files: Files) -> None:
     abandoned = Wakeup[None]()
-    monkeypatch.setattr(certificates.server, "sni_callback", lambda *_: abandoned.set_result(None))
-    transport = BlockingTransport(TransportOptions({}, ca_cert=str(certificates.ca)))
+    context = server_context(files.cert, files.key)
+    context.sni_callback = lambda *_: abandoned.set_result(None)
+    transport = BlockingTransport(TransportOptions({}, ca_cert=files.ca))
 
-    with SocketServer([respond()] * 2, tls=certificates.server) as server, closing(transport):
+    with SocketServer([respond()] * 2, tls=context) as server, closing(transport):
         node = Node("https", "127.0.0.1", server.port)
         transport.send(node, STATUS._replace(abandoned=abandoned))
         assert abandoned.done()

@@ -23,6 +23,7 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite.node import Node
+from tests.support.connections import Files
 from tests.support.socket_server import (
     Act,
     Received,
@@ -32,7 +33,7 @@ from tests.support.socket_server import (
     respond,
     send_raw,
 )
-from tests.unit.transport.helpers import Certificates, MakeTransport, Sink
+from tests.unit.transport.helpers import MakeTransport, Sink, node, server_context
 
 SIZE = 3_000_000
 
@@ -55,10 +56,6 @@ class Source:
         chunk = self._data[start : start + maximum]
         self.left -= len(chunk)
         return chunk
-
-
-def node(server: SocketServer, scheme: str = "http") -> Node:
-    return Node(scheme, "127.0.0.1", server.port)
 
 
 def load(transport: Transport, server: SocketServer, source: Source) -> Response:
@@ -229,14 +226,14 @@ def send_and_reset(data: bytes) -> Act:
     return act
 
 
-def test_over_tls(make: MakeTransport, certificates: Certificates) -> None:
+def test_over_tls(make: MakeTransport, files: Files) -> None:
     data, sink = os.urandom(SIZE), Sink()
 
     def act(server: SocketServer, connection: socket.socket, received: Received) -> None:
         respond(data if received.line.startswith("GET") else b"")(server, connection, received)
 
-    with SocketServer([act, act], [act], tls=certificates.server) as server:
-        transport = make(ca_cert=str(certificates.ca))
+    with SocketServer([act, act], [act], tls=server_context(files.cert, files.key)) as server:
+        transport = make(ca_cert=files.ca)
         to = node(server, "https")
         transport.send(
             to, Request("POST", "/db/load", None, RequestKind.WRITE, 5.0, upload=Source(data))
@@ -249,14 +246,14 @@ def test_over_tls(make: MakeTransport, certificates: Certificates) -> None:
 
 @pytest.mark.parametrize("name", ["urllib3", "loop"])
 def test_own_tls_context_and_no_proxy(
-    make: MakeTransport, certificates: Certificates, monkeypatch: pytest.MonkeyPatch
+    make: MakeTransport, files: Files, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("https_proxy", "http://127.0.0.1:1")
     monkeypatch.setenv("no_proxy", "example.org")
     sink = Sink()
     request = Request("GET", "/x", None, RequestKind.ADMIN, 5.0, download=sink)
-    with SocketServer([respond(b"data")], [], tls=certificates.server) as server:
-        make(ssl_context=ssl.create_default_context(cafile=certificates.ca)).send(
+    with SocketServer([respond(b"data")], [], tls=server_context(files.cert, files.key)) as server:
+        make(ssl_context=ssl.create_default_context(cafile=files.ca)).send(
             node(server, "https"), request
         )
         with pytest.raises(NotSent, match="certificate"):

@@ -19,6 +19,7 @@ from pyrqlite._transport.sans_io import (
 from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite.errors import Error
 from pyrqlite.node import Node
+from tests.support.connections import Files
 from tests.support.socket_server import (
     SocketServer,
     combine_actions,
@@ -28,7 +29,7 @@ from tests.support.socket_server import (
     respond,
     send_raw,
 )
-from tests.unit.transport.helpers import Certificates, MakeTransport
+from tests.unit.transport.helpers import MakeTransport, server_context
 
 
 def post(transport: Transport, server: SocketServer) -> Response:
@@ -36,82 +37,90 @@ def post(transport: Transport, server: SocketServer) -> Response:
     return transport.send(Node("https", "127.0.0.1", server.port), request)
 
 
-def test_trusted_authority(make: MakeTransport, certificates: Certificates) -> None:
-    with SocketServer([respond()] * 3, tls=certificates.server) as server:
-        transport = make(ca_cert=str(certificates.ca))
+def test_trusted_authority(make: MakeTransport, files: Files) -> None:
+    with SocketServer([respond()] * 3, tls=server_context(files.cert, files.key)) as server:
+        transport = make(ca_cert=files.ca)
         assert [post(transport, server).status for _ in range(3)] == [200] * 3
         assert server.opened == 1
 
 
 @pytest.mark.filterwarnings("ignore:Unverified HTTPS request")
-def test_insecure(make: MakeTransport, certificates: Certificates) -> None:
-    with SocketServer([respond()], tls=certificates.wrong_name) as server:
+def test_insecure(make: MakeTransport, files: Files) -> None:
+    with SocketServer([respond()], tls=server_context(files.client)) as server:
         assert post(make(insecure=True), server).status == 200
 
 
 @pytest.mark.main
 @pytest.mark.parametrize("case", ["the system's authorities", "another authority", "another name"])
-def test_refused(make: MakeTransport, certificates: Certificates, case: str) -> None:
-    ca = {"another authority": certificates.other_ca, "another name": certificates.ca}.get(case)
-    tls = certificates.wrong_name if case == "another name" else certificates.server
+def test_refused(make: MakeTransport, files: Files, case: str) -> None:
+    ca = {"another authority": files.other_ca, "another name": files.ca}.get(case)
+    tls = (
+        server_context(files.client)
+        if case == "another name"
+        else server_context(files.cert, files.key)
+    )
     text = r"^TLS certificate not accepted \(.*\): check the host name and `ca_cert`$"
     with SocketServer([respond()], tls=tls) as server, pytest.raises(NotSent, match=text):
         post(make(ca_cert=str(ca) if ca else None), server)
     assert server.received == []
 
 
-def test_server_without_tls(make: MakeTransport, certificates: Certificates) -> None:
+def test_server_without_tls(make: MakeTransport, files: Files) -> None:
     with SocketServer([respond()]) as server, pytest.raises(TransportError):
-        post(make(ca_cert=str(certificates.ca), connect_timeout=0.2), server)
+        post(make(ca_cert=files.ca, connect_timeout=0.2), server)
 
 
-@pytest.mark.parametrize("files", ["one file", "two files"])
-def test_client_certificate(make: MakeTransport, certificates: Certificates, files: str) -> None:
-    options = {"client_cert": str(certificates.client)}
-    if files == "two files":
+@pytest.mark.parametrize("form", ["one file", "two files"])
+def test_client_certificate(make: MakeTransport, files: Files, form: str) -> None:
+    options = {"client_cert": files.client}
+    if form == "two files":
         options = {
-            "client_cert": str(certificates.client_cert),
-            "client_key": str(certificates.client_key),
+            "client_cert": files.cert,
+            "client_key": files.key,
         }
-    with SocketServer([respond()], tls=certificates.mutual_tls) as server:
-        assert post(make(ca_cert=str(certificates.ca), **options), server).status == 200
+    with SocketServer(
+        [respond()], tls=server_context(files.cert, files.key, client_ca=files.ca)
+    ) as server:
+        assert post(make(ca_cert=files.ca, **options), server).status == 200
 
 
-def test_missing_client_certificate(make: MakeTransport, certificates: Certificates) -> None:
+def test_missing_client_certificate(make: MakeTransport, files: Files) -> None:
     with (
-        SocketServer([respond()], tls=certificates.mutual_tls) as server,
+        SocketServer(
+            [respond()], tls=server_context(files.cert, files.key, client_ca=files.ca)
+        ) as server,
         pytest.raises(TransportError),
     ):
-        post(make(ca_cert=str(certificates.ca)), server)
+        post(make(ca_cert=files.ca), server)
     assert server.received == []
 
 
-def test_own_context(certificates: Certificates) -> None:
-    context = ssl.create_default_context(cafile=certificates.ca)
+def test_own_context(files: Files) -> None:
+    context = ssl.create_default_context(cafile=files.ca)
     transport = BlockingTransport(TransportOptions({}, connect_timeout=5.0, ssl_context=context))
-    with SocketServer([respond()], tls=certificates.server) as server:
+    with SocketServer([respond()], tls=server_context(files.cert, files.key)) as server:
         assert post(transport, server).status == 200
     transport.close()
 
 
 @pytest.mark.parametrize("option", ["ca_cert", "client_cert"])
-def test_missing_files_are_named(
-    make: MakeTransport, certificates: Certificates, option: str
-) -> None:
-    files = {"ca_cert": str(certificates.ca), option: "/no/such/file.pem"}
+def test_missing_files_are_named(make: MakeTransport, files: Files, option: str) -> None:
+    paths = {"ca_cert": files.ca, option: "/no/such/file.pem"}
     refused = pytest.raises((Error, NotSent), match=r"/no/such/file\.pem|ca_cert|client_cert")
-    with SocketServer([respond()], tls=certificates.server) as server, refused:
-        post(make(**files), server)
+    with SocketServer([respond()], tls=server_context(files.cert, files.key)) as server, refused:
+        post(make(**paths), server)
     assert server.received == []
 
 
-def test_garbage_after_a_response(make: MakeTransport, certificates: Certificates) -> None:
+def test_garbage_after_a_response(make: MakeTransport, files: Files) -> None:
     """If the garbage shares a TLS record with the response, the socket does not appear readable."""
     rest = b"first" + b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nbad"
     head = send_raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n")
     script = [combine_actions(head, send_raw(rest)), respond(b"second")]
-    with SocketServer(script, [respond(b"second")], tls=certificates.server) as server:
-        transport = make(ca_cert=str(certificates.ca))
+    with SocketServer(
+        script, [respond(b"second")], tls=server_context(files.cert, files.key)
+    ) as server:
+        transport = make(ca_cert=files.ca)
         assert post(transport, server).body == b"first"
         assert post(transport, server).body == b"second"
 
@@ -119,12 +128,12 @@ def test_garbage_after_a_response(make: MakeTransport, certificates: Certificate
 @pytest.mark.parametrize("end", [no_tls, nothing, reset])
 @pytest.mark.parametrize("earlier", [0, 1])
 def test_failure_after_sending_is_a_lost_response(
-    make: MakeTransport, certificates: Certificates, end: object, earlier: int
+    make: MakeTransport, files: Files, end: object, earlier: int
 ) -> None:
     """The node has received the whole request, so a later failure must not count as unsent."""
     script = [*[respond()] * earlier, end]
-    with SocketServer(script, [respond()], tls=certificates.server) as server:  # type: ignore[arg-type]
-        transport = make(ca_cert=str(certificates.ca))
+    with SocketServer(script, [respond()], tls=server_context(files.cert, files.key)) as server:  # type: ignore[arg-type]
+        transport = make(ca_cert=files.ca)
         for _ in range(earlier):
             post(transport, server)
         with pytest.raises(ResponseLost):
@@ -133,18 +142,16 @@ def test_failure_after_sending_is_a_lost_response(
 
 
 @pytest.mark.parametrize("renewed", ["ca_cert", "client_cert", "client_key"])
-def test_renewed_file_is_loaded_again(
-    certificates: Certificates, tmp_path: Path, renewed: str
-) -> None:
-    files = {
-        "ca_cert": shutil.copy(certificates.ca, tmp_path),
-        "client_cert": shutil.copy(certificates.client_cert, tmp_path),
-        "client_key": shutil.copy(certificates.client_key, tmp_path),
+def test_renewed_file_is_loaded_again(files: Files, tmp_path: Path, renewed: str) -> None:
+    paths = {
+        "ca_cert": shutil.copy(files.ca, tmp_path),
+        "client_cert": shutil.copy(files.cert, tmp_path),
+        "client_key": shutil.copy(files.key, tmp_path),
     }
-    options = TransportOptions({}, **files)
+    options = TransportOptions({}, **paths)
     context = options.make_ssl_context()
     assert options.make_ssl_context() is context
 
-    with open(files[renewed], "a") as file:
+    with open(paths[renewed], "a") as file:
         file.write("\n")
     assert options.make_ssl_context() is not context

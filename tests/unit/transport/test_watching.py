@@ -20,6 +20,7 @@ from pyrqlite._transport.sans_io import (
     ResponseLost,
 )
 from pyrqlite.node import Node
+from tests.support.connections import Files
 from tests.support.socket_server import (
     SECONDS,
     Act,
@@ -30,7 +31,7 @@ from tests.support.socket_server import (
     respond,
     send_raw,
 )
-from tests.unit.transport.helpers import Certificates, MakeTransport, Sink
+from tests.unit.transport.helpers import MakeTransport, Sink, server_context
 
 
 @pytest.fixture(params=["urllib3", "loop"])
@@ -103,11 +104,14 @@ def test_false_abandons_the_request(make: MakeTransport, name: str) -> None:
 
 @pytest.mark.parametrize("scheme", ["http", "https"])
 def test_a_download_is_watched_too(
-    make: MakeTransport, name: str, scheme: str, certificates: Certificates
+    make: MakeTransport, name: str, scheme: str, files: Files
 ) -> None:
-    watch, tls = Watch(name, False), certificates.server if scheme == "https" else None
+    watch, tls = (
+        Watch(name, False),
+        server_context(files.cert, files.key) if scheme == "https" else None,
+    )
     with SocketServer([no_response], tls=tls) as server, pytest.raises(NodeUnresponsive):
-        make(ca_cert=str(certificates.ca)).send(
+        make(ca_cert=files.ca).send(
             Node(scheme, "127.0.0.1", server.port),
             Request(
                 "GET",

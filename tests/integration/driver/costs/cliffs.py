@@ -17,11 +17,13 @@ from tests.integration.driver.costs.tenants import (
     lines,
     mapped,
     orgs,
+    sale_query,
     sales,
     session,
     stocks,
     tokens,
     users,
+    with_lines,
 )
 
 
@@ -30,7 +32,7 @@ class Cliff:
     """An operation from `operations.py`. Its workaround is a rewrite, an index or `run_first`."""
 
     name: str
-    rewrite: Operation | None = None
+    rewrite: Operation | tuple[str, ...] = ()
     index: str = ""
     run_first: bool = False  # before the transaction's writes
     analyze: bool | None = None  # set if the cliff exists only with, or only without, ANALYZE
@@ -40,17 +42,8 @@ class Cliff:
         return bool(self.rewrite or self.index or self.run_first)
 
 
-@dataclass(frozen=True)
-class SqlCliff:
-    """A statement for the schema in `shop.py`, which follows writes to its tables."""
-
-    sql: str
-    rewrite: tuple[str, ...] = ()
-    run_first: bool = False
-
-    @property
-    def has_workaround(self) -> bool:
-        return bool(self.rewrite or self.run_first)
+class SqlCliff(Cliff):
+    """`name` is a statement for the schema in `shop.py`, which follows writes to its tables."""
 
 
 def keys_of(rows: Any, column: str = "pk") -> list[Any]:
@@ -95,7 +88,7 @@ _SLUG_INDEX = "CREATE INDEX extra ON sale (org_id, slug)"
 _USER_INDEX = "CREATE INDEX extra ON sale (org_id, user_id)"
 _BOX_INDEX = "CREATE INDEX extra ON part (box_id)"
 
-CLIFFS: dict[str, list[Cliff | SqlCliff]] = {
+CLIFFS: dict[str, list[Cliff]] = {
     "`count(*)`": [
         Cliff("count", run_first=True),
         Cliff("loop of counts", count_once),
@@ -104,9 +97,7 @@ CLIFFS: dict[str, list[Cliff | SqlCliff]] = {
     "`LIMIT` without `ORDER BY`": [
         Cliff(
             "first without order",
-            lambda _: (
-                session.query(mapped.sale).filter_by(state="done").order_by(mapped.sale.id).first()
-            ),
+            lambda _: sale_query().filter_by(state="done").order_by(mapped.sale.id).first(),
         ),
         SqlCliff(
             "SELECT * FROM sale WHERE state = 'new' LIMIT 1",
@@ -221,14 +212,7 @@ CLIFFS: dict[str, list[Cliff | SqlCliff]] = {
         ),
     ],
     "SQLAlchemy's `subqueryload()`": [
-        Cliff(
-            "subqueryload",
-            lambda _: (
-                session.query(mapped.sale)
-                .options(orm.selectinload(mapped.sale.line_collection))
-                .filter_by(user_id=4)
-            ),
-        ),
+        Cliff("subqueryload", lambda _: with_lines(orm.selectinload).filter_by(user_id=4)),
     ],
     "a recursive CTE": [
         Cliff("descendants", descend_by_level),
@@ -270,5 +254,5 @@ CLIFFS: dict[str, list[Cliff | SqlCliff]] = {
 }
 
 _ALL = [cliff for examples in CLIFFS.values() for cliff in examples]
-ORM_CLIFFS = {cliff.name: cliff for cliff in _ALL if isinstance(cliff, Cliff)}
-SQL_CLIFFS = {cliff.sql: cliff for cliff in _ALL if isinstance(cliff, SqlCliff)}
+ORM_CLIFFS = {cliff.name: cliff for cliff in _ALL if not isinstance(cliff, SqlCliff)}
+SQL_CLIFFS = {cliff.name: cliff for cliff in _ALL if isinstance(cliff, SqlCliff)}

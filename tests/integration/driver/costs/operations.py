@@ -1,6 +1,7 @@
 """Everyday Django and SQLAlchemy operations on the multi-tenant schema."""
 
 import operator
+from collections.abc import Callable
 from functools import reduce
 from uuid import UUID
 
@@ -18,12 +19,14 @@ from tests.integration.driver.costs.tenants import (
     mapped,
     notes,
     orgs,
+    sale_query,
     sales,
     session,
     stocks,
     tags,
     tokens,
     users,
+    with_lines,
 )
 
 
@@ -44,7 +47,7 @@ def replace_the_newest_children(keys: list[int]) -> None:
 
 
 def flush(keys: list[int]) -> None:
-    for sale in session.query(mapped.sale).filter(mapped.sale.id.in_(keys)):
+    for sale in sale_query(mapped.sale.id.in_(keys)):
         sale.n = sale.id
 
 
@@ -135,6 +138,13 @@ def descendants(keys: list[int]) -> object:
     return session.scalars(select(top.union(below))).all()
 
 
+def boxes_with_parts(loader: Callable, keys: list[int]) -> orm.Query:
+    boxes = session.query(mapped.box).options(loader(mapped.box.part_collection))
+    return boxes.filter(mapped.box.id.in_(keys))
+
+
+with_user = sales.select_related("user")
+
 READS: dict[str, Operation] = {
     "get": lambda _: sales.filter(pk=7)[:21],
     "get by partial index": lambda _: sales.filter(org=1, slug="s7", deleted=None)[:21],
@@ -159,11 +169,9 @@ READS: dict[str, Operation] = {
     "children, tenant of parent": lambda _: sales.filter(at=7, user__org__slug="o1"),
     "children with parent in a state": lambda _: tokens.filter(at=4, user__org=1, user__n=0),
     "parents by child": lambda _: users.filter(org=1, sale__at=7),
-    "range with parents": lambda _: sales.select_related("user").filter(at__range=(5, 9)),
+    "range with parents": lambda _: with_user.filter(at__range=(5, 9)),
     "range in tenant": lambda _: sales.filter(org=1, at__range=(5, 9)),
-    "range in tenant, with parents": lambda _: sales.select_related("user").filter(
-        org=1, at__range=(5, 9)
-    ),
+    "range in tenant, with parents": lambda _: with_user.filter(org=1, at__range=(5, 9)),
     "flag in tenant, with parents": lambda _: tokens.select_related("user").filter(
         org=1, is_main=True
     )[:21],
@@ -171,22 +179,18 @@ READS: dict[str, Operation] = {
     "range of parent": lambda _: lines.filter(sale__at__range=(5, 9)),
     "iexact of parent": lambda _: sales.filter(user__name__iexact="U4"),
     "lower() of parent": lambda _: (
-        session.query(mapped.sale)
-        .join(mapped.sale.user)
-        .filter(func.lower(mapped.user.email) == "e4")
+        sale_query().join(mapped.sale.user).filter(func.lower(mapped.user.email) == "e4")
     ),
-    "either, with parents": lambda _: sales.select_related("user").filter(Q(user=4) | Q(pk=20)),
+    "either, with parents": lambda _: with_user.filter(Q(user=4) | Q(pk=20)),
     "own or shared": lambda _: sales.filter(
         Q(user=4) | Q(pk__in=Sale.tags.through.objects.filter(tag=2).values("sale"))
     ),
-    "Query.count() of children": lambda _: (
-        session.query(mapped.sale).filter(mapped.sale.user_id == 4).count()
-    ),
-    "Query.count() of range in tenant": lambda _: (
-        session.query(mapped.sale).filter(mapped.sale.org_id == 1, mapped.sale.at < 9).count()
-    ),
+    "Query.count() of children": lambda _: sale_query(mapped.sale.user_id == 4).count(),
+    "Query.count() of range in tenant": lambda _: sale_query(
+        mapped.sale.org_id == 1, mapped.sale.at < 9
+    ).count(),
     "exists() of range in tenant": lambda _: session.query(
-        session.query(mapped.sale).filter(mapped.sale.org_id == 1, mapped.sale.at < 9).exists()
+        sale_query(mapped.sale.org_id == 1, mapped.sale.at < 9).exists()
     ).scalar(),
     "exists": lambda _: sales.filter(org=1).exists(),
     "exists, excluding self": lambda _: (
@@ -209,41 +213,23 @@ READS: dict[str, Operation] = {
     "union": lambda _: sales.filter(user=4).union(sales.filter(org=1, at__lt=5)),
     "first": lambda _: sales.filter(org=1).first(),
     "first by UUID": lambda _: tokens.first(),
-    "first without order": lambda _: session.query(mapped.sale).filter_by(state="done").first(),
+    "first without order": lambda _: sale_query().filter_by(state="done").first(),
     "latest": lambda _: sales.filter(org=1, deleted=None).latest("at"),
     "next number": lambda _: sales.filter(org=1).aggregate(Max("at")),
     "page": lambda _: sales.order_by("-at", "-pk")[20:30],
-    "page with parents": lambda _: sales.select_related("user").order_by("-at")[:10],
-    "joinedload of a row": lambda _: (
-        session.query(mapped.sale)
-        .options(orm.joinedload(mapped.sale.line_collection))
-        .filter(mapped.sale.id == 7)
-        .first()
-    ),
-    "joinedload of a page": lambda _: (
-        session.query(mapped.sale)
-        .options(orm.joinedload(mapped.sale.line_collection))
-        .order_by(mapped.sale.id)
-        .limit(5)
-    ),
+    "page with parents": lambda _: with_user.order_by("-at")[:10],
+    "joinedload of a row": lambda _: with_lines(orm.joinedload).filter(mapped.sale.id == 7).first(),
+    "joinedload of a page": lambda _: with_lines(orm.joinedload).order_by(mapped.sale.id).limit(5),
     "joinedload by get()": lambda _: session.get(
         mapped.sale, 7, options=[orm.joinedload(mapped.sale.line_collection)]
     ),
-    "subqueryload": lambda _: (
-        session.query(mapped.sale)
-        .options(orm.subqueryload(mapped.sale.line_collection))
-        .filter(mapped.sale.user_id == 4)
-    ),
-    "selectinload": lambda keys: (
-        session.query(mapped.box)
-        .options(orm.selectinload(mapped.box.part_collection))
-        .filter(mapped.box.id.in_(keys))
-    ),
+    "subqueryload": lambda _: with_lines(orm.subqueryload).filter(mapped.sale.user_id == 4),
+    "selectinload": lambda keys: boxes_with_parts(orm.selectinload, keys),
     "composite keys": lambda keys: stocks.filter(pk__in=[(i % 2, i) for i in keys]),
     "descendants": descendants,
-    "get by partial index, with parent": lambda _: sales.select_related("user").filter(
-        org=1, slug="s7", deleted=None
-    )[:21],
+    "get by partial index, with parent": lambda _: with_user.filter(org=1, slug="s7", deleted=None)[
+        :21
+    ],
     "list in partial index": lambda keys: sales.filter(
         org=1, slug__in=[f"s{i}" for i in keys], deleted=None
     ),
@@ -251,11 +237,7 @@ READS: dict[str, Operation] = {
     "unindexed parent and range": lambda _: session.query(mapped.part).filter(
         mapped.part.box_id == 7, mapped.part.id < 20
     ),
-    "children by two unindexed steps": lambda keys: (
-        session.query(mapped.box)
-        .options(orm.joinedload(mapped.box.part_collection))
-        .filter(mapped.box.id.in_(keys))
-    ),
+    "children by two unindexed steps": lambda keys: boxes_with_parts(orm.joinedload, keys),
     "page by time and UUID": lambda _: tokens.filter(at__gt=2).order_by("at", "pk")[:10],
     "next by time": lambda _: sales.filter(Q(at__gt=7) | Q(at=7, pk__gt=7)).order_by("at", "pk")[
         :1
@@ -331,7 +313,7 @@ def loop_of_joined_reads(keys: list[int]) -> object:
     found = []
     for i in keys:
         sales.filter(pk=i).update(n=1)
-        found.extend(sales.select_related("user").filter(org=1, at__range=(i, i + 1)))
+        found.extend(with_user.filter(org=1, at__range=(i, i + 1)))
     return found
 
 

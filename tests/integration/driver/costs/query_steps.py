@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 import apsw
 
 import pyrqlite
+from pyrqlite import Connection, quote_name
 from pyrqlite._database.state.database import forget_clusters
-from pyrqlite._sql.identifiers import quote_name
 from tests.integration.driver.costs.steps import CountedServer, StepCounter
 from tests.support.plain_http import send_once
 from tests.support.recorded_queries import RecordedQuery
@@ -89,13 +89,12 @@ def _costs(
             closing(pyrqlite.connect(server.url, autocommit=True)) as client,
             closing(pyrqlite.connect(server.url, autocommit=True)) as other,
         ):
-            modes = _ExecutionModes(server.counter, client, other, tables)
             for query in queries:
                 if (result := _run_plain(plain, counter, query)) is None:
                     continue
                 steps, rows = result
                 for_rows = sum(STEPS_PER_ROW + STEPS_PER_VALUE * len(row) for row in rows)
-                for mode, sent in modes.run(query):
+                for mode, sent in _run_in_each_mode(query, server.counter, client, other, tables):
                     statements = server.counter.by_statement.most_common(3)
                     yield (query, mode), Cost(steps, sent, for_rows, statements)
 
@@ -120,40 +119,37 @@ def _run_plain(
         plain.set_progress_handler(None, id="steps")
 
 
-class _ExecutionModes(NamedTuple):
-    """The execution modes in which the driver sends a query."""
+def _run_in_each_mode(
+    query: RecordedQuery,
+    counter: StepCounter,
+    client: Connection,
+    other: Connection,
+    tables: list[str],
+) -> Iterator[tuple[str, int]]:
+    """Yield the name of each execution mode and the server's VM steps."""
 
-    counter: StepCounter
-    client: pyrqlite.Connection[Any]
-    other: pyrqlite.Connection[Any]
-    tables: Sequence[str]
+    def read() -> None:
+        client.execute(query.sql, query.values).fetchall()
 
-    def run(self, query: RecordedQuery) -> Iterator[tuple[str, int]]:
-        """Yield the name of each execution mode and the server's VM steps."""
-        client, steps = self.client, self.counter.steps
-
-        def read() -> None:
-            client.execute(query.sql, query.values).fetchall()
-
-        client.execute("REPLACE INTO written VALUES (1)")
-        client.execute("SELECT id FROM written")  # loads the schema
-        try:
-            read()  # learns the number of columns
-        except pyrqlite.ProgrammingError as error:
-            if "no such function" in str(error):  # rqlite has fewer functions than apsw
-                return
-            raise
-        yield "autocommit", steps(read)
-        yield "stream", steps(lambda: list(client.cursor().stream(query.sql, query.values)))
-        client.execute("BEGIN")
-        yield "transaction", steps(read)
-        client.execute("DELETE FROM written WHERE id = 1")
-        for table in self.tables:  # this changes their versions, so the commit runs the query again
-            self.other.execute(f"DELETE FROM {quote_name(table)} WHERE 0")
-        if "random" in query.sql.lower() or "'now'" in query.sql.lower():
-            client.rollback()  # it cannot be repeated
-        else:
-            yield "validation", steps(client.commit)
+    client.execute("REPLACE INTO written VALUES (1)")
+    client.execute("SELECT id FROM written")  # loads the schema
+    try:
+        read()  # learns the number of columns
+    except pyrqlite.ProgrammingError as error:
+        if "no such function" in str(error):  # rqlite has fewer functions than apsw
+            return
+        raise
+    yield "autocommit", counter.steps(read)
+    yield "stream", counter.steps(lambda: list(client.cursor().stream(query.sql, query.values)))
+    client.execute("BEGIN")
+    yield "transaction", counter.steps(read)
+    client.execute("DELETE FROM written WHERE id = 1")
+    for table in tables:  # this changes their versions, so the commit runs the query again
+        other.execute(f"DELETE FROM {quote_name(table)} WHERE 0")
+    if "random" in query.sql.lower() or "'now'" in query.sql.lower():
+        client.rollback()  # it cannot be repeated
+    else:
+        yield "validation", counter.steps(client.commit)
 
 
 def _create(plain: apsw.Connection, schema: Sequence[str], size: int, spread: Spread) -> list[str]:

@@ -82,12 +82,9 @@ def counted_server(*, foreign_keys: bool = False) -> Iterator[CountedServer]:
             if Path(connection.filename) == file:
                 counter.watch(connection)
 
-        apsw.connection_hooks.append(watch)
-        try:
-            with (
-                mock.patch.object(Watchdog, "is_worth_waiting", _keep_waiting),
-                EmbeddedServer(f"file:{file}", Options(fk=foreign_keys, fsync="off")) as server,
-            ):
-                yield CountedServer(server.url, counter)
-        finally:
-            apsw.connection_hooks.remove(watch)
+        with (
+            mock.patch.object(apsw, "connection_hooks", [*apsw.connection_hooks, watch]),
+            mock.patch.object(Watchdog, "is_worth_waiting", _keep_waiting),
+            EmbeddedServer(f"file:{file}", Options(fk=foreign_keys, fsync="off")) as server,
+        ):
+            yield CountedServer(server.url, counter)

@@ -128,6 +128,15 @@ _automap = automap_base()
 mapped = _automap.classes  # SQLAlchemy's classes by table name, once a recorder exists
 session = orm.Session()
 
+
+def sale_query(*conditions: Any) -> orm.Query:
+    return session.query(mapped.sale).filter(*conditions)
+
+
+def with_lines(loader: Callable) -> orm.Query:
+    return sale_query().options(loader(mapped.sale.line_collection))
+
+
 # SQLAlchemy's tables have no AUTOINCREMENT, and no index on a foreign key.
 _SQLALCHEMY_TABLES = """
 CREATE TABLE box (id INTEGER NOT NULL, n INTEGER, PRIMARY KEY (id));

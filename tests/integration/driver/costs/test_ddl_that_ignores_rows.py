@@ -4,7 +4,7 @@ Generating a key for a table that the DDL did not touch needs no dry run either.
 """
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import closing
 from typing import Any
 
@@ -68,10 +68,9 @@ PROGRAMS = {
 
 
 @pytest.fixture
-def client(url: str) -> Iterator[Connection]:
-    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
-        connection.executescript(SCHEMA)
-        yield connection
+def client(connection: Connection) -> Connection:
+    connection.executescript(SCHEMA)
+    return connection
 
 
 def results(connection: Any, statements: Sequence[str]) -> list[Any]:

@@ -73,9 +73,8 @@ def importer(url: str) -> Iterator[Connection]:
 
 
 @pytest.fixture
-def rival(url: str) -> Iterator[Connection]:
-    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
-        yield connection
+def rival(connection: Connection) -> Connection:
+    return connection
 
 
 def assert_linear(connection: Any, job: Import, size: int, calls: list[events.Call]) -> None:

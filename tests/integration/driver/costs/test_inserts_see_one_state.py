@@ -20,10 +20,9 @@ INSERT INTO team VALUES (1, 0);
 
 
 @pytest.fixture
-def other(url: str) -> Iterator[Connection]:
-    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
-        connection.executescript(SCHEMA)
-        yield connection
+def other(connection: Connection) -> Connection:
+    connection.executescript(SCHEMA)
+    return connection
 
 
 @pytest.fixture

@@ -30,10 +30,9 @@ ORPHAN = """INSERT INTO "Kind 7" VALUES (2, 'b')"""
 
 
 @pytest.fixture
-def other(url: str) -> Iterator[Connection]:
-    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
-        connection.executescript(SCHEMA)
-        yield connection
+def other(connection: Connection) -> Connection:
+    connection.executescript(SCHEMA)
+    return connection
 
 
 @pytest.fixture

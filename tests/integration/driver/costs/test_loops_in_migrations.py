@@ -2,7 +2,7 @@
 
 import sqlite3
 import warnings
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import closing
 from typing import Any
 
@@ -55,10 +55,9 @@ MAX_ENTRIES = 18  # includes the lock and the driver's own tables
 
 
 @pytest.fixture
-def connection(url: str) -> Iterator[Connection]:
-    with closing(pyrqlite.connect(url, autocommit=True)) as opened:
-        opened.executescript(SCHEMA)
-        yield opened
+def connection(connection: Connection) -> Connection:
+    connection.executescript(SCHEMA)
+    return connection
 
 
 def loop(*body: str, table: str = "item") -> list[str]:

@@ -26,9 +26,8 @@ BY_KEYS = f"WHERE id IN ({', '.join('?' * KEYS)})"
 
 
 @pytest.fixture
-def other(url: str) -> Iterator[Connection]:
-    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
-        yield connection
+def other(connection: Connection) -> Connection:
+    return connection
 
 
 @pytest.fixture

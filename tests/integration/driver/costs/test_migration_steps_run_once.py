@@ -1,7 +1,7 @@
 """A migration's DDL runs only in its commit, which checks only the related foreign keys."""
 
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import closing
 from typing import Any
 
@@ -47,10 +47,9 @@ RECORD = "INSERT INTO history (name) VALUES ('next') RETURNING id"
 
 
 @pytest.fixture
-def client(url: str) -> Iterator[Connection]:
-    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
-        connection.executescript(SCHEMA)
-        yield connection
+def client(connection: Connection) -> Connection:
+    connection.executescript(SCHEMA)
+    return connection
 
 
 def results(connection: Any, statements: Sequence[str]) -> list[Any]:

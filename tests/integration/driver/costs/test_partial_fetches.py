@@ -86,9 +86,8 @@ def script_connection(url: str, script: str) -> Iterator[pyrqlite.Connection]:
 
 
 @pytest.fixture
-def other(url: str) -> Iterator[pyrqlite.Connection]:
-    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
-        yield connection
+def other(connection: pyrqlite.Connection) -> pyrqlite.Connection:
+    return connection
 
 
 def test_random_transactions(script_connection: pyrqlite.Connection, script: str) -> None:

@@ -46,9 +46,8 @@ def client(url: str) -> Iterator[Connection]:
 
 
 @pytest.fixture
-def rival(url: str) -> Iterator[Connection]:
-    with closing(pyrqlite.connect(url, autocommit=True)) as connection:
-        yield connection
+def rival(connection: Connection) -> Connection:
+    return connection
 
 
 def cost_after_a_write(client: Connection, query: str, runs: list[tuple[int, int]]) -> Cost:

@@ -25,10 +25,7 @@ def uneven_nodes(
 @pytest.fixture
 def uneven_cluster(uneven_nodes: RqlitedCluster) -> RqlitedCluster:
     """The uneven nodes, all running, with empty databases."""
-    for node in uneven_nodes.nodes:
-        if not node.running:
-            node.restart()
-    uneven_nodes.wait_ready()
+    uneven_nodes.revive()
     reset_server(uneven_nodes.leader().url)
     wait_for_replication(uneven_nodes)
     return uneven_nodes

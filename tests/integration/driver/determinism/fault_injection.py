@@ -1,24 +1,18 @@
 """Run varied concurrent transactions while nodes are killed, optimized and vacuumed."""
 
+import itertools
 import random
 import re
-import threading
-import traceback
-from collections import Counter
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from functools import partial
 
 import pyrqlite
-from pyrqlite import (
-    Connection,
-    IntegrityError,
-    OperationalError,
-    OutcomeUnknownError,
-    ProgrammingError,
-)
+from pyrqlite import Connection, IntegrityError, OperationalError, ProgrammingError
+from tests.support.fault_clients import Clients, Operation, connection_factory
 from tests.support.node_contents import execute
-from tests.support.rqlited import RqlitedCluster, RqlitedError, wait_until
+from tests.support.rqlited import RqlitedCluster, RqlitedError
 
 ACCOUNTS = 40
 START = 100
@@ -36,7 +30,7 @@ SCHEMA = (
     "CREATE INDEX by_account ON item(account)",
     "CREATE INDEX by_kind ON item(kind)",
     "CREATE TABLE journal(line TEXT, account INTEGER)",
-    "CREATE TABLE done(id TEXT PRIMARY KEY)",
+    "CREATE TABLE done(id TEXT PRIMARY KEY, client INTEGER, number INTEGER, attempt INTEGER)",
     # Each hit increments a counter, after reading it with one of COUNTER_READS.
     "CREATE TABLE counter(id INTEGER PRIMARY KEY, hits INTEGER, due TIMESTAMP, changed TEXT)",
     "CREATE TRIGGER counter_changed AFTER UPDATE OF hits ON counter BEGIN "
@@ -71,61 +65,62 @@ EXACT_WRITER = 1  # the writer that retries commits after a lost response
 Action = Callable[[Connection, random.Random], object]
 
 
-def _query(sql: str, *parameters: Callable[[random.Random], object]) -> Action:
-    def read(connection: Connection, chance: random.Random) -> object:
-        return connection.execute(sql, [make(chance) for make in parameters]).fetchall()
-
-    return read
-
-
 def _account(chance: random.Random) -> int:
     return chance.randrange(ACCOUNTS)
-
-
-def _group(chance: random.Random) -> int:
-    return chance.randrange(4)
 
 
 def _kind(chance: random.Random) -> str:
     return chance.choice("abc")
 
 
-READS: Sequence[Action] = (
-    _query("SELECT * FROM account WHERE id = ?", _account),
-    _query("SELECT id, balance FROM account WHERE name = ?", lambda chance: f"nAME{_account(chance)}"),
-    _query("SELECT id, name FROM account WHERE balance BETWEEN 20 AND 60 AND grp = ?", _group),
-    _query("SELECT id, rate, touched FROM account WHERE grp = ? ORDER BY balance", _group),
-    _query("SELECT a.name, i.price FROM account a JOIN item i ON i.account = a.id "
-           "WHERE a.grp = ? AND i.kind = ?", _group, _kind),
-    _query("SELECT a.id, i.id, i.made FROM account a LEFT JOIN item i ON i.account = a.id "
-           "WHERE a.id = ?", _account),
-    _query("SELECT DISTINCT kind FROM item WHERE account = ?", _account),
-    _query("SELECT id, price FROM item WHERE kind = ? LIMIT 3", _kind),
-    _query("SELECT * FROM item WHERE account = ? AND kind = ? LIMIT 21", _account, _kind),
-    _query("SELECT id FROM item WHERE account < ? ORDER BY id LIMIT 5 OFFSET 2", _account),
-    _query("SELECT count(*) FROM item WHERE account = ?", _account),
-    _query("SELECT sum(balance), max(rate) FROM account WHERE grp = ?", _group),
-    _query("SELECT sum(balance), count(*) FROM account WHERE grp = ?", _group),
-    _query("SELECT max(rate), min(name) FROM account WHERE grp = ?", _group),
-    _query("SELECT max(price), min(kind), count(*) FROM item WHERE account = ?", _account),
-    _query("SELECT id, balance FROM account WHERE grp = ? ORDER BY balance DESC LIMIT 3", _group),
-    _query("SELECT price, kind FROM item WHERE account = ? ORDER BY price DESC, kind LIMIT 1", _account),
-    _query("SELECT id, price FROM item WHERE account = ? ORDER BY price LIMIT 2", _account),
-    _query("SELECT name, worth FROM account WHERE grp = ? ORDER BY name LIMIT 3", _group),
-    _query("SELECT balance, label FROM account ORDER BY balance LIMIT 4"),
-    _query("SELECT id, worth FROM account WHERE label = ?", lambda chance: f"name{_account(chance)}"),
-    _query("SELECT EXISTS (SELECT 1 FROM item WHERE account = ? AND kind = 'a')", _account),
-    _query("SELECT 1 FROM item WHERE kind = ? LIMIT 2", _kind),
-    _query("SELECT kind, count(*) FROM item WHERE account = ? GROUP BY kind", _account),
-    _query("SELECT * FROM plain WHERE id = ?", _account),
-    _query("SELECT v, exact FROM plain WHERE v < ? AND at > '2001-01-01'", _account),
-    _query("SELECT (SELECT price FROM item WHERE kind = ?)", _kind),
-    _query("SELECT rowid, line FROM journal WHERE account = ?", _account),
-    _query("SELECT count(*) FROM sqlite_schema"),
-    _query("SELECT count(*), max(changed) FROM past WHERE due > ?", lambda chance: "2001-01-03"),
-    _query("SELECT a.id FROM account a JOIN past p ON p.id = a.id WHERE a.touched < CURRENT_TIMESTAMP"),
-    _query("SELECT id FROM account WHERE name LIKE 'name1%'"),
-)  # fmt: skip
+# `$name` stands for a parameter, whose value `_read` draws.
+READS = (
+    "SELECT * FROM account WHERE id = $account",
+    "SELECT id, balance FROM account WHERE name = $mixed_case",
+    "SELECT id, name FROM account WHERE balance BETWEEN 20 AND 60 AND grp = $group",
+    "SELECT id, rate, touched FROM account WHERE grp = $group ORDER BY balance",
+    "SELECT a.name, i.price FROM account a JOIN item i ON i.account = a.id WHERE a.grp = $group AND i.kind = $kind",
+    "SELECT a.id, i.id, i.made FROM account a LEFT JOIN item i ON i.account = a.id WHERE a.id = $account",
+    "SELECT DISTINCT kind FROM item WHERE account = $account",
+    "SELECT id, price FROM item WHERE kind = $kind LIMIT 3",
+    "SELECT * FROM item WHERE account = $account AND kind = $kind LIMIT 21",
+    "SELECT id FROM item WHERE account < $account ORDER BY id LIMIT 5 OFFSET 2",
+    "SELECT count(*) FROM item WHERE account = $account",
+    "SELECT sum(balance), max(rate) FROM account WHERE grp = $group",
+    "SELECT sum(balance), count(*) FROM account WHERE grp = $group",
+    "SELECT max(rate), min(name) FROM account WHERE grp = $group",
+    "SELECT max(price), min(kind), count(*) FROM item WHERE account = $account",
+    "SELECT id, balance FROM account WHERE grp = $group ORDER BY balance DESC LIMIT 3",
+    "SELECT price, kind FROM item WHERE account = $account ORDER BY price DESC, kind LIMIT 1",
+    "SELECT id, price FROM item WHERE account = $account ORDER BY price LIMIT 2",
+    "SELECT name, worth FROM account WHERE grp = $group ORDER BY name LIMIT 3",
+    "SELECT balance, label FROM account ORDER BY balance LIMIT 4",
+    "SELECT id, worth FROM account WHERE label = $label",
+    "SELECT EXISTS (SELECT 1 FROM item WHERE account = $account AND kind = 'a')",
+    "SELECT 1 FROM item WHERE kind = $kind LIMIT 2",
+    "SELECT kind, count(*) FROM item WHERE account = $account GROUP BY kind",
+    "SELECT * FROM plain WHERE id = $account",
+    "SELECT v, exact FROM plain WHERE v < $account AND at > '2001-01-01'",
+    "SELECT (SELECT price FROM item WHERE kind = $kind)",
+    "SELECT rowid, line FROM journal WHERE account = $account",
+    "SELECT count(*) FROM sqlite_schema",
+    "SELECT count(*), max(changed) FROM past WHERE due > $day",
+    "SELECT a.id FROM account a JOIN past p ON p.id = a.id WHERE a.touched < CURRENT_TIMESTAMP",
+    "SELECT id FROM account WHERE name LIKE 'name1%'",
+)
+
+
+def _read(connection: Connection, chance: random.Random, sql: str) -> None:
+    values = {
+        "account": _account(chance),
+        "group": chance.randrange(4),
+        "kind": _kind(chance),
+        "mixed_case": f"nAME{_account(chance)}",
+        "label": f"name{_account(chance)}",
+        "day": "2001-01-03",
+    }
+    parameters = [values[name] for name in re.findall(r"\$(\w+)", sql)]
+    connection.execute(re.sub(r"\$\w+", "?", sql), parameters).fetchall()
 
 
 def _transfer(connection: Connection, chance: random.Random) -> None:
@@ -238,152 +233,85 @@ WRITES: Sequence[Action] = (
 )  # fmt: skip
 
 
-@dataclass
-class Tally:
-    """Transaction attempt IDs, grouped by outcome."""
-
-    acknowledged: set[str] = field(default_factory=set)
-    failed: set[str] = field(default_factory=set)
-    unknown: set[str] = field(default_factory=set)
-    counts: Counter[str] = field(default_factory=Counter)
-    errors: list[str] = field(default_factory=list)
-    lock: threading.Lock = field(default_factory=threading.Lock)
-
-    def record(self, ids: set[str], which: str) -> None:
-        """Record the attempts `ids` under the outcome `which`."""
-        with self.lock:
-            found: set[str] = getattr(self, which)
-            found |= ids
-            self.counts[which] += len(ids)
-
-
 class FaultInjector:
-    """Runs writer threads until `stop` is set, and kills nodes on request."""
+    """Runs writer threads and a plain HTTP client, and kills nodes on request."""
 
-    def __init__(self, cluster: RqlitedCluster, seed: int) -> None:
-        self.cluster = cluster
-        self.seed = seed
-        self.tally = Tally()
-        self.stop = threading.Event()
+    def __init__(self, cluster: RqlitedCluster, seed: int, writers: int) -> None:
+        self.kills = 0
+        self.writers = Clients(self._connect, self._transact, writers)
+        # Only the last attempt of a transaction may be stored in `done`.
+        self.last_attempts: dict[Operation, int] = {}
+        self._hosts = [node.http_address for node in cluster.nodes]
+        self._plain_client = Clients(connection_factory(self._hosts), self._write_plainly, 1)
+        self._cluster = cluster
+        self._seed = seed
+        self._numbers = itertools.count()
         execute(cluster, *SCHEMA)
 
     @contextmanager
-    def running_writers(self, writers: int) -> Iterator[None]:
-        """Run the writer threads during the block, and join them on exit."""
-        threads = [
-            threading.Thread(target=self._guarded, args=(self._write, number))
-            for number in range(writers)
-        ]
-        threads.append(threading.Thread(target=self._guarded, args=(self._write_plainly, 0)))
-        for thread in threads:
-            thread.start()
-        try:
+    def running_writers(self) -> Iterator[None]:
+        """Run the clients during the block, and raise their unexpected errors."""
+        with self.writers.working(), self._plain_client.working():
             yield
-        finally:
-            self.stop.set()
-            for thread in threads:
-                thread.join()
+            self.writers.stop_after(0)
+            self._plain_client.stop_after(0)
 
     def kill_nodes(self, count: int) -> None:
         """Kill and restart a random node `count` times, waiting for more commits in between."""
-        chance = random.Random(self.seed + self.tally.counts["kills"])
+        chance = random.Random(self._seed + self.kills)
         for _ in range(count):
-            self.wait_for_more(10)
-            node = chance.choice(self.cluster.nodes)
+            self.writers.wait(3)
+            node = chance.choice(self._cluster.nodes)
             node.kill()
-            self.tally.counts["kills"] += 1
-            if len(self.cluster.nodes) > 1 and chance.random() < 0.7:
-                self.wait_for_more(3)
+            self.kills += 1
+            if len(self._cluster.nodes) > 1 and chance.random() < 0.7:
+                self.writers.wait(1)
             node.restart()
             node.wait_ready()
 
-    def wait_for_more(self, count: int) -> None:
-        """Wait until `count` more transactions are acknowledged or a writer fails."""
-        wanted = len(self.tally.acknowledged) + count
-        wait_until(
-            lambda: len(self.tally.acknowledged) >= wanted or self.stop.is_set(),
-            what=f"{count} more transactions",
-            seconds=180,
-        )
-
-    def _guarded(self, work: Callable[[int], None], number: int) -> None:
-        try:
-            work(number)
-        except Exception:
-            self.tally.errors.append(traceback.format_exc())
-            self.stop.set()
-
-    def _write(self, number: int) -> None:
-        hosts = ",".join(node.http_address for node in self.cluster.nodes)
-        level = ("SERIALIZABLE", "READ COMMITTED")[number % 3 == 2]
-        read_level = ("weak", "none", None)[number % 3]
-        connection = pyrqlite.connect(
-            host=hosts,
+    def _connect(self) -> Connection:
+        number = next(self._numbers)
+        return pyrqlite.connect(
+            host=",".join(self._hosts),
             autocommit=False,
-            isolation_level=level,
-            level=read_level,
+            isolation_level=("SERIALIZABLE", "READ COMMITTED")[number % 3 == 2],
+            level=("weak", "none", None)[number % 3],
             timeout=10,
             exactly_once=number == EXACT_WRITER,
         )
-        chance = random.Random(f"{self.seed} {number}")
-        count = 0
-        try:
-            while not self.stop.is_set():
-                count += 1
-                self._one(connection, chance, f"{number}.{count}")
-        finally:
-            connection.rollback()
-            connection.close()
 
-    def _one(self, connection: Connection, chance: random.Random, name: str) -> None:
-        """Run one transaction with retries, giving each attempt its own ID."""
-        ids: list[str] = []
-        actions = [*chance.sample(READS, 2), chance.choice(WRITES), chance.choice(READS)]
+    def _transact(self, connection: Connection, operation: Operation) -> None:
+        """Run one transaction with retries, and number its attempts."""
+        chance = random.Random(f"{self._seed} {operation}")
+        first, second, third = (partial(_read, sql=sql) for sql in chance.choices(READS, k=3))
+        actions = [first, second, chance.choice(WRITES), third]
         if chance.random() < 0.5:
             actions.append(chance.choice(WRITES))
+        attempts = itertools.count()
 
         def body(connection: Connection) -> None:
-            ids.append(f"{name}.{len(ids)}")
+            self.last_attempts[operation] = next(attempts)
             for action in actions:
                 action(connection, chance)
-            connection.execute("INSERT INTO done VALUES (?)", (ids[-1],))
+            row = (*operation, self.last_attempts[operation])
+            connection.execute("INSERT INTO done VALUES (?, ?, ?, ?)", (str(row), *row))
 
         try:
-            try:
-                pyrqlite.run_transaction(connection, body)
-            finally:
-                self.tally.counts["conflicts"] += max(len(ids) - 1, 0)
-        except OutcomeUnknownError:
-            self.tally.record({ids[-1]}, "unknown")
-            self.tally.record(set(ids[:-1]), "failed")
-        except (OperationalError, ProgrammingError) as error:
-            # Nothing was applied. A node that replays its log may not know a table yet.
-            if isinstance(error, ProgrammingError) and "no such table" not in str(error):
+            pyrqlite.run_transaction(connection, body)
+        except ProgrammingError as error:
+            if "no such table" not in str(error):
                 raise
-            self.tally.record(set(ids), "failed")
-            what = re.sub("http://[0-9.:]+", "node", str(error))
-            self.tally.counts[f"{type(error).__name__}: {what[:90]}"] += 1
-            self.stop.wait(0.02)
-        else:
-            self.tally.record({ids[-1]}, "acknowledged")
-            self.tally.record(set(ids[:-1]), "failed")
+            # Nothing was applied. A node that replays its log may not know a table yet.
+            raise OperationalError(str(error)) from error
 
-    def _write_plainly(self, _: int) -> None:
+    def _write_plainly(self, unused: Connection, operation: Operation) -> None:
         """Write over plain HTTP, using each node's clock and ignoring key reservations."""
-        chance = random.Random(self.seed)
-        number = 0
-        while not self.stop.wait(0.03):
-            number += 1
-            insert = ["INSERT OR REPLACE INTO plain(id, v) VALUES (?, ?)", number % 200, number]
-            update = ["UPDATE plain SET at = CURRENT_TIMESTAMP WHERE v = ?", chance.randrange(200)]
-            values = [chance.randrange(ACCOUNTS), "a", 1.5, "2001-01-01 00:00:00", "then"]
-            item = [
-                "INSERT INTO item(account, kind, price, made, exact) VALUES (?, ?, ?, ?, ?)",
-                *values,
-            ]
-            try:
-                execute(self.cluster, insert, update, item)
-            except OSError, RqlitedError:
-                self.tally.counts["plain failures"] += 1
-            else:
-                self.tally.counts["plain writes"] += 1
+        time.sleep(0.03)
+        _, number = operation
+        chance = random.Random(self._seed + number)
+        insert = ["INSERT OR REPLACE INTO plain(id, v) VALUES (?, ?)", number % 200, number]
+        update = ["UPDATE plain SET at = CURRENT_TIMESTAMP WHERE v = ?", chance.randrange(200)]
+        item = "INSERT INTO item(account, kind, price, made, exact) VALUES (?, ?, ?, ?, ?)"
+        values = [_account(chance), "a", 1.5, "2001-01-01 00:00:00", "then"]
+        with suppress(OSError, RqlitedError):  # the leader may be down
+            execute(self._cluster, insert, update, [item, *values])

@@ -12,6 +12,7 @@ from tests.integration.driver.determinism.fault_injection import (
     INVARIANTS,
     FaultInjector,
 )
+from tests.support.fault_clients import Operation
 from tests.support.node_contents import (
     contents,
     differing_tables,
@@ -36,23 +37,26 @@ pytestmark = [
 KILLS = int(os.environ.get("PYRQLITE_FAULT_KILLS", "3"))  # in each phase
 SEED = int(os.environ.get("PYRQLITE_FAULT_SEED", str(random.SystemRandom().randrange(10**6))))
 OPTIMIZE = ("-auto-optimize-int", "1s", "-raft-snap", "40", "-raft-snap-int", "1s")
-DONE = "SELECT id FROM done"
+DONE = "SELECT client, number, attempt FROM done"
 VACUUM = ("-auto-vacuum-int", "1s", "-raft-snap", "40", "-raft-snap-int", "1s")
 
 
-def check_nodes(injector: FaultInjector, cluster: RqlitedCluster) -> set[str]:
+def check_nodes(injector: FaultInjector, cluster: RqlitedCluster) -> set[Operation]:
     """Assert that all nodes have the same transactions, including every acknowledged one.
 
     No node may have a failed transaction. Return the stored transaction IDs.
     """
-    tally = injector.tally
-    assert not tally.errors, "\n".join(tally.errors)
-    held = [{str(row_id) for (row_id,) in rows(node, DONE)} for node in cluster.nodes]
+    tally = injector.writers.tally
+    held = []
+    for node in cluster.nodes:
+        stored = {((client, number), attempt) for client, number, attempt in rows(node, DONE)}
+        assert stored <= injector.last_attempts.items(), "an attempt that was retried is stored"
+        held.append({operation for operation, _ in stored})
     for node, ids in zip(cluster.nodes, held, strict=True):
-        applied = len(tally.unknown & ids)
+        applied = len(tally.ambiguous & ids)
         print(
             f"{node.url}: {len(ids)} transactions, {len(tally.acknowledged - ids)} acknowledged ones lost, "
-            f"{len(tally.failed & ids)} refused ones applied, {applied} of {len(tally.unknown)} unknown ones"
+            f"{len(tally.failed & ids)} refused ones applied, {applied} of {len(tally.ambiguous)} unknown ones"
         )
     for ids in held:
         assert tally.acknowledged <= ids
@@ -65,7 +69,8 @@ def check_nodes(injector: FaultInjector, cluster: RqlitedCluster) -> set[str]:
 
 
 def print_counts(injector: FaultInjector) -> None:
-    print(f"seed {SEED}: {dict(injector.tally.counts)}")
+    injector.writers.tally.show_errors()
+    print(injector.writers.tally.summary(f"seed {SEED}"))
 
 
 @pytest.mark.cluster
@@ -73,11 +78,11 @@ def test_cluster(rqlited_binary: Path, tmp_path: Path) -> None:
     """Start with three nodes, and add a fourth during the run."""
     nodes = {1: OPTIMIZE, 2: VACUUM}
     with running_cluster(rqlited_binary, tmp_path, per_node=nodes) as cluster:
-        injector = FaultInjector(cluster, SEED)
+        injector = FaultInjector(cluster, SEED, writers=5)
         added = RqlitedNode(rqlited_binary, tmp_path / "added", cluster.nodes[0].options)
         added.join = tuple(node.raft_address for node in cluster.nodes)
         try:
-            with injector.running_writers(writers=5):
+            with injector.running_writers():
                 injector.kill_nodes(KILLS)
                 added.start()
                 added.wait_ready()
@@ -88,8 +93,8 @@ def test_cluster(rqlited_binary: Path, tmp_path: Path) -> None:
             before = check_nodes(injector, everything)
             replay(everything)
             assert check_nodes(injector, everything) == before
-            assert injector.tally.acknowledged
-            assert injector.tally.counts["kills"]
+            assert injector.writers.tally.acknowledged
+            assert injector.kills
             report = verify(everything.leader().url)
             # A lagging node may still have the table that verify created.
             wait_for_replication(everything)
@@ -108,8 +113,8 @@ def test_single_node(rqlited_binary: Path, tmp_path: Path) -> None:
     options = NodeOptions(raft_timeout="500ms", extra=OPTIMIZE + VACUUM[:2])
     with running_node(rqlited_binary, tmp_path, options) as node:
         single = RqlitedCluster([node])
-        injector = FaultInjector(single, SEED)
-        with injector.running_writers(writers=3):
+        injector = FaultInjector(single, SEED, writers=3)
+        with injector.running_writers():
             injector.kill_nodes(KILLS)
         print_counts(injector)
         wait_for_replication(single)

@@ -1,6 +1,7 @@
 """RETURNING rows captured by triggers match SQLite, even if the response is lost."""
 
 from contextlib import closing
+from functools import partial
 
 import apsw
 import pytest
@@ -8,7 +9,7 @@ import pytest
 import pyrqlite
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite._plan.packing.captured_returning import MAX_BYTES
-from tests.integration.driver.exactly_once.bank import Bank
+from tests.integration.driver.proxied_sites import Site
 from tests.support.captured_rows import CAPTURED, SCHEMA, result_of
 from tests.support.proxy import APPLY, Message, Proxy, Reply, drop_response, forward
 
@@ -52,8 +53,8 @@ def test_rows_and_errors(fk_server: str, is_lost: bool, is_tracked: bool) -> Non
         assert result_of(connection, f"SELECT * FROM {IDEMPOTENCY_KEYS} WHERE slot < 0") == "[]"
 
 
-def test_large_results_are_not_stored(bank: Bank) -> None:
-    connection = bank.connect(bank.proxy({}))
+def test_large_results_are_not_stored(bank: Site) -> None:
+    connection = bank.connect(bank.add_proxy({}))
     connection.executescript(
         "CREATE TABLE big (n, body); INSERT INTO big VALUES (0, ''), (0, ''), (0, '')"
     )
@@ -66,14 +67,15 @@ def test_large_results_are_not_stored(bank: Bank) -> None:
     assert longest < 100
 
 
-def test_rows_are_joined_only_once(bank: Bank) -> None:
-    connection = bank.connect(bank.proxy({}))
+def test_rows_are_joined_only_once(bank: Site) -> None:
+    connection = bank.connect(bank.add_proxy({}))
     connection.executemany("INSERT INTO t VALUES (?, 0)", [(key,) for key in range(2, 201)])
-    bank.execute("CREATE TABLE stored AS SELECT 0 AS size")()
+    partial(bank.direct.execute, "CREATE TABLE stored AS SELECT 0 AS size")()
     for event in "INSERT", "UPDATE":
-        bank.execute(
+        partial(
+            bank.direct.execute,
             f"CREATE TRIGGER count_{event} AFTER {event} ON {IDEMPOTENCY_KEYS}"
-            " BEGIN UPDATE stored SET size = size + ifnull(length(NEW.counts), 0); END"
+            " BEGIN UPDATE stored SET size = size + ifnull(length(NEW.counts), 0); END",
         )()
     value = -(10**18)
     rows = connection.execute("UPDATE t SET n = ? RETURNING n", [value]).fetchall()
@@ -83,8 +85,8 @@ def test_rows_are_joined_only_once(bank: Bank) -> None:
     assert 1 < size / (len(str(value)) * len(rows)) < 4
 
 
-def test_the_limit_does_not_depend_on_how_numbers_are_printed(bank: Bank) -> None:
-    proxy = bank.proxy({})
+def test_the_limit_does_not_depend_on_how_numbers_are_printed(bank: Site) -> None:
+    proxy = bank.add_proxy({})
     connection = bank.connect(proxy)
     count = MAX_BYTES // 80
     numbers = f"WITH c(n) AS (SELECT 2 UNION ALL SELECT n + 1 FROM c WHERE n < {count})"
@@ -94,12 +96,14 @@ def test_the_limit_does_not_depend_on_how_numbers_are_printed(bank: Bank) -> Non
     assert b"TEMP TRIGGER" in proxy.seen[-1].body
 
 
-def test_concurrent_ddl_is_detected(bank: Bank) -> None:
-    connection = bank.connect(bank.proxy({}))
+def test_concurrent_ddl_is_detected(bank: Site) -> None:
+    connection = bank.connect(bank.add_proxy({}))
     count = "UPDATE t SET n = n + 1 RETURNING n"
     assert connection.execute(count).fetchall() == [(1,)]
-    bank.execute("CREATE TRIGGER again AFTER UPDATE ON t BEGIN UPDATE t SET n = 50; END")()
+    partial(
+        bank.direct.execute, "CREATE TRIGGER again AFTER UPDATE ON t BEGIN UPDATE t SET n = 50; END"
+    )()
     assert connection.execute(count).fetchall() == [(2,)]
-    bank.execute("DROP TABLE t")()
+    partial(bank.direct.execute, "DROP TABLE t")()
     with pytest.raises(pyrqlite.ProgrammingError, match="no such table: t"):
         connection.execute("DELETE FROM t RETURNING n")

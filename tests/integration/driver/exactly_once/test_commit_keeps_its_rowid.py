@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.integration.driver.exactly_once.bank import Bank
+from tests.integration.driver.proxied_sites import Site
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.proxy import APPLY, drop_response
 
@@ -38,14 +38,14 @@ ROWS = "SELECT * FROM entry ORDER BY name"
     ],
     ids=["insert", "upsert inserts", "upsert updates", "replace"],
 )
-def test_lastrowid_generated_at_commit(bank: Bank, sql: str, name: str) -> None:
+def test_lastrowid_generated_at_commit(bank: Site, sql: str, name: str) -> None:
     with closing(sqlite3.connect(":memory:")) as oracle:
         oracle.executescript(SCHEMA)
         before = oracle.execute("SELECT last_insert_rowid()").fetchone()[0]
         rowid = oracle.execute(sql, [name]).lastrowid
         rows = oracle.execute(ROWS).fetchall()
-    bank.connect(bank.proxy({}), autocommit=True).executescript(SCHEMA)
-    proxy = bank.proxy({APPLY: [drop_response]})
+    bank.connect(bank.add_proxy({}), autocommit=True).executescript(SCHEMA)
+    proxy = bank.add_proxy({APPLY: [drop_response]})
     connection = bank.connect(proxy, autocommit=False)
     cursor = connection.execute(sql, [name])
     connection.commit()

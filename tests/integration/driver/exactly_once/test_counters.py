@@ -8,7 +8,7 @@ import pytest
 
 from pyrqlite import OperationalError, OutcomeUnknownError, run_transaction
 from pyrqlite.connection import Connection
-from tests.integration.driver.exactly_once.bank import Bank
+from tests.integration.driver.proxied_sites import Site
 from tests.support.proxy import (
     APPLY,
     DRY_RUN,
@@ -48,9 +48,9 @@ def increment(connection: Connection) -> None:
 
 
 @pytest.mark.parametrize("transactions", [False, True])
-def test_counter_matches_acknowledged_writes(bank: Bank, transactions: bool) -> None:
+def test_counter_matches_acknowledged_writes(bank: Site, transactions: bool) -> None:
     faulty = inject_randomly(random.Random(1), FAULTS)
-    proxy = bank.proxy({step: [faulty] * 10_000 for step in STEPS})
+    proxy = bank.add_proxy({step: [faulty] * 10_000 for step in STEPS})
 
     def work(number: int) -> int:
         connection = bank.connect(proxy, autocommit=not transactions)

@@ -11,7 +11,7 @@ import pytest
 from pyrqlite import OperationalError, OutcomeUnknownError
 from pyrqlite._plan.binding.system_table_names import IDEMPOTENCY_KEYS
 from pyrqlite.connection import Connection
-from tests.integration.driver.exactly_once.bank import Bank
+from tests.integration.driver.proxied_sites import Site
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.proxy import (
     APPLY,
@@ -139,8 +139,8 @@ def repeat_fault(fault: Act) -> list[Act]:
 
 
 class TestExactlyOnce:
-    def succeed(self, bank: Bank, work: Work, acts: dict[str, list[Act]], timeout: float) -> None:
-        proxy = bank.proxy(acts)
+    def succeed(self, bank: Site, work: Work, acts: dict[str, list[Act]], timeout: float) -> None:
+        proxy = bank.add_proxy(acts)
         connection = bank.connect(proxy, autocommit=work.autocommit, timeout=timeout)
         assert work.run(connection) in work.returned
         assert bank.rows() == work.after
@@ -148,26 +148,26 @@ class TestExactlyOnce:
 
     @works
     @faults(*QUICK, duplicate)
-    def test_write_or_commit(self, bank: Bank, work: Work, fault: Act) -> None:
+    def test_write_or_commit(self, bank: Site, work: Work, fault: Act) -> None:
         self.succeed(bank, work, {APPLY: [fault]}, 30.0)
 
     @few_works
     @faults(drop_request, drop_response)
-    def test_repeated_faults(self, bank: Bank, work: Work, fault: Act) -> None:
+    def test_repeated_faults(self, bank: Site, work: Work, fault: Act) -> None:
         self.succeed(bank, work, {APPLY: [fault] * 3}, 30.0)
 
     @few_works
     @faults(*QUICK, duplicate)
-    def test_fault_while_resolving_outcome(self, bank: Bank, work: Work, fault: Act) -> None:
+    def test_fault_while_resolving_outcome(self, bank: Site, work: Work, fault: Act) -> None:
         self.succeed(bank, work, {APPLY: [drop_response], INVALIDATE: repeat_fault(fault)}, 30.0)
 
     @faults(*QUICK, duplicate)
-    def test_fault_while_creating_key_table(self, bank: Bank, fault: Act) -> None:
+    def test_fault_while_creating_key_table(self, bank: Site, fault: Act) -> None:
         self.succeed(bank, WORKS[0], {TABLE: repeat_fault(fault)}, 30.0)
 
     @pytest.mark.parametrize("step", [TABLE, APPLY, INVALIDATE])
     @faults(*DELAYS)
-    def test_delays(self, bank: Bank, step: str, fault: Act) -> None:
+    def test_delays(self, bank: Site, step: str, fault: Act) -> None:
         acts: dict[str, list[Act]] = {APPLY: [drop_response]} if step == INVALIDATE else {}
         self.succeed(bank, WORKS[0], {**acts, step: [fault]}, QUICKLY)
 
@@ -177,9 +177,9 @@ class TestExactlyOnce:
     @faults(*QUICK)
     @pytest.mark.usefixtures("without_sandbox")
     def test_fault_in_dry_run_never_leaves_outcome_unknown(
-        self, bank: Bank, work: Work, fault: Act
+        self, bank: Site, work: Work, fault: Act
     ) -> None:
-        proxy = bank.proxy({DRY_RUN: [fault]})
+        proxy = bank.add_proxy({DRY_RUN: [fault]})
         connection = bank.connect(proxy, autocommit=work.autocommit)
         try:  # a dry run is resent after a lost response
             returned = work.run(connection)
@@ -192,26 +192,26 @@ class TestExactlyOnce:
         assert returned in work.returned
         assert bank.rows() == work.after
 
-    def test_vacuum_which_cannot_be_part_of_a_transaction(self, bank: Bank) -> None:
-        proxy = bank.proxy({APPLY: [forward]})
+    def test_vacuum_which_cannot_be_part_of_a_transaction(self, bank: Site) -> None:
+        proxy = bank.add_proxy({APPLY: [forward]})
         bank.connect(proxy).execute("VACUUM")
         assert proxy.count(APPLY) == 2  # the second request releases the lock
 
     @pytest.mark.usefixtures("without_sandbox")
-    def test_duplicated_dry_run(self, bank: Bank) -> None:
+    def test_duplicated_dry_run(self, bank: Site) -> None:
         [returning] = (work for work in WORKS if work.name == "returning")
         self.succeed(bank, returning, {DRY_RUN: [duplicate]}, 30.0)
 
-    def test_duplicated_reservation_leaves_a_gap(self, bank: Bank) -> None:
-        proxy = bank.proxy({DRY_RUN: [duplicate]})
+    def test_duplicated_reservation_leaves_a_gap(self, bank: Site) -> None:
+        proxy = bank.add_proxy({DRY_RUN: [duplicate]})
         assert _transaction(bank.connect(proxy, autocommit=False)) == (1, 3)
         assert bank.rows() == [(1, 1), (3, 0)]
         assert proxy.unused() == []
 
 
 class TestWithoutExactlyOnce:
-    def unknown(self, bank: Bank, work: Work, fault: Act, timeout: float) -> None:
-        proxy = bank.proxy({APPLY: [fault]})
+    def unknown(self, bank: Site, work: Work, fault: Act, timeout: float) -> None:
+        proxy = bank.add_proxy({APPLY: [fault]})
         connection = bank.connect(
             proxy, autocommit=work.autocommit, timeout=timeout, exactly_once=False
         )
@@ -227,17 +227,17 @@ class TestWithoutExactlyOnce:
     @works
     @faults(*QUICK)
     def test_outcome_is_unknown_and_nothing_repeated(
-        self, bank: Bank, work: Work, fault: Act
+        self, bank: Site, work: Work, fault: Act
     ) -> None:
         self.unknown(bank, work, fault, 30.0)
 
     @faults(*DELAYS)
-    def test_delays(self, bank: Bank, fault: Act) -> None:
+    def test_delays(self, bank: Site, fault: Act) -> None:
         self.unknown(bank, WORKS[0], fault, QUICKLY)
 
     @works
-    def test_write_succeeds_without_faults(self, bank: Bank, work: Work) -> None:
-        proxy = bank.proxy({APPLY: [forward]})
+    def test_write_succeeds_without_faults(self, bank: Site, work: Work) -> None:
+        proxy = bank.add_proxy({APPLY: [forward]})
         connection = bank.connect(proxy, autocommit=work.autocommit, exactly_once=False)
         assert work.run(connection) in work.returned
         assert bank.rows() == work.after

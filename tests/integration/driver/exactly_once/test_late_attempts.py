@@ -1,12 +1,13 @@
 """A first attempt that arrives after its retry does not change the reported outcome."""
 
 import time
+from functools import partial
 
 import pytest
 
 from pyrqlite import IntegrityError, OutcomeUnknownError, SerializationError
 from pyrqlite.connection import Connection
-from tests.integration.driver.exactly_once.bank import Bank
+from tests.integration.driver.proxied_sites import Site
 from tests.support.proxy import (
     APPLY,
     INVALIDATE,
@@ -38,8 +39,8 @@ def transfer(connection: Connection) -> None:
     connection.commit()
 
 
-def test_retry_succeeded(bank: Bank) -> None:
-    proxy = bank.proxy({APPLY: [hold]})
+def test_retry_succeeded(bank: Site) -> None:
+    proxy = bank.add_proxy({APPLY: [hold]})
     connection = bank.connect(proxy, timeout=SECONDS)
     cursor = connection.execute("UPDATE t SET n = n + 1")
     assert cursor.rowcount == 1
@@ -48,9 +49,13 @@ def test_retry_succeeded(bank: Bank) -> None:
 
 
 @pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
-def test_retry_violated_a_constraint(bank: Bank, response: list[Act]) -> None:
-    retry = wrap_action(bank.execute(INSERT), forward, bank.execute("DELETE FROM t WHERE id = 2"))
-    proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
+def test_retry_violated_a_constraint(bank: Site, response: list[Act]) -> None:
+    retry = wrap_action(
+        partial(bank.direct.execute, INSERT),
+        forward,
+        partial(bank.direct.execute, "DELETE FROM t WHERE id = 2"),
+    )
+    proxy = bank.add_proxy({APPLY: [hold, retry], INVALIDATE: response})
     connection = bank.connect(proxy, timeout=SECONDS)
     with pytest.raises(IntegrityError):
         insert(connection)
@@ -60,13 +65,13 @@ def test_retry_violated_a_constraint(bank: Bank, response: list[Act]) -> None:
 
 
 @pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
-def test_retry_conflicted(bank: Bank, response: list[Act]) -> None:
-    retry = wrap_action(bank.execute("UPDATE t SET n = 50"), forward, nothing)
-    proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
+def test_retry_conflicted(bank: Site, response: list[Act]) -> None:
+    retry = wrap_action(partial(bank.direct.execute, "UPDATE t SET n = 50"), forward, nothing)
+    proxy = bank.add_proxy({APPLY: [hold, retry], INVALIDATE: response})
     connection = bank.connect(proxy, timeout=SECONDS, autocommit=False)
     with pytest.raises(SerializationError):
         transfer(connection)
-    bank.execute("UPDATE t SET n = 0")()
+    partial(bank.direct.execute, "UPDATE t SET n = 0")()
     proxy.release_held()
     assert bank.rows() == [(1, 0)]
     transfer(connection)
@@ -74,20 +79,24 @@ def test_retry_conflicted(bank: Bank, response: list[Act]) -> None:
 
 
 @pytest.mark.parametrize("response", [[], [drop_response], [drop_request, drop_response]])
-def test_retry_saw_a_change_that_was_later_reverted(bank: Bank, response: list[Act]) -> None:
+def test_retry_saw_a_change_that_was_later_reverted(bank: Site, response: list[Act]) -> None:
     """The commit is resent with a new idempotency key."""
-    other = bank.execute("UPDATE t SET n = 50")
-    retry = wrap_action(other, forward, bank.execute("UPDATE t SET n = 0"))
-    proxy = bank.proxy({APPLY: [hold, retry], INVALIDATE: response})
+    other = partial(bank.direct.execute, "UPDATE t SET n = 50")
+    retry = wrap_action(other, forward, partial(bank.direct.execute, "UPDATE t SET n = 0"))
+    proxy = bank.add_proxy({APPLY: [hold, retry], INVALIDATE: response})
     transfer(bank.connect(proxy, timeout=SECONDS, autocommit=False))
     assert proxy.count(APPLY) == 3
     proxy.release_held()
     assert bank.rows() == [(1, 1)]
 
 
-def test_first_attempt_arrives_between_retry_and_invalidation(bank: Bank) -> None:
-    retry = wrap_action(bank.execute(INSERT), forward, bank.execute("DELETE FROM t WHERE id = 2"))
-    proxy = bank.proxy({APPLY: [hold, retry]})
+def test_first_attempt_arrives_between_retry_and_invalidation(bank: Site) -> None:
+    retry = wrap_action(
+        partial(bank.direct.execute, INSERT),
+        forward,
+        partial(bank.direct.execute, "DELETE FROM t WHERE id = 2"),
+    )
+    proxy = bank.add_proxy({APPLY: [hold, retry]})
     proxy.script(INVALIDATE, wrap_action(proxy.release_held, forward, nothing))
     connection = bank.connect(proxy, timeout=SECONDS)
     cursor = connection.execute(INSERT)
@@ -95,8 +104,8 @@ def test_first_attempt_arrives_between_retry_and_invalidation(bank: Bank) -> Non
     assert bank.rows() == [(1, 0), (2, 20)]
 
 
-def test_without_exactly_once_error_says_write_may_still_apply(bank: Bank) -> None:
-    proxy = bank.proxy({APPLY: [hold]})
+def test_without_exactly_once_error_says_write_may_still_apply(bank: Site) -> None:
+    proxy = bank.add_proxy({APPLY: [hold]})
     connection = bank.connect(proxy, timeout=SECONDS, exactly_once=False)
     with pytest.raises(OutcomeUnknownError, match="may still be"):
         insert(connection)
@@ -106,9 +115,9 @@ def test_without_exactly_once_error_says_write_may_still_apply(bank: Bank) -> No
 
 
 @pytest.mark.parametrize("days", [-30, 30], ids=["slow", "fast"])
-def test_clock_skew_of_a_month(bank: Bank, monkeypatch: pytest.MonkeyPatch, days: int) -> None:
+def test_clock_skew_of_a_month(bank: Site, monkeypatch: pytest.MonkeyPatch, days: int) -> None:
     """While a response is lost, another client expires old keys according to its own clock."""
-    other = bank.connect(bank.proxy({}))
+    other = bank.connect(bank.add_proxy({}))
     other.execute("UPDATE t SET n = 0")
     now = time.time()
 
@@ -118,7 +127,7 @@ def test_clock_skew_of_a_month(bank: Bank, monkeypatch: pytest.MonkeyPatch, days
             other._session.database.idempotency_keys.expire()
             other.execute("UPDATE t SET n = n + 100")
 
-    proxy = bank.proxy({APPLY: [wrap_action(nothing, drop_response, trim)]})
+    proxy = bank.add_proxy({APPLY: [wrap_action(nothing, drop_response, trim)]})
     connection = bank.connect(proxy)
     with monkeypatch.context() as patch:
         patch.setattr(time, "time", lambda: min(now, now + days * 86400))

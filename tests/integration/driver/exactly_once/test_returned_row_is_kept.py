@@ -5,7 +5,7 @@ from typing import Any
 import apsw
 import pytest
 
-from tests.integration.driver.exactly_once.bank import Bank
+from tests.integration.driver.proxied_sites import Site
 from tests.support.meter import measure
 from tests.support.proxy import APPLY, drop_response
 
@@ -53,12 +53,12 @@ OTHERS: list[Write] = [
     "writes",
     [pytest.param(KEPT, id="kept"), pytest.param(OTHERS, id="others", marks=pytest.mark.slow)],
 )
-def test_returned_rows_survive_lost_response(bank: Bank, writes: list[Write]) -> None:
+def test_returned_rows_survive_lost_response(bank: Site, writes: list[Write]) -> None:
     oracle = apsw.Connection(":memory:")
     oracle.execute(f"{SCHEMA} CREATE TABLE t (id INTEGER PRIMARY KEY); INSERT INTO t VALUES (1)")
-    bank.connect(bank.proxy({})).executescript(SCHEMA)
+    bank.connect(bank.add_proxy({})).executescript(SCHEMA)
     for text, values in writes:
-        proxy = bank.proxy({APPLY: [drop_response]})
+        proxy = bank.add_proxy({APPLY: [drop_response]})
         cursor = bank.connect(proxy).execute(text, values)
         expected = oracle.execute(text, values).fetchall()
         assert repr(cursor.fetchall()) == repr(expected), text
@@ -66,13 +66,13 @@ def test_returned_rows_survive_lost_response(bank: Bank, writes: list[Write]) ->
         assert proxy.unused() == []
         is_kept = any(b"CREATE TEMP TRIGGER" in request.body for request in proxy.seen)
         assert is_kept == (writes is KEPT), text
-    reader = bank.connect(bank.proxy({}))
+    reader = bank.connect(bank.add_proxy({}))
     for query in "SELECT * FROM doc ORDER BY id", "SELECT * FROM pair", "SELECT c1 FROM wide":
         assert reader.execute(query).fetchall() == oracle.execute(query).fetchall()
 
 
-def test_returning_takes_one_request(bank: Bank) -> None:
-    connection = bank.connect(bank.proxy({}))
+def test_returning_takes_one_request(bank: Site) -> None:
+    connection = bank.connect(bank.add_proxy({}))
     connection.execute("UPDATE t SET n = 1")  # loads the schema and creates the system tables
     connection.execute("UPDATE t SET n = 1")
 

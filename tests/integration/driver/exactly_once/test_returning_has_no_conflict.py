@@ -1,9 +1,11 @@
 """In autocommit mode, other writers cannot make a write with RETURNING fail."""
 
+from functools import partial
+
 import pytest
 
 from pyrqlite._plan.binding.system_table_names import QUEUE, create
-from tests.integration.driver.exactly_once.bank import Bank
+from tests.integration.driver.proxied_sites import Site
 from tests.support.proxy import (
     APPLY,
     Message,
@@ -20,24 +22,24 @@ COUNT = "UPDATE t SET n = n + 1 WHERE id = 1"
 RETURNING = f"{COUNT} RETURNING n + 0"
 
 
-def test_returning_succeeds_on_constantly_changing_row(bank: Bank) -> None:
+def test_returning_succeeds_on_constantly_changing_row(bank: Site) -> None:
     """Another client increments before each request until the database is locked.
 
     The response to the commit is then lost.
     """
     responses = [drop_response]
-    observer = bank.connect(bank.proxy({}))
+    observer = bank.connect(bank.add_proxy({}))
     observer.execute(create(QUEUE))
 
     def rival(proxy: Proxy, message: Message) -> Reply:
         if responses and not observer.execute(f"SELECT 1 FROM {QUEUE}").fetchall():
-            counted.append(bank.execute(COUNT)())
+            counted.append(partial(bank.direct.execute, COUNT)())
         elif responses and COUNT.encode() in message.body:
             return responses.pop()(proxy, message)
         return forward(proxy, message)
 
     counted: list[object] = []
-    connection = bank.connect(bank.proxy({APPLY: [rival] * 1000}))
+    connection = bank.connect(bank.add_proxy({APPLY: [rival] * 1000}))
     [(n,)] = connection.execute(RETURNING).fetchall()
     assert bank.rows() == [(1, len(counted) + 1)] == [(1, n)]
     assert counted

@@ -14,10 +14,9 @@ import pytest
 import pyrqlite
 from pyrqlite import sqlite3
 from pyrqlite._sandbox.sandbox import Sandbox
-from pyrqlite._transport.sans_io import Request, Response, Transport
-from pyrqlite.node import Node
 from tests.integration.driver.feature_pairs.configurations import AT_LEADER, PLAIN, Configuration
 from tests.support import io_modes
+from tests.support.clients import count_requests
 from tests.support.rqlited import wait_until
 
 INTERFACES: dict[str, Any] = {"blocking": pyrqlite, "asyncio": io_modes, "sqlite3": sqlite3}
@@ -55,20 +54,6 @@ def loading_rows(expected: range) -> Iterator[None]:
     assert sum(len(call.args[2]) for call in load.call_args_list) in expected
 
 
-class Recorder:
-    """A transport that records the requests it forwards."""
-
-    def __init__(self, inner: Transport, sent: list[Request]) -> None:
-        self._inner, self._sent = inner, sent
-
-    def send(self, node: Node, request: Request) -> Response:
-        self._sent.append(request)
-        return self._inner.send(node, request)
-
-    def close(self) -> None:
-        self._inner.close()
-
-
 class Application:
     """Test scenarios, each of which starts and ends outside a transaction.
 
@@ -78,8 +63,7 @@ class Application:
     def __init__(self, config: Configuration, connection: Any, other: Any) -> None:
         self.config, self.connection, self.other = config, connection, other
         self.balances = {1: 100, 2: 50}
-        self.sent: list[Request] = []
-        io_modes.replace_transport(connection, lambda inner: Recorder(inner, self.sent))
+        self.sent = count_requests(connection).requests
 
     def rows(self, sql: str, **options: Any) -> Any:
         return self.connection.execute(sql, **options).fetchall()

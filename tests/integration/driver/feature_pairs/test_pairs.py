@@ -3,16 +3,16 @@
 import multiprocessing
 import os
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import closing, nullcontext
+from contextlib import closing
 from itertools import combinations, product
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
 import pyrqlite
 from pyrqlite import sqlite3
 from tests.integration.driver.feature_pairs import application
-from tests.integration.driver.feature_pairs.balancer import balancer
 from tests.integration.driver.feature_pairs.configurations import (
     OPTIONS,
     PLAIN,
@@ -23,6 +23,7 @@ from tests.integration.driver.feature_pairs.configurations import (
     pairs_of,
 )
 from tests.support.servers import RunningServer
+from tests.support.wires import Wire
 
 
 def test_each_pair_is_covered() -> None:
@@ -47,7 +48,8 @@ def test_application(config: Configuration, server: RunningServer, tmp_path: Pat
         connection.execute("CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER)")
         connection.execute("INSERT INTO account VALUES (1, 100), (2, 50)")
         connection.executescript(application.INVOICES)
-    with balancer(server.url) if config["balancer"] else nullcontext(server.url) as url:
+    with Wire(urlsplit(server.url).port) as balancer:
+        url = f"http://{balancer.address}" if config["balancer"] else server.url
         if config["fork"] and hasattr(os, "fork"):
             # This process must not fork, because an embedded server thread may hold a SQLite mutex.
             context = multiprocessing.get_context("forkserver")

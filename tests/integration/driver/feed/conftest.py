@@ -1,11 +1,7 @@
-"""A database, a connection to it, and a consumer of its feed."""
-
-from collections.abc import Iterator
-from contextlib import closing
+"""A database, and a consumer of its feed."""
 
 import pytest
 
-import pyrqlite
 from pyrqlite import Connection
 from tests.integration.driver.feed.consumer import Consumer
 from tests.support.servers import reset_server
@@ -19,13 +15,6 @@ def url(request: pytest.FixtureRequest) -> str:
     found: str = request.getfixturevalue(request.param).url
     reset_server(found)
     return found
-
-
-@pytest.fixture
-def connection(url: str) -> Iterator[Connection]:
-    """A connection in autocommit mode."""
-    with closing(pyrqlite.connect(url, autocommit=True)) as opened:
-        yield opened
 
 
 @pytest.fixture

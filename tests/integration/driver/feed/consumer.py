@@ -1,6 +1,6 @@
 """A feed consumer, and helpers that read and write the database without the driver."""
 
-import json
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import closing
 from itertools import islice
@@ -9,7 +9,7 @@ from typing import Any
 import apsw
 
 from pyrqlite import Change, Connection, quote_name
-from tests.support.plain_http import send_once
+from tests.support.plain_http import post, send_once
 
 Tables = dict[str, dict[tuple[Any, ...], dict[str, Any]]]
 
@@ -48,19 +48,19 @@ class Consumer:
     def check(self, expected: Tables) -> None:
         """Assert that the mirrored rows match `expected` in value and type."""
         for name in expected.keys() | self.tables.keys():
-            own, real = (comparable(tables.get(name, {})) for tables in (self.tables, expected))
-            assert own == real, f"{name}: only here {own - real}, only on the server {real - own}"
+            own, real = (tables.get(name, {}).items() for tables in (self.tables, expected))
+            assert_same_rows(own, real, name)
 
 
-def comparable(rows: dict[tuple[Any, ...], dict[str, Any]]) -> set[str]:
-    """Return the rows as strings."""
-    return {repr(row) for row in rows.items()}
+def assert_same_rows(own: Iterable[object], real: Iterable[object], what: str) -> None:
+    """Compare a copy's rows with the server's, in any order, by value and type."""
+    here, there = Counter(map(repr, own)), Counter(map(repr, real))
+    assert here == there, f"{what}: only here {here - there}, only on the server {there - here}"
 
 
 def execute_over_http(url: str, *statements: str, may_fail: bool = False) -> int:
     """Execute statements over plain HTTP and return how many succeeded."""
-    body = json.dumps(statements).encode()
-    results = send_once(url, "POST", "/db/execute?norwrandom&norwtime", body).json["results"]
+    results = post(url, "/db/execute?norwrandom&norwtime", list(statements))["results"]
     errors = [result["error"] for result in results if "error" in result]
     assert may_fail or not errors, errors
     return len(results) - len(errors)

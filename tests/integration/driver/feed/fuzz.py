@@ -1,16 +1,15 @@
 """Compare the feed and a replica with the server, after random statements, DDL, restores and trimming.
 
-python -m tests.integration.driver.feed.fuzz --seed 1 --statements 200000 --server rqlited --fk
+For a long run:
+
+    FEED_SEEDS=$(seq 50) pytest tests/integration/driver/feed -k test_random_statements
 """
 
-import argparse
 import io
-import logging
 import tempfile
 import warnings
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, suppress
 from itertools import islice
 from pathlib import Path
 from random import Random
@@ -23,8 +22,6 @@ from pyrqlite._database.system_tables import capture_triggers
 from pyrqlite._feed import log_reader
 from pyrqlite._feed.position import FeedPosition
 from pyrqlite._replica import log_applier
-from pyrqlite.local_cluster import find_rqlited
-from rqlite_embedded import EmbeddedServer, Options
 from tests.integration.driver.feed.consumer import (
     Consumer,
     download,
@@ -37,7 +34,6 @@ from tests.integration.driver.feed.replica import Replica
 from tests.integration.driver.feed.statements import Statements
 from tests.support.plain_http import send_once
 from tests.support.replica_sites import poll_next
-from tests.support.rqlited import NodeOptions, RqlitedNode
 
 _OBJECTS = (
     "SELECT type, name FROM sqlite_schema WHERE sql NOT NULL AND name GLOB '[tTn][0-9]*' ORDER BY 2"
@@ -80,7 +76,7 @@ class Fuzzer:
         }
         while self.counts["statements"] < statements:
             if len(self.statements.tables) < 4:
-                self.migrate()
+                self.migrate("create")
             else:
                 self.random.choices(list(actions), list(actions.values()))[0]()
         while not self.counts["restores"]:  # ensure that even a short run has a restore
@@ -95,7 +91,8 @@ class Fuzzer:
         return statements
 
     def _writes(self, maximum: int) -> list[str]:
-        return [self.statements.write() for _ in range(self.random.randint(1, maximum))]
+        count = self.random.randint(1, maximum)
+        return [sql for _ in range(count) for sql in self.statements.generate("write")]
 
     def write_outside(self) -> None:
         writes = self._record("outside", self._writes(60))
@@ -117,8 +114,8 @@ class Fuzzer:
                     (connection.executescript if way == "script" else connection.execute)(statement)
                     self.counts["applied by the driver"] += 1
 
-    def migrate(self) -> None:
-        statements = self.statements.migration()
+    def migrate(self, rule: str = "migration") -> None:
+        statements = self.statements.generate(rule)
         self.counts["migrations"] += 1
         if self.random.random() < 0.5:
             self._by_driver(statements)
@@ -129,17 +126,16 @@ class Fuzzer:
         self._list_objects(download(self.url))
 
     def migrate_and_undo(self) -> None:
+        """Maybe change rows, but restore the schema. The feed detects this only through the driver."""
         self.counts["undone migrations"] += 1
-        self._by_driver(self.statements.undone_migration())
+        self._by_driver(self.statements.generate("undone_migration"))
         self._list_objects(download(self.url))
 
     def _list_objects(self, file: bytes) -> None:
         with open_serialized(file) as database:
             objects = list[Any](database.execute(_OBJECTS))
         self.statements.tables = [name for kind, name in objects if kind == "table"]
-        self.statements.others = [
-            schema_object for schema_object in objects if schema_object[0] != "table"
-        ]
+        self.statements.others = [(kind, name) for kind, name in objects if kind != "table"]
 
     def restore(self) -> None:
         if self._backup is None:
@@ -282,47 +278,3 @@ def fuzz(url: str, seed: int, statements: int) -> Counter[str]:
             error.add_note("\n".join([f"seed {seed}", *schema, *fuzzer.history]))
             raise
     return fuzzer.counts
-
-
-@contextmanager
-def _server(kind: str, foreign_keys: bool) -> Iterator[str]:
-    if kind == "embedded":
-        with EmbeddedServer(None, Options(fk=foreign_keys)) as server:
-            yield server.url
-        return
-    binary = find_rqlited()
-    assert binary is not None, "rqlited is not on the PATH"
-    with tempfile.TemporaryDirectory() as directory:
-        node = RqlitedNode(binary, Path(directory), NodeOptions(foreign_keys=foreign_keys))
-        node.start()
-        node.wait_ready()
-        try:
-            yield node.url
-        finally:
-            node.kill()
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--seed", type=int, default=1, help="of the first database")
-    parser.add_argument("--statements", type=int, default=5000)
-    parser.add_argument("--server", choices=["rqlited", "embedded"], default="rqlited")
-    parser.add_argument("--fk", action="store_true", help="enforce foreign keys")
-    options = parser.parse_args()
-    logging.getLogger("pyrqlite").setLevel(logging.ERROR)  # each download logs a warning
-    total: Counter[str] = Counter()
-    seed = options.seed
-    while (left := options.statements - total["statements"]) > 0:
-        # Start a new database regularly, so that a seed reproduces its failure quickly.
-        with _server(options.server, options.fk) as url:
-            total += fuzz(url, seed, min(left, 5000))
-        print(
-            f"seed {seed}: no difference.",
-            ", ".join(f"{n} {what}" for what, n in total.items()),
-            flush=True,
-        )
-        seed += 1
-
-
-if __name__ == "__main__":
-    main()

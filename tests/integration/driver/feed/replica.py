@@ -2,14 +2,13 @@
 
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 
 import apsw
 
 import pyrqlite
 from pyrqlite import quote_name
 from pyrqlite._plan.binding.system_table_names import POSITION
-from tests.integration.driver.feed.consumer import open_serialized, user_tables
+from tests.integration.driver.feed.consumer import assert_same_rows, open_serialized, user_tables
 from tests.support.clients import query
 from tests.support.replica_sites import replica_of
 from tests.support.rqlited import wait_until
@@ -30,33 +29,26 @@ class Replica:
     def check(self, server_file: bytes) -> None:
         """Assert that reads match `server_file` immediately, and that the replica catches up."""
         with open_serialized(server_file) as server:
-            reads = {
-                sql: _as_strings(server.execute(sql))
-                for name in user_tables(server)
-                for sql in [f"SELECT * FROM {quote_name(name)}"]
-            }
+            queries = [f"SELECT * FROM {quote_name(name)}" for name in user_tables(server)]
+            reads = {sql: server.execute(sql).fetchall() for sql in queries}
             expected = _content(server)
         state = replica_of(self.connection)
 
         def is_served_by_replica() -> bool:
             before = state.reader.hits
             for sql, rows in reads.items():
-                _assert_same(sql, _as_strings(query(self.connection, sql)), rows)
+                assert_same_rows(query(self.connection, sql), rows, sql)
             return state.reader.hits - before == len(reads)
 
         wait_until(is_served_by_replica, what="the replica answers")
         with closing(apsw.Connection(str(self.path), apsw.SQLITE_OPEN_READONLY)) as file:
             file.set_busy_timeout(10_000)
             with file:
-                _assert_same("the replica", _content(file), expected)
+                assert_same_rows(_content(file), expected, "the replica")
                 self.downloads.add(file.execute(f"SELECT download FROM {POSITION}").get)
 
 
-def _as_strings(rows: Any) -> list[str]:
-    return sorted(map(repr, rows))
-
-
-def _content(database: apsw.Connection) -> list[str]:
+def _content(database: apsw.Connection) -> list[object]:
     """Return the definitions, integrity check results, rowids and rows of all user tables."""
     rows: list[object] = []
     for name in user_tables(database):
@@ -67,10 +59,4 @@ def _content(database: apsw.Connection) -> list[str]:
         rows += database.execute(
             f"SELECT ?, {'_rowid_, ' * has_rowid}* FROM {quote_name(name)}", (name,)
         )
-    return _as_strings(rows)
-
-
-def _assert_same(what: str, own: list[str], real: list[str]) -> None:
-    assert own == real, (
-        f"{what}: only in the replica {set(own) - set(real)}, only on the server {set(real) - set(own)}"
-    )
+    return rows

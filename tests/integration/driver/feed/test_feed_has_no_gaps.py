@@ -2,6 +2,8 @@
 
 import io
 import json
+import os
+from collections import Counter
 from contextlib import closing
 from typing import Any
 
@@ -24,7 +26,7 @@ from tests.integration.driver.feed.fuzz import fuzz
 from tests.support.clients import Counting, count_requests, query
 from tests.support.io_modes import replace_transport
 from tests.support.plain_http import send_once
-from tests.support.servers import ClusterFactory
+from tests.support.servers import ClusterFactory, reset_server
 from tests.support.simulated_processes import as_process
 from tests.support.wrong_clocks import YEAR, date_versions
 
@@ -288,14 +290,23 @@ def test_a_damaged_position_is_refused(url: str, consumer: Consumer) -> None:
             consumer.connection.changes(after=position)
 
 
+def fuzz_each_seed(url: str, default: str, statements: int) -> Counter[str]:
+    """Fuzz a new database for each of FEED_SEEDS, so that a seed reproduces its failure quickly."""
+    counts: Counter[str] = Counter()
+    for seed in os.environ.get("FEED_SEEDS", default).split():
+        reset_server(url)
+        counts += fuzz(url, int(seed), statements)
+    return counts
+
+
 @pytest.mark.slow
 def test_random_statements(url: str) -> None:
-    assert fuzz(url, seed=1, statements=1000)["comparisons"] > 3
+    assert fuzz_each_seed(url, default="1", statements=1000)["comparisons"] > 3
 
 
 @pytest.mark.slow
 def test_random_statements_with_foreign_keys(fk_server: str) -> None:
-    assert fuzz(fk_server, seed=2, statements=4000)["restores"]
+    assert fuzz_each_seed(fk_server, default="2", statements=4000)["restores"]
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from pyrqlite import Connection, OperationalError, OutcomeUnknownError, SerializationError
+from pyrqlite import Connection, SerializationError
 from pyrqlite._database import group_commit
 from pyrqlite._transport.sans_io import Request, RequestKind, Response, ResponseLost, Transport
 from pyrqlite.node import Node
@@ -22,9 +22,10 @@ from tests.integration.driver.group_commit.failures import (
     oracle,
     outcome,
 )
+from tests.support.fault_clients import Clients, Operation
 from tests.support.io_modes import IOMode, replace_transport
 from tests.support.node_contents import differing_tables, replay, rows, wait_for_replication
-from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster, wait_until
+from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster
 from tests.support.servers import reset_server
 
 pytestmark = [pytest.mark.slow, pytest.mark.cluster]
@@ -154,49 +155,31 @@ class Lossy:
 def test_each_acknowledged_write_is_stored_once(
     cluster: RqlitedCluster, io_mode: IOMode, exactly_once: bool, sizes: list[int]
 ) -> None:
-    acknowledged, unknown, is_over = list[str](), list[str](), False
+    def write(connection: Connection, operation: Operation) -> None:
+        connection.execute("INSERT INTO written VALUES (?, ?)", operation)
+        connection.commit()
 
-    def work(number: int, connection: Connection) -> None:
-        connection.autocommit = number % 4 != 0
-        step = 0
-        while not is_over:
-            name = f"{number} {(step := step + 1)}"
-            try:
-                connection.execute("INSERT INTO written VALUES (?)", [name])
-                connection.commit()
-                acknowledged.append(name)
-            except OutcomeUnknownError:
-                unknown.append(name)
-                connection.rollback()
-            except OperationalError:  # nothing was applied
-                connection.rollback()
-
-    def wait_for_writes() -> None:
-        goal = len(acknowledged) + 5 * WRITERS
-        wait_until(lambda: len(acknowledged) >= goal, what="writes", seconds=120)
-
-    with ExitStack() as stack, ThreadPoolExecutor(WRITERS) as pool:
+    with ExitStack() as stack:
         writers = connections(stack, cluster, io_mode, exactly_once=exactly_once)
-        writers[0].execute("CREATE TABLE written (name)")
+        writers[0].execute("CREATE TABLE written (client, number)")
         replace_transport(writers[0], Lossy)
-        running = [pool.submit(work, *numbered_writer) for numbered_writer in enumerate(writers)]
-        try:
-            wait_for_writes()
+        for connection in writers[::4]:
+            connection.autocommit = False
+
+        clients = Clients(writers.pop, write, WRITERS)
+        with clients.working():
+            clients.wait(5)
             leader = cluster.leader()
             leader.kill()
-            wait_for_writes()
-            leader.restart()
-        finally:
-            is_over = True
-        for future in running:
-            future.result()
+            clients.wait(5)
+            clients.inject_fault(leader.restart, then=0)
     cluster.wait_ready()
 
     def check(ask: Callable[[str], list[Any]]) -> None:
-        counts = Counter(name for (name,) in ask("SELECT name FROM written"))
+        counts = Counter(ask("SELECT client, number FROM written"))
         assert set(counts.values()) == {1}
-        assert counts.keys() - set(unknown) == set(acknowledged)
+        assert counts.keys() - clients.tally.ambiguous == clients.tally.acknowledged
 
     check_nodes(cluster, check)
-    assert bool(unknown) is not exactly_once
+    assert bool(clients.tally.ambiguous) is not exactly_once
     assert max(sizes) > 4

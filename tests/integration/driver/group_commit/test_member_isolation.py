@@ -27,7 +27,7 @@ from tests.integration.driver.group_commit.failures import (
     oracle,
     outcome,
 )
-from tests.integration.driver.group_commit.sites import Site
+from tests.integration.driver.proxied_sites import Site
 from tests.support.io_modes import SYNC
 from tests.support.proxy import (
     APPLY,
@@ -202,7 +202,7 @@ def test_version_bump_commits_with_member_rows(site: Site) -> None:
     ]
     seen = []
     for start, end in zip([0, *ends], ends, strict=False):  # a read may run between any two members
-        site.post(json.dumps(wire_statements[start:end]).encode())
+        site.post(*wire_statements[start:end])
         seen.append((len(site.rows("SELECT * FROM t")), version(site, "t*"), version(site, "")))
     first = seen[1][1]
     assert seen[0][:2] == (0, 0)
@@ -217,11 +217,7 @@ def test_version_bump_commits_with_member_rows(site: Site) -> None:
 @pytest.mark.parametrize("ahead", [0, 10**9], ids=["equal clocks", "another clock is ahead"])
 def test_many_members_do_not_look_like_a_restore(site: Site, ahead: int) -> None:
     site.create(TABLE)
-    site.post(
-        json.dumps(
-            [f"UPDATE {VERSIONS} SET n = n + {ahead} WHERE name IN ('', 'watermark')"]
-        ).encode()
-    )
+    site.post(f"UPDATE {VERSIONS} SET n = n + {ahead} WHERE name IN ('', 'watermark')")
     everything = version(site, "*")
     run_as_group(inserts(site, *range(8)))
     assert version(site, "watermark") >= version(site, "") == version(site, "t*")
@@ -235,7 +231,7 @@ def test_many_members_do_not_look_like_a_restore(site: Site, ahead: int) -> None
 @blocking
 def test_a_group_notices_a_restore(site: Site) -> None:
     site.create(TABLE)
-    site.post(json.dumps([f"UPDATE {VERSIONS} SET n = n / 2"]).encode())
+    site.post(f"UPDATE {VERSIONS} SET n = n / 2")
     before = version(site, "")
     run_as_group(inserts(site, 1, 2, 3))
     assert before < version(site, "*") < version(site, "") <= version(site, "watermark")
@@ -259,11 +255,11 @@ def test_no_member_runs_if_the_check_of_its_group_fails(site: Site, change: str)
     counts = []
 
     def before() -> None:
-        site.post(json.dumps([change]).encode())
+        site.post(change)
 
     def after() -> None:
         counts.append(len(site.rows("SELECT * FROM t")))
-        site.post(json.dumps([f"DELETE FROM {VERSIONS} WHERE name = '='"]).encode())
+        site.post(f"DELETE FROM {VERSIONS} WHERE name = '='")
 
     site.proxy.script(APPLY, wrap_action(before, forward, after))
     assert sorted(run_as_group(inserts(site, 3, 4))) == [(1, 3), (1, 4)]
@@ -278,7 +274,7 @@ def test_database_name_mismatch_fails_each_member(site: Site) -> None:
     rename = (
         f"UPDATE {VERSIONS} SET name = '_pyrqlite_name other' WHERE name GLOB '_pyrqlite_name *'"
     )
-    site.post(json.dumps([rename]).encode())
+    site.post(rename)
     assert list(map(type, run_as_group(calls))) == [ProgrammingError] * 2
     assert site.rows("SELECT * FROM t") == []
 
@@ -291,8 +287,8 @@ def test_after_a_lost_response_each_member_is_applied_once(site: Site) -> None:
     first, failed, last = run_as_group([site.write(add), *inserts(site, 0), site.write(add)])
     assert (first, type(failed), last) == ((1, 3), IntegrityError, (1, 4))
     # Deliver the request again, now that the failed member would succeed.
-    site.post(b'["DELETE FROM t"]')
-    site.post(site.writes[0].body)
+    site.post("DELETE FROM t")
+    site.post(*json.loads(site.writes[0].body))
     assert site.rows("SELECT * FROM t") == []
     assert site.rows("SELECT count(*) FROM warm WHERE a = 7") == [(2,)]
 
@@ -403,7 +399,7 @@ def test_ungroupable_writes_do_not_wait_for_group(site: Site) -> None:
 
 @blocking
 def test_the_writers_of_a_new_process_prepare_together(site: Site) -> None:
-    site.post(json.dumps([TABLE]).encode())
+    site.post(TABLE)
     with gather_writes(Coalesced) as group:
         futures = list(map(group.add, inserts(site, *range(8))))
     assert sorted(future.result() for future in futures) == [(1, 1 + number) for number in range(8)]

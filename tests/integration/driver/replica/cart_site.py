@@ -22,8 +22,7 @@ from django.urls import path
 
 from pyrqlite._replica import replica_reader
 
-# The status, the body, and the values of Set-Cookie.
-Response = tuple[int, bytes, list[str]]
+Response = tuple[int, bytes, SimpleCookie]
 
 
 def show(request: Any) -> JsonResponse:
@@ -47,29 +46,18 @@ def by_wsgi(address: str, cookie: str) -> Response:
     environ = {"REQUEST_METHOD": "GET", "PATH_INFO": address, "HTTP_COOKIE": cookie}
     response: Any = WSGIHandler()({**environ, "wsgi.input": io.BytesIO()}, lambda *_: None)
     response.close()
-    return (
-        response.status_code,
-        response.content,
-        [morsel.OutputString() for morsel in response.cookies.values()],
-    )
+    return response.status_code, response.content, response.cookies
 
 
 async def by_asgi(address: str, cookie: str) -> Response:
     received, sent = asyncio.Queue[Any](), asyncio.Queue[Any]()
     received.put_nowait({"type": "http.request"})
-    scope = {
-        "type": "http",
-        "method": "GET",
-        "path": address,
-        "headers": [(b"cookie", cookie.encode())],
-    }
+    headers = [(b"cookie", cookie.encode())]
+    scope = {"type": "http", "method": "GET", "path": address, "headers": headers}
     await ASGIHandler()(scope, received.get, sent.put)
     head, body = sent.get_nowait(), sent.get_nowait()
-    return (
-        head["status"],
-        body["body"],
-        [value.decode() for name, value in head["headers"] if name == b"Set-Cookie"],
-    )
+    cookies = dict(head["headers"]).get(b"Set-Cookie", b"")
+    return head["status"], body["body"], SimpleCookie(cookies.decode())
 
 
 def main(url: str, replica: str, task: str) -> None:
@@ -95,8 +83,8 @@ def main(url: str, replica: str, task: str) -> None:
         status, body, cookies = (
             asyncio.run(by_asgi(address, cookie)) if task == "asgi" else by_wsgi(address, cookie)
         )
-        for header in cookies:
-            cookie = f"sessionid={SimpleCookie(header)['sessionid'].value}"
+        if cookies:
+            cookie = f"sessionid={cookies['sessionid'].value}"
         print(json.dumps([status, json.loads(body), cookie, reader.hits]), flush=True)
 
 

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from pyrqlite._replica import freshness, log_applier, replica_reader, replica_reads
 from tests.support.clients import Connect, Counting
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import IOMode
 from tests.support.replica_sites import Site
+from tests.support.replicas import without_timeouts
 from tests.support.servers import RunningServer, Server
 
 TABLES = """
@@ -21,17 +21,9 @@ CREATE INDEX line_t ON line (t);
 
 
 @pytest.fixture(autouse=True)
-def long_timeouts(monkeypatch: pytest.MonkeyPatch, fake_clock: FakeClock) -> None:
-    """Disable timeouts and background polls, so that machine load cannot affect the tests."""
-    monkeypatch.setattr(freshness, "CLOCK_SECONDS", 1e6)
-    monkeypatch.setattr(replica_reader, "_MAX_SECONDS", 1e6)
-    monkeypatch.setattr(replica_reader, "_MAX_SECONDS_IN_LOOP", 1e6)
-    monkeypatch.setattr(replica_reader, "_PAUSE_SECONDS", 0.0)
-    monkeypatch.setattr(log_applier, "POLL_SECONDS", 1e6)
-    monkeypatch.setattr(log_applier, "STABLE_SCHEMA_SECONDS", 0.0)
-    monkeypatch.setattr(log_applier, "RETRY_SECONDS", 0.02)
-    monkeypatch.setattr(log_applier, "_FIRST_DELAY_SECONDS", 0.0)
-    monkeypatch.setattr(replica_reads, "WAIT_SECONDS", 60.0)
+def long_timeouts(fake_clock: FakeClock) -> Iterator[None]:
+    with without_timeouts():
+        yield
 
 
 @pytest.fixture(autouse=True)

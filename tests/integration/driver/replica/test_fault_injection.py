@@ -5,8 +5,6 @@ With REPLICA_FAULT_ROUNDS=50 in the environment, each worker does 50 rounds befo
 
 import json
 import os
-import subprocess
-import sys
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from math import inf
@@ -17,8 +15,12 @@ import pytest
 
 import pyrqlite
 from pyrqlite._replica.lock_file import LockFile
-from tests import ROOT
-from tests.integration.driver.replica.worker import ACCOUNTS, SCHEMA
+from tests.integration.driver.replica.worker import (
+    WORKERS,
+    create_tables,
+    start_workers,
+    write_and_read,
+)
 from tests.support.clients import query
 from tests.support.replica_sites import from_replica
 from tests.support.rqlited import NodeOptions, wait_until
@@ -27,7 +29,6 @@ from tests.support.servers import ClusterFactory
 pytestmark = pytest.mark.slow
 
 ROUNDS = int(os.environ.get("REPLICA_FAULT_ROUNDS", "1"))
-WORKERS = 8
 
 
 def test_fault_injection(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
@@ -37,13 +38,8 @@ def test_fault_injection(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
         tmp_path / "r.db",
     )
     connection = pyrqlite.connect(urls, autocommit=True)
-    connection.executescript(SCHEMA)
-    connection.executemany("REPLACE INTO counter VALUES (?, 0)", [(n + 1,) for n in range(WORKERS)])
-    accounts = [(number, "x" * 500) for number in range(ACCOUNTS)]
-    connection.executemany("INSERT INTO account VALUES (?, 1, 0, ?)", accounts)
+    create_tables(connection)
     lock_file = LockFile(str(path))
-
-    workers: list[subprocess.Popen[bytes]] = []
 
     def wait_for(condition: Callable[[], object], what: str) -> None:
         def holds() -> object:
@@ -66,20 +62,7 @@ def test_fault_injection(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
         )
 
     with ExitStack() as stack:
-        for number in range(1, WORKERS + 1):
-            command = [
-                sys.executable,
-                "-m",
-                "tests.integration.driver.replica.worker",
-                urls,
-                str(path),
-            ]
-            command += [str(number)]
-            workers.append(
-                subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-            )
-            stack.enter_context(workers[-1])
-            stack.callback(workers[-1].kill)
+        workers = start_workers(stack, write_and_read, urls, path)
         wait_for(is_downloaded, "the workers download the database")
         connection.execute("ALTER TABLE account ADD COLUMN note TEXT DEFAULT 'new'")
         wait_for(lambda: has_note(path), "the replica has the new column")

@@ -6,8 +6,6 @@ Set REPLICA_WRITES=1000 for a longer stress test.
 import json
 import os
 import random
-import subprocess
-import sys
 from collections import Counter
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -16,8 +14,13 @@ from typing import Any
 import pytest
 
 import pyrqlite
-from tests import ROOT
-from tests.integration.driver.replica import bank
+from tests.integration.driver.replica.worker import (
+    BUSY_ACCOUNTS,
+    TOTAL,
+    create_tables,
+    run_transactions,
+    start_workers,
+)
 from tests.support.clients import query
 from tests.support.fake_clock import FakeClock
 from tests.support.plain_http import send_once
@@ -68,26 +71,20 @@ def test_eight_processes(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
     url, path = "http://" + ",".join(node.http_address for node in cluster.nodes), tmp_path / "r.db"
     with ExitStack() as stack:
         connection = stack.enter_context(closing(pyrqlite.connect(url, autocommit=True)))
-        connection.executescript(bank.SCHEMA)
+        create_tables(connection)
         reader = stack.enter_context(closing(pyrqlite.connect(url, autocommit=True, replica=path)))
-        from_replica(reader, "SELECT n FROM total")
-        workers, command = [], [sys.executable, "-m", bank.__name__, url, str(path)]
-        for _ in range(8):
-            worker = subprocess.Popen(
-                command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE
-            )
-            workers.append(stack.enter_context(worker))
-            stack.callback(worker.kill)
+        from_replica(reader, TOTAL)
+        workers = start_workers(stack, run_transactions, url, path)
         for _ in range(WRITES):
             writes = [
-                "UPDATE total SET n = n + 1",
-                f"UPDATE account SET n = n + 1 WHERE id = {random.randrange(8)}",
-                f"UPDATE account SET n = n - 1 WHERE id = {random.randrange(8)}",
+                "UPDATE counter SET n = n + 1 WHERE id = 0",
+                f"UPDATE account SET n = n + 1 WHERE id = {random.randrange(BUSY_ACCOUNTS)}",
+                f"UPDATE account SET n = n - 1 WHERE id = {random.randrange(BUSY_ACCOUNTS)}",
             ]
             cluster.nodes[0].send("POST", "/db/execute?transaction", json.dumps(writes).encode())
-            [(before,)] = query(connection, "SELECT n FROM total")
+            [(before,)] = query(connection, TOTAL)
             wait_until(
-                lambda: query(connection, "SELECT n FROM total")[0][0] > before,  # noqa: B023
+                lambda: query(connection, TOTAL)[0][0] > before,  # noqa: B023
                 what="a worker commits",
                 seconds=120,
             )
@@ -97,7 +94,7 @@ def test_eight_processes(cluster_factory: ClusterFactory, tmp_path: Path) -> Non
         print(seen)
         assert not seen["impossible"]
         assert seen["replica reads"]
-        assert from_replica(reader, "SELECT n FROM total") == [(seen["increment"] + WRITES,)]
+        assert from_replica(reader, TOTAL) == [(seen["increment"] + WRITES,)]
         assert from_replica(reader, "SELECT sum(n) FROM account") == [(0,)]
         assert len(from_replica(reader, "SELECT DISTINCT ward FROM doctor WHERE on_duty")) == 2
 

@@ -2,7 +2,9 @@
 
 import itertools
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
 from random import Random
 
 from pyrqlite import Connection, SerializationError
@@ -11,7 +13,17 @@ from tests.support.histories import Elements, Transaction
 
 KEYS = 4
 TABLE = "CREATE TABLE lists (key INTEGER PRIMARY KEY, elements TEXT NOT NULL)"
-Operation = Callable[[Connection, Transaction, int, int], None]
+_READ = "SELECT elements FROM lists WHERE key = ?"
+_APPEND = "UPDATE lists SET elements = elements || ? WHERE key = ?"
+_UPSERT = (
+    "INSERT INTO lists VALUES (?2, ?1) ON CONFLICT(key) "
+    "DO UPDATE SET elements = elements || excluded.elements RETURNING elements"
+)
+# An expression hides the key from the driver.
+_READ_BY_EXPRESSION = "SELECT trim(elements) || ' ' FROM lists WHERE key + 0 = ?"
+_APPEND_BY_EXPRESSION = (
+    "UPDATE lists SET elements = elements || ? WHERE key + 0 = ? RETURNING elements || ''"
+)
 
 
 def create(connection: Connection) -> None:
@@ -30,147 +42,109 @@ def _elements(text: str) -> Elements:
     return tuple(map(int, text.split()))
 
 
-def _read(connection: Connection, transaction: Transaction, key: int, element: int) -> None:
-    found = query(connection, "SELECT elements FROM lists WHERE key = ?", key)
-    transaction.read(key, _elements(found[0][0]))
+@dataclass
+class Step:
+    """The operations that a transaction can perform on the list `key`, with a new `element`."""
+
+    connection: Connection
+    transaction: Transaction
+    key: int
+    element: int
+
+    def read(self, sql: str = _READ) -> str:
+        [(text,)] = query(self.connection, sql, self.key)
+        self.transaction.read(self.key, _elements(text))
+        return text
+
+    def read_many(self) -> None:
+        sql = "SELECT key, elements FROM lists WHERE key <= ? ORDER BY key LIMIT 3"
+        for key, text in query(self.connection, sql, self.key):
+            self.transaction.read(key, _elements(text))
+
+    def append(self, sql: str = _APPEND, prefix: str = "") -> None:
+        cursor = self.connection.execute(sql, (f"{prefix}{self.element} ", self.key))
+        assert cursor.rowcount == 1
+        self.transaction.appends.append((self.key, self.element))
+        if "RETURNING" in sql:
+            [(text,)] = cursor.fetchall()
+            self.transaction.read(self.key, _elements(text))
+
+    def overwrite(self) -> None:
+        """Append by read-modify-write, the pattern that is prone to lost updates."""
+        self.append("UPDATE lists SET elements = ? WHERE key = ?", prefix=self.read())
+
+    def write_and_undo(self) -> None:
+        self.connection.execute("SAVEPOINT s")
+        replace(self, key=(self.key + 1) % KEYS).read()
+        self.connection.execute("UPDATE lists SET elements = 'gone' WHERE key = ?", (self.key,))
+        self._undo()
+
+    def see_and_undo(self) -> None:
+        self.connection.execute("SAVEPOINT s")
+        self.connection.execute(_APPEND, (f"{self.element} ", self.key))
+        [(text,)] = query(self.connection, _READ, self.key)
+        self.transaction.read(self.key, _elements(text)[:-1])
+        self._undo()
+
+    def _undo(self) -> None:
+        self.connection.execute("ROLLBACK TO s")
+        self.connection.execute("RELEASE s")
 
 
-def _read_many(connection: Connection, transaction: Transaction, key: int, element: int) -> None:
-    sql = "SELECT key, elements FROM lists WHERE key <= ? ORDER BY key LIMIT 3"
-    for found, text in query(connection, sql, key):
-        transaction.read(found, _elements(text))
-
-
-def _append(connection: Connection, transaction: Transaction, key: int, element: int) -> None:
-    sql = "UPDATE lists SET elements = elements || ? WHERE key = ?"
-    assert connection.execute(sql, (f"{element} ", key)).rowcount == 1
-    transaction.appends.append((key, element))
-
-
-def _overwrite(connection: Connection, transaction: Transaction, key: int, element: int) -> None:
-    """Append by read-modify-write, the pattern that is prone to lost updates."""
-    found = query(connection, "SELECT elements FROM lists WHERE key = ?", key)[0][0]
-    transaction.read(key, _elements(found))
-    text = f"{found}{element} "
-    assert connection.execute("UPDATE lists SET elements = ? WHERE key = ?", (text, key)).rowcount
-    transaction.appends.append((key, element))
-
-
-def _append_returning(
-    connection: Connection, transaction: Transaction, key: int, element: int
-) -> None:
-    sql = "UPDATE lists SET elements = elements || ? WHERE key = ? RETURNING elements"
-    found = query(connection, sql, f"{element} ", key)
-    transaction.appends.append((key, element))
-    transaction.read(key, _elements(found[0][0]))
-
-
-def _upsert(connection: Connection, transaction: Transaction, key: int, element: int) -> None:
-    sql = (
-        "INSERT INTO lists VALUES (?, ?) ON CONFLICT(key) "
-        "DO UPDATE SET elements = elements || excluded.elements RETURNING elements"
-    )
-    found = query(connection, sql, key, f"{element} ")
-    transaction.appends.append((key, element))
-    transaction.read(key, _elements(found[0][0]))
-
-
-def _read_expression(
-    connection: Connection, transaction: Transaction, key: int, element: int
-) -> None:
-    sql = "SELECT trim(elements) || ' ' FROM lists WHERE key + 0 = ?"
-    transaction.read(key, _elements(query(connection, sql, key)[0][0]))
-
-
-def _append_by_expression(
-    connection: Connection, transaction: Transaction, key: int, element: int
-) -> None:
-    sql = "UPDATE lists SET elements = elements || ? WHERE key + 0 = ? RETURNING elements || ''"
-    found = query(connection, sql, f"{element} ", key)
-    transaction.appends.append((key, element))
-    transaction.read(key, _elements(found[0][0]))
-
-
-def _write_and_undo(
-    connection: Connection, transaction: Transaction, key: int, element: int
-) -> None:
-    connection.execute("SAVEPOINT s")
-    _read(connection, transaction, (key + 1) % KEYS, element)
-    connection.execute("UPDATE lists SET elements = 'gone' WHERE key = ?", (key,))
-    connection.execute("ROLLBACK TO s")
-    connection.execute("RELEASE s")
-
-
-def _seen_and_undone(
-    connection: Connection, transaction: Transaction, key: int, element: int
-) -> None:
-    connection.execute("SAVEPOINT s")
-    sql = "UPDATE lists SET elements = elements || ? WHERE key = ?"
-    connection.execute(sql, (f"{element} ", key))
-    found = query(connection, "SELECT elements FROM lists WHERE key = ?", key)[0][0]
-    transaction.read(key, _elements(found)[:-1])
-    connection.execute("ROLLBACK TO s")
-    connection.execute("RELEASE s")
-
-
-OPERATIONS: tuple[Operation, ...] = (
-    _read, _read, _read_many, _append, _overwrite, _append_returning, _upsert, _write_and_undo,
-    _read_expression, _append_by_expression, _seen_and_undone,
-)  # fmt: skip
+_OPERATIONS = (
+    Step.read,
+    Step.read,
+    Step.read_many,
+    Step.append,
+    Step.overwrite,
+    partial(Step.append, sql=f"{_APPEND} RETURNING elements"),
+    partial(Step.append, sql=_UPSERT),
+    Step.write_and_undo,
+    partial(Step.read, sql=_READ_BY_EXPRESSION),
+    partial(Step.append, sql=_APPEND_BY_EXPRESSION),
+    Step.see_and_undo,
+)
 
 
 class Client:
     """One connection's random transactions, a statement at a time."""
 
     def __init__(
-        self,
-        connection: Connection,
-        random: Random,
-        numbers: Iterator[int],
-        operations: Sequence[Operation],
-        transactions: int,
+        self, connection: Connection, random: Random, numbers: Iterator[int], count: int
     ) -> None:
         self.history: list[Transaction] = []
         self.conflicts = 0
-        self._connection = connection
-        self._random = random
-        self._numbers = numbers
-        self._operations = operations
-        self.steps = self._run(transactions)
+        self.steps = self._run(connection, random, numbers, count)
 
-    def _run(self, transactions: int) -> Iterator[None]:
-        """Run the transactions, yielding after each operation and each successful commit."""
-        for _ in range(transactions):
-            transaction = Transaction(next(self._numbers), time.monotonic())
+    def _run(
+        self, connection: Connection, random: Random, numbers: Iterator[int], count: int
+    ) -> Iterator[None]:
+        """Run `count` transactions, yielding after each operation and each successful commit."""
+        for _ in range(count):
+            transaction = Transaction(next(numbers), time.monotonic())
             self.history.append(transaction)
             try:
-                for _ in range(self._random.randint(1, 4)):
-                    operation = self._random.choice(self._operations)
-                    key = self._random.randrange(KEYS)
-                    operation(self._connection, transaction, key, next(self._numbers))
+                for _ in range(random.randint(1, 4)):
+                    operation = random.choice(_OPERATIONS)
+                    operation(Step(connection, transaction, random.randrange(KEYS), next(numbers)))
                     yield
-                if self._random.random() < 0.1:
-                    self._connection.rollback()
+                if random.random() < 0.1:
+                    connection.rollback()
                     continue
-                self._connection.commit()
+                connection.commit()
             except SerializationError:
-                self._connection.rollback()
+                connection.rollback()
                 self.conflicts += 1
                 continue
             transaction.committed, transaction.end = True, time.monotonic()
             yield
 
 
-def clients(
-    connections: Sequence[Connection],
-    seed: int,
-    operations: Sequence[Operation],
-    transactions: int,
-) -> list[Client]:
+def clients(connections: Sequence[Connection], seed: int, transactions: int) -> list[Client]:
     """Create a client for each connection. `seed` determines their operations."""
     random, numbers = Random(seed), itertools.count(1)
     return [
-        Client(connection, Random(random.random()), numbers, operations, transactions)
+        Client(connection, Random(random.random()), numbers, transactions)
         for connection in connections
     ]
 

@@ -5,10 +5,12 @@ without ORDER BY, ties under LIMIT, REAL sums over a join) are therefore avoided
 multisets.
 """
 
-from dataclasses import dataclass, field
+from random import Random
+from typing import NamedTuple
 
-from tests.integration.driver.values.choices import Chooser
-from tests.integration.driver.values.values import DECLARED, Value, literal, value
+from pyrqlite import quote_name
+from tests.integration.driver.values.values import DECLARED, Value, chance, literal, value
+from tests.support.generators.grammar import Grammar, parse_rules
 
 NAMES = [
     "a",
@@ -26,84 +28,85 @@ NAMES = [
     "x.y",
 ]
 
+_RULES = """
+query: <select> ! <select> ! <select> ! <select> ! <select> ! <ordered> ! <aggregate> ! <window>
+    ! <compound> ! <compound> ! <values> ! <cte>
+e: <leaf> ! <leaf> ! <leaf> ! <fixed> ! <scalar> ! <operation> ! <operation> ! <cast> ! <case>
+    ! <unary> ! <binary> ! <test> ! <membership> ! <negation>
+leaf: <column> ! <column> ! <constant>
+fixed: json('[1,2]') ! zeroblob(3) ! x'ff00' ! json_extract('[1,"x",2.0,null,true]', '$[1]') ! 9e999
+    ! json_extract(<json_object> , '$.a') ! CAST(x'ff' AS TEXT) ! char(0, 65, 65533) ! date('2024-01-02')
+    ! 1.0 ! true ! -9223372036854775807 - 1 ! 1e400 - 1e400 ! 'a' ! jsonb('[1]') ! -0.0
+operation: (<e> <infix> <e>)
+infix: + ! - ! * ! / ! % ! || ! & ! | ! << ! = ! < ! >= ! <> ! IS ! IS NOT ! IS DISTINCT FROM
+    ! AND ! OR ! ->>
+cast: CAST(<e> AS <type>)
+type: INTEGER ! REAL ! TEXT ! BLOB ! NUMERIC
+case: CASE WHEN <e> THEN <e> ELSE <e> END ! CASE <e> WHEN <e> THEN <e> END
+unary: typeof(<e>) ! length(<e>) ! upper(<e>) ! hex(<e>) ! quote(<e>) ! abs(<e>) ! -<e> ! +<e> ! ~<e>
+    ! json_array(<e>) ! json_quote(<e>) ! json_group_array(<e>) ! coalesce(<e> , 1) ! unicode(<e>)
+    ! json_object('a', <e>) ! json(<e>) ! round(<e> , 2) ! trim(<e>) ! unhex(<e>) ! date(<e>)
+    ! datetime(<e>) ! julianday(<e>) ! count(<e>) ! octet_length(<e>) ! json_valid(<e>) ! jsonb(<e>)
+    ! likely(<e>)
+binary: ifnull(<e> , <e>) ! nullif(<e> , <e>) ! max(<e> , <e>) ! min(<e> , <e>) ! iif(<e> , <e> , 'z')
+    ! instr(<e> , <e>) ! json_array(<e> , <e>) ! substr(<e> , 2) ! CAST(<e> AS TEXT) LIKE CAST(<e> AS TEXT)
+    ! printf('%s|%s', <e> , <e>) ! (<e> , <e>) = (1, 2) ! concat(<e> , <e>) ! <e> BETWEEN <e> AND 5
+    ! json_extract(<e> , <e>) ! strftime(<e> , <e>)
+test: <e> <postfix>
+postfix: ISNULL ! NOTNULL ! IS NULL ! IS NOT NULL ! IS TRUE ! COLLATE NOCASE ! NOT NULL
+membership: (<e> IN (<e> , <e>)) ! (<e> NOT IN (<e>))
+negation: (NOT <e>) ! (-<e>)
+verb: SELECT ! SELECT ! SELECT ! SELECT ! SELECT ALL ! SELECT DISTINCT
+item: <column>{<alias>} ! <e>{<alias>}
+join: JOIN ! LEFT JOIN ! RIGHT JOIN ! FULL JOIN
+cross_join: CROSS JOIN ! ,
+summary: count(*) ! count(<column>) ! sum(<column>) ! total(<column>) ! avg(<column>) ! min(<column>)
+    ! max(<column>) ! group_concat(<column>) ! json_group_array(<column>) ! count(DISTINCT <column>)
+    ! sum(<column>) FILTER (WHERE id > 2) ! max(<column>) || 'x' ! json_group_object(id, <column>)
+    ! group_concat(<column> , '-' ORDER BY id)
+summaries: <summary>{<alias>} ! <summary>{<alias>} , <summary>{<alias>}{ , <summary><alias>}
+having: count(*) > 1 ! max(id) > 2 ! 1
+window_call: row_number() ! rank() ! sum(<column>) ! lag(<column>) ! lead(<column> , 2, 'none')
+    ! first_value(<column>) ! count(<column>) ! max(<column>) ! ntile(2) ! nth_value(<column> , 2)
+    ! json_group_array(<column>)
+frame: ORDER BY id ! PARTITION BY <column> ORDER BY id ! ORDER BY id DESC
+arm: <set_operator> <operand>
+set_operator: UNION ALL ! UNION ! EXCEPT ! INTERSECT
+operand: <select> ! <select> ! <select> ! <select> ! <select> ! <values>
+limit: LIMIT <count> ! LIMIT <count> OFFSET 1 ! LIMIT 1, <count> ! LIMIT <bound> OFFSET <bound>
+    ! LIMIT <bound>+1
+count: 0 ! 1 ! 2 ! 5 ! -1
+cte: <common> ! <common> ! WITH RECURSIVE n(i, x) AS
+    (SELECT 1, <constant> UNION ALL SELECT i + 1, x || 'y' FROM n WHERE i < 5) SELECT i, x FROM n
+common: WITH q(m, n) AS <pair> SELECT <of_pair> FROM q
+materialized: MATERIALIZED ! NOT MATERIALIZED
+of_pair: m, n ! * ! n ! m || 1, n ! q.n, m
+"""
+_DRESSES = (
+    *["{}"] * 7,
+    "{};",
+    "  {} ; ",
+    "-- first\n{} -- last",
+    "/* first */ {}\n/* last */;",
+    "{} -- ; not the end",
+)
 
-def quote_name(name: str) -> str:
-    escaped = name.replace('"', '""')
-    return f'"{escaped}"'
 
-
-@dataclass
-class Table:
-    """A table or view with (name, declared type) columns. `key` is true if `id` is unique."""
+class Table(NamedTuple):
+    """The name or alias of a table or view, and its quoted columns other than `id`."""
 
     name: str
-    columns: list[tuple[str, str]]
-    key: bool = True
+    columns: list[str]
 
 
-@dataclass
-class Database:
+class Database(NamedTuple):
     """The statements that build a database, with their parameters, and the resulting tables."""
 
-    statements: list[tuple[str, list[Value]]] = field(default_factory=list)
-    tables: list[Table] = field(default_factory=list)
+    statements: list[tuple[str, list[Value]]]
+    tables: list[Table]
 
 
-def database(choose: Chooser) -> Database:
-    """Generate a few small tables, sometimes with a view, an index or invalid UTF-8 strings."""
-    made = Database()
-    invalid = choose.chance(10)
-    for number in range(choose.between(1, 3)):
-        _add_table(made, choose, f"t{number}", invalid)
-    if choose.chance(30):
-        base = choose.one(made.tables)
-        name, declared = choose.one(base.columns)
-        made.statements.append(
-            (
-                f"CREATE VIEW v AS SELECT id, {quote_name(name)} AS w, "
-                f"{quote_name(name)}||'' AS e FROM {base.name}",
-                [],
-            )
-        )
-        made.tables.append(Table("v", [("w", declared), ("e", "")]))
-    return made
-
-
-def _finite_value(choose: Chooser) -> Value:
-    """Return a value other than infinity, whose string SQLite 3.53 and 3.55 convert differently."""
-    chosen = value(choose)
-    return None if str(chosen) in ("inf", "-inf") else chosen
-
-
-def _add_table(made: Database, choose: Chooser, name: str, invalid: bool) -> None:
-    names: list[str] = []
-    for column in choose.some(NAMES, 1, 4):
-        if column.lower() not in (known.lower() for known in names):
-            names.append(column)
-    columns = [(column, choose.one(DECLARED)) for column in names]
-    definitions = ", ".join(f"{quote_name(column)} {declared}" for column, declared in columns)
-    suffix = " WITHOUT ROWID" if choose.chance(10) else ""
-    made.statements.append(
-        (f"CREATE TABLE {name} (id INTEGER PRIMARY KEY, {definitions}){suffix}", [])
-    )
-    marks = ", ".join("?" * len(columns))
-    for row in range(choose.between(0, 7)):
-        values = [_finite_value(choose) for _ in columns]
-        values = [
-            "" if cell is None and "NOT NULL" in columns[n][1] else cell
-            for n, cell in enumerate(values)
-        ]
-        made.statements.append((f"INSERT INTO {name} VALUES ({row + 1}, {marks})", values))
-    if invalid:
-        cells = ", CAST(x'ff41' AS TEXT)" * len(columns)
-        made.statements.append((f"INSERT INTO {name} VALUES (100{cells})", []))
-    if choose.chance(20):
-        made.statements.append((f"CREATE INDEX i_{name} ON {name} ({quote_name(names[0])})", []))
-    made.tables.append(Table(name, columns))
-
-
-@dataclass(frozen=True)
-class Query:
+class Query(NamedTuple):
     """A query, its parameters, and whether its row order is deterministic.
 
     `dressed` adds surrounding comments and semicolons, which can affect SQLite's column names.
@@ -112,343 +115,188 @@ class Query:
     sql: str
     values: list[Value]
     dressed: str
-    ordered: bool = False
+    ordered: bool
 
 
-class _Builder:
-    """Builds one query."""
+def database(random: Random) -> Database:
+    """Generate a few small tables, sometimes with a view, an index or invalid UTF-8 strings."""
+    made = Database([], [])
+    invalid = chance(random, 10)
+    for number in range(random.randint(1, 3)):
+        _add_table(made, random, f"t{number}", invalid)
+    if chance(random, 30):
+        base = random.choice(made.tables)
+        column = random.choice(base.columns)
+        view = f"CREATE VIEW v AS SELECT id, {column} AS w, {column}||'' AS e FROM {base.name}"
+        made.statements.append((view, []))
+        made.tables.append(Table("v", ['"w"', '"e"']))
+    return made
 
-    def __init__(self, made: Database, choose: Chooser) -> None:
-        self.made = made
-        self.choose = choose
-        self.values: list[Value] = []
+
+def query(made: Database, random: Random) -> Query:
+    """Generate a query over the database."""
+    builder = _Builder(made.tables, random)
+    sql = builder.expand("<query>")
+    return Query(sql, builder.parameters, random.choice(_DRESSES).format(sql), builder.is_ordered)
+
+
+def _finite_value(random: Random) -> Value:
+    """Return a value other than infinity, whose string SQLite 3.53 and 3.55 convert differently."""
+    chosen = value(random)
+    return None if str(chosen) in ("inf", "-inf") else chosen
+
+
+def _add_table(made: Database, random: Random, name: str, invalid: bool) -> None:
+    columns = list(map(quote_name, random.sample(NAMES, random.randint(1, 4))))
+    types = [random.choice(DECLARED) for _ in columns]
+    definitions = ", ".join(map("{} {}".format, columns, types))
+    suffix = " WITHOUT ROWID" if chance(random, 10) else ""
+    create = f"CREATE TABLE {name} (id INTEGER PRIMARY KEY, {definitions}){suffix}"
+    made.statements.append((create, []))
+
+    def cell(declared: str) -> Value:
+        chosen = _finite_value(random)
+        return "" if chosen is None and "NOT NULL" in declared else chosen
+
+    for row in range(random.randint(0, 7)):
+        insert = f"INSERT INTO {name} VALUES ({row + 1}{', ?' * len(columns)})"
+        made.statements.append((insert, list(map(cell, types))))
+    if invalid:
+        cells = ", CAST(x'ff41' AS TEXT)" * len(columns)
+        made.statements.append((f"INSERT INTO {name} VALUES (100{cells})", []))
+    if chance(random, 20):
+        made.statements.append((f"CREATE INDEX i_{name} ON {name} ({columns[0]})", []))
+    made.tables.append(Table(name, columns))
+
+
+class _Builder(Grammar):
+    """Builds one query. Each public method is a rule that depends on the tables or earlier choices."""
+
+    rules = parse_rules(_RULES)
+    flat = rules.keys() - {"e"}
+
+    def __init__(self, tables: list[Table], random: Random) -> None:
+        super().__init__(random)
+        self.parameters: list[Value] = []
+        self.is_ordered = False
+        self._tables = tables
+        self._scope: list[Table] = []
+        self._width = 0  # the number of result columns, if the statement needs a certain number
 
     def constant(self) -> str:
-        """A literal or a placeholder."""
-        chosen = _finite_value(self.choose)
-        if self.choose.chance(30):
-            self.values.append(chosen)
-            return "?"
-        return literal(chosen)
+        chosen = _finite_value(self.random)
+        return self._bind(chosen) if chance(self.random, 30) else literal(chosen)
 
-    def plain_column(self, scope: list[tuple[str, Table]]) -> str:
-        if not scope:
+    def bound(self) -> str:
+        return self._bind(int(self.expand("<count>")))
+
+    def json_object(self) -> str:
+        return """'{"a":[1]}'"""  # in a rule, the braces would mark an option
+
+    def column(self) -> str:
+        if not self._scope:
             return self.constant()
-        alias, table = self.choose.one(scope)
-        name = quote_name(self.choose.one([*table.columns, ("id", "INTEGER")])[0])
-        return f"{alias}.{name}" if len(scope) > 1 or self.choose.chance(20) else name
-
-    def expression(self, scope: list[tuple[str, Table]], depth: int = 0) -> str:
-        """Any scalar expression."""
-        kind = self.choose.below(14 if depth < 3 else 3)
-        if kind <= 1:
-            return self.plain_column(scope)
-        if kind == 2:
-            return self.constant()
-        if kind == 3:
-            return self.choose.one(_CONSTANT_CALLS)
-        if kind == 4:
-            table = self.choose.one(self.made.tables)
-            condition = self.expression([(table.name, table)], depth + 2)
-            return f"(SELECT max(id) FROM {table.name} WHERE {condition})"
-        form = self.choose.one(_FORMS[kind - 5])
-        # Generate operands left to right, so that parameters match the placeholder order.
-        return form.format(*(self.expression(scope, depth + 1) for _ in range(form.count("{}"))))
-
-    def item(self, scope: list[tuple[str, Table]]) -> str:
-        """One item of a select list."""
-        text = self.plain_column(scope) if self.choose.chance(40) else self.expression(scope)
-        return text + self.alias()
+        table = self.random.choice(self._scope)
+        name = self.random.choice([*table.columns, '"id"'])
+        return f"{table.name}.{name}" if len(self._scope) > 1 or chance(self.random, 20) else name
 
     def alias(self) -> str:
-        kind = self.choose.below(6)
-        return (
-            "" if kind < 4 else f" {'AS ' if kind == 4 else ''}{quote_name(self.choose.one(NAMES))}"
-        )
+        return self.random.choice([" AS ", " "]) + quote_name(self.random.choice(NAMES))
 
-    def source(self, depth: int = 0) -> tuple[str, list[tuple[str, Table]]]:
-        """Return the body of a FROM clause, and the tables it brings into scope."""
-        choose = self.choose
-        kind = choose.below(8 if depth == 0 else 3)
-        table = choose.one(self.made.tables)
-        if kind <= 2:
-            return table.name, [(table.name, table)]
-        if kind <= 5:
-            other = choose.one(self.made.tables)
-            join = choose.one(["JOIN", "LEFT JOIN", "CROSS JOIN", ",", "RIGHT JOIN", "FULL JOIN"])
-            scope = [("l", table), ("r", other)]
-            on = "" if join in (",", "CROSS JOIN") else f" ON {self.condition(scope)}"
-            return f"{table.name} AS l {join} {other.name} AS r{on}", scope
-        if kind == 6:
-            before = len(self.values)
-            inner, inner_scope = self.source(depth + 1)
-            inner_values = self.values[before:]
-            del self.values[before:]
-            columns = [self.expression(inner_scope) for _ in range(choose.between(1, 2))]
-            self.values += inner_values
-            where = f" WHERE {self.condition(inner_scope)}" if choose.chance(40) else ""
-            parts = ", ".join([f"{text} AS s{n}" for n, text in enumerate(columns)])
-            made = Table("s", [(f"s{n}", "") for n in range(len(columns))])
-            return f"(SELECT {inner_scope[0][0]}.id, {parts} FROM {inner}{where}) AS s", [
-                ("s", made)
-            ]
-        rows = ", ".join(f"({n}, {self.constant()})" for n in range(choose.between(1, 3)))
-        return f"(SELECT column1 AS id, column2 AS w FROM (VALUES {rows})) AS x", [
-            ("x", Table("x", [("w", "")]))
-        ]
+    def condition(self) -> str:
+        is_by_key = len(self._scope) == 2 and chance(self.random, 40)
+        return "l.id = r.id" if is_by_key else self.expand("<e>", depth=5)
 
-    def condition(self, scope: list[tuple[str, Table]]) -> str:
-        if self.choose.chance(40) and len(scope) == 2:
-            return f"{scope[0][0]}.id = {scope[1][0]}.id"
-        return self.expression(scope, 1)
+    def scalar(self) -> str:
+        return self._from_any_table("(SELECT max(id) FROM $table WHERE <e>)", depth=3)
 
-    def select(self, width: int | None = None) -> str:
+    def subquery(self) -> str:
+        """The subquery that `_source` has put in scope."""
+        items = "".join(f" , <e> AS {name}" for name in self._scope[0].columns)
+        return self._from_any_table(f"SELECT $table.id{items} FROM $table{{ WHERE <condition>}}")
+
+    def select(self) -> str:
         """A SELECT without ORDER BY and LIMIT."""
-        choose = self.choose
-        if choose.chance(8):
-            count = width or choose.between(1, 3)
-            return f"SELECT {', '.join(self.expression([]) for _ in range(count))}"
-        before = len(self.values)
-        source, scope = self.source()
-        source_values = self.values[before:]
-        del self.values[before:]
-        star = width is None and choose.chance(15)
-        if star:
-            items = [choose.one(["*", f"{scope[0][0]}.*", f"{self.plain_column(scope)}, *"])]
+        if chance(self.random, 8):
+            return self._within([], f"SELECT {self._list('<e>', 3)}")
+
+        source, scope = self._source()
+        if not self._width and chance(self.random, 15):
+            items = self.random.choice(["*", f"{scope[0].name}.*", "<column> , *"])
         else:
-            items = [self.item(scope) for _ in range(width or choose.between(1, 4))]
-        # FROM was generated first, but its parameters must follow the select list's parameters.
-        self.values += source_values
-        where = f" WHERE {self.condition(scope)}" if choose.chance(50) else ""
-        distinct = "DISTINCT " if choose.chance(15) else choose.one(["", "", "", "ALL "])
-        return f"SELECT {distinct}{', '.join(items)} FROM {source}{where}"
+            items = self._list("<item>", 4)
+        return self._within(scope, f"<verb> {items} FROM {source}{{ WHERE <condition>}}", depth=8)
+
+    def ordered(self) -> str:
+        self.is_ordered = True
+        table = self.random.choice(self._tables)
+        rows = f"SELECT id, {', '.join(table.columns)} FROM {table.name} ORDER BY id{{ DESC}}"
+        return self.expand(f"{rows} <limit>" if chance(self.random, 80) else rows)
 
     def aggregate(self) -> str:
-        """Return an aggregate query over one table, sometimes with GROUP BY."""
-        choose = self.choose
-        table = choose.one(self.made.tables)
-        scope = [(table.name, table)]
-        by = self.plain_column(scope)
-        items = [
-            choose.one(_AGGREGATES).format(self.plain_column(scope)) + self.alias()
-            for _ in range(choose.between(1, 3))
-        ]
-        if choose.chance(50):
-            having = (
-                f" HAVING {choose.one(['count(*) > 1', 'max(id) > 2', '1'])}"
-                if choose.chance(30)
-                else ""
-            )
-            return f"SELECT {by}, {', '.join(items)} FROM {table.name} GROUP BY {by}{having}"
-        return f"SELECT {', '.join(items)} FROM {table.name}"
+        if chance(self.random, 50):
+            return self._from_any_table("SELECT <summaries> FROM $table")
+
+        table = self.random.choice(self._tables)
+        by = self._within([table], "<column>")
+        rows = f"SELECT {by}, <summaries> FROM {table.name} GROUP BY {by}{{ HAVING <having>}}"
+        return self._within([table], rows)
 
     def window(self) -> str:
-        choose = self.choose
-        table = choose.one(self.made.tables)
-        column = self.plain_column([(table.name, table)])
-        call = choose.one(_WINDOWS).format(column)
-        if choose.chance(30):
-            return f"SELECT id, {call} OVER w, {column} FROM {table.name} WINDOW w AS (ORDER BY id)"
-        frame = choose.one(
-            ["ORDER BY id", f"PARTITION BY {column} ORDER BY id", "ORDER BY id DESC"]
-        )
-        return f"SELECT id, {call} OVER ({frame}){self.alias()}, {column} FROM {table.name}"
+        if chance(self.random, 30):
+            rows = "<window_call> OVER w, <column> FROM $table WINDOW w AS (ORDER BY id)"
+        else:
+            rows = "<window_call> OVER (<frame>){<alias>} , <column> FROM $table"
+        return self._from_any_table(f"SELECT id, {rows}")
 
     def compound(self) -> str:
-        width = self.choose.between(1, 3)
-        arms = [self.select(width)]
-        for _ in range(self.choose.between(1, 2)):
-            arms.append(self.choose.one(["UNION ALL", "UNION", "EXCEPT", "INTERSECT"]))
-            arms.append(self.values_clause(width) if self.choose.chance(15) else self.select(width))
-        return " ".join(arms)
+        self._width = self.random.randint(1, 3)
+        sql = self.expand("<select> <arm>{ <arm>}")
+        return f"{sql} ORDER BY 1" if "VALUES" not in sql and chance(self.random, 30) else sql
 
-    def values_clause(self, width: int) -> str:
-        rows = (
-            f"({', '.join(self.constant() for _ in range(width))})"
-            for _ in range(self.choose.between(1, 3))
-        )
-        return f"VALUES {', '.join(rows)}"
+    def values(self) -> str:
+        row = f"({self._list('<constant>', 3)})"
+        return self.expand(f"VALUES {row}{{, {row}}}{{, {row}}}")
 
+    def pair(self) -> str:
+        self._width = 2
+        return self.expand("{<materialized> }(<select>)")
 
-_BINARY = [
-    *("+", "-", "*", "/", "%", "||", "&", "|", "<<", "=", "<", ">=", "<>", "IS", "IS NOT"),
-    *("IS DISTINCT FROM", "AND", "OR", "->>"),
-]
-_POSTFIX = ["ISNULL", "NOTNULL", "IS NULL", "IS NOT NULL", "IS TRUE", "COLLATE NOCASE", "NOT NULL"]
-_ONE_ARGUMENT = [
-    *(
-        "typeof({})",
-        "length({})",
-        "upper({})",
-        "hex({})",
-        "quote({})",
-        "abs({})",
-        "-{}",
-        "+{}",
-        "~{}",
-    ),
-    *("json_array({})", "json_quote({})", "json_group_array({})", "coalesce({}, 1)", "unicode({})"),
-    *(
-        "json_object('a', {})",
-        "json({})",
-        "round({}, 2)",
-        "trim({})",
-        "unhex({})",
-        "date({})",
-        "datetime({})",
-    ),
-    *(
-        "julianday({})",
-        "count({})",
-        "octet_length({})",
-        "json_valid({})",
-        "jsonb({})",
-        "likely({})",
-    ),
-]
-_TWO_ARGUMENTS = [
-    *("ifnull({}, {})", "nullif({}, {})", "max({}, {})", "min({}, {})", "iif({}, {}, 'z')"),
-    *(
-        "instr({}, {})",
-        "json_array({}, {})",
-        "substr({}, 2)",
-        "CAST({} AS TEXT) LIKE CAST({} AS TEXT)",
-        "printf('%s|%s', {}, {})",
-        "({}, {}) = (1, 2)",
-    ),
-    *("concat({}, {})", "{} BETWEEN {} AND 5", "json_extract({}, {})", "strftime({}, {})"),
-]
-_FORMS = [
-    [f"({{}} {operator} {{}})" for operator in _BINARY],
-    [f"({{}} {operator} {{}})" for operator in _BINARY],
-    [f"CAST({{}} AS {declared})" for declared in ("INTEGER", "REAL", "TEXT", "BLOB", "NUMERIC")],
-    ["CASE WHEN {} THEN {} ELSE {} END", "CASE {} WHEN {} THEN {} END"],
-    _ONE_ARGUMENT,
-    _TWO_ARGUMENTS,
-    [f"{{}} {operator}" for operator in _POSTFIX],
-    ["({} IN ({}, {}))", "({} NOT IN ({}))"],
-    ["(NOT {})", "(-{})"],
-]
-_CONSTANT_CALLS = [
-    *(
-        "json('[1,2]')",
-        "zeroblob(3)",
-        "x'ff00'",
-        "json_extract('[1,\"x\",2.0,null,true]', '$[1]')",
-        "9e999",
-    ),
-    *(
-        "json_extract('{\"a\":[1]}', '$.a')",
-        "CAST(x'ff' AS TEXT)",
-        "char(0, 65, 65533)",
-        "date('2024-01-02')",
-    ),
-    *("1.0", "true", "-9223372036854775807 - 1", "1e400 - 1e400", "'a'", "jsonb('[1]')", "-0.0"),
-]
-_AGGREGATES = [
-    *(
-        "count(*)",
-        "count({})",
-        "sum({})",
-        "total({})",
-        "avg({})",
-        "min({})",
-        "max({})",
-        "group_concat({})",
-    ),
-    *(
-        "json_group_array({})",
-        "count(DISTINCT {})",
-        "sum({}) FILTER (WHERE id > 2)",
-        "max({}) || 'x'",
-    ),
-    *("json_group_object(id, {})", "group_concat({}, '-' ORDER BY id)"),
-]
-_WINDOWS = [
-    *("row_number()", "rank()", "sum({})", "lag({})", "lead({}, 2, 'none')", "first_value({})"),
-    *(
-        "count({})",
-        "max({})",
-        "ntile(2)",
-        "nth_value({}, 2)",
-        "json_group_array({})",
-    ),
-]
+    def _source(self) -> tuple[str, list[Table]]:
+        """Return the unexpanded body of a FROM clause, and the tables that it brings into scope."""
+        kind = self.random.randrange(8)
+        table = self.random.choice(self._tables)
+        if kind <= 2:
+            return table.name, [table]
+        if kind <= 5:
+            other = self.random.choice(self._tables)
+            if chance(self.random, 33):
+                joined = f"<cross_join> {other.name} AS r"
+            else:
+                joined = f"<join> {other.name} AS r ON <condition>"
+            scope = [Table("l", table.columns), Table("r", other.columns)]
+            return f"{table.name} AS l {joined}", scope
+        if kind == 6:
+            columns = [f'"s{number}"' for number in range(self.random.randint(1, 2))]
+            return "(<subquery>) AS s", [Table("s", columns)]
 
+        rows = "VALUES (0, <constant>){, (1, <constant>)}{, (2, <constant>)}"
+        return f"(SELECT column1 AS id, column2 AS w FROM ({rows})) AS x", [Table("x", ['"w"'])]
 
-def query(made: Database, choose: Chooser) -> Query:
-    """A query over the database."""
-    builder = _Builder(made, choose)
-    kind = choose.below(12)
-    if kind < 6:
-        sql = builder.select()
-    elif kind == 6:
-        sql = builder.aggregate()
-    elif kind == 7:
-        sql = builder.window()
-    elif kind < 10:
-        sql = builder.compound()
-    elif kind == 10:
-        sql = builder.values_clause(choose.between(1, 3))
-    else:
-        sql = _cte_query(builder, choose)
-    ordered = False
-    if kind < 6 and not sql.startswith("SELECT DISTINCT") and " FROM " in sql and choose.chance(20):
-        table = choose.one(made.tables)
-        sql = f"SELECT {builder_columns(table)} FROM {table.name} ORDER BY {choose.one(['id', 'id DESC'])}"
-        builder.values = []
-        ordered = True
-        sql += _limit(builder, choose)
-    elif kind in (8, 9) and not sql.rpartition("VALUES")[1] and choose.chance(30):
-        sql += " ORDER BY 1"
-    return Query(sql, builder.values, _add_comments(sql, choose), ordered)
+    def _list(self, item: str, maximum: int) -> str:
+        return " , ".join([item] * (self._width or self.random.randint(1, maximum)))
 
+    def _bind(self, parameter: Value) -> str:
+        self.parameters.append(parameter)
+        return "?"
 
-def builder_columns(table: Table) -> str:
-    return ", ".join(["id", *(quote_name(name) for name, _ in table.columns)])
+    def _from_any_table(self, text: str, depth: int = 7) -> str:
+        table = self.random.choice(self._tables)
+        return self._within([table], text.replace("$table", table.name), depth)
 
-
-def _limit(builder: _Builder, choose: Chooser) -> str:
-    kind = choose.below(6)
-    if kind == 0:
-        return ""
-    count = choose.one([0, 1, 2, 5, -1])
-    if kind == 1:
-        return f" LIMIT {count}"
-    if kind == 2:
-        return f" LIMIT {count} OFFSET 1"
-    if kind == 3:
-        return f" LIMIT 1, {count}"
-    if kind == 4:
-        builder.values += [count, 1]
-        return " LIMIT ? OFFSET ?"
-    builder.values.append(count)
-    return " LIMIT ?+1"
-
-
-def _cte_query(builder: _Builder, choose: Chooser) -> str:
-    if choose.chance(30):
-        return (
-            "WITH RECURSIVE n(i, x) AS (SELECT 1, "
-            f"{builder.constant()} UNION ALL SELECT i + 1, x || 'y' FROM n WHERE i < 5) SELECT i, x FROM n"
-        )
-    inner = builder.select(2)
-    if " UNION" in inner:
-        inner = f"SELECT * FROM ({inner})"
-    materialized = choose.one(["", " MATERIALIZED", " NOT MATERIALIZED"])
-    items = choose.one(["m, n", "*", "n", "m || 1, n", "q.n, m"])
-    return f"WITH q(m, n) AS{materialized} ({inner}) SELECT {items} FROM q"
-
-
-def _add_comments(sql: str, choose: Chooser) -> str:
-    """Randomly surround a statement with comments and semicolons."""
-    kind = choose.below(12)
-    if kind < 7:
-        return sql
-    return [
-        f"{sql};",
-        f"  {sql} ; ",
-        f"-- first\n{sql} -- last",
-        f"/* first */ {sql}\n/* last */;",
-        f"{sql} -- ; not the end",
-    ][kind - 7]
+    def _within(self, scope: list[Table], text: str, depth: int = 7) -> str:
+        outer_scope = self._scope
+        self._scope = scope
+        expanded = self.expand(text, depth)
+        self._scope = outer_scope
+        return expanded

@@ -1,8 +1,7 @@
 """A local SQLite database (apsw) that provides the expected results."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import apsw
 import apsw.ext
@@ -13,8 +12,7 @@ from tests.integration.driver.values.values import Value, sortable_row
 Columns = list[tuple[str, str | None]]
 
 
-@dataclass(frozen=True)
-class QueryResult:
+class QueryResult(NamedTuple):
     """A query's rows and columns, or a failure marker."""
 
     rows: list[tuple[str, ...]]

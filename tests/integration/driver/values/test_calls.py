@@ -10,25 +10,25 @@ import pyrqlite
 from tests.integration.driver.values.calls import CALLS, Call, Observed
 from tests.support import io_modes
 
-each_call = pytest.mark.parametrize("call", CALLS, ids=[call.name for call in CALLS])
+each_call = pytest.mark.parametrize("call", CALLS, ids=lambda call: call.script.__name__)
 
 
-def by_sqlite3(call: Call) -> Observed:
+def by_sqlite3(call: Call) -> list[object]:
     connection = sqlite3.connect(":memory:", isolation_level=None)
     try:
         # Django, for example, registers an adapter for Decimal.
         with mock.patch.dict(sqlite3.adapters):
             sqlite3.adapters.pop((Decimal, sqlite3.PrepareProtocol), None)
-            return call.script(sqlite3, connection)
+            return list(call.script(sqlite3, connection))
     finally:
         connection.close()
 
 
 def compare(call: Call, ours: Observed) -> None:
     theirs = by_sqlite3(call)
-    changed = {} if call.difference is None else call.difference.ours
+    changed = call.ours
     expected = [changed.get(index, seen) for index, seen in enumerate(theirs)]
-    assert ours == expected
+    assert list(ours) == expected
     stale = [
         index for index, value in changed.items() if index >= len(theirs) or theirs[index] == value
     ]

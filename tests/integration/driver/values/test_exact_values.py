@@ -24,11 +24,6 @@ VALUES = [
 ]  # fmt: skip
 
 
-@pytest.fixture
-def connection(server: RunningServer, connect_autocommit: ConnectTo) -> Connection:
-    return connect_autocommit(server.url)
-
-
 def compare(connection: Connection, *steps: tuple[str, Any]) -> None:
     with closing(sqlite3.connect(":memory:")) as oracle:
         for sql, values in steps:

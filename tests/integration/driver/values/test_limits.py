@@ -18,11 +18,6 @@ from tests.support.servers import RunningServer
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture
-def connection(server: RunningServer, connect_autocommit: ConnectTo) -> Connection:
-    return connect_autocommit(server.url)
-
-
 def test_many_rows(
     server: RunningServer, connect_autocommit: ConnectTo, transport: dict[str, Any]
 ) -> None:

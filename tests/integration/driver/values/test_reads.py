@@ -1,14 +1,15 @@
 """Query results match SQLite in values, types, column names and declared types."""
 
 from contextlib import closing
+from random import Random
 
 import apsw
 import pytest
 from hypothesis import given
+from hypothesis import strategies as st
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.integration.driver.values.choices import Chooser, choosers
 from tests.integration.driver.values.queries import Query, database, query
 from tests.integration.driver.values.reference import FAILED, QueryResult, Reference
 from tests.integration.driver.values.values import sortable_row
@@ -33,17 +34,17 @@ def run_on_driver(connection: Connection, query: Query) -> QueryResult:
 
 @pytest.mark.slow
 @examples(40)
-@given(choose=choosers())
-def test_queries(choose: Chooser, url: str) -> None:
+@given(random=st.randoms())
+def test_queries(random: Random, url: str) -> None:
     reference = Reference()
-    made = database(choose)
+    made = database(random)
     reference.load(made)
     reset_server(url)
     with pyrqlite.connect(url, autocommit=True) as connection:
         for sql, values in made.statements:
             connection.execute(sql, values)
         for _ in range(QUERIES):
-            generated = query(made, choose)
+            generated = query(made, random)
             expected = reference.result_of(generated)
             for attempt in range(2):  # the second run uses the query form that the first selected
                 actual = run_on_driver(connection, generated)

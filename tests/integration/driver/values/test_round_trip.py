@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Sequence
+from random import Random
 from typing import Any
 
 import pytest
@@ -10,7 +11,6 @@ from hypothesis import strategies as st
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.integration.driver.values.choices import Chooser, choosers
 from tests.integration.driver.values.reference import Reference
 from tests.integration.driver.values.values import DECLARED, POOLS, Value, sortable_row, value
 from tests.support.properties import examples
@@ -201,12 +201,12 @@ def test_unsupported_values_are_rejected(connection: Connection) -> None:
 
 @examples(40)
 @given(
-    choose=choosers(),
+    random=st.randoms(),
     declared=st.sampled_from(NULLABLE),
     way=st.sampled_from(["packed", "listed", "multi-row", "named", "single"]),
 )
-def test_random_values(choose: Chooser, declared: str, way: str, connection: Connection) -> None:
-    values = [value(choose) for _ in range(choose.between(1, 12))]
+def test_random_values(random: Random, declared: str, way: str, connection: Connection) -> None:
+    values = [value(random) for _ in range(random.randint(1, 12))]
     connection.execute("DROP TABLE IF EXISTS t")
     connection.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, v {declared})")
     put(connection, way, values)

@@ -3,16 +3,17 @@
 import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from random import Random
 from typing import Any
 
 import pytest
 from hypothesis import given
+from hypothesis import strategies as st
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.integration.driver.values.choices import Chooser, choosers
 from tests.integration.driver.values.reference import Reference
-from tests.integration.driver.values.values import DECLARED, value
+from tests.integration.driver.values.values import DECLARED, chance, value
 from tests.support.properties import examples
 from tests.support.servers import reset_server
 
@@ -98,32 +99,32 @@ class Work:
     rows: list[Any] = field(default_factory=list)
 
 
-def work(choose: Chooser) -> Work:
-    columns = choose.between(1, 4)
+def work(random: Random) -> Work:
+    columns = random.randint(1, 4)
     made = Work()
     definitions = ["u", "n INTEGER DEFAULT 0"]
     definitions += [
-        f"c{number} {_declared_type(choose)}{choose.one(CONSTRAINTS) if number == 0 else ''}"
+        f"c{number} {_declared_type(random)}{random.choice(CONSTRAINTS) if number == 0 else ''}"
         for number in range(columns)
     ]
-    key = choose.one(["", "id INTEGER PRIMARY KEY, ", "id INTEGER PRIMARY KEY AUTOINCREMENT, "])
+    key = random.choice(["", "id INTEGER PRIMARY KEY, ", "id INTEGER PRIMARY KEY AUTOINCREMENT, "])
     strict = ""
     made.schema = [
         f"CREATE TABLE t ({key}{', '.join(definitions)}){strict}",
         "CREATE TABLE log (a, b, c)",
     ]
-    unique = choose.chance(60)
+    unique = chance(random, 60)
     if unique:
         made.schema.append("CREATE UNIQUE INDEX i ON t(u)")
-    made.schema += choose.one(TRIGGERS)
-    if choose.chance(20):
+    made.schema += random.choice(TRIGGERS)
+    if chance(random, 20):
         made.schema.append("INSERT INTO t(u, c0) VALUES (1, 'first')")
-    _insert(made, choose, columns, unique)
+    _insert(made, random, columns, unique)
     return made
 
 
-def _declared_type(choose: Chooser) -> str:
-    declared = choose.one(DECLARED)
+def _declared_type(random: Random) -> str:
+    declared = random.choice(DECLARED)
     return "TEXT" if "DEFAULT" in declared else declared
 
 
@@ -145,25 +146,25 @@ TRIGGERS = [
 ]
 
 
-def _insert(made: Work, choose: Chooser, columns: int, unique: bool) -> None:
-    cells = [choose.one(CELLS) for _ in range(columns)]
+def _insert(made: Work, random: Random, columns: int, unique: bool) -> None:
+    cells = [random.choice(CELLS) for _ in range(columns)]
     cells.insert(0, "?")
     names = ["u", *(f"c{number}" for number in range(columns))]
-    verb = "REPLACE" if choose.chance(5) else f"INSERT{choose.one(CONFLICTS)}"
-    upsert = choose.one(UPSERTS) if unique and verb == "INSERT" else ""
+    verb = "REPLACE" if chance(random, 5) else f"INSERT{random.choice(CONFLICTS)}"
+    upsert = random.choice(UPSERTS) if unique and verb == "INSERT" else ""
     text = ", ".join(cells)
     count = text.count("?")
-    style = choose.one(STYLES)
+    style = random.choice(STYLES)
     if style != "?":
         text = _number_placeholders(text, style)
-    comment = choose.one(["", "", "", " /* ? */ "])
-    table = choose.one(["t", "main.t", "[t]"])
+    comment = random.choice(["", "", "", " /* ? */ "])
+    table = random.choice(["t", "main.t", "[t]"])
     made.sql = f"{verb} INTO {table} ({', '.join(names)}) VALUES{comment}({text}){upsert}"
     named = style not in ("?", "?n")
-    pool = [value(choose) for _ in range(4)]
-    for _ in range(choose.between(0, 6)):
-        row = [choose.one(pool) if choose.chance(60) else value(choose) for _ in range(count)]
-        row[0] = choose.below(8) if choose.chance(90) else row[0]
+    pool = [value(random) for _ in range(4)]
+    for _ in range(random.randint(0, 6)):
+        row = [random.choice(pool) if chance(random, 60) else value(random) for _ in range(count)]
+        row[0] = random.randrange(8) if chance(random, 90) else row[0]
         made.rows.append({f"p{n}": cell for n, cell in enumerate(row)} if named else row)
 
 
@@ -214,10 +215,10 @@ def insert_each_in_sqlite(made: Work) -> tuple[Stored, int | None]:
 
 
 @examples(60)
-@given(choose=choosers())
+@given(random=st.randoms())
 @pytest.mark.slow
-def test_executemany(choose: Chooser, url: str) -> None:
-    made = work(choose)
+def test_executemany(random: Random, url: str) -> None:
+    made = work(random)
     expected, changed = insert_each_in_sqlite(made)
     reset_server(url)
     connection = pyrqlite.connect(url, autocommit=True)
@@ -234,10 +235,10 @@ def test_executemany(choose: Chooser, url: str) -> None:
 
 
 @examples(40)
-@given(choose=choosers())
-def test_execute(choose: Chooser, url: str) -> None:
+@given(random=st.randoms())
+def test_execute(random: Random, url: str) -> None:
     """Each statement is committed separately."""
-    made = work(choose)
+    made = work(random)
     reference = Reference()
     reset_server(url)
     connection = pyrqlite.connect(url, autocommit=True)

@@ -1,30 +1,26 @@
 """A fake transport that simulates a cluster with SQLite databases and a shared log."""
 
 import json
-import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 from unittest.mock import patch
-
-import apsw
-import apsw.ext
 
 from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import NotSent, Request, Response
 from pyrqlite.admin import Report, verify
 from pyrqlite.admin._verify.report import ComparedRow
 from pyrqlite.node import Node
+from tests.support.local_node import LocalNode
 
-_BLOB = re.compile(r"x'([0-9a-f]*)'")
 WireStatement = str | list[Any]
 Event = Callable[["FakeNode", Request], Response | None]
 
 
 @dataclass
-class FakeNode:
+class FakeNode(LocalNode):
     """A node's database and applied log position. Setting `slow` pauses replication to it."""
 
     name: str
@@ -33,10 +29,9 @@ class FakeNode:
     down: bool = False
     listed: bool = True
     has_joined: bool = True
-    database: apsw.Connection = field(init=False)
 
     def __post_init__(self) -> None:
-        self.database = apsw.Connection(":memory:")
+        super().__init__()
 
     @property
     def address(self) -> str:
@@ -49,40 +44,18 @@ class FakeNode:
     def rows(self, sql: str) -> list[Any]:
         return self.database.execute(sql).fetchall()
 
-    def execute(
-        self, wire_statements: Sequence[WireStatement], *, transaction: bool
-    ) -> list[dict[str, Any]]:
-        """Run a statement batch and return results in rqlite's format."""
-        results: list[dict[str, Any]] = []
-        if transaction:
-            self.database.execute("BEGIN")
-        for wire_statement in wire_statements:
-            try:
-                results.append(self._result(wire_statement))
-            except apsw.Error as error:
-                results.append({"error": str(error)})
-                if transaction:
-                    self.database.execute("ROLLBACK")
-                    return results
-        if transaction:
-            self.database.execute("COMMIT")
+    def apply(self, wire_statements: Sequence[WireStatement]) -> list[dict[str, Any]]:
+        """Run a log entry in a transaction, which its first error ends."""
+        results = []
+        self.script("BEGIN")
+        for statement in wire_statements:
+            sql, *values = [statement] if isinstance(statement, str) else statement
+            results.append(self._result(sql, values))
+            if "error" in results[-1]:
+                self.script("ROLLBACK")
+                return results
+        self.script("COMMIT")
         return results
-
-    def _result(self, wire_statement: WireStatement) -> dict[str, Any]:
-        sql, *values = [wire_statement] if isinstance(wire_statement, str) else wire_statement
-        bound = [_decode_parameter(value) for value in values]
-        if not apsw.ext.query_info(self.database, sql).description:
-            before = self.database.total_changes()
-            self.database.execute(sql, bound).fetchall()
-            return {"rows_affected": self.database.total_changes() - before}
-        rows = self.database.execute(sql, bound).fetchall()
-        columns = [name for name, _ in apsw.ext.query_info(self.database, sql).description]
-        return {"columns": columns, "types": [""] * len(columns), "values": rows}
-
-
-def _decode_parameter(value: Any) -> Any:
-    match = _BLOB.fullmatch(value) if isinstance(value, str) else None
-    return bytes.fromhex(match.group(1)) if match else value
 
 
 class FakeCluster:
@@ -105,11 +78,8 @@ class FakeCluster:
         return self.nodes[number - 1]
 
     def write(self, *wire_statements: WireStatement) -> list[dict[str, Any]]:
-        """Simulate another client's write, and return the leader's results."""
-        return self._append(list(wire_statements))
-
-    def _append(self, wire_statements: list[WireStatement]) -> list[dict[str, Any]]:
-        self.log.append(wire_statements)
+        """Append a write to the log, and return the leader's results."""
+        self.log.append(list(wire_statements))
         results = self._apply(self.leader)
         for node in self.nodes:
             if not node.slow:
@@ -119,7 +89,7 @@ class FakeCluster:
     def _apply(self, node: FakeNode) -> list[dict[str, Any]]:
         results: list[dict[str, Any]] = []
         while node.applied < len(self.log):
-            results = node.execute(self.log[node.applied], transaction=True)
+            results = node.apply(self.log[node.applied])
             node.applied += 1
         return results
 
@@ -138,6 +108,10 @@ class FakeCluster:
                 return response
         if fake.down:
             raise NotSent("connection refused")
+        if request.path == "/db/query":
+            reader = fake if "level=none" in request.target else self.leader
+            reply = reader(node, request)
+            return Response(reply.status, {}, reply.body, node)
         document = self._respond(fake, request)
         return Response(200, {}, json.dumps(document).encode(), node)
 
@@ -154,12 +128,8 @@ class FakeCluster:
                 "addr": f"{node.name}:4002",
                 "leader": {"node_id": self.leader.name},
             }
-        wire_statements = json.loads(request.body or b"[]")
-        if target.startswith("/db/query"):
-            reader = node if "level=none" in target else self.leader
-            return {"results": reader.execute(wire_statements, transaction=False)}
         if target.startswith("/db/execute"):
-            return {"results": self._append(wire_statements)}
+            return {"results": self.write(*json.loads(request.body))}
         return None
 
     def _listed(self, node: FakeNode) -> dict[str, Any]:
@@ -180,9 +150,8 @@ class FakeCluster:
         """Route new connections to this cluster."""
         with (
             patch("pyrqlite._transport.blocking.BlockingTransport", lambda wire: self),
-            patch(
-                "pyrqlite._cluster.cluster.has_name", lambda node: False
-            ),  # the fake host names do not resolve
+            # The fake host names do not resolve.
+            patch("pyrqlite._cluster.cluster.has_name", lambda node: False),
             patch("pyrqlite.connection.run", partial(run, sleep=self.sleep)),
             patch("time.sleep", self.sleep),
         ):

@@ -6,24 +6,21 @@ from functools import partial
 import pytest
 
 from pyrqlite import Connection
-from rqlite_embedded import EmbeddedServer, Options
 from tests.integration.driver.determinism.triggers.shapes import NOW, TABLES
 from tests.support.clients import Connect, connection_factory
-from tests.support.servers import reset_server
 from tests.support.twin import Twin, twin_of
 
 
-@pytest.fixture(params=["embedded", pytest.param("rqlited", marks=pytest.mark.rqlited)])
-def twin(request: pytest.FixtureRequest) -> Iterator[Twin]:
+@pytest.fixture
+def has_fk() -> bool:
+    return True
+
+
+@pytest.fixture
+def twin(any_server: str) -> Iterator[Twin]:
     """The twin of an empty server that enforces foreign keys."""
-    if request.param == "embedded":
-        with EmbeddedServer(None, Options(fk=True)) as server, twin_of(server.url) as started:
-            yield started
-    else:
-        url = request.getfixturevalue("rqlited_with_keys").url
-        reset_server(url)
-        with twin_of(url) as started:
-            yield started
+    with twin_of(any_server) as started:
+        yield started
 
 
 @pytest.fixture

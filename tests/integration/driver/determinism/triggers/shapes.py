@@ -103,19 +103,11 @@ RANDOM_SHAPES = {
     ),
 }
 
+_ROUTES = ("script", "transaction", "locked")
 MODES = (
-    "autocommit",
-    "returning",
-    "script",
-    "transaction",
-    "locked",
-    "imported autocommit",
-    "imported script",
-    "imported transaction",
-    "imported locked",
-    "one script",
-    "one transaction",
-    "one locked",
+    *("autocommit", "returning", *_ROUTES),
+    *(f"imported {route}" for route in ("autocommit", *_ROUTES)),
+    *(f"one {route}" for route in _ROUTES),
 )
 
 

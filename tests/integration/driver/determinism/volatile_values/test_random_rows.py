@@ -5,14 +5,12 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection
 from tests.support.clients import Connect, count_requests, query
-from tests.support.io_modes import SYNC, IOMode
+from tests.support.io_modes import sync_only
 
 FILL = "INSERT INTO t (id, a) VALUES (1, 1), (2, 1), (3, 2), (4, 2)"
 
 
-@pytest.fixture
-def io_mode() -> IOMode:
-    return SYNC
+io_mode = sync_only
 
 
 @pytest.mark.parametrize("level", ["SERIALIZABLE", "AUTOCOMMIT"])

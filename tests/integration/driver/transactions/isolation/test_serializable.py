@@ -11,12 +11,7 @@ from pyrqlite import Connection
 from pyrqlite._database import lock_waits
 from pyrqlite.connection import run_transaction
 from tests.integration.driver.transactions import workload
-from tests.integration.driver.transactions.workload import (
-    OPERATIONS,
-    clients,
-    history_of,
-    interleave,
-)
+from tests.integration.driver.transactions.workload import clients, history_of, interleave
 from tests.support.clients import Connect, connection_factory, query, without_validation
 from tests.support.histories import Anomaly, Transaction, check
 from tests.support.io_modes import asyncio_is_slow
@@ -97,7 +92,7 @@ class TestInterleaved:
     @pytest.mark.parametrize("seed", SEEDS)
     def test_is_serializable(self, seed: int, connect: Connect, other: Connection) -> None:
         workload.create(other)
-        running = clients([connect() for _ in range(4)], seed, OPERATIONS, 15)
+        running = clients([connect() for _ in range(4)], seed, 15)
         interleave(running, seed)
         history = history_of(running)
         committed = sum(transaction.committed for transaction in history)
@@ -111,7 +106,7 @@ class TestInterleaved:
         self, seed: int, connect: Connect, other: Connection
     ) -> None:
         workload.create(other)
-        running = clients([connect() for _ in range(4)], seed, OPERATIONS, 15)
+        running = clients([connect() for _ in range(4)], seed, 15)
         with without_validation():
             interleave(running, seed)
         assert sum(client.conflicts for client in running) == 0
@@ -134,7 +129,7 @@ def in_threads(jobs: Sequence[Callable[[], None]]) -> None:
 
 def check_threads(connections: Sequence[Connection], seed: int, transactions: int) -> None:
     """Run the clients in parallel threads and check their history."""
-    running = clients(connections, seed, OPERATIONS, transactions)
+    running = clients(connections, seed, transactions)
     in_threads([lambda client=client: list(client.steps) and None for client in running])  # type: ignore[misc]
     history = history_of(running)
     assert sum(transaction.committed for transaction in history) >= len(connections)

@@ -1,16 +1,14 @@
 """Low fetch limits make a few hundred rows a large table. These tests also run with a replica."""
 
-from collections.abc import Iterator
+from collections.abc import Callable
 
 import pytest
 
-from rqlite_embedded import EmbeddedServer, Options
 from tests.integration.driver.with_replica import connect as connect
 from tests.integration.driver.with_replica import has_replica as has_replica
 from tests.support.fake_clock import FakeClock
-from tests.support.mirrored import both as both
 from tests.support.mirrored import low_fetch_limits as low_fetch_limits
-from tests.support.servers import RunningServer, reset_server
+from tests.support.servers import RunningServer
 
 
 @pytest.fixture(
@@ -20,16 +18,10 @@ from tests.support.servers import RunningServer, reset_server
         pytest.param("fk", marks=pytest.mark.rqlited),
     ]
 )
-def server(request: pytest.FixtureRequest) -> Iterator[RunningServer]:
+def server(request: pytest.FixtureRequest, empty_server: Callable) -> RunningServer:
     """The embedded server with foreign keys, and rqlited without and with them."""
-    if request.param == "embedded":
-        with EmbeddedServer(None, Options(fk=True)) as embedded:
-            yield RunningServer("embedded", embedded.url)
-    else:
-        name = "rqlited_with_keys" if request.param == "fk" else "rqlited_node"
-        url = request.getfixturevalue(name).url
-        reset_server(url)
-        yield RunningServer("rqlited", url)
+    kind = "embedded" if request.param == "embedded" else "rqlited"
+    return RunningServer(kind, empty_server(kind, has_fk=request.param != "rqlited"))
 
 
 @pytest.fixture(autouse=True)

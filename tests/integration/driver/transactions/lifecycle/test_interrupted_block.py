@@ -16,12 +16,8 @@ import pytest
 import pyrqlite
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.validation.commit import Committer
+from tests.support.interrupts import TimeLimitError
 from tests.support.servers import RunningServer
-
-
-class TimeLimitError(Exception):
-    """Raised by a task queue's signal handler."""
-
 
 INTERRUPTS = pytest.mark.parametrize("error", [KeyboardInterrupt, SystemExit, TimeLimitError])
 

@@ -10,7 +10,7 @@ import pytest
 
 from pyrqlite import Connection, DatabaseError, events
 from tests.support.clients import Connect, query
-from tests.support.io_modes import SYNC, IOMode
+from tests.support.io_modes import sync_only
 
 TABLES = """
     DROP VIEW IF EXISTS w; DROP TABLE IF EXISTS n; DROP TABLE IF EXISTS t;
@@ -94,9 +94,7 @@ STATEMENTS = [
 ]
 
 
-@pytest.fixture
-def io_mode() -> IOMode:
-    return SYNC
+io_mode = sync_only
 
 
 @pytest.fixture

@@ -6,11 +6,11 @@ from typing import Any
 from tests.integration.driver.values.calls.model import (
     TABLE,
     Observed,
-    call,
     differs,
     error_of,
     errors_of,
     names,
+    same,
 )
 
 STATEMENTS_THAT_FAIL = r"""
@@ -55,20 +55,16 @@ SELECT x'0'
 """.strip().splitlines()
 
 
-@call(
-    differs(
-        "collations and parameter counts are checked before SQLite parses the statement",
-        _23="OperationalError",
-        _27="ProgrammingError",
-        _34="ProgrammingError",
-    )
+@differs(
+    "collations and parameter counts are checked before SQLite parses the statement",
+    {23: "OperationalError", 27: "ProgrammingError", 34: "ProgrammingError"},
 )
 def faults(module: Any, connection: Any) -> Observed:
     connection.execute(TABLE)
     return errors_of(connection, STATEMENTS_THAT_FAIL)
 
 
-@call()
+@same
 def broken_constraints(module: Any, connection: Any) -> Observed:
     connection.executescript(
         "CREATE TABLE k (id INTEGER PRIMARY KEY, u UNIQUE, n NOT NULL, c CHECK (c > 0));"
@@ -86,12 +82,11 @@ def broken_constraints(module: Any, connection: Any) -> Observed:
     return errors_of(connection, statements)
 
 
-@call()
+@same
 def names_of_errors(module: Any, connection: Any) -> Observed:
     connection.executescript(
         "CREATE TABLE k (u UNIQUE, n NOT NULL, c CHECK (c > 0)); INSERT INTO k VALUES (1, 1, 1)"
     )
-    seen = []
     for sql in (
         "INSERT INTO k VALUES (1, 2, 2)",
         "INSERT INTO k VALUES (2, NULL, 2)",
@@ -101,25 +96,22 @@ def names_of_errors(module: Any, connection: Any) -> Observed:
         try:
             connection.execute(sql)
         except sqlite3.Error as error:
-            seen.append((error.sqlite_errorname, error.sqlite_errorcode, str(error)))
-    return seen
+            yield error.sqlite_errorname, error.sqlite_errorcode, str(error)
 
 
-@call()
+@same
 def raised_by_a_trigger(module: Any, connection: Any) -> Observed:
     connection.execute("CREATE TABLE k (a)")
     connection.execute(
         "CREATE TRIGGER g BEFORE INSERT ON k BEGIN SELECT RAISE(ABORT, 'not today'); END"
     )
-    seen: Observed = []
     try:
         connection.execute("INSERT INTO k VALUES (1)")
     except sqlite3.Error as error:
-        seen += [type(error).__name__, "not today" in str(error)]
-    return seen
+        yield from [type(error).__name__, "not today" in str(error)]
 
 
-@call()
+@same
 def failures_at_run_time(module: Any, connection: Any) -> Observed:
     statements = [
         "SELECT abs(-9223372036854775807 - 1)",
@@ -131,51 +123,46 @@ def failures_at_run_time(module: Any, connection: Any) -> Observed:
     return errors_of(connection, statements)
 
 
-@call(differs("a trailing empty statement does not count as a second statement", _6="no error"))
+@differs("a trailing empty statement does not count as a second statement", {6: "no error"})
 def misuse(module: Any, connection: Any) -> Observed:
     cursor = connection.cursor()
-    seen = [
-        error_of(lambda: cursor.execute(5)),
-        error_of(lambda: cursor.execute(b"SELECT 1")),
-        error_of(lambda: cursor.execute(None)),
-        error_of(lambda: cursor.execute()),
-        error_of(lambda: cursor.executescript(5)),
-        error_of(lambda: cursor.execute("SELECT 1; SELECT 2")),
-        error_of(lambda: cursor.execute("SELECT 1;; ")),
-        error_of(lambda: cursor.execute("SELECT 1; -- comment")),
-        error_of(lambda: cursor.execute("")),
-        error_of(lambda: cursor.execute("  -- nothing")),
-        error_of(lambda: cursor.execute(";")),
-        names(cursor),
-        error_of(lambda: cursor.execute("SELECT '\ud800'")),
-        error_of(lambda: cursor.execute("SELECT 1\0")),
-    ]
+    yield error_of(cursor.execute, 5)
+    yield error_of(cursor.execute, b"SELECT 1")
+    yield error_of(cursor.execute, None)
+    yield error_of(cursor.execute)
+    yield error_of(cursor.executescript, 5)
+    yield error_of(cursor.execute, "SELECT 1; SELECT 2")
+    yield error_of(cursor.execute, "SELECT 1;; ")
+    yield error_of(cursor.execute, "SELECT 1; -- comment")
+    yield error_of(cursor.execute, "")
+    yield error_of(cursor.execute, "  -- nothing")
+    yield error_of(cursor.execute, ";")
+    yield names(cursor)
+    yield error_of(cursor.execute, "SELECT '\ud800'")
+    yield error_of(cursor.execute, "SELECT 1\0")
     cursor.close()
-    seen += [error_of(lambda: cursor.execute("SELECT 1")), error_of(cursor.close)]
-    seen += [error_of(cursor.fetchone), error_of(cursor.fetchall), error_of(cursor.fetchmany)]
-    return seen
+    yield from [error_of(cursor.execute, "SELECT 1"), error_of(cursor.close)]
+    yield from [error_of(cursor.fetchone), error_of(cursor.fetchall), error_of(cursor.fetchmany)]
 
 
-@call()
+@same
 def closed_connection(module: Any, connection: Any) -> Observed:
     cursor = connection.cursor()
     connection.close()
-    return [
-        error_of(connection.close),
-        error_of(connection.cursor),
-        error_of(connection.commit),
-        error_of(connection.rollback),
-        error_of(lambda: connection.execute("SELECT 1")),
-        error_of(lambda: connection.executemany("SELECT 1", [])),
-        error_of(lambda: connection.executescript("SELECT 1")),
-        error_of(lambda: cursor.execute("SELECT 1")),
-        error_of(lambda: cursor.executemany("SELECT 1", [])),
-        error_of(lambda: cursor.executescript("SELECT 1")),
-        error_of(lambda: connection.__enter__()),
-    ]
+    yield error_of(connection.close)
+    yield error_of(connection.cursor)
+    yield error_of(connection.commit)
+    yield error_of(connection.rollback)
+    yield error_of(connection.execute, "SELECT 1")
+    yield error_of(connection.executemany, "SELECT 1", [])
+    yield error_of(connection.executescript, "SELECT 1")
+    yield error_of(cursor.execute, "SELECT 1")
+    yield error_of(cursor.executemany, "SELECT 1", [])
+    yield error_of(cursor.executescript, "SELECT 1")
+    yield error_of(lambda: connection.__enter__())
 
 
-@call(differs("buffered rows remain available after the connection is closed", _0="no error"))
+@differs("buffered rows remain available after the connection is closed", {0: "no error"})
 def fetching_behind_a_closed_connection(module: Any, connection: Any) -> Observed:
     cursor = connection.execute("SELECT 1")
     connection.close()

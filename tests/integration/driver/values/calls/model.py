@@ -1,69 +1,52 @@
 """Helpers for registering comparison scripts and their expected differences from `sqlite3`."""
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from functools import partial
-from typing import Any
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, NamedTuple
 
-Observed = list[Any]
-# Takes a DB-API module and a connection to an empty database, and returns values to compare.
+Observed = Iterable[Any]
+# Takes a DB-API module and a connection to an empty database, and yields values to compare.
 Script = Callable[[Any, Any], Observed]
 
 
-@dataclass(frozen=True)
-class Difference:
-    """An intended difference from `sqlite3`: the reason, and the driver's values by index."""
+class Call(NamedTuple):
+    """A comparison script, and the driver's values that are meant to differ, by index."""
 
-    reason: str
-    ours: dict[int, Any]
-
-
-@dataclass(frozen=True)
-class Call:
-    """A comparison script and its expected difference, if any."""
-
-    name: str
     script: Script
-    difference: Difference | None
+    ours: dict[int, Any]
 
 
 CALLS: list[Call] = []
 
 
-def call(difference: Difference | None = None) -> Callable[[Script], Script]:
-    """Return a decorator that registers a script in `CALLS`."""
+def same(script: Script) -> Script:
+    """Register a script that returns the same values with `sqlite3` and with the driver."""
+    CALLS.append(Call(script, {}))
+    return script
+
+
+def differs(reason: str, ours: dict[int, Any]) -> Callable[[Script], Script]:
+    """Return a decorator that registers a script with an intended difference."""
 
     def register(script: Script) -> Script:
-        CALLS.append(Call(script.__name__, script, difference))
+        CALLS.append(Call(script, ours))
         return script
 
     return register
 
 
-def differs(reason: str, **ours: Any) -> Difference:
-    """Build a `Difference` from keywords that name result indexes, such as `_0=...`."""
-    return Difference(reason, {int(key[1:]): value for key, value in ours.items()})
-
-
-def error_of(function: Callable[[], object]) -> str:
+def error_of(function: Callable[..., object], *arguments: object) -> str:
     """Call `function`, and name its error's nearest `sqlite3` or built-in class, or "no error"."""
     try:
-        function()
+        function(*arguments)
     except Exception as error:
-        classes = (
-            kind for kind in type(error).__mro__ if kind.__module__ in ("builtins", "sqlite3")
-        )
-        return next(classes).__name__
+        bases = type(error).__mro__
+        return next(base.__name__ for base in bases if base.__module__ in ("builtins", "sqlite3"))
     return "no error"
 
 
 def errors_of(connection: Any, statements: Sequence[str]) -> list[str]:
     """Run each statement and return its `error_of` result."""
-    return [error_of(partial(_run, connection, sql)) for sql in statements]
-
-
-def _run(connection: Any, sql: str) -> Any:
-    return connection.execute(sql).fetchall()
+    return [error_of(lambda sql: connection.execute(sql).fetchall(), sql) for sql in statements]
 
 
 def names(cursor: Any) -> list[str] | None:
@@ -79,8 +62,3 @@ def filled_cursor(connection: Any) -> Any:
     cursor.execute(TABLE)
     cursor.executemany("INSERT INTO t VALUES (?, ?, ?)", ROWS)
     return cursor
-
-
-NO_ROWID = (
-    "PEP 249: None where a statement has made no row; sqlite3 shows what its connection remembers"
-)

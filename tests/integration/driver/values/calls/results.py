@@ -5,11 +5,11 @@ from typing import Any
 from tests.integration.driver.values.calls.model import (
     TABLE,
     Observed,
-    call,
     differs,
     error_of,
     filled_cursor,
     names,
+    same,
 )
 
 NO_ROWID = (
@@ -20,55 +20,48 @@ COUNTED = "a result arrives whole, so its rows are counted; sqlite3 does not kno
 NO_RESULT = "PEP 249 wants an error where there is no result; sqlite3 gives nothing"
 
 
-@call(differs(f"{COUNTED}; {NO_ROWID}", _1=3, _2=None))
+@differs(f"{COUNTED}; {NO_ROWID}", {1: 3, 2: None})
 def select(module: Any, connection: Any) -> Observed:
     cursor = filled_cursor(connection)
     cursor.execute("SELECT * FROM t ORDER BY id")
-    return [
-        names(cursor),
-        cursor.rowcount,
-        cursor.lastrowid,
-        cursor.fetchall(),
-        cursor.fetchall(),
-        cursor.fetchone(),
-    ]
+    yield names(cursor)
+    yield cursor.rowcount
+    yield cursor.lastrowid
+    yield cursor.fetchall()
+    yield cursor.fetchall()
+    yield cursor.fetchone()
 
 
-@call()
+@same
 def fetch_methods(module: Any, connection: Any) -> Observed:
     cursor = filled_cursor(connection)
     cursor.execute("SELECT id FROM t ORDER BY id")
-    seen = [
-        cursor.arraysize,
-        cursor.fetchone(),
-        cursor.fetchmany(),
-        cursor.fetchmany(5),
-        cursor.fetchmany(5),
-    ]
+    yield cursor.arraysize
+    yield cursor.fetchone()
+    yield cursor.fetchmany()
+    yield cursor.fetchmany(5)
+    yield cursor.fetchmany(5)
     cursor.execute("SELECT id FROM t ORDER BY id")
     cursor.arraysize = 2
-    seen += [cursor.fetchmany(), next(cursor), error_of(lambda: next(cursor))]
-    seen += [list(cursor), cursor.fetchone(), list(cursor.execute("SELECT n FROM t ORDER BY n"))]
-    return seen
+    yield from [cursor.fetchmany(), next(cursor), error_of(lambda: next(cursor))]
+    yield from [list(cursor), cursor.fetchone(), list(cursor.execute("SELECT n FROM t ORDER BY n"))]
 
 
-@call()
+@same
 def execute_returns_the_cursor(module: Any, connection: Any) -> Observed:
     cursor = connection.cursor()
-    return [
-        cursor.execute("SELECT 1") is cursor,
-        cursor.executescript("CREATE TABLE x (a)") is cursor,
-        cursor.executemany("INSERT INTO x VALUES (?)", [(1,)]) is cursor,
-        cursor.connection is connection,
-        connection.execute("SELECT 2").fetchall(),
-        connection.executemany("INSERT INTO x VALUES (?)", [(2,)]).rowcount,
-    ]
+    yield cursor.execute("SELECT 1") is cursor
+    yield cursor.executescript("CREATE TABLE x (a)") is cursor
+    yield cursor.executemany("INSERT INTO x VALUES (?)", [(1,)]) is cursor
+    yield cursor.connection is connection
+    yield connection.execute("SELECT 2").fetchall()
+    yield connection.executemany("INSERT INTO x VALUES (?)", [(2,)]).rowcount
 
 
-@call()
+@same
 def counts_of_writes(module: Any, connection: Any) -> Observed:
     cursor = filled_cursor(connection)
-    seen: Observed = [cursor.rowcount]
+    yield cursor.rowcount
     for sql in (
         "UPDATE t SET n = 5 WHERE id < 3",
         "UPDATE t SET n = 6 WHERE id > 99",
@@ -82,14 +75,12 @@ def counts_of_writes(module: Any, connection: Any) -> Observed:
         "INSERT INTO t(id) VALUES (2) ON CONFLICT(id) DO UPDATE SET a = 'up'",
     ):
         cursor.execute(sql)
-        seen.append((sql, cursor.rowcount, names(cursor)))
-    return seen
+        yield sql, cursor.rowcount, names(cursor)
 
 
-@call()
+@same
 def counts_of_ddl(module: Any, connection: Any) -> Observed:
     cursor = connection.cursor()
-    seen = []
     for sql in (
         "CREATE TABLE c (a)",
         "CREATE INDEX i ON c(a)",
@@ -100,23 +91,22 @@ def counts_of_ddl(module: Any, connection: Any) -> Observed:
         "PRAGMA user_version = 5",
     ):
         cursor.execute(sql)
-        seen.append((sql, cursor.rowcount, names(cursor)))
-    return seen
+        yield sql, cursor.rowcount, names(cursor)
 
 
-@call(
-    differs(
-        NO_ROWID,
-        _3=("UPDATE r SET a = 3 WHERE id = 1", None),
-        _4=("SELECT * FROM r", None),
-        _5=("INSERT OR IGNORE INTO r(a) VALUES (3)", None),
-        _7=("DELETE FROM r", None),
-        _13=None,
-    )
+@differs(
+    NO_ROWID,
+    {
+        3: ("UPDATE r SET a = 3 WHERE id = 1", None),
+        4: ("SELECT * FROM r", None),
+        5: ("INSERT OR IGNORE INTO r(a) VALUES (3)", None),
+        7: ("DELETE FROM r", None),
+        13: None,
+    },
 )
 def last_rowids(module: Any, connection: Any) -> Observed:
     cursor = connection.cursor()
-    seen: Observed = [cursor.lastrowid]
+    yield cursor.lastrowid
     cursor.execute("CREATE TABLE r (id INTEGER PRIMARY KEY, a UNIQUE)")
     for sql in (
         "INSERT INTO r(a) VALUES (1)",
@@ -132,13 +122,12 @@ def last_rowids(module: Any, connection: Any) -> Observed:
         "INSERT INTO r(id) VALUES (9223372036854775807)",
     ):
         cursor.execute(sql)
-        seen.append((sql, cursor.lastrowid))
-    seen.append(error_of(lambda: cursor.execute("INSERT INTO r(a) VALUES (4)")))
-    seen.append(cursor.lastrowid)
-    return seen
+        yield sql, cursor.lastrowid
+    yield error_of(cursor.execute, "INSERT INTO r(a) VALUES (4)")
+    yield cursor.lastrowid
 
 
-@call(differs(NO_ROWID, _0=None))
+@differs(NO_ROWID, {0: None})
 def last_rowid_of_many(module: Any, connection: Any) -> Observed:
     cursor = filled_cursor(connection)
     cursor.execute("INSERT INTO t(a) VALUES ('x')")
@@ -146,70 +135,50 @@ def last_rowid_of_many(module: Any, connection: Any) -> Observed:
     return [cursor.lastrowid, cursor.rowcount]
 
 
-@call(
-    differs(
-        "only INSERT, REPLACE, UPDATE and DELETE, even where there are no rows",
-        _7="ProgrammingError",
-    )
+@differs(
+    "only INSERT, REPLACE, UPDATE and DELETE, even where there are no rows", {7: "ProgrammingError"}
 )
 def executemany_results(module: Any, connection: Any) -> Observed:
     cursor = filled_cursor(connection)
-    seen: Observed = []
     cursor.executemany("UPDATE t SET n = ? WHERE id = ?", [(1, 1), (2, 2), (3, 99)])
-    seen += [cursor.rowcount, names(cursor)]
+    yield from [cursor.rowcount, names(cursor)]
     cursor.executemany("DELETE FROM t WHERE id = :id", ({"id": number} for number in (1, 2, 7)))
-    seen += [cursor.rowcount, connection.execute("SELECT id FROM t").fetchall()]
+    yield from [cursor.rowcount, connection.execute("SELECT id FROM t").fetchall()]
     cursor.executemany("INSERT INTO t(a) VALUES (?)", [])
-    seen += [names(cursor), connection.execute("SELECT count(*) FROM t").fetchall()]
-    seen.append(error_of(lambda: cursor.executemany("SELECT ?", [(1,)])))
-    seen.append(error_of(lambda: cursor.executemany("CREATE TABLE x (a)", [])))
-    seen.append(error_of(lambda: cursor.executemany("INSERT INTO t(a) VALUES (?)", [(1, 2)])))
-    seen.append(error_of(lambda: cursor.executemany("INSERT INTO t(a) VALUES (?)", [(), (1,)])))
-    seen.append(error_of(lambda: cursor.executemany("INSERT INTO t(a) VALUES (?)", 5)))
-    seen.append(error_of(lambda: cursor.executemany("INSERT INTO t(a) VALUES (?)", [5])))
-    return seen
+    yield from [names(cursor), connection.execute("SELECT count(*) FROM t").fetchall()]
+    yield error_of(cursor.executemany, "SELECT ?", [(1,)])
+    yield error_of(cursor.executemany, "CREATE TABLE x (a)", [])
+    yield error_of(cursor.executemany, "INSERT INTO t(a) VALUES (?)", [(1, 2)])
+    yield error_of(cursor.executemany, "INSERT INTO t(a) VALUES (?)", [(), (1,)])
+    yield error_of(cursor.executemany, "INSERT INTO t(a) VALUES (?)", 5)
+    yield error_of(cursor.executemany, "INSERT INTO t(a) VALUES (?)", [5])
 
 
-@call(
-    differs(
-        "executemany is atomic; sqlite3 keeps the rows before the failing row",
-        _1=[(1,)],
-    )
-)
+@differs("executemany is atomic; sqlite3 keeps the rows before the failing row", {1: [(1,)]})
 def many_that_fail(module: Any, connection: Any) -> Observed:
     cursor = connection.cursor()
     cursor.execute("CREATE TABLE u (a UNIQUE)")
     cursor.execute("INSERT INTO u VALUES (1)")
-    failed = error_of(lambda: cursor.executemany("INSERT INTO u VALUES (?)", [(2,), (1,), (3,)]))
+    failed = error_of(cursor.executemany, "INSERT INTO u VALUES (?)", [(2,), (1,), (3,)])
     return [failed, connection.execute("SELECT a FROM u ORDER BY a").fetchall()]
 
 
-@call(
-    differs(
-        f"{NO_RESULT}; and whoever fetches behind a write has mistaken something",
-        _0="ProgrammingError",
-        _1="ProgrammingError",
-        _2="ProgrammingError",
-        _3="ProgrammingError",
-        _4="ProgrammingError",
-    )
+@differs(
+    f"{NO_RESULT}; and whoever fetches behind a write has mistaken something",
+    dict.fromkeys(range(5), "ProgrammingError"),
 )
 def fetching_without_a_result(module: Any, connection: Any) -> Observed:
     cursor = connection.cursor()
-    seen: Observed = [
-        error_of(cursor.fetchone),
-        error_of(cursor.fetchall),
-        error_of(cursor.fetchmany),
-    ]
+    yield error_of(cursor.fetchone)
+    yield error_of(cursor.fetchall)
+    yield error_of(cursor.fetchmany)
     cursor.execute(TABLE)
-    seen += [error_of(cursor.fetchone), error_of(lambda: list(cursor))]
-    return seen
+    yield from [error_of(cursor.fetchone), error_of(lambda: list(cursor))]
 
 
-@call()
+@same
 def description(module: Any, connection: Any) -> Observed:
     connection.execute('CREATE TABLE d (id INTEGER, "a b" TEXT, É REAL)')
-    seen = []
     for sql in (
         "SELECT * FROM d",
         "SELECT id, ID, d.Id, main.d.id FROM d",
@@ -228,56 +197,52 @@ def description(module: Any, connection: Any) -> Observed:
         "SELECT max(id), upper('a') FROM d GROUP BY id HAVING 0",
     ):
         cursor = connection.execute(sql)
-        seen.append((sql, names(cursor), all(len(column) == 7 for column in cursor.description)))
-    return seen
+        yield sql, names(cursor), all(len(column) == 7 for column in cursor.description)
 
 
-@call()
+@same
 def returning(module: Any, connection: Any) -> Observed:
     cursor = connection.cursor()
     cursor.execute(TABLE)
-    return [
-        cursor.execute("INSERT INTO t(a) VALUES ('x'), ('y') RETURNING id, a").fetchall(),
-        cursor.execute("UPDATE t SET a = a || '!' RETURNING a").fetchall(),
+    yield cursor.execute("INSERT INTO t(a) VALUES ('x'), ('y') RETURNING id, a").fetchall()
+    yield cursor.execute("UPDATE t SET a = a || '!' RETURNING a").fetchall()
+    yield (
         cursor.execute(
             "INSERT INTO t(id) VALUES (1) ON CONFLICT(id) DO UPDATE SET a = 'z' RETURNING *"
-        ).fetchall(),
-        cursor.execute("DELETE FROM t WHERE id = 1 RETURNING id").fetchone(),
-        cursor.execute("DELETE FROM t WHERE 0 RETURNING id").fetchall(),
-        cursor.execute("INSERT INTO t(a) VALUES ('p') RETURNING\tid").fetchall(),
-        cursor.execute("INSERT INTO t(a) VALUES ('q') RETURNING(id)").fetchall(),
-        cursor.execute("INSERT INTO t(a) VALUES ('q') RETURNING/**/id").fetchall(),
-        connection.execute("SELECT count(*) FROM t").fetchall(),
-    ]
+        ).fetchall()
+    )
+    yield cursor.execute("DELETE FROM t WHERE id = 1 RETURNING id").fetchone()
+    yield cursor.execute("DELETE FROM t WHERE 0 RETURNING id").fetchall()
+    yield cursor.execute("INSERT INTO t(a) VALUES ('p') RETURNING\tid").fetchall()
+    yield cursor.execute("INSERT INTO t(a) VALUES ('q') RETURNING(id)").fetchall()
+    yield cursor.execute("INSERT INTO t(a) VALUES ('q') RETURNING/**/id").fetchall()
+    yield connection.execute("SELECT count(*) FROM t").fetchall()
 
 
-@call()
+@same
 def several_cursors(module: Any, connection: Any) -> Observed:
     filled_cursor(connection)
     one, two = connection.cursor(), connection.cursor()
     one.execute("SELECT id FROM t ORDER BY id")
     two.execute("SELECT a FROM t ORDER BY id")
-    seen = [one.fetchone(), two.fetchone(), one.fetchone(), two.fetchall(), one.fetchall()]
+    yield from [one.fetchone(), two.fetchone(), one.fetchone(), two.fetchall(), one.fetchall()]
     one.execute("INSERT INTO t(a) VALUES ('later')")
-    seen += [two.execute("SELECT count(*) FROM t").fetchone(), names(one), names(two)]
-    return seen
+    yield from [two.execute("SELECT count(*) FROM t").fetchone(), names(one), names(two)]
 
 
-@call()
+@same
 def a_failure_leaves_nothing(module: Any, connection: Any) -> Observed:
     cursor = filled_cursor(connection)
     cursor.execute("SELECT * FROM t")
-    error_of(lambda: cursor.execute("SELECT * FROM nope"))
+    error_of(cursor.execute, "SELECT * FROM nope")
     return [names(cursor), cursor.execute("SELECT 1").fetchall()]
 
 
-@call()
+@same
 def explain_results(module: Any, connection: Any) -> Observed:
     connection.execute(TABLE)
     plan = connection.execute("EXPLAIN QUERY PLAN SELECT * FROM t WHERE id = ?", (1,))
-    return [
-        names(plan),
-        len(plan.fetchall()),
-        names(connection.execute("EXPLAIN SELECT 1")),
-        len(connection.execute("EXPLAIN QUERY PLAN DELETE FROM t WHERE id = 1").fetchall()),
-    ]
+    yield names(plan)
+    yield len(plan.fetchall())
+    yield names(connection.execute("EXPLAIN SELECT 1"))
+    yield len(connection.execute("EXPLAIN QUERY PLAN DELETE FROM t WHERE id = 1").fetchall())

@@ -67,7 +67,7 @@ class Tally:
 class Clients:
     """`count` threads that call `perform` in a loop, each on its own connection.
 
-    Clients are numbered from `first`. `inject_fault` determines when they stop.
+    Clients are numbered from `first`. `inject_fault` or `stop_after` determines when they stop.
     """
 
     def __init__(
@@ -104,7 +104,10 @@ class Clients:
     def inject_fault(self, fault: Callable[[], object], then: int) -> None:
         """Call `fault`, and let each client stop after `then` more acknowledged operations."""
         fault()
-        self._goals = [done + then for done in self._done]
+        self.stop_after(then)
+
+    def stop_after(self, more: int) -> None:
+        self._goals = [done + more for done in self._done]
 
     def wait(self, more: int) -> None:
         """Wait until each client has completed `more` additional operations."""
