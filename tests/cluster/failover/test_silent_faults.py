@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.failover.clients import (
+from tests.cluster.failover.clusters import hosts_of
+from tests.cluster.failover.silence import FAULTS, OPTIONS, prepare_fault
+from tests.support.fault_clients import (
     SCHEMA,
     Clients,
     check,
@@ -14,8 +16,6 @@ from tests.cluster.failover.clients import (
     transact,
     write,
 )
-from tests.cluster.failover.clusters import hosts_of
-from tests.cluster.failover.silence import FAULTS, OPTIONS, prepare_fault
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import RqlitedCluster, running_cluster
 
