@@ -30,7 +30,7 @@ jobs:
       - uses: ./.github/install-rqlited
         with:
           version: latest
-      - run: sudo apt-get update && sudo apt-get install --yes haproxy iptables nftables nginx
+      - run: sudo apt-get update && sudo apt-get install --yes haproxy iptables nginx
         if: matrix.select == '-e test-cluster'
       - run: python -m pip install tox-uv
       - run: python -m tox run ${{ matrix.select }}
