@@ -1,8 +1,8 @@
 """The documentation's pages, grouped by what their examples need."""
 
 from tests import ROOT
+from tests.support.pages import DOCS
 
-DOCS = ROOT / "docs"
 PROGRAMS = ROOT / "examples" / "programs" / "README.md"  # covered by tests/conformance/programs
 
 # A simulated reader follows these pages step by step.

@@ -11,7 +11,8 @@ import pyrqlite
 from pyrqlite._cli import main
 from pyrqlite.admin import check
 from tests.support.node_contents import rows, wait_for_replication
-from tests.support.rqlited import RqlitedCluster, RqlitedNode
+from tests.support.pages import assert_succeeds, section
+from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode
 from tests.support.writers import create_table, running_writer, wait_for_progress
 
 LIBRARY = """
@@ -77,6 +78,36 @@ def replace_node(cluster: RqlitedCluster, node: RqlitedNode) -> None:
 
     node.restart()
     cluster.wait_ready()
+
+
+def restart_nodes(cluster: RqlitedCluster, options: NodeOptions, *, kill: bool) -> None:
+    for node in cluster.nodes:
+        if kill:
+            node.kill()
+        else:
+            node.terminate()
+
+        node.options = options
+        node.restart()
+        cluster.wait_ready()
+
+
+def procedure() -> str:
+    return section("recover.md", "Change the nodes' flags")
+
+
+def change_flags(cluster: RqlitedCluster, options: NodeOptions, *, kill: bool) -> None:
+    """Follow the manual's procedure for changing the nodes' flags."""
+    text = procedure()
+    for number, node in enumerate(cluster.nodes, 1):
+        text = text.replace(f"http://10.0.0.{number}:4001", node.url)
+
+    for line in text.splitlines():
+        is_for_missing_node = "http://10.0.0." in line
+        if line.startswith("pyrqlite ") and not is_for_missing_node:
+            assert_succeeds(line)
+        elif "Restart the nodes" in line:
+            restart_nodes(cluster, options, kill=kill)
 
 
 @contextmanager

@@ -1,90 +1,110 @@
-"""Helpers to open connections, record their requests and disable commit validation."""
+"""Open connections and run statements on them.
 
-import threading
+A folder's conftest.py imports the fixtures `connect`, `client`, `other` and `schema_script`.
+"""
+
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from contextvars import Context
-from dataclasses import dataclass, field
-from typing import Any, ClassVar
-from unittest import mock
+from functools import partial
+from typing import Any
+
+import pytest
 
 from pyrqlite import Connection, OperationalError
-from pyrqlite._cluster.leader_probe import LEADER_READ
-from pyrqlite._transaction.log.log_entries import Write
-from pyrqlite._transaction.log.read_set import ReadSet
-from pyrqlite._transaction.log.statement_log import StatementLog
-from pyrqlite._transaction.validation.commit import Committer
-from pyrqlite._transaction.workspace.read_dependencies import Dependencies
-from pyrqlite._transport.sans_io import Request, Response, Transport
-from pyrqlite.node import Node
-from tests.support.io_modes import SYNC, IOMode, replace_transport
-from tests.support.simulated_processes import as_process
+from pyrqlite._database.writes.autocommit import wait_for_queue
+from pyrqlite._runner import run
+from tests.support.io_modes import SYNC, IOMode
+from tests.support.servers import RunningServer
 
 Connect = Callable[..., Connection]
 
-_POLLER_THREAD = "pyrqlite file"
+TABLES = """
+CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT);
+CREATE TABLE u (id INTEGER PRIMARY KEY, name TEXT UNIQUE, n INTEGER NOT NULL DEFAULT 0);
+CREATE TABLE k (key TEXT PRIMARY KEY, value) WITHOUT ROWID;
+CREATE TABLE plain (x, y);
+"""
 
 
-@dataclass
-class Counting:
-    """A transport that records each request and calls the `before` hook before sending it.
+def as_process(number: int) -> dict[str, Any]:
+    """Return the connection options for a simulated process. The test's own process is number 0.
 
-    A replica's poller shares the connection's transport, and may send a request at any moment. Its
-    polls and downloads are ignored unless `records_polls` is set, as it is in `tests/integration/driver/replica`.
+    Connections with different numbers share no sockets, caches, reserved keys or lock queue. They
+    still know of each other's last write. Connections to ":memory:" and "file:" are not separated.
+
+    Most tests use this through a connection factory, as in `connect(process=1)`.
+    """
+    if number == 0:
+        return {}
+
+    # Any option that is part of `Options.shared_by` would do.
+    return {"connect_timeout": 30.0 + number}
+
+
+def connection_factory(
+    url: str | None, opened: list[Connection], io_mode: IOMode = SYNC
+) -> Connect:
+    """Return a connection factory for `url` that appends each connection to `opened`.
+
+    Autocommit is off by default. Pass `process=1` to simulate another process (see `as_process`).
     """
 
-    records_polls: ClassVar[bool] = False
+    def connect(
+        target: str | None = url, *, io_mode: IOMode = io_mode, process: int = 0, **options: Any
+    ) -> Connection:
+        options = {"autocommit": False, **as_process(process), **options}
+        connection = io_mode.connect(target, **options)
+        opened.append(connection)
+        return connection
 
-    inner: Transport
-    requests: list[Request] = field(default_factory=list)
-    before: Callable[[Request], None] = lambda request: None
-
-    def send(self, node: Node, request: Request) -> Response:
-        if self._is_recorded(request):
-            self.requests.append(request)
-            self.before(request)
-        return self.inner.send(node, request)
-
-    def _is_recorded(self, request: Request) -> bool:
-        if request.body is LEADER_READ.body:  # sent by the watchdog on a slow machine
-            return False
-
-        return self.records_polls or threading.current_thread().name != _POLLER_THREAD
-
-    def close(self) -> None:
-        self.inner.close()
-
-    @property
-    def paths(self) -> list[str]:
-        """The request paths, excluding node discovery, which depends on timing."""
-        return [request.path for request in self.requests if request.path.startswith("/db/")]
+    return connect
 
 
-def count_requests(connection: Connection) -> Counting:
-    """Start recording the connection's requests."""
-    made: list[Counting] = []
-
-    def make(inner: Transport) -> Transport:
-        made.append(Counting(inner))
-        return made[0]
-
-    replace_transport(connection, make)
-    return made[0]
+@pytest.fixture
+def connect_autocommit() -> Iterator[Connect]:
+    """A factory that takes an address. Its connections default to autocommit, and close after the test."""
+    opened: list[Connection] = []
+    yield partial(connection_factory(None, opened), autocommit=True)
+    for connection in reversed(opened):
+        connection.close()
 
 
-@contextmanager
-def without_validation() -> Iterator[None]:
-    """Disable validation, so that a test can show which anomalies it prevents."""
-    with (
-        mock.patch.object(StatementLog, "asserted", return_value={}),
-        mock.patch.object(ReadSet, "has_consistent_snapshot", True),
-        mock.patch.object(ReadSet, "has_possibly_stale", return_value=False),
-        mock.patch("pyrqlite._transaction.validation.commit.needs_replay", return_value=False),
-        mock.patch.object(Committer, "_entries_to_recheck", return_value=[]),
-        mock.patch.object(Dependencies, "observes_possibly_stale", return_value=False),
-        mock.patch.object(Write, "check"),
-    ):
-        yield
+@pytest.fixture
+def schema_script() -> str:
+    """The DDL that `connect` runs. Override this in a module that needs other tables."""
+    return TABLES
+
+
+@pytest.fixture
+def connect(server: RunningServer, io_mode: IOMode, schema_script: str) -> Iterator[Connect]:
+    """Create the tables and yield a connection factory. Autocommit is off by default."""
+    opened: list[Connection] = []
+    open_connection = connection_factory(server.url, opened, io_mode)
+    setup = open_connection(autocommit=True)
+    setup.executescript(schema_script)
+    yield open_connection
+    for connection in opened:
+        if not connection.closed:
+            connection.rollback()
+            connection.close()
+
+
+@pytest.fixture
+def client(connect: Connect) -> Connection:
+    """A connection with autocommit off."""
+    return connect()
+
+
+@pytest.fixture
+def other(connect: Connect) -> Connection:
+    """A second connection, in autocommit mode."""
+    return connect(autocommit=True)
+
+
+def query(connection: Connection, sql: str, *values: Any) -> list[Any]:
+    """Execute a query and return all rows."""
+    rows: list[Any] = connection.execute(sql, values).fetchall()
+    return rows
 
 
 def as_another_client(function: Callable[..., object], *arguments: Any) -> None:
@@ -103,21 +123,8 @@ def write_unless_locked(connection: Connection, sql: str) -> bool:
     return True
 
 
-def query(connection: Connection, sql: str, *values: Any) -> list[Any]:
-    """Execute a query and return all rows."""
-    rows: list[Any] = connection.execute(sql, values).fetchall()
-    return rows
-
-
-def connection_factory(url: str, opened: list[Connection], io_mode: IOMode = SYNC) -> Connect:
-    """Return a connection factory for `url` that appends each connection to `opened`.
-
-    Autocommit is off by default. Pass `process=1` to simulate another process (see `as_process`).
-    """
-
-    def connect(*, process: int = 0, **options: Any) -> Connection:
-        connection = io_mode.connect(url, **{"autocommit": False, **as_process(process), **options})
-        opened.append(connection)
-        return connection
-
-    return connect
+def write_by_queue(connection: Any, sql: str, values: Any = ()) -> Any:
+    """Queue a write, which bypasses locks and assertions. Wait for the node, and return the cursor."""
+    cursor, session = connection.execute(sql, values, queue=True), connection._session
+    run(wait_for_queue(session, 30), session.cluster.open_transport().send)
+    return cursor

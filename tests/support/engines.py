@@ -2,19 +2,14 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any
 
 import pytest
 from sqlalchemy import Engine, create_engine
 from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.util import greenlet_spawn
 
-
-class MakeEngine(Protocol):
-    """The type of the `make_engine` fixture."""
-
-    def __call__(self, query: str = "", **options: Any) -> Engine: ...
-
+MakeEngine = Callable[..., Engine]
 
 both_engines = pytest.mark.parametrize("create", [create_engine, create_async_engine])
 

@@ -179,8 +179,8 @@ class BlockingTransportAdapter:
         wait_for(self._transport.close())
 
 
-def replace_transport(connection: Connection, transport: Callable[[Transport], Transport]) -> None:
-    """Replace the connection's shared transport with `transport(current_transport)`.
+def replace_transport[T](connection: Connection, transport: Callable[[Transport], T]) -> T:
+    """Replace the connection's shared transport with `transport(current_transport)`, and return that.
 
     In asyncio mode the replacement runs in a worker thread, so it can make blocking database calls.
     """
@@ -193,11 +193,13 @@ def replace_transport(connection: Connection, transport: Callable[[Transport], T
             return await asyncio.to_thread(made.send, node, request)
 
         inner.send = send
-    else:
-        cluster = connection._session.cluster
-        # The cluster object outlives this test if another test has left a connection open.
-        _undo.callback(setattr, cluster, "transport", cluster.transport)
-        cluster.transport = transport(cluster.transport)
+        return made
+
+    cluster = connection._session.cluster
+    # The cluster object outlives this test if another test has left a connection open.
+    _undo.callback(setattr, cluster, "transport", cluster.transport)
+    cluster.transport = transport(cluster.transport)
+    return cluster.transport
 
 
 _undo = ExitStack()

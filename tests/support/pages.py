@@ -1,6 +1,7 @@
-"""Follow a documentation page: write its files, run its commands and check their output.
+"""Take code from the manual's pages, and follow them as a reader would.
 
-A code block's language and the preceding paragraph determine how it is handled:
+`paste` runs single commands. A `Reader` follows a whole page: it writes the files, runs the commands
+and checks their output. A block's language and the preceding paragraph determine how it is handled:
 
 - "Save this as `app.py`:" writes a file, and "Add this to the end of ..." appends to it. "In
   `app.py`, change the line ..." replaces the last assignment to the same name.
@@ -15,21 +16,36 @@ Port numbers in the page are replaced with free ports.
 """
 
 import contextlib
+import importlib.util
 import os
 import re
+import shlex
+import shutil
 import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from textwrap import dedent
+from types import ModuleType
+from typing import Any
 
 from pyrqlite.local_cluster import LocalCluster, find_rqlited
-from tests.support.rqlited import free_port, wait_until
+from tests import ROOT
+from tests.support.rqlited import free_port
+from tests.support.servers import wait_for_port
+
+DOCS = ROOT / "docs"
+TUTORIAL = DOCS / "tutorial.md"
+EXAMPLES = ROOT / "examples"
+DEPLOYMENT_FILES = EXAMPLES / "deploy"
 
 _BLOCK = re.compile(r"^ *```(\w+)\n(.*?)^ *```$", re.DOTALL | re.MULTILINE)
+_CODE = re.compile(f"{_BLOCK.pattern}|`([^`]+)`", _BLOCK.flags)
+_EXAMPLE_URL = re.compile(r"\bURL\b|http://(?:localhost|host1|10\.0\.0\.1):4001")
+# A command that is only named, such as `pyrqlite load`, has no arguments.
+_INLINE_COMMAND = re.compile(r"pyrqlite \S+ \S|sqlite3 \S")
 _FILE = re.compile(r"`([\w./-]+\.\w+)`")
 _CLUSTER = "pyrqlite cluster"
 _SERVER = re.compile(r"(uvicorn|rqlited|python manage.py runserver|python -m rqlite_embedded) ")
@@ -61,13 +77,126 @@ class Step:
         return self.starts_rqlited or "localhost:4001" in self.text
 
 
-def steps(page: Path) -> list[Step]:
-    """Return the blocks of a page."""
-    texts = _BLOCK.split(page.read_text(encoding="utf-8"))
+def steps(page: Path | str) -> list[Step]:
+    """Return the blocks of a page, or of some of its text."""
+    texts = _BLOCK.split(page.read_text(encoding="utf-8") if isinstance(page, Path) else page)
     return [
         Step(" ".join(before.rstrip().rpartition("\n\n")[2].split()), language, dedent(text))
         for before, language, text in zip(texts[::3], texts[1::3], texts[2::3], strict=False)
     ]
+
+
+def blocks(page: Path | str, *languages: str) -> list[str]:
+    """Return the code blocks in these languages."""
+    return [step.text for step in steps(page) if step.language in languages]
+
+
+def blocks_with(page: str, text: str) -> list[str]:
+    """Return the code blocks of a page of the manual that contain this text."""
+    return [step.text for step in steps(DOCS / page) if text in step.text]
+
+
+def section(page: str, heading: str) -> str:
+    """Return the text under a heading, up to the next heading of any level."""
+    text = (DOCS / page).read_text(encoding="utf-8")
+    _, rest = re.split(rf"(?m)^#+ {re.escape(heading)}\n", text)
+    return re.split(r"\n\n##+ ", rest)[0]
+
+
+def inline_code(text: str, start: str) -> str:
+    """Return the only piece of inline code that begins with `start`."""
+    [code] = [code for _, _, code in _CODE.findall(text) if code.startswith(start)]
+    return str(code)
+
+
+def commands(text: str) -> list[str]:
+    """Return the shell blocks and the inline commands, in the order of the page."""
+    found = []
+    for language, block, inline in _CODE.findall(text):
+        if language in ("sh", "bash", "console"):
+            found.append(dedent(block).strip())
+        elif _INLINE_COMMAND.match(inline):
+            found.append(inline)
+    return found
+
+
+def _tutorial_sections() -> dict[str, list[Step]]:
+    _, *parts = re.split(r"(?m)^## (.+)\n", TUTORIAL.read_text(encoding="utf-8"))
+    return dict(zip(parts[::2], map(steps, parts[1::2]), strict=True))
+
+
+def tracks() -> list[str]:
+    """Return the tutorial's headings that have an application. A reader follows one, on an empty cluster."""
+    return [name for name, own in _tutorial_sections().items() if any(step.file for step in own)]
+
+
+def track(heading: str) -> list[Step]:
+    """Return a track's steps. The cluster starts just before the first step that needs it."""
+    sections = _tutorial_sections()
+    own = sections[heading]
+    first = next(number for number, step in enumerate(own) if step.needs_rqlited)
+    return [*own[:first], *sections["Start three nodes"], *own[first:]]
+
+
+def load_example(name: str) -> ModuleType:
+    """Import a program in examples/."""
+    spec = importlib.util.spec_from_file_location(f"examples_{name}", EXAMPLES / f"{name}.py")
+    module = importlib.util.module_from_spec(spec)
+    sys.modules[spec.name] = module  # SQLAlchemy resolves annotations here
+    spec.loader.exec_module(module)
+    return module
+
+
+def _environment(**variables: str) -> dict[str, str]:
+    programs = [Path(sys.executable), *filter(None, [find_rqlited()])]
+    path = os.pathsep.join([*(str(program.parent) for program in programs), os.environ["PATH"]])
+    return {**os.environ, "PATH": path, **variables}
+
+
+def _bash(script: str, **options: Any) -> subprocess.CompletedProcess[str]:
+    options = {
+        "env": _environment(),
+        "stdout": subprocess.PIPE,
+        "stderr": subprocess.PIPE,
+        **options,
+    }
+    return subprocess.run(["bash", "-c", script], text=True, timeout=300, **options)
+
+
+def _output(result: subprocess.CompletedProcess[str]) -> str:
+    """Return the output of a script that must have succeeded."""
+    assert result.returncode == 0, f"{result.args[-1]}\n{result.stdout}{result.stderr or ''}"
+    return result.stdout
+
+
+def paste(command: str, url: str, answers: str = "") -> subprocess.CompletedProcess[str]:
+    """Run shell commands at a terminal, with `url` in place of the page's address."""
+    script = _EXAMPLE_URL.sub(url, command)
+    if shutil.which("sqlite3") is None:
+        script = f'sqlite3() {{ {shlex.quote(sys.executable)} -m apsw "$@"; }}\n{script}'
+
+    keyboard, terminal = os.openpty()
+    try:
+        os.write(keyboard, f"{answers}\nn\n".encode())
+        return _bash(script, stdin=terminal, stderr=subprocess.STDOUT)
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+
+
+def follow(command: str, url: str) -> str:
+    """Like `paste`, but confirm a question, assert that the commands succeed, and return their output."""
+    return _output(paste(command, url, answers="y"))
+
+
+def run_in_shell(command: str, password: str = "") -> subprocess.CompletedProcess[str]:
+    """Run a command without a terminal, so that curl reads the password from its input."""
+    environment = _environment(RQLITE_PASSWORD=password)
+    return _bash(command, input=f"{password}\n", env=environment, start_new_session=True)
+
+
+def assert_succeeds(command: str, password: str = "") -> None:
+    _output(run_in_shell(command, password))
 
 
 @dataclass
@@ -129,7 +258,8 @@ class Reader:
 
     def _run(self, commands: str) -> None:
         if not _SERVER.match(commands):
-            self._execute(["bash", "-e", "-o", "pipefail", "-c", commands])
+            script = f"set -e -o pipefail\n{commands}"
+            self.printed = _output(_bash(script, cwd=self.folder, stdin=self.stdin))
             return
         port = next(iter(re.findall(r"\b\d{4,5}\b", commands)))
         if port in self.servers:
@@ -145,21 +275,7 @@ class Reader:
         )
         self.servers[port] = server
         self.stack.callback(_stop, server)
-        wait_until(lambda: _listens(int(port)) or server.poll() is not None, what=commands)
-        assert server.poll() is None, Path(log.name).read_text()
-
-    def _execute(self, command: list[str]) -> None:
-        done = subprocess.run(
-            command,
-            cwd=self.folder,
-            env=_environment(),
-            stdin=self.stdin,
-            capture_output=True,
-            text=True,
-            timeout=120,
-        )
-        assert done.returncode == 0, f"{command[-1]}\n{done.stdout}{done.stderr}"
-        self.printed = done.stdout
+        assert wait_for_port(server, int(port)), Path(log.name).read_text()
 
 
 @contextlib.contextmanager
@@ -167,18 +283,6 @@ def reader(folder: Path) -> Iterator[Reader]:
     """Yield a `Reader`, and stop its servers on exit."""
     with contextlib.ExitStack() as stack:
         yield Reader(folder, stack)
-
-
-def _environment() -> dict[str, str]:
-    programs = [Path(sys.executable), *filter(None, [find_rqlited()])]
-    path = os.pathsep.join([*(str(program.parent) for program in programs), os.environ["PATH"]])
-    return {**os.environ, "PATH": path}
-
-
-def _listens(port: int) -> bool:
-    with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 1):
-        return True
-    return False
 
 
 def _stop(server: subprocess.Popen[bytes]) -> None:

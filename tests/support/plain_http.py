@@ -1,14 +1,14 @@
 """A minimal standard-library HTTP client that sends requests exactly as a test specifies them."""
 
-import http.client
 import json
 import select
-import socket
 import ssl
 from base64 import b64encode
 from collections.abc import Mapping
-from dataclasses import dataclass, field
-from types import TracebackType
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from functools import cached_property
+from http.client import HTTPConnection, HTTPSConnection
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
@@ -35,7 +35,7 @@ class PlainResponse:
 
 
 @dataclass
-class PlainClient:
+class PlainClient(AbstractContextManager):
     """Sends raw requests to one server over one connection that is kept open.
 
     Args:
@@ -47,23 +47,12 @@ class PlainClient:
     url: str
     timeout: float = 30.0
     context: ssl.SSLContext | None = None
-    _connection: http.client.HTTPConnection | None = field(default=None, init=False, repr=False)
 
-    def __enter__(self) -> PlainClient:
-        return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        value: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
-            self._connection = None
+        self._connection.close()
 
     def send(
         self,
@@ -77,8 +66,6 @@ class PlainClient:
         Raises:
             OSError, http.client.HTTPException: No complete response was received.
         """
-        if self._connection is not None and _closed_while_idle(self._connection):
-            self.close()
         try:
             return self._exchange(method, target, body, headers or {})
         except BaseException:
@@ -88,9 +75,11 @@ class PlainClient:
     def _exchange(
         self, method: str, target: str, body: bytes | None, headers: Mapping[str, str]
     ) -> PlainResponse:
-        if self._connection is None:
-            self._connection = self._connect()
         connection = self._connection
+        # An idle socket becomes readable when the server closes it.
+        if connection.sock and select.select([connection.sock], [], [], 0)[0]:
+            connection.close()
+
         connection.putrequest(method, target, skip_accept_encoding=True)
         for name, value in headers.items():
             connection.putheader(name, value)
@@ -98,34 +87,17 @@ class PlainClient:
         if not chunked and (body is not None or method in {"POST", "PUT", "PATCH"}):
             connection.putheader("Content-Length", str(len(body or b"")))
         connection.endheaders(body, encode_chunked=chunked)
-        raw_response = connection.getresponse()
-        response = PlainResponse(
-            raw_response.status, tuple(raw_response.getheaders()), raw_response.read()
-        )
-        if raw_response.will_close:
-            self.close()
-        return response
 
-    def _connect(self) -> http.client.HTTPConnection:
-        parts = urlsplit(self.url)
-        assert parts.hostname is not None, self.url
-        connection: http.client.HTTPConnection
-        if parts.scheme == "https":
-            connection = http.client.HTTPSConnection(
-                parts.hostname, parts.port, timeout=self.timeout, context=self.context
-            )
-        else:
-            connection = http.client.HTTPConnection(
-                parts.hostname, parts.port, timeout=self.timeout
-            )
-        connection.connect()
-        connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        return connection
+        response = connection.getresponse()
+        return PlainResponse(response.status, tuple(response.getheaders()), response.read())
 
-
-def _closed_while_idle(connection: http.client.HTTPConnection) -> bool:
-    # An idle socket becomes readable when the server closes it.
-    return bool(select.select([connection.sock], [], [], 0)[0])
+    @cached_property
+    def _connection(self) -> HTTPConnection:
+        """The connection, which opens a socket whenever a request needs one."""
+        url = urlsplit(self.url)
+        if url.scheme == "http":
+            return HTTPConnection(url.hostname, url.port, timeout=self.timeout)
+        return HTTPSConnection(url.hostname, url.port, timeout=self.timeout, context=self.context)
 
 
 def send_once(

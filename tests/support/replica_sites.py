@@ -1,26 +1,26 @@
 """Helpers to set up and inspect a server and its replica."""
 
-import json
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Any, Self
+from typing import Any
 from unittest import mock
 
 import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._database.state.database import forget_clusters
 from pyrqlite._replica import FileReplica
-from pyrqlite._replica.freshness import ReplicaFreshness
-from tests.support.clients import Counting, count_requests, query
-from tests.support.plain_http import send_once
+from pyrqlite._replica.freshness import NEEDS_DOWNLOAD, ReplicaFreshness, freshness_of
+from tests.support.clients import as_process, query
+from tests.support.meter import Counting, count_requests
+from tests.support.plain_http import post
 from tests.support.rqlited import wait_until
 from tests.support.servers import reset_server
-from tests.support.simulated_processes import as_process
 
 ROWS = "SELECT * FROM t ORDER BY id"
 
 
-class Site:
+class Site(AbstractContextManager):
     """A database with a one-row table `t`, and a path for its replica.
 
     `writer` has no replica and simulates a client on another machine.
@@ -59,7 +59,7 @@ class Site:
 
     def without_driver(self, *statements: str) -> None:
         """Execute statements over plain HTTP."""
-        response = send_once(self.url, "POST", "/db/execute", json.dumps(statements).encode()).json
+        response = post(self.url, "/db/execute", list(statements))
         assert not any("error" in result for result in response["results"]), response
 
     def assert_same(self, connection: Connection, *queries: str) -> None:
@@ -72,9 +72,6 @@ class Site:
         for connection in self._opened[1:]:
             connection.close()
         forget_clusters()
-
-    def __enter__(self) -> Self:
-        return self
 
     def __exit__(self, *_: object) -> None:
         self.stop()
@@ -92,6 +89,12 @@ def replica_of(connection: Connection) -> ReplicaFreshness:
 def poll_next(connection: Connection) -> None:
     """Make the next read wait for a poll."""
     connection._session.database.record_write(None)
+
+
+def wait_for_download(connection: Connection) -> None:
+    """Wait for a download that the last poll has shown to be necessary."""
+    replica = freshness_of(connection._session)
+    wait_until(lambda: NEEDS_DOWNLOAD not in (replica.problem or ""), what="the download ends")
 
 
 def from_replica(connection: Connection, sql: str = ROWS) -> list[Any]:

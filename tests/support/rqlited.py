@@ -13,11 +13,12 @@ import ssl
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import KW_ONLY, dataclass, replace
 from functools import cache
 from pathlib import Path
 from typing import Any
 
+from pyrqlite.local_cluster import LocalNode
 from tests.support.plain_http import PlainResponse, basic_authorization, send_once
 
 READY_SECONDS = 30.0
@@ -153,31 +154,25 @@ class NodeOptions:
         return None
 
 
+@dataclass(eq=False)
 class RqlitedNode:
-    """An rqlited process, with a directory for its data, log and authentication file."""
+    """A `LocalNode` that a test can reconfigure between starts, suspend, and send requests to.
 
-    def __init__(
-        self,
-        binary: Path,
-        directory: Path,
-        options: NodeOptions | None = None,
-        *,
-        join: Sequence[str] = (),
-        bootstrap_expect: int = 0,
-        host: str = "127.0.0.1",
-    ) -> None:
-        self.binary = binary
-        self.directory = directory
-        self.options = options or NodeOptions()
-        self.join = tuple(join)
-        self.bootstrap_expect = bootstrap_expect
-        self.host = host
-        self.http_port = 0
-        self.raft_port = 0
-        self.advertised: str | None = None  # overrides the Raft address advertised to other nodes
-        self.suspended = False
-        self._process: subprocess.Popen[bytes] | None = None
-        directory.mkdir(parents=True, exist_ok=True)
+    Its data, log and authentication file are in `directory`.
+    """
+
+    binary: Path
+    directory: Path
+    options: NodeOptions = NodeOptions()
+    _: KW_ONLY
+    join: Sequence[str] = ()
+    bootstrap_expect: int = 0
+    host: str = "127.0.0.1"
+    http_port: int = 0
+    raft_port: int = 0
+    advertised: str | None = None  # overrides the Raft address advertised to other nodes
+    suspended: bool = False
+    _local: LocalNode | None = None
 
     def __repr__(self) -> str:
         return f"<RqlitedNode {self.url} in {self.directory}>"
@@ -201,17 +196,16 @@ class RqlitedNode:
 
     @property
     def running(self) -> bool:
-        return self._process is not None and self._process.poll() is None
+        return self._local is not None and self._local.is_running
 
     @property
     def pid(self) -> int:
-        return self._expect_process().pid
+        return self._local._process.pid
 
     @property
     def log(self) -> str:
         """The node's output so far, including output from before any restarts."""
-        file = self.directory / "log.txt"
-        return file.read_text(errors="replace") if file.exists() else ""
+        return self._local.log_file.read_text(errors="replace") if self._local else ""
 
     def choose_ports(self) -> None:
         self.http_port, self.raft_port = free_port(), free_port()
@@ -220,73 +214,51 @@ class RqlitedNode:
         """Start on new ports and wait until the HTTP API responds."""
         for _ in range(START_ATTEMPTS):
             self.choose_ports()
-            with contextlib.suppress(PortTaken):
-                self.spawn()
-                self.wait_answering()
+            if self._try_start():
                 return
             shutil.rmtree(self.directory / "data", ignore_errors=True)
         raise RqlitedError(f"could not bind ports in {START_ATTEMPTS} attempts")
 
     def spawn(self) -> None:
         """Start the process on the chosen ports, without waiting for it to be ready."""
-        arguments = [
-            *("-http-addr", self.http_address, "-raft-addr", self._raft_listener),
-            *(("-raft-adv-addr", self.advertised) if self.advertised else ()),
-            *self.options.flags(self.directory),
-        ]
-        if self.join:
-            arguments += ["-join", ",".join(self.join), "-join-interval", "200ms"]
-            arguments += ["-join-attempts", "50"]
+        # These replace the addresses and the ID that `LocalNode` derives from a port and a number.
+        flags = ["-http-addr", self.http_address, "-raft-addr", self._raft_listener]
+        flags += ["-raft-adv-addr", self.raft_address, "-node-id", self.raft_address]
+        flags += self.options.flags(self.directory)
+        join = self.join
         if self.bootstrap_expect:
-            arguments += ["-bootstrap-expect", str(self.bootstrap_expect)]
+            flags += ["-bootstrap-expect", str(self.bootstrap_expect)]
+            join = join or [self.raft_address]  # the other nodes will report to this one
+
         self._log_start = len(self.log)
         self.suspended = False
-        with (self.directory / "log.txt").open("ab") as log:
-            self._process = subprocess.Popen(
-                [self.binary, *arguments, self.directory / "data"],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                env={**os.environ, "TZ": self.options.zone},
-            )
+        self._local = LocalNode(self.binary, self.directory, 1, self.http_port, flags)
+        self._local._data = self.directory / "data"
+        self._local._environment = {**os.environ, "TZ": self.options.zone}
+        self._local.start(",".join(join) or None)
 
-    def wait_answering(self, seconds: float = READY_SECONDS) -> None:
+    def wait_answering(self) -> None:
         """Wait until the HTTP API responds with any status."""
-        wait_until(lambda: self._probe() is not None, what=f"{self} responds", seconds=seconds)
+        wait_until(self._readiness, what=f"{self} responds")
 
     def wait_ready(self, seconds: float = READY_SECONDS) -> None:
         """Wait until the node knows a leader and serves requests."""
+        wait_until(lambda: self._readiness() == 200, what=f"{self} is ready", seconds=seconds)
 
-        def ready() -> bool:
-            response = self._probe()
-            return response is not None and response.status == 200
-
-        wait_until(ready, what=f"{self} is ready", seconds=seconds)
-
-    def restart(self, seconds: float = READY_SECONDS) -> None:
+    def restart(self) -> None:
         """Restart with the same ports and data, and wait until the HTTP API responds."""
-        deadline = time.monotonic() + seconds
-        while True:
-            try:
-                self.spawn()
-                self.wait_answering(seconds)
-                return
-            except PortTaken:
-                if time.monotonic() > deadline:
-                    raise
+        wait_until(self._try_start, what=f"the ports of {self} are free")
 
     def kill(self) -> None:
-        """Send SIGKILL and wait for the process to exit."""
-        process = self._expect_process()
-        process.kill()
-        process.wait()
+        """Send SIGKILL, if the process is running, and wait for it to exit."""
+        if self.running:
+            self._local.kill()
 
-    def terminate(self, seconds: float = READY_SECONDS) -> None:
+    def terminate(self) -> None:
         """Send SIGTERM and wait for the process to exit."""
-        process = self._expect_process()
         self.resume()
-        process.terminate()
-        process.wait(seconds)
+        self._local._process.terminate()
+        self._local._process.wait(READY_SECONDS)
 
     def suspend(self) -> None:
         """Freeze the process with SIGSTOP. Its ports stay open, but it does not respond."""
@@ -312,19 +284,23 @@ class RqlitedNode:
         """Return the section of /status named by `key`, such as "store.raft"."""
         return self.send("GET", f"/status?key={key}", timeout=timeout).json
 
-    def _expect_process(self) -> subprocess.Popen[bytes]:
-        if self._process is None:
-            raise RqlitedError(f"{self} was not started")
-        return self._process
+    def _try_start(self) -> bool:
+        """Start on the chosen ports, and return False if another process has taken one."""
+        with contextlib.suppress(PortTaken):
+            self.spawn()
+            self.wait_answering()
+            return True
+        return False
 
-    def _probe(self) -> PlainResponse | None:
+    def _readiness(self) -> int | None:
+        """Return the status of /readyz, or None if there is no response yet."""
         if not self.running:
             written = self.log[self._log_start :]
             taken = "address already in use" in written or "addresses must differ" in written
             kind = PortTaken if taken else RqlitedError
             raise kind(f"{self} ended; its log:\n{written[-2000:]}")
         with contextlib.suppress(OSError, http.client.HTTPException):
-            return self.send("GET", "/readyz?timeout=1s", timeout=2.0)
+            return self.send("GET", "/readyz?timeout=1s", timeout=2.0).status
         return None
 
 
@@ -357,15 +333,14 @@ class RqlitedCluster:
         """Wait until a majority of nodes agree on a leader, and return that node."""
         return wait_until(self._agreed_leader, what="the cluster has a leader", seconds=seconds)
 
-    def followers(self, seconds: float = READY_SECONDS) -> list[RqlitedNode]:
+    def followers(self) -> list[RqlitedNode]:
         """The running nodes other than the leader."""
-        leader = self.leader(seconds)
+        leader = self.leader()
         return [node for node in self._alive() if node is not leader]
 
     def stop(self) -> None:
         for node in self.nodes:
-            if node.running:
-                node.kill()
+            node.kill()
 
     def _alive(self) -> list[RqlitedNode]:
         return [node for node in self.nodes if node.running and not node.suspended]
@@ -390,14 +365,13 @@ def running_node(
     binary: Path, directory: Path, options: NodeOptions | None = None
 ) -> Iterator[RqlitedNode]:
     """Start a node, yield it once it is ready, and kill it on exit."""
-    node = RqlitedNode(binary, directory, options)
+    node = RqlitedNode(binary, directory, options or NodeOptions())
     try:
         node.start()
         node.wait_ready()
         yield node
     finally:
-        if node.running:
-            node.kill()
+        node.kill()
 
 
 @contextlib.contextmanager
@@ -415,59 +389,30 @@ def running_cluster(
 
     Args:
         options: Options for every node. The default Raft timeouts tolerate a busy machine.
-        bootstrap_expect: Start all nodes together with `-bootstrap-expect`, instead of joining
-            them to the first node one by one.
+        bootstrap_expect: Elect no leader until all nodes have started.
         per_node: Additional flags by node number, such as ``{2: ("-raft-non-voter",)}``.
         advertise: Returns the Raft address that a node should advertise to the other nodes.
     """
     options = options or NodeOptions(raft_timeout="500ms")
-    cluster = RqlitedCluster(
-        [
-            RqlitedNode(
-                binary,
-                directory / f"node-{number}",
-                replace(options, extra=options.extra + (per_node or {}).get(number, ())),
-            )
-            for number in range(size)
-        ]
-    )
-    if advertise is not None:
-        for node in cluster.nodes:
-            node.advertised = advertise(node)
+    nodes = []
+    for number in range(size):
+        own_options = replace(options, extra=options.extra + (per_node or {}).get(number, ()))
+        node = RqlitedNode(binary, directory / f"node-{number}", own_options)
+        node.bootstrap_expect = size if bootstrap_expect else 0
+        node.advertised = advertise(node) if advertise else None
+        nodes.append(node)
+
+    first, *others = nodes
+    cluster = RqlitedCluster(nodes)
     try:
-        if bootstrap_expect:
-            _bootstrap(cluster)
-        else:
-            _join_first(cluster)
+        first.start()
+        if not bootstrap_expect:
+            first.wait_ready()
+        for node in others:
+            node.join = (first.raft_address,)
+            node.start()
+
         cluster.wait_ready()
         yield cluster
     finally:
         cluster.stop()
-
-
-def _join_first(cluster: RqlitedCluster) -> None:
-    first, *others = cluster.nodes
-    first.start()
-    first.wait_ready()
-    for node in others:
-        node.join = (first.raft_address,)
-        node.start()
-
-
-def _bootstrap(cluster: RqlitedCluster) -> None:
-    for _ in range(START_ATTEMPTS):
-        for node in cluster.nodes:
-            node.choose_ports()
-        for node in cluster.nodes:
-            node.join = tuple(other.raft_address for other in cluster.nodes)
-            node.bootstrap_expect = len(cluster.nodes)
-            node.spawn()
-        try:
-            for node in cluster.nodes:
-                node.wait_answering()
-            return
-        except PortTaken:
-            cluster.stop()
-            for node in cluster.nodes:
-                shutil.rmtree(node.directory / "data", ignore_errors=True)
-    raise RqlitedError(f"could not bind ports in {START_ATTEMPTS} attempts")

@@ -18,11 +18,15 @@ A route is the way in which an application's URL names the cluster:
 import json
 import os
 import random
+import re
+import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator, Sequence
+from configparser import RawConfigParser
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from functools import cached_property
 from itertools import pairwise
 from pathlib import Path
 from urllib.parse import urlencode
@@ -30,23 +34,22 @@ from urllib.parse import urlencode
 import pytest
 
 from pyrqlite._database.state.database import forget_clusters
-from tests import ROOT
-from tests.support.haproxy import HAPROXY, running_haproxy
-from tests.support.nginx import NGINX, NGINX_PORT, running_nginx
-from tests.support.pages import steps
+from pyrqlite.local_cluster import find_rqlited
+from tests.support.pages import DEPLOYMENT_FILES, blocks_with
+from tests.support.reverse_proxies import HAPROXY, NGINX, NGINX_PORT, running_haproxy, running_nginx
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
     RqlitedNode,
     TLSFiles,
     User,
+    version_of,
     wait_until,
 )
 from tests.support.servers import empty_database
 
 # If it is set, the server fixtures use three secured nodes, reached by this route of `url`.
 _ROUTE = os.environ.get("RQLITED_SECURED")
-GUIDE = ROOT / "docs" / "deploy.md"
 DNS_NAME = "db.test"
 DIRECT_ROUTES = ("all", "follower", "dns")
 HAPROXY_ROUTES = ("haproxy", "haproxy-only")
@@ -57,7 +60,7 @@ _RAFT_PORT = 14902
 
 def guide_block(containing: str) -> str:
     """Return the guide's only code block that contains this text."""
-    [text] = [step.text for step in steps(GUIDE) if containing in step.text]
+    [text] = blocks_with("deploy.md", containing)
     return text
 
 
@@ -80,6 +83,37 @@ def _guide_flags(folder: Path) -> list[str]:
     return flags
 
 
+def for_this_rqlited(arguments: str) -> str:
+    """Remove the flag that the manual says to omit before rqlite 10.4."""
+    binary = find_rqlited()
+    if binary is None or version_of(binary) >= (10, 4):
+        return arguments
+    return re.sub(r" -write-queue-retry[ =]\d+", "", arguments)
+
+
+def systemd_nodes() -> list[str]:
+    """The arguments of three nodes, from the example's unit file."""
+    text = (DEPLOYMENT_FILES / "rqlited.service").read_text()
+    unit = RawConfigParser()
+    unit.optionxform = str  # type: ignore[assignment, method-assign]
+    unit.read_string(text.replace("\\\n", ""))
+    program, *arguments = shlex.split(unit["Service"]["ExecStart"])
+    assert program.endswith("/rqlited")
+    command = for_this_rqlited(" ".join(arguments))
+    return [command.replace("${ADDRESS}", f"10.0.0.{n}") for n in (1, 2, 3)]
+
+
+def encrypted_nodes() -> list[str]:
+    """Like `systemd_nodes`, with the guide's certificate and users in the current directory."""
+    subprocess.run(
+        ["bash", "-ec", guide_block("-newkey").replace("10.0.0.", "127.0.0.")], check=True
+    )
+    Path("users.json").write_text(guide_block('"perms"'))
+    start = guide_block("-auth users.json").replace("\\\n", "")
+    options = " ".join(start.partition("-auth")[1:]).removesuffix(" data\n")
+    return [f"{options} {arguments}" for arguments in systemd_nodes()]
+
+
 class SecuredCluster(RqlitedCluster):
     """Secured nodes that share the certificate in `directory`. Use `running_secured_cluster`."""
 
@@ -88,13 +122,10 @@ class SecuredCluster(RqlitedCluster):
     ) -> None:
         super().__init__(())
         self.directory = directory
-        assert options.tls is not None
         self.tls = options.tls
         self._options = options
         self._binary = binary
         self._stack = stack
-        self._haproxy_address: str | None = None
-        self._has_nginx = False
 
         chance = random.SystemRandom()
         self._network = f"127.{chance.randrange(1, 255)}.{chance.randrange(256)}."
@@ -145,10 +176,10 @@ class SecuredCluster(RqlitedCluster):
         elif route == "dns":
             hosts = f"{DNS_NAME}:{_HTTP_PORT}"
         elif route == "nginx":
-            hosts = self._nginx()
+            hosts = ",".join(f"{node.host}:{self._nginx_port}" for node in self.followers_first())
         else:
             assert route in HAPROXY_ROUTES, route
-            hosts = self._haproxy()
+            hosts = self._haproxy_address
 
         options: dict[str, object] = {"ca_cert": self.tls.ca}
         if self.tls.verify_client:
@@ -178,25 +209,21 @@ class SecuredCluster(RqlitedCluster):
             what=f"{node} has caught up",
         )
 
-    def _nginx(self) -> str:
-        """Return the addresses of the nodes' proxies, starting nginx on first use."""
+    @cached_property
+    def _nginx_port(self) -> int:
+        """The port of each node's proxy. nginx starts on first use."""
         if NGINX is None:
             pytest.skip("nginx is not installed")
+        self._stack.enter_context(running_nginx(self.nodes, self.tls, self.directory))
+        return NGINX_PORT
 
-        if not self._has_nginx:
-            self._stack.enter_context(running_nginx(self.nodes, self.tls, self.directory))
-            self._has_nginx = True
-        return ",".join(f"{node.host}:{NGINX_PORT}" for node in self.followers_first())
-
-    def _haproxy(self) -> str:
-        """Return HAProxy's address, starting it on first use."""
+    @cached_property
+    def _haproxy_address(self) -> str:
+        """HAProxy's address. It starts on first use."""
         if HAPROXY is None:
             pytest.skip("haproxy is not installed")
-
-        if self._haproxy_address is None:
-            url = self._stack.enter_context(running_haproxy(self.nodes, self.directory))
-            self._haproxy_address = url.removeprefix("https://")
-        return self._haproxy_address
+        url = self._stack.enter_context(running_haproxy(self.nodes, self.directory))
+        return url.removeprefix("https://")
 
 
 @contextmanager

@@ -1,17 +1,33 @@
-"""Types for the server fixtures, and a helper that resets a shared server."""
+"""Start and reset the servers that tests use."""
 
+import os
 import re
+import socket
 import sqlite3
-import tempfile
+import subprocess
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 from urllib.parse import urlsplit
 
 from pyrqlite._database.state.database import forget_clusters
 from tests.support.plain_http import send_once
-from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
+from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
+
+# These fixtures take the arguments of `running_node` and `running_cluster` that follow the directory.
+NodeFactory = Callable[..., RqlitedNode]
+ClusterFactory = Callable[..., RqlitedCluster]
+
+_SERVE = """
+import sys, apsw, rqlite_embedded
+with rqlite_embedded.EmbeddedServer(sys.argv[1]) as server:
+    print(server.url, apsw.__file__, flush=True)
+    sys.stdin.read()
+"""
 
 
 class Server(Protocol):
@@ -36,12 +52,9 @@ class RunningServer:
 @cache
 def empty_database() -> bytes:
     """Return the contents of an empty SQLite database file."""
-    with tempfile.TemporaryDirectory() as directory:
-        file = Path(directory) / "empty.db"
-        connection = sqlite3.connect(file)
+    with closing(sqlite3.connect(":memory:")) as connection:
         connection.execute("VACUUM")
-        connection.close()
-        return file.read_bytes()
+        return connection.serialize()
 
 
 def reset_server(url: str, database: bytes | None = None) -> None:
@@ -61,18 +74,40 @@ def reset_server(url: str, database: bytes | None = None) -> None:
     forget_clusters()
 
 
-class NodeFactory(Protocol):
-    """The type of the `rqlited_factory` fixture."""
+@contextmanager
+def running_process(command: Sequence[Any], **options: Any) -> Iterator[subprocess.Popen[Any]]:
+    """Start a process with the options of `Popen`, and kill it on exit."""
+    with subprocess.Popen(command, **options) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
 
-    def __call__(self, options: NodeOptions | None = None) -> RqlitedNode: ...
+
+def wait_for_port(process: subprocess.Popen[Any], port: int, host: str = "127.0.0.1") -> bool:
+    """Wait until the process listens on the port. Return False if it has exited."""
+
+    def listens() -> bool:
+        with socket.socket() as client:
+            return client.connect_ex((host, port)) == 0
+
+    wait_until(lambda: listens() or process.poll() is not None, what=f"{process.args} listens")
+    return process.poll() is None
 
 
-class ClusterFactory(Protocol):
-    """The type of the `cluster_factory` fixture."""
-
-    def __call__(
-        self, size: int = 3, options: NodeOptions | None = None, *, bootstrap_expect: bool = False
-    ) -> RqlitedCluster: ...
+@contextmanager
+def embedded_process(apsw_folder: Path, data_folder: Path) -> Iterator[str]:
+    """Run the embedded server with another apsw, in a process of its own, and yield its URL."""
+    with running_process(
+        [sys.executable, "-c", _SERVE, data_folder],
+        env={**os.environ, "PYTHONPATH": str(apsw_folder.resolve())},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as process:
+        url, _, apsw_file = process.stdout.readline().strip().partition(" ")
+        assert Path(apsw_file).is_relative_to(apsw_folder.resolve()), apsw_file
+        yield url
 
 
 def dialect_url(url: str, driver: str = "pyrqlite") -> str:

@@ -1,13 +1,14 @@
-"""A scriptable socket server that injects faults and records the requests it receives."""
+"""Socket servers that run in threads. `SocketServer` follows a script and records its requests."""
 
 import contextlib
+import itertools
 import socket
 import ssl
 import struct
 import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from types import TracebackType
+from typing import Self
 
 SECONDS = 10.0
 
@@ -25,46 +26,75 @@ class Received:
         return next((value for key, value in self.headers if key.lower() == name.lower()), None)
 
 
+class ThreadedServer:
+    """Listens on a free local port during a `with` block, and calls `_handle` for each connection.
+
+    Connections beyond `limit` are never accepted. `released` is set when the block ends, if not before.
+    """
+
+    def __init__(self, limit: int | None = None) -> None:
+        self._limit = limit
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self._acceptor = threading.Thread(target=self._accept, daemon=True)
+        self._threads: dict[socket.socket, threading.Thread] = {}
+        self.port: int = self._listener.getsockname()[1]
+        self.address = f"127.0.0.1:{self.port}"
+        self.opened = 0
+        self.released = threading.Event()
+
+    def __enter__(self) -> Self:
+        self._acceptor.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.released.set()
+        _hang_up(self._listener)
+        self._listener.close()
+        self._acceptor.join(SECONDS)
+
+        for accepted in self._threads:
+            _hang_up(accepted)
+        for thread in self._threads.values():
+            thread.join(SECONDS)
+
+    def _accept(self) -> None:
+        for number in itertools.islice(itertools.count(), self._limit):
+            try:
+                accepted, _ = self._listener.accept()
+            except OSError:
+                return
+            self.opened += 1
+            thread = threading.Thread(target=self._handle, args=(number, accepted), daemon=True)
+            self._threads[accepted] = thread
+            thread.start()
+
+    def _handle(self, number: int, accepted: socket.socket) -> None:
+        raise NotImplementedError
+
+
+def _hang_up(end: socket.socket) -> None:
+    with contextlib.suppress(OSError):
+        end.shutdown(socket.SHUT_RDWR)
+
+
 # An action that the server performs after reading a request.
 Act = Callable[["SocketServer", socket.socket, Received], object]
 
 
-class SocketServer:
+class SocketServer(ThreadedServer):
     """Serves each new connection with the next script: one action per request, then close."""
 
     def __init__(self, *scripts: Sequence[Act], tls: ssl.SSLContext | None = None) -> None:
+        super().__init__(len(scripts))
         self._scripts = scripts
         self._tls = tls
-        self._listener = socket.create_server(("127.0.0.1", 0))
-        self._threads: list[threading.Thread] = []
-        self._sockets: list[socket.socket] = []
-        self.port: int = self._listener.getsockname()[1]
+        self._closed = [threading.Event() for _ in scripts]
         self.received: list[Received] = []
         self.faults: list[BaseException] = []
-        self.opened = 0
-        self.released = threading.Event()
-        self._closed = [threading.Event() for _ in scripts]
 
-    def __enter__(self) -> SocketServer:
-        thread = threading.Thread(target=self._accept)
-        self._threads.append(thread)
-        thread.start()
-        return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        value: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
-        self.released.set()
-        for sock in (self._listener, *self._sockets):
-            with contextlib.suppress(OSError):
-                sock.shutdown(socket.SHUT_RDWR)
-        for thread in self._threads:
-            thread.join(SECONDS)
-            assert not thread.is_alive()
-        self._listener.close()
+    def __exit__(self, *_: object) -> None:
+        super().__exit__()
+        assert not any(thread.is_alive() for thread in (self._acceptor, *self._threads.values()))
 
     @property
     def bodies(self) -> list[bytes]:
@@ -74,17 +104,8 @@ class SocketServer:
         """Wait until the server has closed the connection with the given index."""
         assert self._closed[connection].wait(SECONDS)
 
-    def _accept(self) -> None:
-        for number, script in enumerate(self._scripts):
-            try:
-                accepted, _ = self._listener.accept()
-            except OSError:
-                return
-            self.opened += 1
-            self._sockets.append(accepted)
-            thread = threading.Thread(target=self._serve, args=(number, accepted, script))
-            self._threads.append(thread)
-            thread.start()
+    def _handle(self, number: int, accepted: socket.socket) -> None:
+        self._serve(number, accepted, self._scripts[number])
 
     def _serve(self, number: int, accepted: socket.socket, script: Sequence[Act]) -> None:
         connection = accepted
@@ -92,7 +113,7 @@ class SocketServer:
             if self._tls is not None:
                 connection = self._tls.wrap_socket(accepted, server_side=True)
             for act in script:
-                received = _read(number, connection)
+                received = read_request(number, connection)
                 if received is None:
                     break
                 self.received.append(received)
@@ -105,7 +126,8 @@ class SocketServer:
             self._closed[number].set()
 
 
-def _read(number: int, connection: socket.socket) -> Received | None:
+def read_request(number: int, connection: socket.socket) -> Received | None:
+    """Return the next request, or None if the client disconnects first."""
     data = b""
     while b"\r\n\r\n" not in data:
         more = connection.recv(65536)
@@ -125,13 +147,14 @@ def _read(number: int, connection: socket.socket) -> Received | None:
     return Received(number, line, headers, body)
 
 
+def http_response(body: bytes, status: str, *headers: str) -> bytes:
+    lines = [f"HTTP/1.1 {status}", f"Content-Length: {len(body)}", *headers]
+    return "\r\n".join([*lines, "", ""]).encode("latin-1") + body
+
+
 def send_raw(data: bytes) -> Act:
     """Return an action that sends `data` verbatim."""
-
-    def act(server: SocketServer, connection: socket.socket, received: Received) -> None:
-        connection.sendall(data)
-
-    return act
+    return lambda server, connection, received: connection.sendall(data)
 
 
 # Without this header, the driver asks for SQLite's version before its first write.
@@ -140,8 +163,7 @@ VERSION = "X-Rqlite-Version: v10.2.7"
 
 def respond(body: bytes = b"{}", status: str = "200 OK", *headers: str) -> Act:
     """Return an action that sends a complete HTTP response."""
-    lines = [f"HTTP/1.1 {status}", f"Content-Length: {len(body)}", *headers]
-    return send_raw("\r\n".join([*lines, "", ""]).encode("latin-1") + body)
+    return send_raw(http_response(body, status, *headers))
 
 
 def echo(server: SocketServer, connection: socket.socket, received: Received) -> None:

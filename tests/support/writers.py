@@ -22,6 +22,7 @@ from tests import ROOT
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.rqlited import wait_until
 from tests.support.secured import DNS_NAME
+from tests.support.servers import running_process
 
 # Less than the driver's default `timeout`, which a writer must not need to leave a frozen node.
 _PROGRESS_SECONDS = 50.0
@@ -71,15 +72,11 @@ def running_writer(
     """Start a writer in which `DNS_NAME` resolves to `hosts`, and kill it on exit."""
     log = directory / f"{table}.jsonl"
     command = [sys.executable, "-m", __name__, url, table, io_mode.name, *hosts]
-    root = ROOT
     with (
         log.open("wb") as output,
-        subprocess.Popen(command, cwd=root, stdin=subprocess.PIPE, stdout=output) as process,
+        running_process(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=output) as process,
     ):
-        try:
-            yield Writer(table, process, log)
-        finally:
-            process.kill()
+        yield Writer(table, process, log)
 
 
 def wait_for_progress(writers: Iterable[Writer], count: int = 4) -> None:

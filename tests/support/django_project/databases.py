@@ -11,9 +11,7 @@ def use(alias: str, name: str, **options: Any) -> Any:
     connection = connections[alias]
     connection.close()
     connection.settings_dict.update(NAME=name, OPTIONS=options)
-    for cached in ("features", "ops"):
-        for attribute in ("supports_foreign_keys",):
-            getattr(connection, cached).__dict__.pop(attribute, None)
+    vars(connection.features).pop("supports_foreign_keys", None)
     return connection
 
 

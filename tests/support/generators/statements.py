@@ -10,8 +10,9 @@ from itertools import count
 from random import Random
 from typing import Any
 
-from tests.support.generators.schemas import Schema, additions, literal
+from tests.support.generators.schemas import Schema, additions, literal, random_schema
 from tests.support.generators.steps import NewKeys, Step
+from tests.support.sqlite_oracle import Database, Sql, schema_of
 
 VALUES: dict[str, list[Any]] = {
     "name": [*"abcdefghijkl", "a", "b", "A", "B", "a ", "é'", "a\ufffd", "1", 1, None],
@@ -389,3 +390,39 @@ class Statements:
             return re.sub(r"#\d+", "?", text), tuple(self._values[place] for place in places)
         sql = re.sub(r"#(\d+)", lambda match: f":p{places.index(int(match[1]))}", text)
         return sql, {f"p{places.index(place)}": self._values[place] for place in places}
+
+
+class RandomSql:
+    """A random database with some rows, and statements for it."""
+
+    def __init__(self, seed: int) -> None:
+        random = Random(seed)
+        schema = random_schema(random)
+        self._statements = statements = Statements(random, schema)
+        self.database = Database(*schema.statements)
+        for table in schema.tables:
+            # Only indexed columns get narrow conflict ranges.
+            for column in ("name", "n", *table.reference[-1:]):
+                self.database.show(
+                    Sql(f"CREATE INDEX by_{table.name}_{column} ON {table.name} ({column})")
+                )
+            statements.table = table
+            for number in range(1, 6):
+                self.database.show(Sql(statements.first_row(number)))
+        self.database.connection.execute(f"PRAGMA foreign_keys = {random.choice((0, 0, 1))}")
+        self.database.schema = schema_of(self.database.connection)
+
+    def read(self, rule: str = "<read>") -> Sql:
+        """A query whose result depends only on the database."""
+        self._statements.turn_to_any_table()
+        step = self._statements.step(rule, "?")
+        is_of_connection = "changes()" in step.sql or "last_insert_rowid()" in step.sql
+        return self.read(rule) if is_of_connection else Sql(step.sql, step.parameters)
+
+    def write(self) -> Sql:
+        """An INSERT, UPDATE or DELETE."""
+        statements = self._statements
+        statements.turn_to_any_table()
+        inserts = statements.random.random() < 0.4
+        step = statements.insert("?") if inserts else statements.step("<write>", "?")
+        return Sql(step.sql, step.parameters)
