@@ -1,4 +1,4 @@
-"""A manually advanced driver clock that makes tests independent of machine load."""
+"""A manually advanced driver clock that makes tests independent of machine load, and wrong clocks."""
 
 import math
 import threading
@@ -9,6 +9,7 @@ from contextlib import contextmanager
 import pytest
 
 from pyrqlite._database.state import read_your_writes
+from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._runtime import monotonic
 from pyrqlite._transaction.validation import commit
 
@@ -17,6 +18,7 @@ _MAX_UNCHECKED_SECONDS = commit._MAX_UNCHECKED_SECONDS
 # Every clock starts at the same time, so that data cached by wider-scoped fixtures has not expired
 # when a test begins.
 _START = time.monotonic()
+YEAR = 365 * 86_400
 
 
 class FakeClock:
@@ -60,3 +62,19 @@ def installed_clock() -> Iterator[FakeClock]:
         # limit that depends on them.
         patch.setattr(read_your_writes, "_RESTART_SECONDS", math.inf)
         yield clock
+
+
+@contextmanager
+def clock_ahead(seconds: int) -> Iterator[None]:
+    """Shift the time of day for Python. The servers' SQLite keeps the real time."""
+    time_ns = time.time_ns
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "time_ns", lambda: time_ns() + seconds * 10**9)
+        patch.setattr(time, "time", lambda: time_ns() / 1e9 + seconds)
+        yield
+
+
+def date_versions(seconds: float) -> str:
+    """Return SQL with the effect of a write from a fast clock that did not know the leader's time."""
+    future = round((time.time() + seconds) * 1e6)
+    return f"UPDATE {VERSIONS} SET n = {future} WHERE name IN ('', 'watermark')"

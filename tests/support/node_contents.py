@@ -4,7 +4,6 @@ import json
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from functools import partial
 from typing import Any
 
 import apsw
@@ -46,12 +45,10 @@ def wait_for_replication(cluster: RqlitedCluster) -> None:
     leader = cluster.leader()
     post(leader, "/db/query?level=strong", ["SELECT 1"])
     index = leader.status("store.fsm_index")
-    for node in cluster.nodes:
-        wait_until(partial(_has_applied, node, index), what=f"{node} has applied {index}")
-
-
-def _has_applied(node: RqlitedNode, index: int) -> bool:
-    return bool(node.status("store.fsm_index") >= index)
+    wait_until(
+        lambda: all(node.status("store.fsm_index") >= index for node in cluster.nodes),
+        what=f"each of {cluster.nodes} has applied {index}",
+    )
 
 
 def replay(cluster: RqlitedCluster, nodes: Sequence[RqlitedNode] | None = None) -> None:

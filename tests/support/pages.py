@@ -154,13 +154,9 @@ def _environment(**variables: str) -> dict[str, str]:
 
 
 def _bash(script: str, **options: Any) -> subprocess.CompletedProcess[str]:
-    options = {
-        "env": _environment(),
-        "stdout": subprocess.PIPE,
-        "stderr": subprocess.PIPE,
-        **options,
-    }
-    return subprocess.run(["bash", "-c", script], text=True, timeout=300, **options)
+    defaults = {"env": _environment(), "stderr": subprocess.PIPE, "timeout": 300}
+    command = ["bash", "-c", script]
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, **defaults | options)
 
 
 def _output(result: subprocess.CompletedProcess[str]) -> str:
@@ -259,7 +255,7 @@ class Reader:
     def _run(self, commands: str) -> None:
         if not _SERVER.match(commands):
             script = f"set -e -o pipefail\n{commands}"
-            self.printed = _output(_bash(script, cwd=self.folder, stdin=self.stdin))
+            self.printed = _output(_bash(script, cwd=self.folder, stdin=self.stdin, timeout=120))
             return
         port = next(iter(re.findall(r"\b\d{4,5}\b", commands)))
         if port in self.servers:

@@ -11,7 +11,6 @@ def use(alias: str, name: str, **options: Any) -> Any:
     connection = connections[alias]
     connection.close()
     connection.settings_dict.update(NAME=name, OPTIONS=options)
-    vars(connection.features).pop("supports_foreign_keys", None)
     return connection
 
 
