@@ -53,8 +53,8 @@ update update_only_fields validation xor_lookups
 """
 
 SETTINGS = """
-from tests.support.known_syntax import require_known_syntax
-from tests.support.recorded_queries import record_queries
+from tests.support.upstream_suites import require_known_syntax
+from tests.support.upstream_suites import record_queries
 
 require_known_syntax()
 record_queries()

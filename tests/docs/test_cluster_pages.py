@@ -15,15 +15,9 @@ import yaml
 import pyrqlite
 from pyrqlite.local_cluster import _QUEUE_RETRY
 from tests.support.download_rqlited import TESTED_VERSION
-from tests.support.guides import (
-    DEPLOYMENT_FILES,
-    DOCS,
-    encrypted_nodes,
-    for_this_rqlited,
-    systemd_nodes,
-)
-from tests.support.pages import steps
+from tests.support.pages import DEPLOYMENT_FILES, DOCS, steps
 from tests.support.rqlited import free_port, wait_until
+from tests.support.secured import encrypted_nodes, for_this_rqlited, systemd_nodes
 
 NOT_SERVER_FLAGS = {
     "-bail",  # the sqlite3 shell

@@ -13,7 +13,7 @@ from unittest import mock
 import pytest
 
 import pyrqlite
-from tests.support.example_programs import EXAMPLES, load
+from tests.support.pages import EXAMPLES, load_example
 from tests.support.servers import RunningServer
 
 SUCCESS = "Nothing was lost or applied twice."
@@ -35,7 +35,7 @@ runpy.run_path(sys.argv[0], run_name="__main__")
 @pytest.fixture
 def demo() -> Any:
     """The demo's module, with fewer transfers."""
-    module: Any = load("demo")
+    module: Any = load_example("demo")
     module.TRANSFERS = 8
     return module
 

@@ -19,7 +19,7 @@ from starlette.applications import Starlette
 
 import pyrqlite
 from pyrqlite.local_cluster import LocalCluster
-from tests.support.example_programs import load
+from tests.support.pages import load_example
 from tests.support.servers import RunningServer
 
 
@@ -28,7 +28,7 @@ def test_load_csv(
 ) -> None:
     file = tmp_path / "towns.csv"
     file.write_text("name,people\nUlm,126000\nBonn,331000\n")
-    assert load("load_csv").main(server.url, str(file), "towns") == 2
+    assert load_example("load_csv").main(server.url, str(file), "towns") == 2
     assert capsys.readouterr().out == "2 rows loaded\nUlm, 126000\nBonn, 331000\n"
 
 
@@ -37,16 +37,16 @@ def test_load_csv_reads_what_excel_saves(server: RunningServer, tmp_path: Path) 
     text = "name,people\r\nKöln,1084000\r\n\r\n"
     file.write_bytes(text.encode("cp1252"))
     with pytest.raises(SystemExit, match="CSV UTF-8"):
-        load("load_csv").main(server.url, str(file), "towns")
+        load_example("load_csv").main(server.url, str(file), "towns")
 
     file.write_bytes(text.encode("utf-8-sig"))
-    load("load_csv").main(server.url, str(file), "towns")
+    load_example("load_csv").main(server.url, str(file), "towns")
     with pyrqlite.connect(server.url) as connection:
         assert connection.execute("SELECT name FROM towns").fetchall() == [("Köln",)]
 
 
 def test_counter_service(server: RunningServer) -> None:
-    service = load("counter_service").make_server(server.url, 0)
+    service = load_example("counter_service").make_server(server.url, 0)
     thread = threading.Thread(target=service.serve_forever)
     thread.start()
     try:
@@ -63,7 +63,7 @@ def test_counter_service(server: RunningServer) -> None:
 
 
 def test_transfer(server: RunningServer, capsys: pytest.CaptureFixture[str]) -> None:
-    transfer = load("transfer")
+    transfer = load_example("transfer")
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.execute("CREATE TABLE account (name TEXT PRIMARY KEY, balance INTEGER)")
         connection.execute("INSERT INTO account VALUES ('ann', 100), ('bob', 0), ('cy', 100)")
@@ -108,7 +108,7 @@ class Served(uvicorn.Server):
 
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
 def test_todo_service(server: RunningServer, loop: Literal["asyncio", "uvloop"]) -> None:
-    app: Starlette = load("todo_service").make_app(server.url)
+    app: Starlette = load_example("todo_service").make_app(server.url)
     with Served(app, loop) as service, ThreadPoolExecutor(8) as pool:
         assert service.call("GET", "/todos") == []
         lists = [[f"{number}a", f"{number}b"] for number in range(8)]
@@ -129,7 +129,7 @@ def test_todo_service(server: RunningServer, loop: Literal["asyncio", "uvloop"])
 
 def test_fastapi_notes(server: RunningServer) -> None:
     note = {"id": 1, "text": "Buy Ann's tea"}
-    with Served(load("fastapi_notes").make_app(server.url), "asyncio") as service:
+    with Served(load_example("fastapi_notes").make_app(server.url), "asyncio") as service:
         assert service.call("POST", "/notes", {"text": note["text"]}) == note
         assert service.call("GET", "/notes/1") == note
         with pytest.raises(urllib.error.HTTPError, match="404") as raised:
@@ -142,7 +142,7 @@ def test_fastapi_notes(server: RunningServer) -> None:
 def test_fastapi_notes_survive_the_leader() -> None:
     with (
         LocalCluster(3) as cluster,
-        Served(load("fastapi_notes").make_app(cluster.url), "asyncio") as service,
+        Served(load_example("fastapi_notes").make_app(cluster.url), "asyncio") as service,
     ):
         note = service.call("POST", "/notes", {"text": "Buy tea"})
         cluster.leader.kill()
@@ -150,7 +150,7 @@ def test_fastapi_notes_survive_the_leader() -> None:
 
 
 def test_job_queue(server: RunningServer, capsys: pytest.CaptureFixture[str]) -> None:
-    queue = load("job_queue")
+    queue = load_example("job_queue")
     with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
         connection.executescript(queue.SCHEMA)
         connection.execute("INSERT INTO job (address) VALUES ('nobody'), ('ann@example.com')")
@@ -170,11 +170,11 @@ def test_job_queue(server: RunningServer, capsys: pytest.CaptureFixture[str]) ->
 
 def test_rebuild_table() -> None:
     """tests/docs/recipes/test_table_changes.py adapts the script to other tables."""
-    assert load("rebuild_table").kept == ["name"]
+    assert load_example("rebuild_table").kept == ["name"]
 
 
 def test_live_table(server: RunningServer) -> None:
-    with Served(load("live_table").make_app(server.url), "asyncio") as service:
+    with Served(load_example("live_table").make_app(server.url), "asyncio") as service:
         host, port = service.socket.getsockname()
         listener = http.client.HTTPConnection(host, port, timeout=60)
         listener.request("GET", "/events")
@@ -197,4 +197,6 @@ pytest_plugins = ["rqlite_embedded.pytest_plugin"]
 
 
 def test_fixture_example(request: pytest.FixtureRequest) -> None:
-    load("test_with_server").test_an_order_is_stored(request.getfixturevalue("rqlite_server"))
+    load_example("test_with_server").test_an_order_is_stored(
+        request.getfixturevalue("rqlite_server")
+    )

@@ -15,8 +15,7 @@ from pyrqlite.local_cluster import find_rqlited
 from pyrqlite.options import Options
 from tests.docs.examples import blocks, run
 from tests.docs.page_lists import CLUSTER_TASKS, PAGES, ROOT, TASKS
-from tests.support.pages import Step, reader, steps
-from tests.support.tutorial import TUTORIAL, track, tracks
+from tests.support.pages import TUTORIAL, Step, reader, steps, track, tracks
 
 pytestmark = pytest.mark.main
 

@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 import pyrqlite
-from tests.support.pages import reader
-from tests.support.tutorial import track
+from tests.support.pages import reader, track
 
 pytestmark = [
     pytest.mark.slow,

@@ -10,9 +10,8 @@ import pyrqlite
 from pyrqlite import Connection, Cursor, InterfaceError, ProgrammingError
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.support.canned_nodes import attempts
+from tests.support.canned_nodes import LocalNode, attempts
 from tests.support.io_modes import SYNC, IOMode, replace_transport
-from tests.support.local_node import LocalNode
 
 
 class LocalTransport:

@@ -7,8 +7,8 @@ from typing import Any
 
 from tests.cluster.failover.clients import SCHEMA, connection_factory
 from tests.support.node_contents import wait_for_replication
+from tests.support.proxy import Wire
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
-from tests.support.wires import Wire
 
 
 def heal(cluster: RqlitedCluster) -> None:

@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from tests.support.proxy import Wire
 from tests.support.rqlited import NodeOptions, RqlitedCluster, User, running_cluster
-from tests.support.wires import Wire
 
 FAULTS = ("cut from the leader", "frozen leader", "frozen leader behind a proxy")
 USERS = (User("admin", "secret", ("all",)), User("no-status", "secret", ("query", "execute")))

@@ -14,9 +14,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite.local_cluster import LocalCluster
-from tests.support.pages import Reader, reader
+from tests.support.pages import Reader, reader, track
 from tests.support.rqlited import wait_until
-from tests.support.tutorial import track
 
 pytestmark = [
     pytest.mark.slow,

@@ -8,7 +8,7 @@ import pytest
 
 from tests import ROOT
 from tests.cluster.failover.endurance import network
-from tests.support.haproxy import needs_haproxy
+from tests.support.reverse_proxies import needs_haproxy
 
 
 @pytest.mark.slow

@@ -2,8 +2,7 @@
 
 import pytest
 
-from tests.support.clients import query
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect, query
 from tests.support.proxy import READ, Proxy, forward, wrap_action
 from tests.support.rqlited import RqlitedCluster
 from tests.support.servers import ClusterFactory
@@ -13,7 +12,7 @@ ENSURE = "CREATE TABLE IF NOT EXISTS visit (page)"
 
 @pytest.mark.slow
 def test_leader_changes_during_the_read(
-    cluster_factory: ClusterFactory, connect_autocommit: ConnectTo
+    cluster_factory: ClusterFactory, connect_autocommit: Connect
 ) -> None:
     cluster = cluster_factory()
     leader = cluster.leader()

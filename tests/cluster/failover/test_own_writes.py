@@ -9,8 +9,8 @@ import pytest
 import pyrqlite
 from pyrqlite.connection import Connection
 from tests.cluster.failover.partitions import CAN_TELL_NODES_APART, Network
-from tests.support.connections import ConnectTo
-from tests.support.haproxy import needs_haproxy, running_haproxy
+from tests.support.clients import Connect
+from tests.support.reverse_proxies import needs_haproxy, running_haproxy
 from tests.support.rqlited import NodeOptions, RqlitedNode, running_cluster, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory
 
@@ -33,7 +33,7 @@ def leads(node: RqlitedNode) -> bool:
 @pytest.mark.parametrize("is_balanced", [False, pytest.param(True, marks=needs_haproxy)])
 def test_new_leader_that_has_not_applied_the_write(
     cluster_factory: ClusterFactory,
-    connect_autocommit: ConnectTo,
+    connect_autocommit: Connect,
     tmp_path: Path,
     is_balanced: bool,
 ) -> None:
@@ -58,7 +58,7 @@ def test_new_leader_that_has_not_applied_the_write(
 
 
 def test_leader_that_replays_its_log(
-    rqlited_factory: NodeFactory, connect_autocommit: ConnectTo
+    rqlited_factory: NodeFactory, connect_autocommit: Connect
 ) -> None:
     node = rqlited_factory(None)
     connection = connect_autocommit(node.url)
@@ -78,7 +78,7 @@ def test_leader_that_replays_its_log(
 @pytest.mark.skipif(not CAN_TELL_NODES_APART, reason="there is no /proc")
 @pytest.mark.parametrize("is_balanced", [False, pytest.param(True, marks=needs_haproxy)])
 def test_deposed_leader_behind_partition(
-    rqlited_binary: Path, connect_autocommit: ConnectTo, tmp_path: Path, is_balanced: bool
+    rqlited_binary: Path, connect_autocommit: Connect, tmp_path: Path, is_balanced: bool
 ) -> None:
     """The old leader takes eight seconds to notice that it has lost its quorum."""
     flags = tuple(f"-raft-{name}-timeout=8s" for name in ("heartbeat", "election", "leader-lease"))

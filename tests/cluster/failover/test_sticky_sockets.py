@@ -12,10 +12,13 @@ from pyrqlite._transport.sans_io import HandshakeAborted
 from rqlite_embedded import TLS, EmbeddedServer, Options
 from tests.cluster.failover.partitions import CAN_TELL_NODES_APART, Network
 from tests.cluster.failover.silence import USERS
-from tests.support.connections import Files, files  # noqa: F401
+from tests.support.certificates import (
+    Files,
+    files,  # noqa: F401
+)
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
+from tests.support.proxy import Wire
 from tests.support.rqlited import NodeOptions, User, free_port, running_cluster, wait_until
-from tests.support.wires import Wire
 
 
 def test_a_handshake_that_is_cut(io_mode: IOMode, files: Files) -> None:  # noqa: F811

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 import pyrqlite
-from tests.support.haproxy import needs_haproxy
 from tests.support.node_contents import snapshot, wait_for_replication
+from tests.support.reverse_proxies import needs_haproxy
 from tests.support.rqlited import wait_until
 from tests.support.secured import SecuredCluster
 

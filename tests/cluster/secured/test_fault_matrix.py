@@ -11,9 +11,8 @@ from functools import partial
 import pytest
 
 import pyrqlite
-from tests.support.haproxy import HAPROXY, needs_haproxy
 from tests.support.io_modes import ASYNCIO, SYNC
-from tests.support.nginx import NGINX
+from tests.support.reverse_proxies import HAPROXY, NGINX, needs_haproxy
 from tests.support.rqlited import RqlitedNode, wait_until
 from tests.support.secured import DIRECT_ROUTES, HAPROXY_ROUTES, SecuredCluster
 from tests.support.writers import Writer, create_table, running_writer, wait_for_progress

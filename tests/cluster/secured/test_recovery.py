@@ -12,7 +12,7 @@ import pytest
 import pyrqlite
 from pyrqlite._cli import main
 from pyrqlite.admin import check
-from tests.support.guides import DOCS, files
+from tests.support.pages import DOCS, blocks
 from tests.support.rqlited import RqlitedNode, User, wait_until
 from tests.support.secured import SecuredCluster, running_secured_cluster
 
@@ -68,7 +68,7 @@ def send_and_give_up(leader: RqlitedNode, path: str, sql: str) -> None:
 
 def follow_guide(cluster: SecuredCluster, containing: str) -> None:
     """Run the guide's code block that contains this text, with URLs for TLS and users."""
-    [block] = {text for text in files("recover.md", "bash") if containing in text}
+    [block] = {text for text in blocks(DOCS / "recover.md", "bash") if containing in text}
     for number, node in enumerate(cluster.nodes, start=1):
         url = f"'https://admin@{node.http_address}?ca_cert=cert.pem'"
         block = block.replace(f"http://10.0.0.{number}:4001", url)

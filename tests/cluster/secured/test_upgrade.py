@@ -15,9 +15,8 @@ import pytest
 import pyrqlite
 from pyrqlite._plan.binding.system_table_names import VERSIONS, create
 from pyrqlite.admin import check
-from tests.support.flag_changes import assert_succeeds, run_in_shell
-from tests.support.following import blocks, section
 from tests.support.node_contents import execute, rows, wait_for_replication
+from tests.support.pages import assert_succeeds, blocks, run_in_shell, section
 from tests.support.rqlited import RqlitedNode, version_of
 from tests.support.secured import SecuredCluster, running_secured_cluster
 

@@ -8,9 +8,9 @@ from pyrqlite._client_objects.client_state import state_of
 from pyrqlite.errors import InvalidStatementError, NotSupportedError
 from pyrqlite.hooks import sqlite3_hooks
 from tests.conformance.model.program import READ_PRIVATE, Mode, Outcome, Program, py, rows_as_text
+from tests.support.clients import write_by_queue
 from tests.support.generators.steps import Step
 from tests.support.io_modes import ASYNCIO, SYNC
-from tests.support.write_queue import write_by_queue
 
 OPTIONS: dict[Mode, dict[str, Any]] = {
     "serializable": {},

@@ -10,7 +10,8 @@ import pyrqlite
 from pyrqlite._database.state.database import forget_clusters
 from pyrqlite._replica import replica_reader
 from pyrqlite._replica.freshness import ReplicaFreshness
-from tests.support.replicas import wait_for_download, without_timeouts
+from tests.support.limits import without_timeouts
+from tests.support.replica_sites import wait_for_download
 
 
 class Replica:

@@ -13,7 +13,7 @@ from pyrqlite._sandbox import key_sets, loaded_predicates
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.workspace import workspace
 from pyrqlite._transaction.workspace.large_values import LargeValues
-from tests.support.fetch_limits import fetch_limits
+from tests.support.limits import fetch_limits
 
 # The paths that fetch fewer rows or narrow a read set, as they appear in a run's counts.
 PATHS = (

@@ -19,12 +19,12 @@ from tests.conformance.model.low_limits import counted_paths, lowered_limits, on
 from tests.conformance.model.model import MissedRestore, Model
 from tests.conformance.model.oracle import OBJECTS, Oracle, contents_of, first_state
 from tests.conformance.model.program import Difference, Outcome, Program
-from tests.support.batch_limits import large_batches_above
+from tests.support.clients import as_process
 from tests.support.fake_clock import installed_clock
 from tests.support.generators.steps import Step
+from tests.support.limits import large_batches_above
 from tests.support.plain_http import send_once
 from tests.support.rqlited import wait_until
-from tests.support.simulated_processes import as_process
 
 # External writes of more rows move the clock so far past the watermark that a restore shows.
 FEW_ROWS = 1000

@@ -16,7 +16,7 @@ from tests.conformance.model.oracle import first_state
 from tests.conformance.model.program import Difference, Program
 from tests.conformance.model.run import check
 from tests.support.rqlited import NodeOptions, running_cluster
-from tests.support.sqlite_versions import load_apsw
+from tests.support.sqlite_oracle import load_apsw
 
 SERVERS = ("embedded", "rqlited", "cluster")
 

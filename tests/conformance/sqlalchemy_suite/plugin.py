@@ -7,8 +7,7 @@ import pytest
 
 from tests.conformance.sqlalchemy_suite import known
 from tests.conformance.sqlalchemy_suite.server import running_server
-from tests.support.known_syntax import require_known_syntax
-from tests.support.recorded_queries import record_queries
+from tests.support.upstream_suites import record_queries, require_known_syntax
 
 _servers = contextlib.ExitStack()
 

@@ -18,7 +18,7 @@ from tests.conformance.sqlite_replay.replay import MODES, Replay
 from tests.conformance.sqlite_replay.report import check
 from tests.support.isolation import isolate_global_state
 from tests.support.rqlited import NodeOptions, RqlitedNode, running_node
-from tests.support.sqlite_versions import load_apsw
+from tests.support.sqlite_oracle import load_apsw
 
 _FILES_PER_NODE = 40  # each loaded database stays in the node's Raft log
 

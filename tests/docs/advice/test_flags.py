@@ -19,27 +19,23 @@ from tests.support.advice import (
     assert_library_is_intact,
     assert_rows,
     cascading_writer,
+    change_flags,
     connect,
+    procedure,
     remedy,
     replace_node,
+    restart_nodes,
     run_command,
 )
-from tests.support.flag_changes import (
-    assert_succeeds,
-    change_flags,
-    procedure,
-    restart_nodes,
-    run_in_shell,
-)
-from tests.support.guides import DOCS, files, systemd_nodes
 from tests.support.node_contents import execute, rows, snapshot, wait_for_replication
+from tests.support.pages import DOCS, assert_succeeds, blocks, run_in_shell
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
     RqlitedNode,
     running_cluster,
 )
-from tests.support.secured import guide_users, running_secured_cluster
+from tests.support.secured import guide_users, running_secured_cluster, systemd_nodes
 from tests.support.servers import ClusterFactory
 
 pytestmark = [pytest.mark.slow, pytest.mark.cluster]
@@ -205,7 +201,7 @@ def test_turn_off_automatic_vacuum(cluster_factory: ClusterFactory, tmp_path: Pa
 
 
 def test_read_only_node_matches_the_example_cluster(rqlited_binary: Path, tmp_path: Path) -> None:
-    [read_only] = files("cluster.md", "bash")
+    [read_only] = blocks(DOCS / "cluster.md", "bash")
     flags = {}
     for number, command in enumerate([*systemd_nodes(), read_only]):
         flags[number] = tuple({"-fk", "-raft-non-voter"}.intersection(command.split()))

@@ -12,8 +12,8 @@ import pytest
 
 import pyrqlite
 from tests.support.advice import assert_rows, cascading_writer, connect, run_command
-from tests.support.guides import files
 from tests.support.node_contents import integrity_of
+from tests.support.pages import DOCS, blocks
 from tests.support.rqlited import RqlitedCluster
 
 SCHEMA = """
@@ -92,7 +92,7 @@ def test_repair_computed_values(cluster: RqlitedCluster, tmp_path: Path) -> None
         )
         database.execute("INSERT INTO scene VALUES (1, ?)", [ONE_BIT_OFF])
     run_command(f"pyrqlite load {cluster.leader().url} old.db --yes")
-    [repairs] = files("backups.md", "sql")
+    [repairs] = blocks(DOCS / "backups.md", "sql")
 
     with cascading_writer(cluster, tmp_path), connect(cluster) as connection:
         connection.executescript("DROP TRIGGER moved; DROP TRIGGER rated")
@@ -123,7 +123,7 @@ def test_repair_an_export(cluster: RqlitedCluster, tmp_path: Path, foreign_keys:
         connection.execute("INSERT INTO place VALUES (1, ?)", [stored_value])
         connection.execute("INSERT INTO scene VALUES (1, ?)", [stored_value])
     run_command(f"pyrqlite export {cluster.leader().url} moved.db")
-    [repairs] = files("backups.md", "sql")
+    [repairs] = blocks(DOCS / "backups.md", "sql")
 
     with closing(sqlite3.connect("moved.db")) as database:
         database.execute(f"PRAGMA foreign_keys = {foreign_keys}")

@@ -9,7 +9,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite.admin import verify
-from tests.support.following import DOCS, commands, follow, paste
+from tests.support.pages import DOCS, commands, follow, paste
 
 pytestmark = [pytest.mark.slow, pytest.mark.every_case]
 

@@ -11,10 +11,9 @@ import pyrqlite
 from pyrqlite._cli import main
 from pyrqlite.admin import check
 from tests.support.awkward_database import assert_nodes_have
-from tests.support.following import blocks, section
-from tests.support.guides import systemd_nodes
-from tests.support.pages import Step, reader
+from tests.support.pages import Step, blocks, reader, section
 from tests.support.rqlited import free_port, wait_until
+from tests.support.secured import systemd_nodes
 
 # A node that replays this without foreign keys keeps the customer's sale.
 TITLE = "Recover from the loss of two nodes"

@@ -9,11 +9,10 @@ import pytest
 
 import pyrqlite
 from pyrqlite._cli import main
-from tests.support.advice import replace_node
+from tests.support.advice import change_flags, replace_node
 from tests.support.awkward_database import assert_nodes_have
-from tests.support.flag_changes import change_flags
-from tests.support.following import blocks, commands, follow, section
 from tests.support.node_contents import execute, rows, wait_for_replication
+from tests.support.pages import blocks, commands, follow, section
 from tests.support.rqlited import NodeOptions, RqlitedCluster
 from tests.support.servers import ClusterFactory
 

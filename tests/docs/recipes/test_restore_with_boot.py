@@ -13,9 +13,9 @@ from pyrqlite._cli import main
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite.admin._backup import raft_log
 from tests.support.awkward_database import assert_nodes_have, copy_with_wal
-from tests.support.guides import encrypted_nodes, files, systemd_nodes
-from tests.support.pages import Step, reader
+from tests.support.pages import DOCS, Step, blocks, reader
 from tests.support.rqlited import free_port, wait_until
+from tests.support.secured import encrypted_nodes, systemd_nodes
 
 HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
 PASSWORD = "change-me-1"
@@ -79,7 +79,7 @@ def test_restore(
 
         if source == "guide":
             order = [leader, *followers]
-            text = here("".join(files("backups.md", "bash")))
+            text = here("".join(blocks(DOCS / "backups.md", "bash")))
             text = re.sub(r"127\.0\.0\.(\d)", lambda found: order[int(found[1]) - 1], text)
             lines = text.splitlines()
         else:

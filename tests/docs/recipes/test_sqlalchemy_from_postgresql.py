@@ -13,8 +13,7 @@ from sqlalchemy.sql import functions
 
 import pyrqlite
 from pyrqlite.admin import verify
-from tests.support.example_programs import EXAMPLES
-from tests.support.following import blocks, paste
+from tests.support.pages import EXAMPLES, blocks, paste
 
 pytestmark = [pytest.mark.slow, pytest.mark.every_case]
 

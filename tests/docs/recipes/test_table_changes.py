@@ -15,10 +15,9 @@ from tests.support.awkward_database import (
     contents_of_node,
     opened_copy,
 )
-from tests.support.example_programs import EXAMPLES
-from tests.support.following import blocks, inline_code, section
+from tests.support.clients import as_process
+from tests.support.pages import EXAMPLES, blocks, inline_code, section
 from tests.support.plain_http import send_once
-from tests.support.simulated_processes import as_process
 
 pytestmark = pytest.mark.every_case
 

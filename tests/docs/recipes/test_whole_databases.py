@@ -18,7 +18,7 @@ from tests.support.awkward_database import (
     copy_with_wal,
     opened_copy,
 )
-from tests.support.following import commands, follow, inline_code, paste, section
+from tests.support.pages import commands, follow, inline_code, paste, section
 from tests.support.plain_http import send_once
 from tests.support.servers import reset_server
 

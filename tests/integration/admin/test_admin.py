@@ -25,7 +25,7 @@ from pyrqlite import (
     aio,
 )
 from pyrqlite.admin._backup.integrity import SqliteCheck, check_complete, database_size
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.guard_inputs import file_that_fails_quick_check
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.restarts import NO_RETRY
@@ -70,7 +70,7 @@ def names(folder: Path) -> list[str]:
 
 @pytest.fixture(params=["urllib3", "requests", "asyncio", "in process", "in a thread"])
 def any_transport(
-    request: pytest.FixtureRequest, connect_autocommit: ConnectTo
+    request: pytest.FixtureRequest, connect_autocommit: Connect
 ) -> Iterator[Connection]:
     """A connection to rqlited through each transport, or to an in-process embedded server."""
     io_mode = ASYNCIO if request.param in ("asyncio", "in a thread") else SYNC
@@ -86,7 +86,7 @@ def any_transport(
 
 class TestNodes:
     def test_single_node_status(
-        self, server: RunningServer, connect_autocommit: ConnectTo, io_mode: IOMode
+        self, server: RunningServer, connect_autocommit: Connect, io_mode: IOMode
     ) -> None:
         admin = connect_autocommit(server.url, io_mode=io_mode).admin
         (node,) = admin.nodes()
@@ -105,7 +105,7 @@ class TestNodes:
         assert admin.ready(sync=True, node=server.url).checks[0] == "[+]node ok"
 
     def test_step_down_without_another_voter(
-        self, server: RunningServer, connect_autocommit: ConnectTo
+        self, server: RunningServer, connect_autocommit: Connect
     ) -> None:
         admin = connect_autocommit(server.url).admin
         with pytest.raises(OperationalError, match="no other voter"):
@@ -115,21 +115,19 @@ class TestNodes:
         with pytest.raises(ProgrammingError, match="'nobody'"):
             admin.step_down("nobody")
 
-    def test_remove_unknown_node(
-        self, server: RunningServer, connect_autocommit: ConnectTo
-    ) -> None:
+    def test_remove_unknown_node(self, server: RunningServer, connect_autocommit: Connect) -> None:
         admin = connect_autocommit(server.url).admin
         with pytest.raises(ProgrammingError, match=f"valid ids are {admin.leader().id}"):
             admin.remove_node("nobody")
 
-    def test_snapshot(self, server: RunningServer, connect_autocommit: ConnectTo) -> None:
+    def test_snapshot(self, server: RunningServer, connect_autocommit: Connect) -> None:
         connection = connect_autocommit(server.url)
         connection.execute("CREATE TABLE t (a)")
         assert connection.admin.snapshot() in (True, False)
         assert connection.admin.snapshot(node=server.url) is False
 
     def test_unreachable_node(
-        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo
+        self, rqlited_factory: NodeFactory, connect_autocommit: Connect
     ) -> None:
         node = rqlited_factory()
         admin = connect_autocommit(node.url).admin
@@ -160,7 +158,7 @@ class TestRoundTrips:
     def test_each_backup_format(
         self,
         server: RunningServer,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         tmp_path: Path,
         form: dict[str, Any],
     ) -> None:
@@ -213,7 +211,7 @@ class TestBackups:
         assert summary(any_transport) == before
 
     def test_backup_of_selected_tables(
-        self, server: RunningServer, connect_autocommit: ConnectTo
+        self, server: RunningServer, connect_autocommit: Connect
     ) -> None:
         connection = connect_autocommit(server.url)
         connection.execute('CREATE TABLE "a b" (x)')
@@ -223,7 +221,7 @@ class TestBackups:
         assert b'"a b"' in file.getvalue()
         assert b"other" not in file.getvalue()
 
-    def test_empty_database(self, server: RunningServer, connect_autocommit: ConnectTo) -> None:
+    def test_empty_database(self, server: RunningServer, connect_autocommit: Connect) -> None:
         connection = connect_autocommit(server.url)
         for form in FORMS:
             file = io.BytesIO()
@@ -255,7 +253,7 @@ class TestBackups:
     def test_node_dies_during_a_backup(
         self,
         rqlited_factory: NodeFactory,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         io_mode: IOMode,
         tmp_path: Path,
         compress: bool,
@@ -307,7 +305,7 @@ class TestLoads:
         assert summary(any_transport) == before
 
     def test_the_driver_sees_the_new_tables(
-        self, server: RunningServer, connect_autocommit: ConnectTo, tmp_path: Path
+        self, server: RunningServer, connect_autocommit: Connect, tmp_path: Path
     ) -> None:
         connection = connect_autocommit(server.url, exactly_once=True)
         connection.execute("CREATE TABLE t (a, b DEFAULT (datetime('now')))")
@@ -323,9 +321,7 @@ class TestLoads:
         connection.execute("INSERT INTO u (a) VALUES (1)")
         assert connection.execute("SELECT a FROM u").fetchall() == [(1,)]
 
-    def test_statements_that_fail(
-        self, server: RunningServer, connect_autocommit: ConnectTo
-    ) -> None:
+    def test_statements_that_fail(self, server: RunningServer, connect_autocommit: Connect) -> None:
         connection = connect_autocommit(server.url)
         connection.execute("CREATE TABLE t (a)")
         whole = b"BEGIN; INSERT INTO t VALUES (1); INSERT INTO nope VALUES (1); COMMIT;"
@@ -341,7 +337,7 @@ class TestLoads:
             connection.execute("INSERT INTO t VALUES (2)")
         assert connection.execute("SELECT * FROM t").fetchall() == [(1,), (2,)]
 
-    def test_refused_inside_a_transaction(self, connect_autocommit: ConnectTo) -> None:
+    def test_refused_inside_a_transaction(self, connect_autocommit: Connect) -> None:
         connection = connect_autocommit(":memory:", autocommit=False)
         connection.execute("CREATE TABLE t (a)")
         for load in (connection.admin.load, connection.admin.boot):
@@ -352,7 +348,7 @@ class TestLoads:
     def test_node_stops_responding(
         self,
         rqlited_factory: NodeFactory,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
         tmp_path: Path,
     ) -> None:
@@ -382,7 +378,7 @@ class TestLoads:
     def test_boot(
         self,
         rqlited_factory: NodeFactory,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
         tmp_path: Path,
     ) -> None:
@@ -409,7 +405,7 @@ def empty_follower(rqlited_cluster: RqlitedCluster) -> RqlitedNode:
 
 
 class TestClusters:
-    def test_nodes(self, rqlited_cluster: RqlitedCluster, connect_autocommit: ConnectTo) -> None:
+    def test_nodes(self, rqlited_cluster: RqlitedCluster, connect_autocommit: Connect) -> None:
         for node in rqlited_cluster.nodes:
             admin = connect_autocommit(node.url).admin
             found = admin.nodes()
@@ -424,7 +420,7 @@ class TestClusters:
     def test_backup_and_load_through_a_follower(
         self,
         empty_follower: RqlitedNode,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
         tmp_path: Path,
     ) -> None:
@@ -443,7 +439,7 @@ class TestClusters:
     def test_boot_of_a_leader_with_followers(
         self,
         rqlited_cluster: RqlitedCluster,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
         tmp_path: Path,
     ) -> None:
@@ -457,7 +453,7 @@ class TestClusters:
         assert summary(connection) == before
 
     def test_backup_from_a_specific_node(
-        self, empty_follower: RqlitedNode, connect_autocommit: ConnectTo, tmp_path: Path
+        self, empty_follower: RqlitedNode, connect_autocommit: Connect, tmp_path: Path
     ) -> None:
         connection = connect_autocommit(empty_follower.url)
         connection.execute("CREATE TABLE t (a)")
@@ -471,7 +467,7 @@ class TestClusters:
 
     @pytest.mark.slow
     def test_step_down_and_remove(
-        self, cluster_factory: ClusterFactory, connect_autocommit: ConnectTo
+        self, cluster_factory: ClusterFactory, connect_autocommit: Connect
     ) -> None:
         cluster = cluster_factory(3)
         first = cluster.leader()
@@ -496,7 +492,7 @@ class TestClusters:
 
     @pytest.mark.slow
     def test_leader_dies_during_a_backup(
-        self, cluster_factory: ClusterFactory, connect_autocommit: ConnectTo, tmp_path: Path
+        self, cluster_factory: ClusterFactory, connect_autocommit: Connect, tmp_path: Path
     ) -> None:
         cluster = cluster_factory(3)
         connection = connect_autocommit(host=",".join(node.http_address for node in cluster.nodes))
@@ -611,7 +607,7 @@ def test_cancelled_backups_leave_no_partial_file(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.own_process
 def test_in_process_backup_and_load_use_bounded_memory(
-    connect_autocommit: ConnectTo, tmp_path: Path
+    connect_autocommit: Connect, tmp_path: Path
 ) -> None:
     connection = connect_autocommit(f"file:{tmp_path / 'app.db'}")
     given = create_large_file(tmp_path / "given", 30)
@@ -627,7 +623,7 @@ def test_in_process_backup_and_load_use_bounded_memory(
     assert peak < 8 * MEGABYTE
 
 
-def test_threads_back_up_at_once(connect_autocommit: ConnectTo) -> None:
+def test_threads_back_up_at_once(connect_autocommit: Connect) -> None:
     connection = connect_autocommit(":memory:")
     before = fill(connection)
     files = [io.BytesIO() for _ in range(4)]

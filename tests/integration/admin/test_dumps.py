@@ -16,9 +16,9 @@ import pyrqlite.sqlite3
 from pyrqlite import Connection, IntegrityError, NotSupportedError, ProgrammingError, aio
 from pyrqlite._sql.literals import string_literal
 from pyrqlite.admin._backup.sql_dump import _check_virtual_tables, _DumpObject
-from tests.support.clients import count_requests
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.io_modes import IOMode
+from tests.support.meter import count_requests
 from tests.support.plain_http import post
 from tests.support.rqlited import NodeOptions, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, reset_server
@@ -84,7 +84,7 @@ def load(connection: Connection, script: str) -> None:
 
 @pytest.mark.parametrize("page_size", [512, 4096])
 def test_restores_equal_data(
-    server: RunningServer, connect_autocommit: ConnectTo, io_mode: IOMode, page_size: int
+    server: RunningServer, connect_autocommit: Connect, io_mode: IOMode, page_size: int
 ) -> None:
     connection = connect_autocommit(server.url, io_mode=io_mode)
     oracle = load_script(connection, f"PRAGMA page_size = {page_size}; {SCHEMA}")
@@ -98,7 +98,7 @@ def test_restores_equal_data(
 
 
 def test_dump_loads_beside_the_table_of_sqlean(
-    server: RunningServer, connect_autocommit: ConnectTo
+    server: RunningServer, connect_autocommit: Connect
 ) -> None:
     table = "CREATE TABLE sqlean_define (name text primary key, type text, body text);"
     connection = connect_autocommit(server.url)
@@ -111,9 +111,7 @@ def test_dump_loads_beside_the_table_of_sqlean(
     assert connection.execute("SELECT name FROM sqlean_define").fetchall() == [("one",)]
 
 
-def test_dump_with_unistr_is_sent_once(
-    server: RunningServer, connect_autocommit: ConnectTo
-) -> None:
+def test_dump_with_unistr_is_sent_once(server: RunningServer, connect_autocommit: Connect) -> None:
     connection = connect_autocommit(server.url)
     inserts = "INSERT INTO note VALUES(unistr('a\\u000ab'));\n" * 20
     sent = count_requests(connection)
@@ -140,7 +138,7 @@ def test_iterdump() -> None:
 
 
 def test_reals_are_exact(
-    server: RunningServer, connect_autocommit: ConnectTo, tmp_path: Path
+    server: RunningServer, connect_autocommit: Connect, tmp_path: Path
 ) -> None:
     chance = random.Random(1)
     values = [0.0, -0.0, 1.0, 5e-324, 1.7976931348623157e308, float("inf"), float("-inf")]
@@ -181,7 +179,7 @@ def test_schema_cannot_open_files_during_a_dump(tmp_path: Path) -> None:
     assert not other.exists()
 
 
-def test_dump_of_selected_tables(connect_autocommit: ConnectTo) -> None:
+def test_dump_of_selected_tables(connect_autocommit: Connect) -> None:
     connection, copy = connect_autocommit(":memory:"), apsw.Connection(":memory:")
     load_script(connection, SCHEMA)
     connection.admin.track("posts")
@@ -194,7 +192,7 @@ def test_dump_of_selected_tables(connect_autocommit: ConnectTo) -> None:
 
 
 def test_dump_that_cannot_be_restored_is_refused(
-    rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, tmp_path: Path
+    rqlited_factory: NodeFactory, connect_autocommit: Connect, tmp_path: Path
 ) -> None:
     connection = connect_autocommit(rqlited_factory().url)
     load_script(
@@ -206,7 +204,7 @@ def test_dump_that_cannot_be_restored_is_refused(
     assert not list(tmp_path.glob("*copy*"))
 
 
-def test_syntax_that_is_newer_than_pythons_sqlite(connect_autocommit: ConnectTo) -> None:
+def test_syntax_that_is_newer_than_pythons_sqlite(connect_autocommit: Connect) -> None:
     connection = connect_autocommit(":memory:")
     load_script(
         connection, "CREATE TABLE t (a); CREATE VIEW v AS SELECT group_concat(a ORDER BY a) FROM t"
@@ -249,7 +247,7 @@ def load_twice(connection: Connection) -> None:
 
 @pytest.mark.parametrize("fk", [False, True])
 def test_foreign_keys_stay_as_they_were(
-    connect_autocommit: ConnectTo, io_mode: IOMode, fk: bool
+    connect_autocommit: Connect, io_mode: IOMode, fk: bool
 ) -> None:
     connection = connect_autocommit(":memory:", embedded={"fk": fk}, io_mode=io_mode)
     load_twice(connection)
@@ -259,7 +257,7 @@ def test_foreign_keys_stay_as_they_were(
 @pytest.mark.slow
 @pytest.mark.parametrize("fk", [False, True])
 def test_nodes_agree_after_a_load_and_a_restart(
-    cluster_factory: ClusterFactory, connect_autocommit: ConnectTo, fk: bool
+    cluster_factory: ClusterFactory, connect_autocommit: Connect, fk: bool
 ) -> None:
     cluster = cluster_factory(3, NodeOptions(foreign_keys=fk))
     reset_server(cluster.leader().url)
@@ -284,7 +282,7 @@ def test_nodes_agree_after_a_load_and_a_restart(
 
 
 def test_other_settings_stay_as_they_were(
-    rqlited_factory: NodeFactory, connect_autocommit: ConnectTo
+    rqlited_factory: NodeFactory, connect_autocommit: Connect
 ) -> None:
     node = rqlited_factory()
     connection = connect_autocommit(node.url)
@@ -307,7 +305,7 @@ def test_other_settings_stay_as_they_were(
     ],
 )
 def test_statements_that_would_leave_server_state_are_refused(
-    connect_autocommit: ConnectTo, sql: str
+    connect_autocommit: Connect, sql: str
 ) -> None:
     connection = connect_autocommit(":memory:")
     with pytest.raises(NotSupportedError):
@@ -317,7 +315,7 @@ def test_statements_that_would_leave_server_state_are_refused(
 
 @pytest.mark.parametrize(("begin", "end"), [("BEGIN", "COMMIT"), ("SAVEPOINT a", "RELEASE a")])
 def test_a_failed_load_leaves_no_transaction_open(
-    server: RunningServer, connect_autocommit: ConnectTo, begin: str, end: str
+    server: RunningServer, connect_autocommit: Connect, begin: str, end: str
 ) -> None:
     connection = connect_autocommit(server.url)
     connection.execute("CREATE TABLE t (a UNIQUE)")
@@ -327,7 +325,7 @@ def test_a_failed_load_leaves_no_transaction_open(
     assert connection.execute("SELECT a FROM t").fetchall() == [(2,)]
 
 
-def test_external_content_table_backed_by_a_virtual_table(connect_autocommit: ConnectTo) -> None:
+def test_external_content_table_backed_by_a_virtual_table(connect_autocommit: Connect) -> None:
     connection, copy = connect_autocommit(":memory:"), apsw.Connection(":memory:")
     load_script(
         connection,
@@ -341,7 +339,7 @@ def test_external_content_table_backed_by_a_virtual_table(connect_autocommit: Co
         dump_sql(connection, "stems")
 
 
-def test_content_with_the_name_of_a_shadow_table(connect_autocommit: ConnectTo) -> None:
+def test_content_with_the_name_of_a_shadow_table(connect_autocommit: Connect) -> None:
     connection = connect_autocommit(":memory:")
     load_script(
         connection,
@@ -352,7 +350,7 @@ def test_content_with_the_name_of_a_shadow_table(connect_autocommit: ConnectTo) 
 
 
 def test_a_backup_loads_if_its_full_text_index_lags(
-    server: RunningServer, connect_autocommit: ConnectTo
+    server: RunningServer, connect_autocommit: Connect
 ) -> None:
     connection = connect_autocommit(server.url)
     load(
@@ -367,7 +365,7 @@ def test_a_backup_loads_if_its_full_text_index_lags(
 
 @pytest.mark.slow
 def test_through_a_follower_that_forwards(
-    cluster_factory: ClusterFactory, connect_autocommit: ConnectTo
+    cluster_factory: ClusterFactory, connect_autocommit: Connect
 ) -> None:
     follower = cluster_factory(3).followers()[0]
     connection = connect_autocommit(follower.url, discovery=False, timeout=10)

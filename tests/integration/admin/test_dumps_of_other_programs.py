@@ -27,8 +27,8 @@ from pyrqlite.admin._sql_files.script_file import without_dump_forms
 from pyrqlite.admin._sql_files.script_reader import read_commands
 from tests.support.io_modes import ASYNCIO
 from tests.support.meter import measure
+from tests.support.properties import slow_except
 from tests.support.servers import reset_server
-from tests.support.slow_cases import slow_except
 
 DUMPS = Path(__file__).with_name("dumps")
 SOURCE = (DUMPS / "source.sql").read_text(encoding="utf-8")

@@ -11,7 +11,7 @@ from pyrqlite import OperationalError
 from pyrqlite.admin._verify.backups import BackupSource, _backup
 from pyrqlite.admin._verify.steps import silent_step
 from rqlite_embedded import EmbeddedServer
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.io_modes import ASYNCIO
 from tests.support.plain_http import send_once
 from tests.support.proxy import Proxy
@@ -59,7 +59,7 @@ class BackupProxy(Proxy):
 
 
 @pytest.fixture
-def node(form: str, connect_autocommit: ConnectTo) -> Iterator[BackupProxy]:
+def node(form: str, connect_autocommit: Connect) -> Iterator[BackupProxy]:
     with EmbeddedServer() as server, BackupProxy(server.url) as proxy:
         connection = connect_autocommit(server.url)
         connection.execute("CREATE TABLE note (body TEXT)")
@@ -76,7 +76,7 @@ def options(request: pytest.FixtureRequest) -> dict[str, Any]:
 @pytest.mark.main
 @each_failure
 def test_backup_keeps_the_earlier_file(
-    node: BackupProxy, options: dict[str, Any], connect_autocommit: ConnectTo, tmp_path: Path
+    node: BackupProxy, options: dict[str, Any], connect_autocommit: Connect, tmp_path: Path
 ) -> None:
     admin = connect_autocommit(node.url, **options).admin
     file = tmp_path / "copy.db"
@@ -94,7 +94,7 @@ def test_backup_keeps_the_earlier_file(
 
 @pytest.mark.parametrize("form", ["status 400", "forwarded", "empty body", "short body"])
 def test_requests_session_keeps_the_earlier_file(
-    node: BackupProxy, connect_autocommit: ConnectTo, tmp_path: Path
+    node: BackupProxy, connect_autocommit: Connect, tmp_path: Path
 ) -> None:
     """requests discards trailers, so only the size of the body shows some failures."""
     file = tmp_path / "copy.db"
@@ -109,7 +109,7 @@ def test_requests_session_keeps_the_earlier_file(
 
 @pytest.mark.parametrize("form", ["success"])
 def test_text_of_a_row_is_not_a_trailer(
-    node: BackupProxy, options: dict[str, Any], connect_autocommit: ConnectTo, tmp_path: Path
+    node: BackupProxy, options: dict[str, Any], connect_autocommit: Connect, tmp_path: Path
 ) -> None:
     connect_autocommit(node.url, **options).admin.backup(tmp_path / "copy.db")
     assert TRAILER.encode() in (tmp_path / "copy.db").read_bytes()
@@ -117,7 +117,7 @@ def test_text_of_a_row_is_not_a_trailer(
 
 @each_failure
 def test_replica_names_the_reason(
-    node: BackupProxy, options: dict[str, Any], connect_autocommit: ConnectTo, tmp_path: Path
+    node: BackupProxy, options: dict[str, Any], connect_autocommit: Connect, tmp_path: Path
 ) -> None:
     connection = connect_autocommit(node.url, replica=str(tmp_path / "replica.db"), **options)
     assert connection.execute("SELECT count(*) FROM note").fetchall() == [(1,)]
@@ -130,7 +130,7 @@ def test_replica_names_the_reason(
 @pytest.mark.every_case
 @pytest.mark.parametrize("form", ["short without trailer", "empty without trailer"])
 def test_replica_notices_a_cut_backup(
-    node: BackupProxy, connect_autocommit: ConnectTo, tmp_path: Path
+    node: BackupProxy, connect_autocommit: Connect, tmp_path: Path
 ) -> None:
     connection = connect_autocommit(node.url, replica=str(tmp_path / "replica.db"))
     assert connection.execute("SELECT count(*) FROM note").fetchall() == [(1,)]
@@ -140,7 +140,7 @@ def test_replica_notices_a_cut_backup(
 
 
 @each_failure
-def test_verify_names_the_reason(node: BackupProxy, connect_autocommit: ConnectTo) -> None:
+def test_verify_names_the_reason(node: BackupProxy, connect_autocommit: Connect) -> None:
     source = BackupSource("1", connect_autocommit(node.url), node.url)
     with pytest.raises(OperationalError, match=FAILURE), _backup(source, None, silent_step):
         pass

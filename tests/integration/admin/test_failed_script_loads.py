@@ -11,8 +11,9 @@ import pyrqlite
 from pyrqlite._database.system_tables.stored_format import SET_FORMAT
 from pyrqlite._transport.sans_io import Response, Transport
 from tests.support.canned_nodes import attempts
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
 from tests.support.io_modes import replace_transport
+from tests.support.meter import count_requests
 
 FAILURE = {"results": [], "error": "disk I/O error"}
 TAGS = (

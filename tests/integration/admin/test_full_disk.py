@@ -20,8 +20,8 @@ from pyrqlite import Connection, OutcomeUnknownError
 from pyrqlite.admin import check
 from pyrqlite.admin._diagnosis.lost_writes import find_lost_writes
 from pyrqlite.admin._diagnosis.survey import take_survey
-from tests.support.guides import DOCS, first_block
-from tests.support.pages import Step, reader
+from tests.support.clients import write_by_queue
+from tests.support.pages import DOCS, Step, blocks_with, reader
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
@@ -30,7 +30,6 @@ from tests.support.rqlited import (
     wait_until,
 )
 from tests.support.write_groups import run_as_group
-from tests.support.write_queue import write_by_queue
 
 resource = pytest.importorskip("resource")
 pytestmark = [
@@ -182,9 +181,9 @@ def test_the_recovery_guide(
 ) -> None:
     damaged = damage(cluster, cluster.leader() if role == "leader" else cluster.followers()[0])
     assert totals(cluster) == [0 if node in damaged else 200 for node in cluster.nodes]
-    run_check = first_block("recover.md", "pyrqlite check")
-    back_up = first_block("recover.md", "node-3.db")
-    verify = first_block("recover.md", "pyrqlite verify")
+    run_check = blocks_with("recover.md", "pyrqlite check")[0]
+    back_up = blocks_with("recover.md", "node-3.db")[0]
+    verify = blocks_with("recover.md", "pyrqlite verify")[0]
 
     def run(commands: str, *, fails: bool = False) -> str:
         for number, node in enumerate(cluster.nodes, 1):

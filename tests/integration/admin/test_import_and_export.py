@@ -23,7 +23,7 @@ from pyrqlite.admin._backup.load_source import FileUpload
 from pyrqlite.local_cluster import LocalCluster
 from pyrqlite.node import Node
 from rqlite_embedded import EmbeddedServer, Options
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.guard_inputs import file_that_fails_quick_check
 from tests.support.rqlited import wait_until
 from tests.support.servers import RunningServer
@@ -63,7 +63,7 @@ def write(script: str, name: str = "app.db") -> str:
 
 @pytest.mark.main
 def test_load_and_export_round_trip(
-    server: RunningServer, connect_autocommit: ConnectTo, capsys: Output
+    server: RunningServer, connect_autocommit: Connect, capsys: Output
 ) -> None:
     assert main(["load", server.url, write(SHOP)]) == 0
     printed = " ".join(capsys.readouterr().out.split())
@@ -89,7 +89,7 @@ def test_load_and_export_round_trip(
 
 @pytest.mark.main
 def test_installed_command_restores_its_backup(
-    server: RunningServer, connect_autocommit: ConnectTo
+    server: RunningServer, connect_autocommit: Connect
 ) -> None:
     command = Path(sysconfig.get_path("scripts"), "pyrqlite")
     query = "SELECT name, size, n FROM item JOIN stock ON item = id ORDER BY id"
@@ -139,7 +139,7 @@ def test_installed_command_restores_its_backup(
 )
 def test_load_reports_preflight_issues(
     server: RunningServer,
-    connect_autocommit: ConnectTo,
+    connect_autocommit: Connect,
     capsys: Output,
     schema: str,
     message: str,
@@ -186,7 +186,7 @@ def test_missing_function_is_accepted(server: RunningServer) -> None:
 
 
 def test_file_in_use_in_wal_mode(
-    server: RunningServer, connect_autocommit: ConnectTo, capsys: Output
+    server: RunningServer, connect_autocommit: Connect, capsys: Output
 ) -> None:
     with closing(apsw.Connection("app.db")) as program:
         program.pragma("journal_mode", "wal")
@@ -220,7 +220,7 @@ def test_compare_lists_the_tables_that_differ(
 
 
 def test_compare_ignores_the_table_of_sqlean_while_it_is_empty(
-    connect_autocommit: ConnectTo, server: RunningServer
+    connect_autocommit: Connect, server: RunningServer
 ) -> None:
     assert main(["load", server.url, write(SHOP)]) == 0
     connection = connect_autocommit(server.url)

@@ -10,11 +10,11 @@ from pyrqlite import SerializationError
 from pyrqlite._cli import main
 from pyrqlite._database.system_tables.version_table import TIME
 from pyrqlite._transport.sans_io import Request
-from tests.support.clients import count_requests, query
-from tests.support.fake_clock import FakeClock
+from tests.support.clients import query
+from tests.support.fake_clock import YEAR, FakeClock, date_versions
+from tests.support.meter import count_requests
 from tests.support.replica_sites import ROWS, Site, from_replica
 from tests.support.servers import RunningServer
-from tests.support.wrong_clocks import YEAR, date_versions
 
 
 @pytest.fixture

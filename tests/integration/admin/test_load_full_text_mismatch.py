@@ -7,13 +7,12 @@ import apsw
 import pytest
 
 from pyrqlite import ProgrammingError
-from tests.support.clients import query
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect, query
 from tests.support.servers import RunningServer
 
 
 def test_file_loads_after_a_rebuild(
-    server: RunningServer, connect_autocommit: ConnectTo, tmp_path: Path
+    server: RunningServer, connect_autocommit: Connect, tmp_path: Path
 ) -> None:
     connection = connect_autocommit(server.url)
     path = tmp_path / "notes.db"

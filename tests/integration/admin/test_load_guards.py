@@ -28,8 +28,8 @@ from pyrqlite.admin import _node_operations, check
 from pyrqlite.admin._backup import backup_and_load, load_source, raft_log
 from pyrqlite.node import Node
 from rqlite_embedded import EmbeddedServer, Options
-from tests.support.clients import count_requests
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
+from tests.support.meter import count_requests
 from tests.support.rqlited import NodeOptions, User, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, RunningServer
 
@@ -96,7 +96,7 @@ class TestSizeLimit:
     def test_method(
         self,
         server: RunningServer,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         uploads: list[Request],
         file: str,
     ) -> None:
@@ -122,7 +122,7 @@ class TestSizeLimit:
         assert len(uploads) == 1
 
     def test_in_process_database_has_no_limit(
-        self, capsys: Output, connect_autocommit: ConnectTo
+        self, capsys: Output, connect_autocommit: Connect
     ) -> None:
         connect_autocommit(":memory:").admin.load("app.db")
         assert main(["load", "file:other.db", "app.db"]) == 0
@@ -146,7 +146,7 @@ class TestSizeLimit:
     def test_nodes_that_are_down_or_advertise_unreachable_addresses(
         self,
         server: RunningServer,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         monkeypatch: pytest.MonkeyPatch,
         capsys: Output,
     ) -> None:
@@ -171,7 +171,7 @@ class TestSizeLimit:
     def test_damaged_file_fails_before_a_node_is_removed(
         self,
         server: RunningServer,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         monkeypatch: pytest.MonkeyPatch,
         capsys: Output,
     ) -> None:
@@ -238,7 +238,7 @@ def test_dry_run_of_load_needs_the_password_and_permission(capsys: Output, file:
     ],
 )
 def test_copied_backup(
-    server: RunningServer, connect_autocommit: ConnectTo, old: str, new: str, is_faithful: bool
+    server: RunningServer, connect_autocommit: Connect, old: str, new: str, is_faithful: bool
 ) -> None:
     connection = connect_autocommit(server.url)
     connection.execute("CREATE TABLE stock (shop, item, PRIMARY KEY (shop, item))")
@@ -269,7 +269,7 @@ def test_copied_backup(
 
 
 def test_upload_is_not_abandoned_for_a_pause(
-    server: RunningServer, connect_autocommit: ConnectTo, monkeypatch: pytest.MonkeyPatch
+    server: RunningServer, connect_autocommit: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     send = Transfer.send
     transfers: list[Transfer] = []
@@ -342,7 +342,7 @@ def test_unconfirmed_boot_fails_although_the_node_has_the_data(
 
 def test_stalled_writes_name_the_cure(
     server: RunningServer,
-    connect_autocommit: ConnectTo,
+    connect_autocommit: Connect,
     monkeypatch: pytest.MonkeyPatch,
     capsys: Output,
 ) -> None:
@@ -359,7 +359,7 @@ def test_stalled_writes_name_the_cure(
 
 def test_failed_snapshot_is_a_warning(
     server: RunningServer,
-    connect_autocommit: ConnectTo,
+    connect_autocommit: Connect,
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -372,7 +372,7 @@ def test_failed_snapshot_is_a_warning(
 
 
 def test_small_script_leaves_the_log_alone(
-    server: RunningServer, connect_autocommit: ConnectTo
+    server: RunningServer, connect_autocommit: Connect
 ) -> None:
     connection = connect_autocommit(server.url)
     sent = count_requests(connection)
@@ -385,7 +385,7 @@ def test_small_script_leaves_the_log_alone(
 @pytest.mark.parametrize(("file", "is_command"), [("app.db", True), ("app.sql", False)])
 def test_new_node_gets_a_snapshot_from_any_leader(
     cluster_factory: ClusterFactory,
-    connect_autocommit: ConnectTo,
+    connect_autocommit: Connect,
     monkeypatch: pytest.MonkeyPatch,
     file: str,
     is_command: bool,
@@ -415,7 +415,7 @@ def test_new_node_gets_a_snapshot_from_any_leader(
 @pytest.mark.every_case
 def test_advertised_address_must_belong_to_the_cluster(
     cluster_factory: ClusterFactory,
-    connect_autocommit: ConnectTo,
+    connect_autocommit: Connect,
     users: tuple[User, ...],
 ) -> None:
     login: dict[str, Any] = {"user": "app", "password": "secret"} if users else {}
@@ -438,7 +438,7 @@ def test_advertised_address_must_belong_to_the_cluster(
 @pytest.mark.cluster
 def test_log_of_a_node_that_lags_after_the_load_is_truncated(
     cluster_factory: ClusterFactory,
-    connect_autocommit: ConnectTo,
+    connect_autocommit: Connect,
     monkeypatch: pytest.MonkeyPatch,
     uploads: list[Request],
     caplog: pytest.LogCaptureFixture,

@@ -17,8 +17,8 @@ import pyrqlite.aio
 from pyrqlite._cli import main
 from pyrqlite._sql.schema import REPLICA_ID
 from pyrqlite.admin._backup import raft_log, source_checks
-from tests.support.clients import count_requests
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
+from tests.support.meter import count_requests
 from tests.support.servers import RunningServer
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="replicas need Unix")
@@ -39,7 +39,7 @@ COPIES = ["replica.db", "cp.db", "cp.db.gz", "pages.db", "vacuumed.db", "dump.sq
 @pytest.fixture
 def blog(
     server: RunningServer,
-    connect_autocommit: ConnectTo,
+    connect_autocommit: Connect,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> pyrqlite.Connection:

@@ -12,7 +12,7 @@ import pyrqlite
 import pyrqlite.aio
 from pyrqlite._cli import main
 from pyrqlite.admin._backup.load_source import open_source
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.rqlited import NodeOptions, User
 from tests.support.servers import NodeFactory, RunningServer
 
@@ -87,7 +87,7 @@ WAYS = {
 @pytest.mark.every_case
 @pytest.mark.parametrize(("way", "schema"), list(zip(WAYS, SCHEMAS, strict=True)), ids=WAYS)
 def test_index_is_rebuilt(
-    server: RunningServer, connect_autocommit: ConnectTo, tmp_path: Path, way: str, schema: str
+    server: RunningServer, connect_autocommit: Connect, tmp_path: Path, way: str, schema: str
 ) -> None:
     path = foreign_file(tmp_path, schema)
     with closing(sqlite3.connect(path)) as file:
@@ -101,7 +101,7 @@ def test_index_is_rebuilt(
 
 @pytest.mark.rqlited  # the embedded server refuses the file
 def test_missing_extension_spares_only_its_own_indexes(
-    rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, tmp_path: Path
+    rqlited_factory: NodeFactory, connect_autocommit: Connect, tmp_path: Path
 ) -> None:
     schema = f"""
         CREATE TABLE person (name);

@@ -5,7 +5,7 @@ import pytest
 from pyrqlite import Connection, NotSupportedError, ProgrammingError, events
 from pyrqlite._cli import main
 from pyrqlite.admin import check
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.io_modes import IOMode
 from tests.support.rqlited import RqlitedNode, wait_until
 from tests.support.servers import ClusterFactory
@@ -25,7 +25,7 @@ def problems(url: str) -> list[str]:
 @pytest.mark.cluster
 def test_reads_and_failover_follow_the_roles(
     cluster_factory: ClusterFactory,
-    connect_autocommit: ConnectTo,
+    connect_autocommit: Connect,
     io_mode: IOMode,
     calls: list[events.Call],
 ) -> None:
@@ -61,7 +61,7 @@ def test_reads_and_failover_follow_the_roles(
 @pytest.mark.cluster
 def test_commands_demote_the_leader(
     cluster_factory: ClusterFactory,
-    connect_autocommit: ConnectTo,
+    connect_autocommit: Connect,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     cluster = cluster_factory()
@@ -82,9 +82,7 @@ def test_commands_demote_the_leader(
 
 @has_roles
 @pytest.mark.rqlited
-def test_mistakes(
-    rqlited_node: RqlitedNode, connect_autocommit: ConnectTo, io_mode: IOMode
-) -> None:
+def test_mistakes(rqlited_node: RqlitedNode, connect_autocommit: Connect, io_mode: IOMode) -> None:
     admin = connect_autocommit(rqlited_node.url, io_mode=io_mode).admin
     for change in admin.promote, admin.demote:
         with pytest.raises(ProgrammingError, match="no node with the id 'nobody'"):
@@ -96,7 +94,7 @@ def test_mistakes(
 @pytest.mark.before(10, 6, reason="newer servers can change a node's role")
 @pytest.mark.rqlited
 def test_older_server(
-    rqlited_node: RqlitedNode, connect_autocommit: ConnectTo, io_mode: IOMode
+    rqlited_node: RqlitedNode, connect_autocommit: Connect, io_mode: IOMode
 ) -> None:
     admin = connect_autocommit(rqlited_node.url, io_mode=io_mode).admin
     for change in admin.promote, admin.demote:
@@ -104,7 +102,7 @@ def test_older_server(
             change(admin.leader().id)
 
 
-def test_embedded_database(connect_autocommit: ConnectTo, io_mode: IOMode) -> None:
+def test_embedded_database(connect_autocommit: Connect, io_mode: IOMode) -> None:
     admin = connect_autocommit(":memory:", io_mode=io_mode).admin
     for change in admin.promote, admin.demote:
         with pytest.raises(NotSupportedError, match="only one node"):

@@ -21,8 +21,8 @@ from pyrqlite._transport.blocking import BlockingTransport
 from pyrqlite._transport.event_loop import AsyncioTransport
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
+from tests.support.clients import as_process
 from tests.support.servers import RunningServer
-from tests.support.simulated_processes import as_process
 
 pytestmark = pytest.mark.usefixtures("fake_clock")
 

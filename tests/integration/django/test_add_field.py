@@ -19,7 +19,8 @@ from django.test.utils import CaptureQueriesContext
 
 import pyrqlite
 from tests.integration.django.migrating import apply, rows
-from tests.support.replicas import wait_for_download, without_timeouts
+from tests.support.limits import without_timeouts
+from tests.support.replica_sites import wait_for_download
 
 DEFAULTS: dict[Any, list[Any]] = {
     models.BooleanField: [False],

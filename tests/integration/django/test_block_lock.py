@@ -26,10 +26,10 @@ from django_rqlite.base import Cursor, DatabaseWrapper
 from pyrqlite import events
 from rqlite_embedded import EmbeddedServer, Options
 from tests.integration.django.clients import in_a_thread, names
+from tests.support.clients import as_process
 from tests.support.django_project.databases import make_tables, use
 from tests.support.django_project.shop.models import Customer
 from tests.support.log_handlers import Writer
-from tests.support.simulated_processes import as_process
 from tests.support.waiting import Clock
 
 customers = Customer.objects

@@ -29,8 +29,9 @@ from django.db.models.functions import Now
 import pyrqlite
 from tests.integration.django.migrating import Project, rows
 from tests.support.django_project.databases import use
+from tests.support.limits import without_timeouts
 from tests.support.meter import measure
-from tests.support.replicas import wait_for_download, without_timeouts
+from tests.support.replica_sites import wait_for_download
 from tests.support.servers import reset_server
 
 

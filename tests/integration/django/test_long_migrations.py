@@ -8,7 +8,8 @@ from django.db import IntegrityError
 
 from django_rqlite.errors import OutcomeUnknownError
 from tests.support.django_project.databases import use
-from tests.support.slow_statements import lose_responses, record_timeouts
+from tests.support.interrupts import lose_responses
+from tests.support.meter import record_timeouts
 
 
 @pytest.mark.parametrize("atomic", [True, False])

@@ -13,7 +13,7 @@ from django.utils import timezone
 
 from pyrqlite import events
 from tests.support.django_project.shop.models import Customer
-from tests.support.profiles import counted
+from tests.support.meter import counted
 
 # Subclasses come before their bases.
 SAMPLES = {

@@ -13,8 +13,7 @@ from django_rqlite import temporal
 from django_rqlite.temporal import AS_STORED, Zones
 from django_rqlite.zones import zone
 from tests.integration.django.values import Evaluator
-from tests.support.properties import STEP, examples
-from tests.support.slow_cases import slow_except
+from tests.support.properties import STEP, examples, slow_except
 
 EPOCH = datetime.datetime(1970, 1, 1)
 ZONES = sorted(zoneinfo.available_timezones())

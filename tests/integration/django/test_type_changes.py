@@ -14,7 +14,7 @@ from django.test import override_settings
 
 from tests.support.busy_writer import busy_writer
 from tests.support.django_project.databases import use
-from tests.support.slow_cases import slow_except
+from tests.support.properties import slow_except
 from tests.support.type_changes import CHANGES, FAILS, KEY
 
 FIELDS = {

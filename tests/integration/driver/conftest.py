@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.support.client_fixtures import client as client
-from tests.support.client_fixtures import connect as connect
-from tests.support.client_fixtures import other as other
-from tests.support.client_fixtures import schema_script as schema_script
+from tests.support.clients import client as client
+from tests.support.clients import connect as connect
+from tests.support.clients import other as other
+from tests.support.clients import schema_script as schema_script
 from tests.support.fake_clock import FakeClock
 from tests.support.waiting import Clock
 

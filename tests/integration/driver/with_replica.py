@@ -11,7 +11,7 @@ from pyrqlite import Connection
 from pyrqlite._replica.freshness import freshness_of
 from tests.support import io_modes
 from tests.support.clients import Connect
-from tests.support.replicas import without_timeouts
+from tests.support.limits import without_timeouts
 
 _DDL = re.compile(r"\b(CREATE|ALTER|DROP) ")
 

@@ -21,9 +21,9 @@ from rqlite_embedded._store.writer import OPEN_TRANSACTION
 from rqlite_embedded._wire.body import RequestStatement
 from tests.integration.embedded.api_client import ApiClient, in_process, over_http
 from tests.integration.embedded.processes import wait_until
+from tests.support.guard_inputs import QUERY_TO_STOP
+from tests.support.guard_inputs import stopped_queries as stopped_queries
 from tests.support.plain_http import PlainClient
-from tests.support.stopped_queries import QUERY_TO_STOP
-from tests.support.stopped_queries import stopped_queries as stopped_queries
 
 pytestmark = pytest.mark.usefixtures("stopped_queries")
 

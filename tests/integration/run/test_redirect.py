@@ -19,10 +19,10 @@ import sqlalchemy
 import pyrqlite
 from pyrqlite.sqlite3 import redirect
 from tests import ROOT
+from tests.support.clients import as_process
 from tests.support.pages import steps
 from tests.support.redirecting import WRITE, command, make_file, on_cluster, run
 from tests.support.servers import RunningServer
-from tests.support.simulated_processes import as_process
 
 
 @pytest.fixture(autouse=True)

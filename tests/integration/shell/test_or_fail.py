@@ -6,8 +6,7 @@ from pathlib import Path
 import pytest
 
 from pyrqlite._cli import main
-from tests.support.clients import query
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect, query
 from tests.support.servers import RunningServer
 
 SCHEMA = """
@@ -33,7 +32,7 @@ PARTIAL = "INSERT INTO star VALUES ('Vega'), (NULL);"
 )
 def test_rows_before_the_error(
     server: RunningServer,
-    connect_autocommit: ConnectTo,
+    connect_autocommit: Connect,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],

@@ -21,7 +21,8 @@ from pyrqlite.admin._sql_files.script_indexes import IndexGuards
 from pyrqlite.admin._sql_files.script_reader import read_commands
 from pyrqlite.admin._sql_files.script_request import pack
 from rqlite_embedded import EmbeddedServer, Options
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 from tests.support.plain_http import post
 from tests.support.servers import RunningServer
 

@@ -17,8 +17,8 @@ from alembic.operations import Operations
 from sqlalchemy.ext.asyncio import create_async_engine
 
 from tests.support.busy_writer import busy_writer
+from tests.support.properties import slow_except
 from tests.support.servers import RunningServer
-from tests.support.slow_cases import slow_except
 
 Change = Callable[[Any], object]
 Work = Callable[[sa.Connection], Any]

@@ -8,7 +8,7 @@ from alembic.migration import MigrationContext
 from alembic.operations import Operations
 
 from tests.support.busy_writer import busy_writer
-from tests.support.slow_cases import slow_except
+from tests.support.properties import slow_except
 from tests.support.type_changes import CHANGES, FAILS, KEY
 
 TYPES: dict[str, Any] = {

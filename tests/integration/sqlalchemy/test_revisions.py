@@ -16,8 +16,9 @@ from sqlalchemy.exc import OperationalError
 
 import pyrqlite
 from tests.support.busy_writer import Traffic, busy_writer
+from tests.support.interrupts import lose_responses
+from tests.support.meter import record_timeouts
 from tests.support.servers import RunningServer
-from tests.support.slow_statements import lose_responses, record_timeouts
 
 ENV = """
 import sqlalchemy as sa

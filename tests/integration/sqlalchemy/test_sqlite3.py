@@ -29,10 +29,10 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 import pyrqlite
 from pyrqlite import sqlite3
+from tests.support.clients import write_by_queue
 from tests.support.engines import both_engines, with_engine
 from tests.support.servers import RunningServer
 from tests.support.waiting import Clock
-from tests.support.write_queue import write_by_queue
 
 
 class Base(DeclarativeBase):

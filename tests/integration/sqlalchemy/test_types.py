@@ -18,7 +18,7 @@ from sqlalchemy.orm import Session
 from pyrqlite.events import Call
 from tests.integration.sqlalchemy.models import Author, Base, Book
 from tests.support.engines import MakeEngine
-from tests.support.slow_cases import slow_except
+from tests.support.properties import slow_except
 
 
 class Colour(enum.Enum):

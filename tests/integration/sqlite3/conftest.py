@@ -1,4 +1,4 @@
 """Fixtures for comparing `pyrqlite.sqlite3` with SQLite."""
 
-from tests.support.sqlite3_comparison import compare as compare
-from tests.support.sqlite3_comparison import connection as connection
+from tests.support.sqlite_oracle import compare as compare
+from tests.support.sqlite_oracle import connection as connection

@@ -11,7 +11,7 @@ import pyrqlite
 from pyrqlite import sqlite3
 from tests.support.clients import write_unless_locked
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 
 def authorizer_for(verdict: int, action: int, *names: str) -> Any:

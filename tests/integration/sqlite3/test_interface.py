@@ -10,7 +10,7 @@ import pytest
 
 from pyrqlite import sqlite3
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 
 def test_objects_are_instances_of_the_standard_classes(compare: Compare) -> None:

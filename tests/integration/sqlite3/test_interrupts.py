@@ -12,12 +12,12 @@ from pyrqlite import sqlite3
 from pyrqlite._facade.interrupts import Interrupts, ProgressMonitor
 from pyrqlite._transport.sans_io import Flow, Sleep
 from pyrqlite._transport.wakeup import Wakeup
-from tests.support.clients import count_requests
+from tests.support.guard_inputs import QUERY_TO_STOP
+from tests.support.guard_inputs import stopped_queries as stopped_queries
+from tests.support.meter import count_requests
 from tests.support.proxy import SECONDS, Proxy
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
-from tests.support.stopped_queries import QUERY_TO_STOP
-from tests.support.stopped_queries import stopped_queries as stopped_queries
+from tests.support.sqlite_oracle import Compare
 
 QUERY = (
     "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 100000) "

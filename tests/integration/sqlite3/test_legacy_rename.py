@@ -2,7 +2,7 @@
 
 from operator import methodcaller
 
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 
 def test_rename_ends_the_deferral_of_foreign_keys(compare: Compare) -> None:

@@ -11,7 +11,7 @@ import pyrqlite
 from pyrqlite import sqlite3
 from tests.support.meter import measure
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 LONG = "é" * 600
 

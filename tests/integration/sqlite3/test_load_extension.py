@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from pyrqlite import sqlite3
-from tests.support.clients import count_requests
 from tests.support.extensions import build_extension
+from tests.support.meter import count_requests
 
 SOURCE = """
 #include <sqlite3ext.h>

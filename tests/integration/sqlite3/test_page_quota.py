@@ -7,7 +7,7 @@ import pytest
 from pyrqlite import sqlite3
 from tests.support.clients import query
 from tests.support.meter import measure
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 LARGE = "INSERT INTO log VALUES (zeroblob(2000000))"
 COUNT = methodcaller("execute", "SELECT count(*) FROM log")

@@ -7,8 +7,8 @@ import pytest
 
 from pyrqlite import sqlite3
 from pyrqlite._plan.conflicts.predicate import FetchLimits
-from tests.support.clients import count_requests
-from tests.support.sqlite3_comparison import Compare
+from tests.support.meter import count_requests
+from tests.support.sqlite_oracle import Compare
 
 NARROW = [
     "(customer) WHERE id = '9d'",

@@ -7,7 +7,7 @@ from tests.support.clients import query
 from tests.support.io_modes import IOMode
 from tests.support.meter import measure
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 SETTINGS = {
     "analysis_limit": 9,

@@ -10,10 +10,10 @@ import pytest
 
 import pyrqlite
 from pyrqlite import sqlite3
-from tests.support.clients import count_requests, query, write_unless_locked
+from tests.support.clients import as_process, query, write_unless_locked
 from tests.support.fake_clock import FakeClock
+from tests.support.meter import count_requests
 from tests.support.servers import RunningServer
-from tests.support.simulated_processes import as_process
 from tests.support.waiting import Clock, keep
 
 UPDATE = "UPDATE counter SET n = n + 1"

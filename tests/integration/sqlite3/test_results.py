@@ -12,7 +12,7 @@ import pyrqlite
 import pyrqlite.sqlite3
 from pyrqlite import dbapi2, sqlite3
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 pytestmark = pytest.mark.main
 

@@ -3,8 +3,8 @@
 import sqlite3
 from operator import methodcaller
 
-from tests.support.sqlite3_comparison import compare as compare
-from tests.support.sqlite3_comparison import connection as connection
+from tests.support.sqlite_oracle import compare as compare
+from tests.support.sqlite_oracle import connection as connection
 
 ENABLE = methodcaller("setconfig", sqlite3.SQLITE_DBCONFIG_ENABLE_FKEY, True)
 ORPHAN = methodcaller("execute", "INSERT INTO sale (customer, number) VALUES ('nobody', 1)")

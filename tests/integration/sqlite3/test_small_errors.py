@@ -6,7 +6,6 @@ from contextlib import closing
 import pytest
 
 import pyrqlite.sqlite3
-from tests.support.every_target import target as target
 
 
 @pytest.fixture(params=["", None])

@@ -8,7 +8,7 @@ import pytest
 
 from pyrqlite import sqlite3
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 READ = methodcaller("execute", "PRAGMA synchronous")
 WORDS = ["OFF", "Normal", "'full'", '"EXTRA"', "[full]", "ON", "yes", "true", "no", "false", "ful"]

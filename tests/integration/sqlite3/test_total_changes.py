@@ -11,9 +11,9 @@ import pytest
 import pyrqlite
 from pyrqlite import sqlite3
 from pyrqlite._transaction.transaction import Transaction
+from tests.support.clients import write_by_queue
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
-from tests.support.write_queue import write_by_queue
+from tests.support.sqlite_oracle import Compare
 
 AUDIT = "CREATE TRIGGER audit AFTER UPDATE ON sale BEGIN INSERT INTO log VALUES (new.price); END"
 TO_VIRTUAL_TABLE = "INSERT INTO search VALUES ('Eve')"

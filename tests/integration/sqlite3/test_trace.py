@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 import pyrqlite.sqlite3
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 pytestmark = pytest.mark.main
 

@@ -12,7 +12,7 @@ import pytest
 from pyrqlite import sqlite3
 from pyrqlite._client_objects.connection_sandbox import ConnectionSandbox
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 OFF = "PRAGMA trusted_schema = OFF"
 VIEW = "CREATE VIEW loud AS SELECT id, shout(name) AS name FROM customer"

@@ -26,7 +26,7 @@ from tests.support.fake_cluster import (
     play,
     search,
 )
-from tests.support.haproxy import configuration
+from tests.support.reverse_proxies import configuration
 
 pytestmark = pytest.mark.main
 

@@ -11,9 +11,14 @@ from pyrqlite._database.state.cursor_result import CursorResult
 from pyrqlite._engine.engine_session import EngineSession
 from pyrqlite._engine.execute import execute
 from pyrqlite._plan.binding.system_table_names import VERSIONS, create
-from tests.support.canned_nodes import Nodes, options_of, results, session
-from tests.support.canned_writes import without_outside_changes  # noqa: F401
-from tests.support.local_node import LocalNode
+from tests.support.canned_nodes import (
+    LocalNode,
+    Nodes,
+    options_of,
+    results,
+    session,
+    without_outside_changes,  # noqa: F401
+)
 
 
 class QueryRunner:

@@ -16,8 +16,7 @@ from pyrqlite._engine.execute import execute
 from pyrqlite._sql.statement import parse
 from pyrqlite._transport.sans_io import NotSent, Request
 from pyrqlite.node import Node
-from tests.support.canned_nodes import Nodes, Reply, options_of, results, session
-from tests.support.local_node import LocalNode
+from tests.support.canned_nodes import LocalNode, Nodes, Reply, options_of, results, session
 
 
 def test_applied_write_is_not_reported_as_refused() -> None:

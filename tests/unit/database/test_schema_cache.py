@@ -5,8 +5,8 @@ import pytest
 from pyrqlite._database.state.schema_cache import SchemaCache
 from pyrqlite._runtime import monotonic
 from pyrqlite._sql.planner_statistics import Statistics
+from tests.support.canned_nodes import LocalNode
 from tests.support.fake_clock import FakeClock
-from tests.support.local_node import LocalNode
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from pyrqlite._database.system_tables.version_table import (
 )
 from pyrqlite._plan.conflicts.conflict_ranges import WRITES_ALL, ConflictRange
 from pyrqlite._protocol.messages import WireResult, WireStatement
-from tests.support.plain_sqlite import Database, Sql
+from tests.support.sqlite_oracle import Database, Sql
 
 
 @pytest.fixture

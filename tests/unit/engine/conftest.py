@@ -1,5 +1,5 @@
 """Fixtures for engine tests, which use canned responses."""
 
-from tests.support.canned_writes import without_outside_changes
+from tests.support.canned_nodes import without_outside_changes
 
 __all__ = ["without_outside_changes"]

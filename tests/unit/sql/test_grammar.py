@@ -18,9 +18,9 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, parse_once, split
 from pyrqlite._sql.text_edits import Edit, splice
 from tests import ROOT
-from tests.support.known_syntax import has_syntax_error
 from tests.support.project_files import files_under
 from tests.support.properties import SCALE
+from tests.support.upstream_suites import has_syntax_error
 from tests.unit.sql.random_sql import join_randomly, mutate_tokens, words_of
 
 COUNT = round(1000 * SCALE)

@@ -3,6 +3,7 @@
 import apsw
 import apsw.ext
 import pytest
+from apsw.ext import query_info
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
@@ -15,7 +16,6 @@ from pyrqlite._sql.table_references import stored_references
 from pyrqlite._sql.text_edits import splice
 from pyrqlite.errors import ProgrammingError
 from tests.support.properties import examples
-from tests.support.sqlite_oracle import query_details
 
 DATABASE = apsw.Connection(":memory:")
 DATABASE.execute("CREATE TABLE t(a, b); CREATE VIEW v AS SELECT a FROM t")
@@ -73,7 +73,7 @@ def test_scripts_are_split_as_in_sqlite(fragments: list[tuple[str, str, str, str
     found = []
     rest: str | None = script
     while rest:
-        details = query_details(DATABASE, rest)
+        details = query_info(DATABASE, rest)
         found += split(details.first_query)
         assert len(split(details.first_query)) <= 1
         rest = details.query_remaining
@@ -92,7 +92,7 @@ def test_one_statement_with_semicolons_and_comments_around(sql: str) -> None:
 
 @pytest.mark.parametrize("sql", STATEMENTS)
 def test_placeholders_are_numbered_as_sqlite_does(sql: str) -> None:
-    details = query_details(DATABASE, sql)
+    details = query_info(DATABASE, sql)
     placeholders = parse(sql).placeholders
     assert placeholders.count == details.bindings_count
     assert placeholders.names == details.bindings_names
@@ -107,7 +107,7 @@ PARAMETERS = st.sampled_from(
 @examples(100)
 def test_placeholders_in_any_mixture(parameters: list[str]) -> None:
     sql = f"SELECT {', '.join(parameters)}"
-    details = query_details(DATABASE, sql)
+    details = query_info(DATABASE, sql)
     placeholders = parse(sql).placeholders
     assert placeholders.count == details.bindings_count
     assert placeholders.names == details.bindings_names
@@ -121,7 +121,7 @@ NOTHING_TO_DO = {"DROP TABLE IF EXISTS nowhere", "REINDEX"}
 
 @pytest.mark.parametrize("sql", [sql for sql in STATEMENTS if sql not in NOTHING_TO_DO])
 def test_kind_matches_sqlite_readonly_flag(sql: str) -> None:
-    details = query_details(DATABASE, sql)
+    details = query_info(DATABASE, sql)
     kind = parse(sql).kind
     assert kind is not StatementKind.UNKNOWN
     assert (kind is StatementKind.EXPLAIN) == bool(details.is_explain)
@@ -147,7 +147,7 @@ WORDS = st.sampled_from(
 @pytest.mark.slow
 def test_valid_statements_are_classified_correctly(sql: str) -> None:
     try:
-        details = query_details(DATABASE, sql)
+        details = query_info(DATABASE, sql)
     except apsw.Error:
         assume(False)
         return

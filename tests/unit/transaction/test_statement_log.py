@@ -31,8 +31,8 @@ from pyrqlite.errors import (
     SerializationError,
     UniqueConflictError,
 )
-from tests.support.plain_sqlite import Database
 from tests.support.properties import examples
+from tests.support.sqlite_oracle import Database
 
 SCHEMA = Database("CREATE TABLE t(id INTEGER PRIMARY KEY, x)", "CREATE TABLE u(a)").schema
 

@@ -14,7 +14,7 @@ import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._sql.statement import parse, split
 from pyrqlite._transport.sans_io import Request
-from tests.support.clients import Counting, count_requests
+from tests.support.meter import Counting, count_requests
 
 SCHEMA = """
 CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT UNIQUE);

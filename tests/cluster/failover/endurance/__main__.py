@@ -20,7 +20,7 @@ from tests.cluster.failover.endurance.checks import check_books, check_memory, c
 from tests.cluster.failover.endurance.clients import Page, run_clients
 from tests.cluster.failover.endurance.deployment import MACHINES, NODES, SITES, Deployment
 from tests.cluster.failover.endurance.faults import FAULTS, Fault
-from tests.support.haproxy import HAPROXY
+from tests.support.reverse_proxies import HAPROXY
 from tests.support.rqlited import RqlitedError, wait_until
 
 

@@ -15,7 +15,7 @@ import pyrqlite
 from pyrqlite.local_cluster import find_rqlited
 from tests.cluster.failover.endurance import network
 from tests.cluster.failover.endurance.network import HUB
-from tests.support.haproxy import HAPROXY, configuration
+from tests.support.reverse_proxies import HAPROXY, configuration
 from tests.support.rqlited import wait_until
 
 NODES = ("10.0.0.1", "10.0.0.2", "10.0.0.3")

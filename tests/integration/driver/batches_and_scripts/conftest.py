@@ -9,7 +9,7 @@ import pytest
 
 import pyrqlite.sqlite3
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 LIBRARY = """
 CREATE TABLE author (id INTEGER PRIMARY KEY, name TEXT UNIQUE);

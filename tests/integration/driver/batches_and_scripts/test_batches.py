@@ -15,7 +15,7 @@ import pyrqlite
 import pyrqlite.sqlite3
 from tests.support.meter import measure
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 pytestmark = pytest.mark.main
 

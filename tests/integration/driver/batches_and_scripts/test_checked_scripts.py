@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from tests.support.meter import measure
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 pytestmark = [
     pytest.mark.every_case,

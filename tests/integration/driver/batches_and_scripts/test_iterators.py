@@ -12,8 +12,8 @@ import pytest
 import pyrqlite
 import pyrqlite.aio
 from pyrqlite.hooks import sqlite3_hooks
-from tests.support.clients import count_requests, query
-from tests.support.meter import measure
+from tests.support.clients import query
+from tests.support.meter import count_requests, measure
 from tests.support.proxy import APPLY, SECONDS, Proxy, drop_response
 
 pytestmark = pytest.mark.parametrize("connection", [None], indirect=True)

@@ -11,7 +11,7 @@ from pyrqlite.hooks import sqlite3_hooks
 from tests.support.meter import measure
 from tests.support.proxy import READ, Message, Proxy, Reply, forward
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 # A script does not depend on the isolation level.
 pytestmark = [pytest.mark.main, pytest.mark.parametrize("connection", [""], indirect=True)]

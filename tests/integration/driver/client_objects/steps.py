@@ -4,7 +4,7 @@ import itertools
 import re
 from typing import Any
 
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 
 class Sum:

@@ -13,7 +13,7 @@ from pyrqlite import sqlite3
 from pyrqlite.sqlite3 import redirect
 from tests.integration.driver.client_objects.steps import run_all
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.NotReplicatedWarning")
 

@@ -12,7 +12,7 @@ from tests.integration.driver.client_objects.steps import define, run_all
 from tests.support.clients import Connect, query
 from tests.support.fake_clock import FakeClock
 from tests.support.meter import measure
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 WRITES_UNKNOWN_ROWS = "CREATE VIRTUAL TABLE search USING fts5(text)"
 

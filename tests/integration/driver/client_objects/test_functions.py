@@ -10,10 +10,10 @@ import pyrqlite
 from pyrqlite import sqlite3
 from pyrqlite._plan.conflicts.predicate import FetchLimits
 from tests.integration.driver.client_objects.steps import define
-from tests.support.clients import count_requests
+from tests.support.clients import write_by_queue
+from tests.support.meter import count_requests
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
-from tests.support.write_queue import write_by_queue
+from tests.support.sqlite_oracle import Compare
 
 # A split write finds the rows of a table without a key by their rowids.
 pytestmark = pytest.mark.filterwarnings("ignore:a write uses the rowid")

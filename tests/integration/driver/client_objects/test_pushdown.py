@@ -14,9 +14,9 @@ from pyrqlite import sqlite3
 from pyrqlite._client_objects.inlined_tables import inline_tables
 from pyrqlite._plan.conflicts.predicate import FetchLimits
 from tests.integration.driver.client_objects.steps import define
+from tests.support.clients import write_by_queue
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
-from tests.support.write_queue import write_by_queue
+from tests.support.sqlite_oracle import Compare
 
 STOCK = """
 CREATE TABLE product (id INTEGER PRIMARY KEY, sku TEXT UNIQUE, kind TEXT COLLATE NOCASE, price REAL);

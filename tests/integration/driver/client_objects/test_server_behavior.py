@@ -10,7 +10,7 @@ import pytest
 from pyrqlite import Connection, DatabaseError, NotSupportedError, sqlite3
 from tests.support.clients import query
 from tests.support.servers import RunningServer
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 pytestmark = pytest.mark.every_case
 

@@ -5,8 +5,8 @@ import pytest
 from pyrqlite import sqlite3
 from pyrqlite._plan.conflicts.predicate import FetchLimits
 from tests.integration.driver.client_objects.steps import run_all
-from tests.support.clients import count_requests
-from tests.support.sqlite3_comparison import Compare
+from tests.support.meter import count_requests
+from tests.support.sqlite_oracle import Compare
 
 # A split write finds the rows of a table without a key by their rowids.
 pytestmark = pytest.mark.filterwarnings("ignore:a write uses the rowid")

@@ -8,7 +8,7 @@ import pyrqlite
 from pyrqlite import sqlite3
 from tests.integration.driver.client_objects.steps import define
 from tests.support.clients import Connect
-from tests.support.sqlite3_comparison import Compare
+from tests.support.sqlite_oracle import Compare
 
 SCHEMA = """
 CREATE TABLE cache (

@@ -17,7 +17,8 @@ from pyrqlite import (
     ProgrammingError,
     UnreachableError,
 )
-from tests.support.connections import ConnectTo, Files, tls_options
+from tests.support.certificates import Files, tls_options
+from tests.support.clients import Connect
 from tests.support.rqlited import NodeOptions, RqlitedNode, User, running_node
 from tests.support.servers import NodeFactory
 
@@ -74,14 +75,14 @@ class TestAuthentication:
     def test_by_keywords(
         self,
         node_with_users: RqlitedNode,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
         user: str,
     ) -> None:
         use(connect_autocommit(node_with_users.url, user=user, password=PASSWORD, **transport))
 
     def test_a_reader_may_set_auto_vacuum(
-        self, rqlited_binary: Path, tmp_path: Path, connect_autocommit: ConnectTo
+        self, rqlited_binary: Path, tmp_path: Path, connect_autocommit: Connect
     ) -> None:
         with running_node(rqlited_binary, tmp_path, NodeOptions(users=USERS)) as empty:
             connection = connect_autocommit(empty.url, user="reader", password=PASSWORD)
@@ -89,7 +90,7 @@ class TestAuthentication:
             assert connection.execute("PRAGMA auto_vacuum").fetchall() == [(0,)]
 
     def test_by_url(
-        self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo, transport: dict[str, Any]
+        self, node_with_users: RqlitedNode, connect_autocommit: Connect, transport: dict[str, Any]
     ) -> None:
         place = node_with_users.url.removeprefix("http://")
         url = f"http://{quote('wörld')}:{quote(PASSWORD, safe='')}@{place}/"
@@ -102,7 +103,7 @@ class TestAuthentication:
     def test_refused(
         self,
         node_with_users: RqlitedNode,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
         user: str | None,
         password: str | None,
@@ -118,7 +119,7 @@ class TestAuthentication:
             assert caught.value.node == node_with_users.url
             assert PASSWORD not in str(caught.value)
 
-    def test_reader(self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo) -> None:
+    def test_reader(self, node_with_users: RqlitedNode, connect_autocommit: Connect) -> None:
         connection = connect_autocommit(node_with_users.url, user="reader", password=PASSWORD)
         for _ in range(2):
             assert connection.execute("SELECT 1, 'x'").fetchall() == [(1, "x")]
@@ -131,7 +132,7 @@ class TestAuthentication:
         with pytest.raises(OperationalError, match="permission"):
             connection.executemany("INSERT INTO t(a) VALUES (?)", [(1,)])
 
-    def test_writer(self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo) -> None:
+    def test_writer(self, node_with_users: RqlitedNode, connect_autocommit: Connect) -> None:
         connection = connect_autocommit(node_with_users.url, user="writer", password=PASSWORD)
         cursor = connection.execute("INSERT INTO t(a) VALUES (?)", ("by writer",))
         assert cursor.rowcount == 1
@@ -144,9 +145,7 @@ class TestAuthentication:
         with pytest.raises(OperationalError, match="permission"):
             connection.execute("SELECT 1")
 
-    def test_transactions(
-        self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo
-    ) -> None:
+    def test_transactions(self, node_with_users: RqlitedNode, connect_autocommit: Connect) -> None:
         def count() -> object:
             connection = connect_autocommit(node_with_users.url, user="all", password=PASSWORD)
             return connection.execute("SELECT count(*) FROM t", level="strong").fetchone()
@@ -173,7 +172,7 @@ class TestAuthentication:
 
     @pytest.mark.parametrize("user", [*PERMISSIONS, "nobody"])
     def test_each_permission(
-        self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo, user: str
+        self, node_with_users: RqlitedNode, connect_autocommit: Connect, user: str
     ) -> None:
         """Each call succeeds with its permission. Otherwise, the error names the permission."""
         connection = connect_autocommit(node_with_users.url, user=user, password=PASSWORD)
@@ -203,7 +202,7 @@ class TestAuthentication:
                 assert refused is None or f"lacks the {missing} permission" in str(refused)
 
     def test_boot(
-        self, node_with_users: RqlitedNode, connect_autocommit: ConnectTo, tmp_path: Path
+        self, node_with_users: RqlitedNode, connect_autocommit: Connect, tmp_path: Path
     ) -> None:
         file = tmp_path / "copy"
         connect_autocommit(node_with_users.url, user="backup", password=PASSWORD).admin.backup(file)
@@ -214,7 +213,7 @@ class TestAuthentication:
         connect_autocommit(node_with_users.url, user="load", password=PASSWORD).admin.boot(file)
 
     def test_wildcard_user_permissions(
-        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo
+        self, rqlited_factory: NodeFactory, connect_autocommit: Connect
     ) -> None:
         users = (User("*", "", ("query",)), User("boss", "x", ("all",)))
         node = rqlited_factory(NodeOptions(users=users))
@@ -253,7 +252,7 @@ class TestTLS:
         self,
         tls_node: RqlitedNode,
         files: Files,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
     ) -> None:
         connection = connect_autocommit(tls_node.url, ca_cert=files.ca, **transport)
@@ -261,7 +260,7 @@ class TestTLS:
             assert connection.execute("SELECT ?", (number,)).fetchone() == (number,)
 
     def test_by_keywords(
-        self, tls_node: RqlitedNode, files: Files, connect_autocommit: ConnectTo
+        self, tls_node: RqlitedNode, files: Files, connect_autocommit: Connect
     ) -> None:
         connection = connect_autocommit(
             scheme="https", host="127.0.0.1", port=tls_node.http_port, ca_cert=files.ca
@@ -270,13 +269,13 @@ class TestTLS:
 
     @pytest.mark.filterwarnings("ignore:Unverified HTTPS request")
     def test_insecure(
-        self, tls_node: RqlitedNode, connect_autocommit: ConnectTo, transport: dict[str, Any]
+        self, tls_node: RqlitedNode, connect_autocommit: Connect, transport: dict[str, Any]
     ) -> None:
         connection = connect_autocommit(tls_node.url, insecure=True, **transport)
         assert connection.execute("SELECT 1").fetchone() == (1,)
 
     def test_own_context(
-        self, tls_node: RqlitedNode, files: Files, connect_autocommit: ConnectTo
+        self, tls_node: RqlitedNode, files: Files, connect_autocommit: Connect
     ) -> None:
         context = ssl.create_default_context(cafile=files.ca)
         connection = connect_autocommit(tls_node.url, ssl_context=context)
@@ -287,7 +286,7 @@ class TestTLS:
         self,
         tls_node: RqlitedNode,
         files: Files,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
         trusted: str,
     ) -> None:
@@ -301,7 +300,7 @@ class TestTLS:
             assert type(caught.value) is UnreachableError, "nothing was sent, and that is certain"
 
     def test_plain_http_to_a_tls_node(
-        self, tls_node: RqlitedNode, connect_autocommit: ConnectTo, transport: dict[str, Any]
+        self, tls_node: RqlitedNode, connect_autocommit: Connect, transport: dict[str, Any]
     ) -> None:
         connection = connect_autocommit(f"http://127.0.0.1:{tls_node.http_port}", **transport)
         # The node sends a hint and closes the socket. If the reset arrives first, the driver adds a
@@ -310,7 +309,7 @@ class TestTLS:
             connection.execute("SELECT 1")
 
     def test_tls_to_a_plain_node(
-        self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo, transport: dict[str, Any]
+        self, rqlited_node: RqlitedNode, connect_autocommit: Connect, transport: dict[str, Any]
     ) -> None:
         connection = connect_autocommit(
             f"https://127.0.0.1:{rqlited_node.http_port}",
@@ -329,7 +328,7 @@ class TestTLS:
         self,
         mutual_tls_node: RqlitedNode,
         files: Files,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
     ) -> None:
         connection = connect_autocommit(
@@ -346,7 +345,7 @@ class TestTLS:
         assert apart.execute("SELECT count(*) FROM t").fetchone() == (0,)
 
     def test_client_certificate_in_a_context(
-        self, mutual_tls_node: RqlitedNode, files: Files, connect_autocommit: ConnectTo
+        self, mutual_tls_node: RqlitedNode, files: Files, connect_autocommit: Connect
     ) -> None:
         context = ssl.create_default_context(cafile=files.ca)
         context.load_cert_chain(files.client)
@@ -359,7 +358,7 @@ class TestTLS:
         self,
         mutual_tls_node: RqlitedNode,
         files: Files,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
         certificate: str,
     ) -> None:
@@ -372,7 +371,7 @@ class TestTLS:
 
 
 def test_if_not_exists_with_one_permission(
-    node_with_users: RqlitedNode, connect_autocommit: ConnectTo
+    node_with_users: RqlitedNode, connect_autocommit: Connect
 ) -> None:
     ensure = "CREATE TABLE IF NOT EXISTS ensured (a)"
     reader = connect_autocommit(node_with_users.url, user="reader", password=PASSWORD)

@@ -14,7 +14,7 @@ import pyrqlite
 import tests.support.django_project  # noqa: F401  (it configures Django)
 from django_rqlite.base import DatabaseWrapper
 from pyrqlite import AccessDeniedError, InterfaceError
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.io_modes import IOMode
 from tests.support.rqlited import NodeOptions, RqlitedNode, User, running_node
 
@@ -56,7 +56,7 @@ def vault(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Ite
 
 
 def test_password_function_is_called_again(
-    vault: Vault, connect_autocommit: ConnectTo, io_mode: IOMode, transport: dict[str, Any]
+    vault: Vault, connect_autocommit: Connect, io_mode: IOMode, transport: dict[str, Any]
 ) -> None:
     options = transport if io_mode.name != "asyncio" else {}
     one = connect_autocommit(vault.node.url, user="app", password=vault, io_mode=io_mode, **options)
@@ -68,14 +68,14 @@ def test_password_function_is_called_again(
     assert vault.calls == 1
 
 
-def test_request_to_one_node(vault: Vault, connect_autocommit: ConnectTo) -> None:
+def test_request_to_one_node(vault: Vault, connect_autocommit: Connect) -> None:
     right, vault.password = vault.password, "old"
     one = connect_autocommit(vault.node.url, user="app", password=vault)
     vault.password = right
     assert one.admin.status(node=vault.node.url)
 
 
-def test_missing_permission_does_not_loop(vault: Vault, connect_autocommit: ConnectTo) -> None:
+def test_missing_permission_does_not_loop(vault: Vault, connect_autocommit: Connect) -> None:
     reader = connect_autocommit(vault.node.url, user="reader", password=vault)
     vault.calls = 0
     with pytest.raises(AccessDeniedError, match="permission"):
@@ -87,9 +87,7 @@ def test_missing_permission_does_not_loop(vault: Vault, connect_autocommit: Conn
     assert next(passwords) == "2"
 
 
-def test_wrong_password_does_not_hide_the_schema(
-    vault: Vault, connect_autocommit: ConnectTo
-) -> None:
+def test_wrong_password_does_not_hide_the_schema(vault: Vault, connect_autocommit: Connect) -> None:
     """The application gets the new password before the node does."""
     new = f"{vault.password}+"
     one = connect_autocommit(vault.node.url, user="app", password=new)
@@ -100,7 +98,7 @@ def test_wrong_password_does_not_hide_the_schema(
     assert one._session.database.schema_cache.schema is not None
 
 
-def test_password_function_raises(vault: Vault, connect_autocommit: ConnectTo) -> None:
+def test_password_function_raises(vault: Vault, connect_autocommit: Connect) -> None:
     passwords = ["old"]
     one = connect_autocommit(vault.node.url, user="app", password=lambda: passwords.pop())
     with pytest.raises(AccessDeniedError, match="IndexError"):
@@ -109,7 +107,7 @@ def test_password_function_raises(vault: Vault, connect_autocommit: ConnectTo) -
     assert one.execute("SELECT 1").fetchall() == [(1,)]
 
 
-def test_password_function_must_return_a_string(connect_autocommit: ConnectTo) -> None:
+def test_password_function_must_return_a_string(connect_autocommit: Connect) -> None:
     async def later() -> str:
         return "x"
 

@@ -18,8 +18,8 @@ import trustme
 import pyrqlite
 from rqlite_embedded import TLS, EmbeddedServer, Options
 from tests import ROOT
+from tests.support.properties import slow_except
 from tests.support.servers import RunningServer
-from tests.support.slow_cases import slow_except
 
 pytestmark = pytest.mark.skipif(
     sys.platform == "win32" or not find_spec("gevent"), reason="needs gunicorn and gevent"

@@ -8,8 +8,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite.admin import verify
-from tests.support.connections import Files, tls_options
-from tests.support.haproxy import needs_haproxy, running_haproxy
+from tests.support.certificates import Files, tls_options
+from tests.support.reverse_proxies import needs_haproxy, running_haproxy
 from tests.support.rqlited import NodeOptions, free_port, running_cluster
 from tests.support.servers import ClusterFactory
 

@@ -23,7 +23,7 @@ from pyrqlite._transport.sans_io import Request, RequestKind, Response
 from pyrqlite.node import Node
 from pyrqlite.options import Options as DriverOptions
 from rqlite_embedded import EmbeddedServer, Options
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.servers import RunningServer
 
 OK = json.dumps({"results": [{"rows_affected": 1}]}).encode()
@@ -96,7 +96,7 @@ def redirect_to(url: str) -> Callable[[str], CannedResponse]:
 class TestRedirects:
     @pytest.mark.parametrize("length", [1, 2, 3])
     def test_redirect_loops_terminate(
-        self, fake_node: Lying, connect_autocommit: ConnectTo, length: int
+        self, fake_node: Lying, connect_autocommit: Connect, length: int
     ) -> None:
         urls: list[str] = []
         fake_nodes = [
@@ -113,7 +113,7 @@ class TestRedirects:
         assert sum(len(node.received) for node in fake_nodes) < 200
 
     def test_repeated_redirects_to_a_closed_port(
-        self, fake_node: Lying, connect_autocommit: ConnectTo
+        self, fake_node: Lying, connect_autocommit: Connect
     ) -> None:
         with socket.socket() as closed:
             closed.bind(("127.0.0.1", 0))
@@ -139,7 +139,7 @@ class TestRedirects:
     def test_invalid_location(
         self,
         fake_node: Lying,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
         location: str,
     ) -> None:
@@ -151,7 +151,7 @@ class TestRedirects:
         assert len(node.received) == 1
 
     def test_credentials_in_a_location_are_not_used(
-        self, fake_node: Lying, connect_autocommit: ConnectTo, transport: dict[str, Any]
+        self, fake_node: Lying, connect_autocommit: Connect, transport: dict[str, Any]
     ) -> None:
         other = fake_node(lambda path: (200, {}, OK))
         node = fake_node(redirect_to(f"http://evil:evil@{other.address}/elsewhere?x=y#z"))
@@ -184,7 +184,7 @@ class TestListsOfNodes:
 
         return fake_node(respond)
 
-    def looked(self, connect: ConnectTo, leader: FakeNode) -> Cluster:
+    def looked(self, connect: Connect, leader: FakeNode) -> Cluster:
         connection = connect(f"http://{leader.address}", connect_timeout=0.2)
         shared = connection._session.cluster
         shared.next_update = 0.0
@@ -216,13 +216,13 @@ class TestListsOfNodes:
         ids=["nothing", "HTML", "deep", "the same", "thousands", "schemes"],
     )
     def test_bad_node_lists_are_ignored(
-        self, fake_node: Lying, connect_autocommit: ConnectTo, listed: Any
+        self, fake_node: Lying, connect_autocommit: Connect, listed: Any
     ) -> None:
         shared = self.looked(connect_autocommit, self.leader(fake_node, listed))
         assert shared.nodes.known == list(shared.nodes.seeds)
 
     def test_node_with_the_wrong_id_is_ignored(
-        self, fake_node: Lying, connect_autocommit: ConnectTo
+        self, fake_node: Lying, connect_autocommit: Connect
     ) -> None:
         impostor = self.leader(fake_node, {"nodes": []})
         listed = {"nodes": [{"id": "2", "api_addr": f"http://{impostor.address}"}]}
@@ -248,7 +248,7 @@ class TestNames:
         monkeypatch.setattr(socket, "getaddrinfo", find)
 
     def test_the_next_address_is_tried(
-        self, server: RunningServer, connect_autocommit: ConnectTo
+        self, server: RunningServer, connect_autocommit: Connect
     ) -> None:
         port = server.url.rpartition(":")[2]
         connection = connect_autocommit(f"http://rqlite.test:{port}")
@@ -259,7 +259,7 @@ class TestNames:
         assert connection._session.cluster.nodes.seconds_failing(seed) == 0
 
 
-def test_ipv6(connect_autocommit: ConnectTo, transport: dict[str, Any]) -> None:
+def test_ipv6(connect_autocommit: Connect, transport: dict[str, Any]) -> None:
     with EmbeddedServer(None, Options(host="::1")) as server:
         connection = connect_autocommit(f"http://[::1]:{server.port}", **transport)
         connection.execute("CREATE TABLE t (a)")

@@ -15,12 +15,12 @@ from pyrqlite import Connection, sqlite3
 from pyrqlite._database.state import read_your_writes, schema_cache
 from pyrqlite._transport.sans_io import Request
 from pyrqlite.hooks import transaction_hooks
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, as_process, query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import IOMode
+from tests.support.meter import count_requests
 from tests.support.plain_http import post, send_once
 from tests.support.servers import RunningServer
-from tests.support.simulated_processes import as_process
 
 SCHEMA = [
     "CREATE TABLE account (id INTEGER PRIMARY KEY, name TEXT UNIQUE, price DECIMAL(5, 2), data)",

@@ -13,19 +13,19 @@ from pyrqlite import (
     ProgrammingError,
     UnreachableError,
 )
-from tests.support.connections import ConnectTo, Files, tls_options
+from tests.support.certificates import Files, tls_options
+from tests.support.clients import Connect, write_by_queue
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.restarts import NO_RETRY
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
 from tests.support.servers import ClusterFactory, NodeFactory, reset_server
-from tests.support.write_queue import write_by_queue
 
 
 class TestSuspendedNode:
     """A suspended node keeps its ports open but never responds."""
 
     def test_reads(
-        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, transport: dict[str, Any]
+        self, rqlited_factory: NodeFactory, connect_autocommit: Connect, transport: dict[str, Any]
     ) -> None:
         node = rqlited_factory()
         connection = connect_autocommit(node.url, **transport, timeout=0.3)
@@ -42,7 +42,7 @@ class TestSuspendedNode:
         assert connection.execute("SELECT count(*) FROM t", timeout=60).fetchone() == (0,)
 
     def test_writes_without_exactly_once(
-        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, transport: dict[str, Any]
+        self, rqlited_factory: NodeFactory, connect_autocommit: Connect, transport: dict[str, Any]
     ) -> None:
         node = rqlited_factory()
         connection = connect_autocommit(node.url, **transport, exactly_once=False)
@@ -63,7 +63,7 @@ class TestSuspendedNode:
         assert counts.get(2, 2) == 2
 
     def test_reads_fail_over_to_another_node(
-        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, transport: dict[str, Any]
+        self, rqlited_factory: NodeFactory, connect_autocommit: Connect, transport: dict[str, Any]
     ) -> None:
         stopped, alive = rqlited_factory(), rqlited_factory()
         host = f"{stopped.http_address},{alive.http_address}"
@@ -78,7 +78,7 @@ class TestWrongAddresses:
     def test_http_and_https(
         self,
         rqlited_factory: NodeFactory,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         files: Files,
         io_mode: IOMode,
     ) -> None:
@@ -93,7 +93,7 @@ class TestWrongAddresses:
 
 class TestRestarts:
     def test_stale_sockets_cause_no_errors(
-        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, transport: dict[str, Any]
+        self, rqlited_factory: NodeFactory, connect_autocommit: Connect, transport: dict[str, Any]
     ) -> None:
         node = rqlited_factory()
         connection = connect_autocommit(node.url, **transport)
@@ -112,7 +112,7 @@ class TestRestarts:
             )
 
     def test_dead_node(
-        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, transport: dict[str, Any]
+        self, rqlited_factory: NodeFactory, connect_autocommit: Connect, transport: dict[str, Any]
     ) -> None:
         node = rqlited_factory()
         connection = connect_autocommit(node.url, retry=NO_RETRY, **transport)
@@ -125,7 +125,7 @@ class TestRestarts:
             assert node.http_address in str(caught.value)
 
     def test_dead_seed_is_skipped(
-        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, transport: dict[str, Any]
+        self, rqlited_factory: NodeFactory, connect_autocommit: Connect, transport: dict[str, Any]
     ) -> None:
         dead, alive = rqlited_factory(), rqlited_factory()
         dead.kill()
@@ -141,7 +141,7 @@ class TestCluster:
     def test_any_node_works_as_a_seed(
         self,
         rqlited_cluster: RqlitedCluster,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
     ) -> None:
         reset_server(rqlited_cluster.leader().url)
@@ -154,7 +154,7 @@ class TestCluster:
             assert found == (3,)
 
     def test_levels_on_a_follower(
-        self, rqlited_cluster: RqlitedCluster, connect_autocommit: ConnectTo
+        self, rqlited_cluster: RqlitedCluster, connect_autocommit: Connect
     ) -> None:
         reset_server(rqlited_cluster.leader().url)
         follower = rqlited_cluster.followers()[0]
@@ -179,7 +179,7 @@ class TestCluster:
         assert connection.execute("SELECT a FROM t", level="auto").fetchall() == [(1,)]
 
     def test_at_least_reads_the_last_write_on_any_node(
-        self, rqlited_cluster: RqlitedCluster, connect_autocommit: ConnectTo
+        self, rqlited_cluster: RqlitedCluster, connect_autocommit: Connect
     ) -> None:
         reset_server(rqlited_cluster.leader().url)
         writer = connect_autocommit(rqlited_cluster.leader().url)
@@ -198,7 +198,7 @@ class TestCluster:
     @pytest.mark.slow
     @pytest.mark.parametrize("seeds", ["all", "one follower"])
     def test_leader_that_is_killed(
-        self, cluster_factory: ClusterFactory, connect_autocommit: ConnectTo, seeds: str
+        self, cluster_factory: ClusterFactory, connect_autocommit: Connect, seeds: str
     ) -> None:
         cluster = cluster_factory(3)
         leader, followers = cluster.leader(), cluster.followers()
@@ -214,9 +214,7 @@ class TestCluster:
         ]
 
     @pytest.mark.slow
-    def test_step_down(
-        self, cluster_factory: ClusterFactory, connect_autocommit: ConnectTo
-    ) -> None:
+    def test_step_down(self, cluster_factory: ClusterFactory, connect_autocommit: Connect) -> None:
         cluster = cluster_factory(3)
         leader = cluster.leader()
         connection = connect_autocommit(leader.url)
@@ -230,7 +228,7 @@ class TestCluster:
 class TestLevels:
     @pytest.mark.parametrize("level", ["none", "weak", "linearizable", "strong", "auto", "STRONG"])
     def test_each_read_level(
-        self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo, level: str
+        self, rqlited_node: RqlitedNode, connect_autocommit: Connect, level: str
     ) -> None:
         reset_server(rqlited_node.url)
         connection = connect_autocommit(rqlited_node.url, level=level)
@@ -244,7 +242,7 @@ class TestLevels:
 
     @pytest.mark.parametrize("freshness", ["1s", 1, 0.5, "500ms"])
     def test_freshness(
-        self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo, freshness: str | float
+        self, rqlited_node: RqlitedNode, connect_autocommit: Connect, freshness: str | float
     ) -> None:
         connection = connect_autocommit(rqlited_node.url, level="none", freshness=freshness)
         assert connection.execute("SELECT 1").fetchone() == (1,)
@@ -253,7 +251,7 @@ class TestLevels:
 
 
 class TestQueue:
-    def test_wait(self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo) -> None:
+    def test_wait(self, rqlited_node: RqlitedNode, connect_autocommit: Connect) -> None:
         reset_server(rqlited_node.url)
         connection = connect_autocommit(rqlited_node.url)
         connection.execute("CREATE TABLE t (a)")
@@ -265,9 +263,7 @@ class TestQueue:
         cursor.executemany("INSERT INTO t VALUES (?)", rows, queue=True, wait=True)
         assert connection.execute("SELECT a FROM t").fetchall() == [("x'00'",), *rows]
 
-    def test_without_waiting(
-        self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo
-    ) -> None:
+    def test_without_waiting(self, rqlited_node: RqlitedNode, connect_autocommit: Connect) -> None:
         reset_server(rqlited_node.url)
         connection = connect_autocommit(rqlited_node.url)
         connection.execute("CREATE TABLE t (a)")
@@ -280,7 +276,7 @@ class TestQueue:
         wait_until(written, what="the queue is written")
 
     def test_statement_errors_are_not_reported(
-        self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo
+        self, rqlited_node: RqlitedNode, connect_autocommit: Connect
     ) -> None:
         reset_server(rqlited_node.url)
         connection = connect_autocommit(rqlited_node.url)
@@ -299,7 +295,7 @@ class TestForeignKeys:
     """
 
     def test_fk_flag_enforces_foreign_keys(
-        self, rqlited_factory: NodeFactory, connect_autocommit: ConnectTo
+        self, rqlited_factory: NodeFactory, connect_autocommit: Connect
     ) -> None:
         node = rqlited_factory(NodeOptions(foreign_keys=True))
         connection = connect_autocommit(node.url)
@@ -328,7 +324,7 @@ class TestForeignKeys:
         assert connection.execute("SELECT id FROM later").fetchall() == [(9,)]
 
     def test_pragma_works_without_the_fk_flag(
-        self, rqlited_node: RqlitedNode, connect_autocommit: ConnectTo
+        self, rqlited_node: RqlitedNode, connect_autocommit: Connect
     ) -> None:
         reset_server(rqlited_node.url)
         connection = connect_autocommit(rqlited_node.url)
@@ -341,7 +337,7 @@ class TestForeignKeys:
 
 
 def test_transaction_control_leaves_no_transaction_open_on_the_server(
-    rqlited_node: RqlitedNode, connect_autocommit: ConnectTo
+    rqlited_node: RqlitedNode, connect_autocommit: Connect
 ) -> None:
     reset_server(rqlited_node.url)
     connection = connect_autocommit(rqlited_node.url)

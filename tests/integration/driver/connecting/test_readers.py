@@ -10,9 +10,9 @@ from pyrqlite._transport.sans_io import Request, Response, Transport
 from pyrqlite.admin import verify
 from pyrqlite.hooks import connection_hooks
 from pyrqlite.node import Node
-from tests.support.clients import Counting
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.io_modes import IOMode, replace_transport
+from tests.support.meter import Counting
 from tests.support.rqlited import NodeOptions, User
 from tests.support.servers import NodeFactory, RunningServer
 
@@ -42,7 +42,7 @@ class WithoutExecute(Counting):
 def reader(
     request: pytest.FixtureRequest,
     server: RunningServer,
-    connect_autocommit: ConnectTo,
+    connect_autocommit: Connect,
     io_mode: IOMode,
 ) -> Connection:
     connection = connect_autocommit(server.url, io_mode=io_mode)
@@ -76,7 +76,7 @@ def test_explicit_strong_read_names_the_permission(reader: Connection) -> None:
 
 @pytest.mark.rqlited
 def test_user_of_a_real_node(
-    rqlited_factory: NodeFactory, connect_autocommit: ConnectTo, tmp_path: Path
+    rqlited_factory: NodeFactory, connect_autocommit: Connect, tmp_path: Path
 ) -> None:
     users = (
         User("owner", "secret", ("all",)),

@@ -12,7 +12,7 @@ import pytest
 import requests
 
 import pyrqlite
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import NodeOptions, RqlitedCluster, User, running_cluster, running_node
 
@@ -80,7 +80,7 @@ def tunnelled_cluster(
 def test_foreign_server_gets_no_write_and_no_unrequested_password(
     tunnelled_cluster: RqlitedCluster,
     foreign_server: ForeignServer,
-    connect_autocommit: ConnectTo,
+    connect_autocommit: Connect,
     tmp_path: Path,
     client: str,
     discovery: bool,
@@ -113,7 +113,7 @@ def test_foreign_server_gets_no_write_and_no_unrequested_password(
 
 
 def test_own_leader_is_followed(
-    rqlited_cluster: RqlitedCluster, connect_autocommit: ConnectTo, transport: dict[str, Any]
+    rqlited_cluster: RqlitedCluster, connect_autocommit: Connect, transport: dict[str, Any]
 ) -> None:
     connect_autocommit(rqlited_cluster.leader().url).execute("DROP TABLE IF EXISTS t")
     connection = connect_autocommit(rqlited_cluster.followers()[0].url, **transport)
@@ -122,7 +122,7 @@ def test_own_leader_is_followed(
 
 
 def test_translated_address_receives_the_password(
-    tunnelled_cluster: RqlitedCluster, connect_autocommit: ConnectTo
+    tunnelled_cluster: RqlitedCluster, connect_autocommit: Connect
 ) -> None:
     leader = tunnelled_cluster.leader().url
     connection = connect_autocommit(

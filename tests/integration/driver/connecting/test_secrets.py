@@ -24,7 +24,7 @@ from django_rqlite.settings import connection_parameters
 from pyrqlite import InterfaceError, dbapi2, sqlite3
 from pyrqlite._cli import main
 from pyrqlite.admin import verify
-from tests.support.connections import Files
+from tests.support.certificates import Files
 
 REFUSALS: tuple[type[Exception], ...] = (
     InterfaceError,

@@ -18,7 +18,8 @@ from pyrqlite import (
     run_transaction,
 )
 from pyrqlite.admin import verify
-from tests.support.connections import ConnectTo, Files, tls_options
+from tests.support.certificates import Files, tls_options
+from tests.support.clients import Connect
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
@@ -69,7 +70,7 @@ class TestSecured:
         self,
         secured_cluster: RqlitedCluster,
         files: Files,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
     ) -> None:
         for node in secured_cluster.nodes:
@@ -91,7 +92,7 @@ class TestSecured:
         self,
         secured_cluster: RqlitedCluster,
         files: Files,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
         tmp_path: Path,
     ) -> None:
@@ -115,7 +116,7 @@ class TestSecured:
             keeper.status(node=follower.url.replace("https", "http"))
 
     def test_step_down(
-        self, secured_cluster: RqlitedCluster, files: Files, connect_autocommit: ConnectTo
+        self, secured_cluster: RqlitedCluster, files: Files, connect_autocommit: Connect
     ) -> None:
         connection = connect_autocommit(secured_cluster.nodes[0].url, **options_of(files, "all"))
         other = secured_cluster.followers()[0]
@@ -127,7 +128,7 @@ class TestSecured:
         self,
         secured_cluster: RqlitedCluster,
         files: Files,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
     ) -> None:
         options = {**options_of(files), "client_cert": None, **transport}
@@ -143,7 +144,7 @@ class TestSecured:
         self,
         secured_cluster: RqlitedCluster,
         files: Files,
-        connect_autocommit: ConnectTo,
+        connect_autocommit: Connect,
         transport: dict[str, Any],
         caplog: pytest.LogCaptureFixture,
     ) -> None:
@@ -174,7 +175,7 @@ def test_redirect_from_https_to_http_is_refused(
     rqlited_binary: Path,
     tmp_path: Path,
     files: Files,
-    connect_autocommit: ConnectTo,
+    connect_autocommit: Connect,
     transport: dict[str, Any],
 ) -> None:
     plain = RqlitedNode(rqlited_binary, tmp_path / "plain", NodeOptions(raft_timeout="500ms"))

@@ -20,13 +20,13 @@ from pyrqlite import aio
 from pyrqlite._cluster.reference_counting import MAX_IDLE
 from rqlite_embedded import TLS, EmbeddedServer, Options
 from tests import ROOT
-from tests.support.connections import Files
+from tests.support.certificates import Files
 from tests.support.io_modes import SYNC, IOMode
 from tests.support.meter import calls_of, measure
 from tests.support.plain_http import send_once
+from tests.support.proxy import Wire
 from tests.support.rqlited import User, free_port, write_users
 from tests.support.servers import RunningServer
-from tests.support.wires import Wire
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT)"
 READ = "SELECT id, v FROM t WHERE id = 1"

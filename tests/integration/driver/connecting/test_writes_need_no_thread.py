@@ -4,12 +4,12 @@ import threading
 
 import pytest
 
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.servers import RunningServer
 
 
 def test_first_write(
-    server: RunningServer, connect_autocommit: ConnectTo, monkeypatch: pytest.MonkeyPatch
+    server: RunningServer, connect_autocommit: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     start = threading.Thread.start
 

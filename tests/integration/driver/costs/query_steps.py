@@ -16,7 +16,7 @@ from pyrqlite._database.state.database import forget_clusters
 from pyrqlite._sql.identifiers import quote_name
 from tests.integration.driver.costs.steps import CountedServer, StepCounter
 from tests.support.plain_http import send_once
-from tests.support.recorded_queries import RecordedQuery
+from tests.support.upstream_suites import RecordedQuery
 
 # A transaction also fetches up to 101 keys. Even a third of the small table exceeds that limit.
 SIZES = (330, 990)

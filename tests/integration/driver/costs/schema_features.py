@@ -5,7 +5,7 @@ Each key of `SLOW` is a row of "Loops that need dry runs" in docs/transaction-co
 
 from dataclasses import dataclass, replace
 
-from tests.support.mirrored import fill
+from tests.support.sqlite_oracle import fill
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,7 @@ import pytest
 import pyrqlite
 from tests.integration.driver.costs.database_pair import Work, database_pair
 from tests.support.meter import calls_of
-from tests.support.mirrored import fill
+from tests.support.sqlite_oracle import fill
 
 SCRIPT = f"""
     CREATE TABLE token (id INTEGER PRIMARY KEY, owner INT, expires INT, a INT, b INT);

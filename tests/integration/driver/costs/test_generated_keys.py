@@ -7,8 +7,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, IntegrityError, SerializationError
-from tests.support.clients import query
-from tests.support.write_queue import write_by_queue
+from tests.support.clients import query, write_by_queue
 
 SCHEMA = """
 CREATE TABLE job (id INTEGER PRIMARY KEY {}, name UNIQUE, n DEFAULT 0 CHECK (n >= 0));

@@ -13,8 +13,8 @@ from sqlalchemy import create_engine
 import pyrqlite
 from pyrqlite import Connection, PerformanceWarning, events
 from pyrqlite._transaction import dry_run_cost
-from tests.support.batch_limits import large_batches_above
 from tests.support.io_modes import ASYNCIO
+from tests.support.limits import large_batches_above
 from tests.support.meter import is_logged
 
 LARGE = 20

@@ -7,8 +7,8 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, SerializationError
-from tests.support.clients import count_requests, query
-from tests.support.write_queue import write_by_queue
+from tests.support.clients import query, write_by_queue
+from tests.support.meter import count_requests
 
 SCHEMA = """
 CREATE TABLE team (id INTEGER PRIMARY KEY AUTOINCREMENT, n INT);

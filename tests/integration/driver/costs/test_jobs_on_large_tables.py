@@ -10,7 +10,7 @@ from sqlalchemy.orm import DeclarativeBase, Session, joinedload, mapped_column, 
 import pyrqlite
 from pyrqlite import events
 from tests.integration.driver.costs.database_pair import database_pair
-from tests.support.mirrored import fill, marks
+from tests.support.sqlite_oracle import fill, marks
 
 SCRIPT = f"""
 CREATE TABLE head (id INTEGER PRIMARY KEY, name TEXT);

@@ -12,8 +12,7 @@ from django.db import transaction
 import pyrqlite
 from pyrqlite import Connection
 from tests.support import catalog
-from tests.support.clients import count_requests
-from tests.support.meter import measure
+from tests.support.meter import count_requests, measure
 
 TABLES = [f"Kind {n}" for n in range(20)]
 SCHEMA = "".join(

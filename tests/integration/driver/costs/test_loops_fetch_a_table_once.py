@@ -14,7 +14,7 @@ from tests.support import catalog
 from tests.support.fake_clock import FakeClock
 from tests.support.meter import measure
 from tests.support.plain_http import send_once
-from tests.support.slow_cases import slow_except
+from tests.support.properties import slow_except
 
 Writer = Callable[[str], object]
 RAISE = "UPDATE article SET stock = stock + 1 WHERE id = ?"

@@ -16,7 +16,7 @@ from pyrqlite import Connection
 from pyrqlite._transaction.migrations import table_reload
 from tests.support.clients import write_unless_locked
 from tests.support.meter import measure
-from tests.support.slow_cases import slow_except
+from tests.support.properties import slow_except
 
 COLUMNS = "(id INTEGER PRIMARY KEY AUTOINCREMENT, n INT UNIQUE, twice AS (n * 2), body, old)"
 SCHEMA = f"""

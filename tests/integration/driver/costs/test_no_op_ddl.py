@@ -20,12 +20,9 @@ from pyrqlite import (
     SerializationError,
 )
 from pyrqlite._transport import sans_io
-from tests.support.clients import query
-from tests.support.connections import ConnectTo
-from tests.support.meter import measure
+from tests.support.clients import Connect, as_process, query
+from tests.support.meter import measure, record_requests
 from tests.support.rqlited import wait_until
-from tests.support.simulated_processes import as_process
-from tests.support.slow_statements import record_requests
 
 TABLE = "CREATE TABLE IF NOT EXISTS visit (id INTEGER PRIMARY KEY, page TEXT)"
 INDEX = "CREATE INDEX IF NOT EXISTS by_page ON visit (page)"
@@ -44,7 +41,7 @@ METHODS = ("execute", "executescript")
 
 
 @pytest.fixture
-def other(url: str, connect_autocommit: ConnectTo) -> Connection:
+def other(url: str, connect_autocommit: Connect) -> Connection:
     connection = connect_autocommit(url, **as_process(1))
     connection.executescript(";".join(SCHEMA))
     connection.execute(INSERT)
@@ -52,7 +49,7 @@ def other(url: str, connect_autocommit: ConnectTo) -> Connection:
 
 
 @pytest.fixture
-def client(url: str, connect_autocommit: ConnectTo, other: Connection) -> Connection:
+def client(url: str, connect_autocommit: Connect, other: Connection) -> Connection:
     connection = connect_autocommit(url, level="none", lock_timeout=0)
     connection.execute(INSERT)
     return connection
@@ -174,7 +171,7 @@ def test_refusals_do_not_depend_on_the_effect(client: Connection) -> None:
 
 
 @pytest.mark.usefixtures("other")
-def test_database_name_is_claimed_and_checked(url: str, connect_autocommit: ConnectTo) -> None:
+def test_database_name_is_claimed_and_checked(url: str, connect_autocommit: Connect) -> None:
     shop = connect_autocommit(url, name="shop")
     shop.execute(TABLE)
     with pytest.raises(ProgrammingError, match="has the name 'shop'"):
@@ -185,7 +182,7 @@ def test_database_name_is_claimed_and_checked(url: str, connect_autocommit: Conn
 
 
 def test_replica_sees_the_same_change_by_another_program(
-    url: str, connect_autocommit: ConnectTo, other: Connection, tmp_path: Path
+    url: str, connect_autocommit: Connect, other: Connection, tmp_path: Path
 ) -> None:
     client = connect_autocommit(url, replica=str(tmp_path / "copy.db"))
     read = partial(query, client, "SELECT * FROM pages")

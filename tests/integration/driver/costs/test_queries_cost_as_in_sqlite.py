@@ -15,7 +15,7 @@ from tests.integration.driver.costs.steps import CountedServer, counted_server
 from tests.support.generators.schemas import random_schema
 from tests.support.generators.statements import Statements
 from tests.support.isolation import PROXY_VARIABLES
-from tests.support.recorded_queries import VARIABLE, RecordedQuery, recorded_queries
+from tests.support.upstream_suites import VARIABLE, RecordedQuery, recorded_queries
 
 SCHEMA = (
     "CREATE TABLE t (id INTEGER PRIMARY KEY, g INT, a INT)",

@@ -13,8 +13,8 @@ from tests import ROOT
 from tests.integration.driver.costs.schema_features import FAST, SLOW, TEXT, Feature
 from tests.support.clients import query
 from tests.support.meter import keys_off_is_slow
-from tests.support.mirrored import Mirrored
 from tests.support.plain_http import post
+from tests.support.sqlite_oracle import Mirrored
 
 # The first dry runs may raise the fetch limits, so only the later iterations are measured.
 EARLY = range(1, 7)

@@ -6,10 +6,8 @@ from contextlib import closing
 import pytest
 
 from pyrqlite import Connection, DatabaseError
-from tests.support.clients import query
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect, as_process, query
 from tests.support.meter import measure
-from tests.support.simulated_processes import as_process
 
 DAY = "2001-09-09"
 SCHEMA = """
@@ -43,7 +41,7 @@ ONLY_ON_SERVER = [
 
 
 @pytest.fixture
-def client(url: str, connect_autocommit: ConnectTo) -> Connection:
+def client(url: str, connect_autocommit: Connect) -> Connection:
     connection = connect_autocommit(url, clock=lambda: 1e9)
     connection.executescript(SCHEMA)
     return connection
@@ -80,9 +78,7 @@ def test_failed_ddl_stores_nothing(client: Connection) -> None:
     assert query(client, "SELECT * FROM sqlite_schema WHERE name = 'step'") == []
 
 
-def test_table_of_another_client(
-    client: Connection, url: str, connect_autocommit: ConnectTo
-) -> None:
+def test_table_of_another_client(client: Connection, url: str, connect_autocommit: Connect) -> None:
     client.execute(UPDATE)
     other = connect_autocommit(url, **as_process(1))
     other.execute("CREATE TABLE tag (name, made DEFAULT CURRENT_DATE)")
@@ -113,9 +109,7 @@ def test_short_script_does_not_copy_a_large_schema(client: Connection) -> None:
     assert sum(sent.target.startswith("/db/request") for sent in cost.requests) == 2
 
 
-def test_reads_after_recreation(
-    client: Connection, url: str, connect_autocommit: ConnectTo
-) -> None:
+def test_reads_after_recreation(client: Connection, url: str, connect_autocommit: Connect) -> None:
     def column_name() -> str:
         description = client.execute("SELECT code FROM item WHERE id = 1").description
         assert description is not None

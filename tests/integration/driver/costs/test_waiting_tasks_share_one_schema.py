@@ -8,8 +8,8 @@ from unittest.mock import patch
 import pyrqlite
 from pyrqlite import aio
 from pyrqlite._sql import schema_queries
+from tests.support.clients import as_process
 from tests.support.servers import RunningServer
-from tests.support.simulated_processes import as_process
 
 TASKS = 50
 

@@ -28,11 +28,11 @@ from tests.integration.driver.costs.cliffs import CLIFFS, ORM_CLIFFS, SQL_CLIFFS
 from tests.integration.driver.costs.database_pair import Counts, DatabasePair, Work, database_pair
 from tests.integration.driver.costs.operations import JOBS, READS, WRITES
 from tests.integration.driver.costs.tenants import Operation, Recorder
-from tests.support.fetch_limits import fetch_limits
 from tests.support.generators.schemas import Schema, literal, random_schema
 from tests.support.generators.statements import Statements
 from tests.support.generators.steps import Step
-from tests.support.slow_cases import slow_except
+from tests.support.limits import fetch_limits
+from tests.support.properties import slow_except
 
 pytestmark = pytest.mark.filterwarnings(
     "ignore::pyrqlite.errors.DeterminismWarning",

@@ -5,8 +5,9 @@ from sqlite3 import LEGACY_TRANSACTION_CONTROL
 import pytest
 
 from pyrqlite import IntegrityError, SerializationError
-from tests.support.clients import count_requests, query, write_unless_locked
+from tests.support.clients import query, write_unless_locked
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 
 io_mode = sync_only
 

@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, ProgrammingError
-from tests.support.clients import count_requests
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 

@@ -11,8 +11,9 @@ from pyrqlite._database.delivery.send import send_query
 from pyrqlite._database.delivery.table_creation import create_write_tables
 from pyrqlite._database.system_tables.version_table import TIME
 from pyrqlite.events import Call
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.servers import RunningServer, reset_server
 
 io_mode = sync_only  # these tests do not depend on the I/O mode

@@ -11,8 +11,9 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection, OperationalError
 from pyrqlite._transport.sans_io import Request
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
 

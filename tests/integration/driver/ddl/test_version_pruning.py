@@ -8,8 +8,8 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite._database.system_tables.version_pruning import PRUNE_VERSIONS
+from tests.support.canned_nodes import LocalNode
 from tests.support.clients import Connect, query
-from tests.support.local_node import LocalNode
 from tests.support.servers import RunningServer
 
 CREATE = (

@@ -15,6 +15,7 @@ from pyrqlite import Connection, IntegrityError
 from pyrqlite._database.delivery import request_head, write_request
 from pyrqlite._plan.determinism.pinning import trigger_text
 from pyrqlite.admin import verify
+from tests.support.clients import as_process
 from tests.support.node_contents import replay, rows, snapshot, wait_for_replication
 from tests.support.rqlited import (
     NodeOptions,
@@ -23,7 +24,6 @@ from tests.support.rqlited import (
     running_cluster,
     wait_until,
 )
-from tests.support.simulated_processes import as_process
 
 pytestmark = pytest.mark.cluster
 

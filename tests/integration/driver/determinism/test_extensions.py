@@ -13,10 +13,10 @@ from pyrqlite import Connection, NotSupportedError, ProgrammingError, sqlite3
 from pyrqlite._sql.analyze import analysis_sql
 from pyrqlite._sql.statement import parse
 from pyrqlite.admin import verify
+from tests.support.clients import as_process
 from tests.support.node_contents import post, replay, rows, snapshot, wait_for_replication
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode
 from tests.support.servers import ClusterFactory, RunningServer
-from tests.support.simulated_processes import as_process
 
 sqlite_vec = pytest.importorskip("sqlite_vec")
 VEC0 = str(next(Path(sqlite_vec.__file__).parent.glob("vec0.*")))

@@ -8,11 +8,11 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, IntegrityError
+from tests.support.clients import write_by_queue
 from tests.support.meter import measure
 from tests.support.node_contents import contents, post
 from tests.support.rqlited import NodeOptions
 from tests.support.servers import NodeFactory
-from tests.support.write_queue import write_by_queue
 
 pytestmark = [pytest.mark.rqlited, pytest.mark.parametrize("has_flag", [False, True])]
 

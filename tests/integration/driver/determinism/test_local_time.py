@@ -12,13 +12,13 @@ import pytest
 import pyrqlite
 from pyrqlite import NotSupportedError
 from pyrqlite.admin import check
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
 from tests.support.fake_clock import FakeClock
+from tests.support.meter import count_requests
 from tests.support.node_contents import differing_tables, replay, wait_for_replication
 from tests.support.plain_http import post
 from tests.support.rqlited import NodeOptions, RqlitedNode
-from tests.support.servers import ClusterFactory
-from tests.support.sqlite_versions import embedded_process
+from tests.support.servers import ClusterFactory, embedded_process
 
 pytestmark = pytest.mark.skipif(not hasattr(time, "tzset"), reason="needs time.tzset")
 

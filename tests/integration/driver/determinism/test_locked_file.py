@@ -22,7 +22,7 @@ from tests.integration.driver.determinism.workload import (
     connect_to_cluster,
     stored_transactions,
 )
-from tests.support.clients import count_requests
+from tests.support.meter import count_requests
 from tests.support.node_contents import differing_tables, execute, wait_for_replication
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
 from tests.support.servers import RunningServer

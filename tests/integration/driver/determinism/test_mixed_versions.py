@@ -21,9 +21,8 @@ from pyrqlite._protocol.capabilities import Capabilities, parse_version
 from pyrqlite._sql import feature_versions
 from pyrqlite._transport.sans_io import Request, Response, SendAll
 from rqlite_embedded._api.status import API_VERSION
-from tests.support.clients import count_requests
 from tests.support.fake_clock import FakeClock
-from tests.support.meter import measure
+from tests.support.meter import count_requests, measure
 from tests.support.proxy import READ, Message, Proxy, Reply, forward
 from tests.support.servers import Server, reset_server
 

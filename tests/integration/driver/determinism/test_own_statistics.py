@@ -8,13 +8,11 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.support.clients import query
+from tests.support.clients import as_process, query, write_by_queue
 from tests.support.meter import measure
 from tests.support.node_contents import post, rows, snapshot, wait_for_replication
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode
 from tests.support.servers import NodeFactory
-from tests.support.simulated_processes import as_process
-from tests.support.write_queue import write_by_queue
 
 pytestmark = [
     pytest.mark.rqlited,

@@ -5,7 +5,7 @@ from contextlib import closing
 from urllib.request import Request, urlopen
 
 import pyrqlite
-from tests.support.write_queue import write_by_queue
+from tests.support.clients import write_by_queue
 
 SCHEMA = "CREATE TABLE counter (id INTEGER PRIMARY KEY, n INT); INSERT INTO counter VALUES (1, 0)"
 COUNT = "UPDATE counter SET n = n + 1"

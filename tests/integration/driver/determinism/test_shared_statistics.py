@@ -6,13 +6,17 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.support.client_fixtures import connect, other  # noqa: F401
-from tests.support.clients import Connect, query
+from tests.support.clients import (
+    Connect,
+    as_process,
+    connect,  # noqa: F401
+    other,  # noqa: F401
+    query,
+    write_by_queue,
+)
 from tests.support.io_modes import sync_only
 from tests.support.plain_http import post
 from tests.support.servers import RunningServer
-from tests.support.simulated_processes import as_process
-from tests.support.write_queue import write_by_queue
 
 io_mode = sync_only
 WRITE = "UPDATE event SET kind = 1 WHERE kind = 1 AND day > 2"

@@ -15,8 +15,8 @@ from pyrqlite._cluster.discovery import nodes_in
 from pyrqlite._cluster.node_info import NodeInfo
 from pyrqlite._database.delivery import server_versions
 from pyrqlite._database.system_tables.version_table import COUNT_MODULUS
-from tests.support.clients import count_requests
 from tests.support.fake_clock import FakeClock
+from tests.support.meter import count_requests
 from tests.support.plain_http import post
 from tests.support.proxy import READ, Message, Proxy, Reply, forward
 from tests.support.servers import Server, reset_server

@@ -9,11 +9,17 @@ import pyrqlite
 from pyrqlite import Connection, DatabaseError, IntegrityError, NotSupportedError, OperationalError
 from pyrqlite.hooks.sqlite3_hooks import expect_foreign_key_hook
 from rqlite_embedded import EmbeddedServer, Options
-from tests.support.client_fixtures import connect, other  # noqa: F401
-from tests.support.clients import Connect, connection_factory, count_requests, query
+from tests.support.clients import (
+    Connect,
+    connect,  # noqa: F401
+    connection_factory,
+    other,  # noqa: F401
+    query,
+    write_by_queue,
+)
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.rqlited import User, write_users
-from tests.support.write_queue import write_by_queue
 
 io_mode = sync_only
 

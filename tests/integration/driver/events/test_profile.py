@@ -18,7 +18,7 @@ from pyrqlite import aio, events
 from pyrqlite._database.state import row_turns
 from pyrqlite._sql.statement_text import normalize
 from pyrqlite.events import Call
-from tests.support.profiles import counted, rows_of
+from tests.support.meter import counted, rows_of
 from tests.support.rqlited import wait_until
 
 

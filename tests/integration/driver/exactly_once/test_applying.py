@@ -32,8 +32,8 @@ from tests.support.canned_nodes import (
     no_leader,
     results,
     session,
+    without_outside_changes,  # noqa: F401
 )
-from tests.support.canned_writes import without_outside_changes  # noqa: F401
 
 pytestmark = pytest.mark.main
 

@@ -8,7 +8,7 @@ import pytest
 import requests
 
 import pyrqlite
-from tests.support.clients import count_requests
+from tests.support.meter import count_requests
 from tests.support.servers import RunningServer, Server, reset_server
 
 pytestmark = pytest.mark.main

@@ -19,8 +19,14 @@ from pyrqlite._protocol.messages import BatchResult
 from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost
 from pyrqlite.node import Node
-from tests.support.canned_nodes import CannedReply, Nodes, no_leader, session, transaction_reply
-from tests.support.canned_writes import without_outside_changes  # noqa: F401
+from tests.support.canned_nodes import (
+    CannedReply,
+    Nodes,
+    no_leader,
+    session,
+    transaction_reply,
+    without_outside_changes,  # noqa: F401
+)
 
 pytestmark = pytest.mark.main
 

@@ -6,7 +6,8 @@ from contextlib import closing, suppress
 import pytest
 
 import pyrqlite
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 from tests.support.plain_http import post
 from tests.support.rqlited import NodeOptions
 

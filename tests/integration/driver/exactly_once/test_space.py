@@ -20,6 +20,7 @@ from pyrqlite._database.system_tables.idempotency_keys import (
     REFUSED,
 )
 from pyrqlite._plan.binding.system_table_names import GENERATION, IDEMPOTENCY_KEYS
+from tests.support.clients import as_process
 from tests.support.meter import measure
 from tests.support.plain_http import send_once
 from tests.support.proxy import (
@@ -32,7 +33,6 @@ from tests.support.proxy import (
     wrap_action,
 )
 from tests.support.servers import RunningServer
-from tests.support.simulated_processes import as_process
 
 pytestmark = pytest.mark.main
 

@@ -7,8 +7,9 @@ import pytest
 from pyrqlite import Connection, IntegrityError
 from pyrqlite._database.system_tables import idempotency_keys
 from pyrqlite._database.system_tables.idempotency_keys import IdempotencyKeys
-from tests.support.client_fixtures import connect as connect
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
+from tests.support.clients import connect as connect
+from tests.support.meter import count_requests
 from tests.support.write_groups import run_as_group
 
 pytestmark = pytest.mark.main

@@ -21,12 +21,12 @@ from tests.integration.driver.feed.consumer import (
     resets_in,
 )
 from tests.integration.driver.feed.fuzz import fuzz
-from tests.support.clients import Counting, count_requests, query
+from tests.support.clients import as_process, query
+from tests.support.fake_clock import YEAR, date_versions
 from tests.support.io_modes import replace_transport
+from tests.support.meter import Counting, count_requests
 from tests.support.plain_http import send_once
 from tests.support.servers import ClusterFactory
-from tests.support.simulated_processes import as_process
-from tests.support.wrong_clocks import YEAR, date_versions
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a)"
 ROWS = "INSERT INTO t VALUES (1, 'x'), (2, 'y'), (3, 'z')"

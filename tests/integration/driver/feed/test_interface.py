@@ -19,7 +19,8 @@ from pyrqlite._feed import change_stream as feed_module
 from rqlite_embedded import EmbeddedServer, Options
 from tests import ROOT
 from tests.integration.driver.feed.consumer import execute_over_http
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 from tests.support.rqlited import User, write_users
 
 TABLE = "CREATE TABLE Article (id INTEGER PRIMARY KEY, title, body, size AS (length(body)))"

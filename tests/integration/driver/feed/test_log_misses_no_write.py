@@ -20,7 +20,8 @@ from tests.integration.driver.feed.consumer import (
     open_serialized,
     resets_in,
 )
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)"
 ROWS = "INSERT INTO t VALUES (1, 'x', 1), (2, 'y', 2)"

@@ -18,7 +18,7 @@ from tests.integration.driver.feed.consumer import (
     execute_over_http,
     open_serialized,
 )
-from tests.support.clients import count_requests
+from tests.support.meter import count_requests
 
 TABLES = [f"CREATE TABLE t{n} (id INTEGER PRIMARY KEY)" for n in range(10)]
 WRITES = [f"INSERT INTO t{n} VALUES (NULL)" for n in range(10)]

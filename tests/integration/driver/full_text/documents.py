@@ -3,7 +3,7 @@
 import io
 import json
 
-from tests.support.clients import count_requests
+from tests.support.meter import count_requests
 
 TRIGGERS = """
 CREATE TRIGGER added AFTER INSERT ON doc BEGIN

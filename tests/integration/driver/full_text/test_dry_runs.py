@@ -12,7 +12,8 @@ from pyrqlite._plan.binding.system_table_names import PREAMBLE
 from pyrqlite._plan.conflicts.schema_fingerprint import fingerprint
 from pyrqlite._transport.sans_io import NotSent, ResponseLost
 from tests.integration.driver.full_text.documents import RANKS, Logged
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 from tests.support.plain_http import post
 
 pytestmark = pytest.mark.main

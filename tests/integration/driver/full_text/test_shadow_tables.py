@@ -22,7 +22,8 @@ from tests.integration.driver.full_text.documents import (
     by_transaction,
     one_by_one,
 )
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 from tests.support.plain_http import post
 
 OTHERS = """

@@ -9,10 +9,10 @@ import pytest
 import pyrqlite.sqlite3
 from pyrqlite import Connection, NotSupportedError
 from tests.integration.driver.with_replica import replica_is_quick
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query, write_by_queue
 from tests.support.io_modes import asyncio_is_slow
+from tests.support.meter import count_requests
 from tests.support.servers import RunningServer
-from tests.support.write_queue import write_by_queue
 
 has_replica = replica_is_quick
 io_mode = asyncio_is_slow

@@ -4,8 +4,9 @@ import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError
 from tests.integration.driver.with_replica import nodes_only
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.io_modes import asyncio_is_slow
+from tests.support.meter import count_requests
 
 io_mode = asyncio_is_slow
 INSERTS = ["INSERT INTO t(a) VALUES (1)", "INSERT INTO t VALUES (NULL, 1, 'x')", "INSERT INTO t DEFAULT VALUES",

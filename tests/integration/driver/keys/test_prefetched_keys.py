@@ -4,8 +4,9 @@ import pytest
 
 from pyrqlite import Connection
 from tests.integration.driver.with_replica import nodes_only
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.io_modes import asyncio_is_slow
+from tests.support.meter import count_requests
 from tests.support.replica_sites import without_polls
 
 io_mode = asyncio_is_slow

@@ -17,9 +17,9 @@ from pyrqlite import (
 )
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.support.clients import Connect, Counting, count_requests, query
+from tests.support.clients import Connect, query, write_by_queue
 from tests.support.io_modes import SYNC, IOMode, asyncio_is_slow, replace_transport
-from tests.support.write_queue import write_by_queue
+from tests.support.meter import Counting, count_requests
 
 io_mode = asyncio_is_slow
 

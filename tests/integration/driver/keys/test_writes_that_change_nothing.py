@@ -7,8 +7,9 @@ from contextlib import closing
 import pytest
 
 from pyrqlite import Connection
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.io_modes import asyncio_is_slow
+from tests.support.meter import count_requests
 
 pytestmark = pytest.mark.main
 

@@ -11,11 +11,11 @@ import pytest
 import pyrqlite
 from pyrqlite._transport.embedded import EmbeddedTransport
 from rqlite_embedded import EmbeddedServer
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 
 
-def test_unnamed_memory_database_is_private(connect_autocommit: ConnectTo) -> None:
+def test_unnamed_memory_database_is_private(connect_autocommit: Connect) -> None:
     one, other = connect_autocommit(":memory:"), connect_autocommit(":memory:")
     one.execute("CREATE TABLE t (a)")
     one.executemany("INSERT INTO t VALUES (?)", [(1,), (b"\xff",), (None,), (1.0,), ("x'00'",)])
@@ -30,7 +30,7 @@ def test_unnamed_memory_database_is_private(connect_autocommit: ConnectTo) -> No
         other.execute("SELECT a FROM t")
 
 
-def test_memory_with_a_name_is_shared(connect_autocommit: ConnectTo) -> None:
+def test_memory_with_a_name_is_shared(connect_autocommit: Connect) -> None:
     one, other = connect_autocommit(":memory:a"), connect_autocommit(":memory:a")
     one.execute("CREATE TABLE t (a)")
     assert other.execute("SELECT * FROM t").fetchall() == []
@@ -42,7 +42,7 @@ def test_memory_with_a_name_is_shared(connect_autocommit: ConnectTo) -> None:
             connect_autocommit(f":memory:{name}").execute("SELECT * FROM t")
 
 
-def test_file_keeps_its_data(connect_autocommit: ConnectTo, tmp_path: Path) -> None:
+def test_file_keeps_its_data(connect_autocommit: Connect, tmp_path: Path) -> None:
     target = f"file:{tmp_path / 'kept'}"
     connection = pyrqlite.connect(target, autocommit=True)
     connection.execute("CREATE TABLE t (a)")
@@ -52,7 +52,7 @@ def test_file_keeps_its_data(connect_autocommit: ConnectTo, tmp_path: Path) -> N
 
 
 def test_file_is_shared_by_the_connections_of_a_process(
-    connect_autocommit: ConnectTo, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    connect_autocommit: Connect, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     first = connect_autocommit("file:kept")
@@ -99,7 +99,7 @@ def test_file_is_opened_while_another_thread_closes_it(
     assert failed == []
 
 
-def test_file_in_use_by_a_server_is_refused(connect_autocommit: ConnectTo, tmp_path: Path) -> None:
+def test_file_in_use_by_a_server_is_refused(connect_autocommit: Connect, tmp_path: Path) -> None:
     target = f"file:{tmp_path / 'kept'}"
     with EmbeddedServer(target) as server, pytest.raises(pyrqlite.OperationalError) as caught:
         connect_autocommit(target)
@@ -117,7 +117,7 @@ def test_file_in_use_by_a_server_is_refused(connect_autocommit: ConnectTo, tmp_p
     ],
 )
 def test_file_that_cannot_be_opened(
-    connect_autocommit: ConnectTo, tmp_path: Path, io_mode: IOMode, name: str, why: str
+    connect_autocommit: Connect, tmp_path: Path, io_mode: IOMode, name: str, why: str
 ) -> None:
     (tmp_path / "text").write_text("This is a text. " * 100)
     (tmp_path / "folder").mkdir()
@@ -126,9 +126,7 @@ def test_file_that_cannot_be_opened(
     assert f"{tmp_path / name} ({why})" in str(caught.value)
 
 
-def test_file_that_is_damaged_while_it_is_open(
-    connect_autocommit: ConnectTo, tmp_path: Path
-) -> None:
+def test_file_that_is_damaged_while_it_is_open(connect_autocommit: Connect, tmp_path: Path) -> None:
     connection = connect_autocommit(f"file:{tmp_path / 'kept'}")
     connection.execute("CREATE TABLE t (a)")
     for name in ("kept", "kept-wal"):
@@ -143,7 +141,7 @@ def test_file_that_is_damaged_while_it_is_open(
         connection.admin.backup(tmp_path / "backup.db")
 
 
-def test_threads(connect_autocommit: ConnectTo, tmp_path: Path) -> None:
+def test_threads(connect_autocommit: Connect, tmp_path: Path) -> None:
     target = f"file:{tmp_path / 'kept'}"
     connect_autocommit(target).execute("CREATE TABLE t (a)")
     failures: list[BaseException] = []
@@ -167,7 +165,7 @@ def test_threads(connect_autocommit: ConnectTo, tmp_path: Path) -> None:
     assert connect_autocommit(target).execute("SELECT count(*) FROM t").fetchone() == (120,)
 
 
-def test_errors_are_the_same_as_over_http(connect_autocommit: ConnectTo) -> None:
+def test_errors_are_the_same_as_over_http(connect_autocommit: Connect) -> None:
     connection = connect_autocommit(":memory:")
     connection.execute("CREATE TABLE t (a UNIQUE)")
     connection.execute("INSERT INTO t VALUES (1)")
@@ -179,7 +177,7 @@ def test_errors_are_the_same_as_over_http(connect_autocommit: ConnectTo) -> None
         connection.execute("PRAGMA writable_schema = ON")
 
 
-def test_closing_twice_and_using_afterwards(connect_autocommit: ConnectTo) -> None:
+def test_closing_twice_and_using_afterwards(connect_autocommit: Connect) -> None:
     connection = connect_autocommit(":memory:")
     connection.close()
     connection.close()

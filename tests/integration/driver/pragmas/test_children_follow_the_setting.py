@@ -10,7 +10,7 @@ import requests
 import pyrqlite
 from pyrqlite import IntegrityError, NotSupportedError
 from pyrqlite._engine.pragmas.foreign_keys_pragma import configure_foreign_keys
-from tests.support.clients import Counting, count_requests
+from tests.support.meter import Counting, count_requests
 from tests.support.plain_http import post
 from tests.support.servers import RunningServer
 

@@ -13,10 +13,10 @@ from pyrqlite import Connection, IntegrityError, NotSupportedError
 from pyrqlite._protocol.chained_transactions import chain_of
 from pyrqlite.hooks import migration_hooks, sqlite3_hooks
 from rqlite_embedded import EmbeddedServer, Options
-from tests.support.clients import count_requests
+from tests.support.guard_inputs import QUERY_TO_STOP
+from tests.support.guard_inputs import stopped_queries as stopped_queries
+from tests.support.meter import count_requests
 from tests.support.servers import RunningServer
-from tests.support.stopped_queries import QUERY_TO_STOP
-from tests.support.stopped_queries import stopped_queries as stopped_queries
 
 FAMILY = """
 CREATE TABLE parent (id INTEGER PRIMARY KEY);

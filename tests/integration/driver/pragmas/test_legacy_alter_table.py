@@ -9,7 +9,7 @@ import pytest
 import pyrqlite
 from pyrqlite import sqlite3
 from pyrqlite._transport.sans_io import Request
-from tests.support.clients import count_requests
+from tests.support.meter import count_requests
 from tests.support.node_contents import contents, replay, rows, wait_for_replication
 from tests.support.plain_http import post
 from tests.support.rqlited import NodeOptions

@@ -9,7 +9,8 @@ import requests
 
 import pyrqlite
 from pyrqlite import Connection, SerializationError
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 from tests.support.servers import RunningServer
 
 pytestmark = pytest.mark.main

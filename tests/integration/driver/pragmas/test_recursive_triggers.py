@@ -9,7 +9,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import sqlite3
-from tests.support.clients import count_requests
+from tests.support.meter import count_requests
 from tests.support.node_contents import contents, replay, wait_for_replication
 from tests.support.rqlited import NodeOptions
 from tests.support.servers import ClusterFactory

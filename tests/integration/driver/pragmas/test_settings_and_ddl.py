@@ -6,8 +6,9 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, NotSupportedError
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
 

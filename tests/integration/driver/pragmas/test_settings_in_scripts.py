@@ -6,9 +6,9 @@ import pytest
 
 from pyrqlite import IntegrityError, NotSupportedError, OperationalError
 from pyrqlite._protocol.server_extensions import Extensions
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
 from tests.support.io_modes import sync_only
-from tests.support.meter import measure
+from tests.support.meter import count_requests, measure
 
 io_mode = sync_only
 

@@ -6,9 +6,10 @@ from pathlib import Path
 import pytest
 
 from pyrqlite._replica import freshness, log_applier, replica_reader, replica_reads
-from tests.support.clients import Connect, Counting
+from tests.support.clients import Connect
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import IOMode
+from tests.support.meter import Counting
 from tests.support.replica_sites import Site
 from tests.support.servers import RunningServer, Server
 

@@ -8,7 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import pyrqlite
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
+from tests.support.meter import count_requests
 from tests.support.replica_sites import from_replica, replica_of, without_polls
 from tests.support.servers import RunningServer
 

@@ -12,9 +12,9 @@ from benchmarks.clients import Cursors
 from benchmarks.postgres import workloads
 from pyrqlite import Connection, SerializationError, aio
 from tests import ROOT
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
 from tests.support.fake_clock import FakeClock
-from tests.support.meter import calls_of
+from tests.support.meter import calls_of, count_requests
 from tests.support.replica_sites import ROWS, Site, from_replica
 
 # Runs in a subprocess, because Django's settings are process-wide.

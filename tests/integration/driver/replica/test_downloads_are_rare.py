@@ -16,7 +16,8 @@ from pyrqlite._database.delivery import backup_request
 from pyrqlite._database.system_tables import capture_triggers
 from pyrqlite._replica import download, log_applier
 from pyrqlite._transport.sans_io import Flow, Request, Response, ResponseLost, Send, intercept
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 from tests.support.plain_http import send_once
 from tests.support.replica_sites import ROWS, Site, downloads, from_replica, poll_next, replica_of
 from tests.support.rqlited import wait_until

@@ -24,7 +24,8 @@ from pyrqlite._replica.replica_writer import DatabaseCopy, ReplicaFile
 from pyrqlite._sql.schema import REPLICA_ID
 from pyrqlite._transport.sans_io import LocalFailure, Request, as_local_failure
 from rqlite_embedded import EmbeddedServer, Options
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 from tests.support.replica_sites import ROWS, Site, downloads, from_replica, poll_next, replica_of
 from tests.support.rqlited import User, wait_until, write_users
 

@@ -15,8 +15,9 @@ from pyrqlite._database.state.read_your_writes import OwnWrites
 from pyrqlite._feed.log_reader import LogReader
 from pyrqlite._replica import log_applier
 from pyrqlite._replica.replica_writer import DatabaseCopy
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
 from tests.support.io_modes import ASYNCIO
+from tests.support.meter import count_requests
 from tests.support.replica_sites import ROWS, Site, downloads, from_replica, replica_of
 from tests.support.rqlited import wait_until
 from tests.support.servers import RunningServer

@@ -11,8 +11,9 @@ from pyrqlite import Connection, OutcomeUnknownError, SerializationError
 from pyrqlite._replica import freshness
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.plain_http import send_once
 from tests.support.replica_sites import Site, from_replica, poll_next
 

@@ -12,8 +12,9 @@ from pyrqlite import OperationalError, aio
 from pyrqlite._replica import replica_reader, replica_snapshot
 from pyrqlite._replica.replica_snapshot import ReplicaSnapshot
 from rqlite_embedded import EmbeddedServer, Options
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
 from tests.support.io_modes import IOMode
+from tests.support.meter import count_requests
 from tests.support.replica_sites import (
     ROWS,
     Site,

@@ -15,8 +15,9 @@ from pyrqlite._database.state.read_your_writes import OwnWrites
 from pyrqlite._replica import log_applier, replica_reads
 from pyrqlite._transport.sans_io import Request, Response, ResponseLost, Transport
 from pyrqlite.node import Node
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
 from tests.support.fake_clock import FakeClock
+from tests.support.meter import count_requests
 from tests.support.replica_sites import Site, from_replica, replica_of
 from tests.support.rqlited import NodeOptions, wait_until
 from tests.support.servers import ClusterFactory

@@ -4,7 +4,8 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite._replica import freshness
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 from tests.support.replica_sites import Site, without_polls
 
 READ = "SELECT n FROM account WHERE id = 1"

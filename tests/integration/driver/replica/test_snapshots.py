@@ -15,8 +15,9 @@ from sqlalchemy.orm import sessionmaker
 from pyrqlite import Connection, SerializationError
 from pyrqlite._replica import replica_snapshot
 from tests import ROOT
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
 from tests.support.io_modes import IOMode
+from tests.support.meter import count_requests
 from tests.support.replica_sites import Site, from_replica, replica_of, without_polls
 
 N = "SELECT n FROM t WHERE id = 1"

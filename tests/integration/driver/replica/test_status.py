@@ -9,8 +9,9 @@ from pyrqlite import Connection, ProgrammingError
 from pyrqlite._replica import freshness
 from pyrqlite.replica import ReplicaStatus
 from rqlite_embedded import EmbeddedServer, Options
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
 from tests.support.io_modes import IOMode
+from tests.support.meter import count_requests
 from tests.support.replica_sites import ROWS, Site, without_polls
 from tests.support.rqlited import wait_until
 

@@ -15,7 +15,8 @@ from pyrqlite._replica import log_applier
 from pyrqlite._replica.lock_file import LockFile
 from pyrqlite._replica.replica_writer import DatabaseCopy, ReplicaFile
 from pyrqlite._transport.sans_io import Request
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 from tests.support.plain_http import send_once
 from tests.support.replica_sites import ROWS, Site, downloads, from_replica, poll_next, replica_of
 from tests.support.rqlited import wait_until

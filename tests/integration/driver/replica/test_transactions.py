@@ -4,7 +4,8 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite._replica import optimistic_reads
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
+from tests.support.meter import count_requests
 from tests.support.replica_sites import poll_next, without_polls
 
 BY_KEY = "SELECT name FROM t WHERE id = ?"

@@ -5,7 +5,8 @@ from contextlib import closing
 import pytest
 
 import pyrqlite
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 from tests.support.replica_sites import ROWS, downloads, from_replica
 
 

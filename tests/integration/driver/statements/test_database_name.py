@@ -10,10 +10,10 @@ from sqlalchemy import create_engine, exc, inspect
 
 import pyrqlite
 from pyrqlite import Connection, ProgrammingError
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query, write_by_queue
 from tests.support.io_modes import asyncio_is_slow
+from tests.support.meter import count_requests
 from tests.support.servers import RunningServer
-from tests.support.write_queue import write_by_queue
 
 io_mode = asyncio_is_slow
 INSERT = "INSERT INTO plain VALUES (1, 1)"

@@ -9,8 +9,8 @@ import pytest
 
 import pyrqlite.types
 from pyrqlite import Connection, NotSupportedError
-from tests.support.batch_limits import large_batches_above
 from tests.support.clients import query
+from tests.support.limits import large_batches_above
 from tests.support.meter import measure
 
 TABLE = "CREATE TABLE many(id INTEGER PRIMARY KEY, v, at DEFAULT CURRENT_TIMESTAMP)"

@@ -14,10 +14,10 @@ from pyrqlite._transaction.statements import trial_read
 from pyrqlite._transport.sans_io import Request
 from tests.support.clients import Connect
 from tests.support.fake_clock import FakeClock
-from tests.support.fetch_limits import fetch_limits
 from tests.support.guard_inputs import SLOW_QUERY
 from tests.support.io_modes import SYNC
-from tests.support.slow_statements import record_requests
+from tests.support.limits import fetch_limits
+from tests.support.meter import record_requests
 
 READ = "/db/query"
 DRY_RUN = "/db/request"

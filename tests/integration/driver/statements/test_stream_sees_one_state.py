@@ -16,18 +16,11 @@ from pyrqlite._database.reads import paged_read
 from pyrqlite._transport.sans_io import Request
 from rqlite_embedded import EmbeddedServer, Options
 from tests.integration.driver.with_replica import connect, has_replica, nodes_only  # noqa: F401
-from tests.support.clients import (
-    Connect,
-    as_another_client,
-    count_requests,
-    query,
-    write_unless_locked,
-)
+from tests.support.clients import Connect, as_another_client, as_process, query, write_unless_locked
 from tests.support.io_modes import SYNC, IOMode, asyncio_is_slow
-from tests.support.meter import measure
+from tests.support.meter import count_requests, measure
 from tests.support.plain_http import send_once
 from tests.support.servers import ClusterFactory, RunningServer
-from tests.support.simulated_processes import as_process
 
 io_mode = asyncio_is_slow
 

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import DataError, aio
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 
 pa = pytest.importorskip("pyarrow")
 TABLE = """
@@ -18,19 +18,19 @@ INSERT INTO t VALUES (1, 1, NULL, NULL, 1), (2, 2, NULL, NULL, 2), (3, 2.5, '202
 @pytest.mark.parametrize(
     "rest", ["id, note FROM t", "price, sold, NULL FROM t", "* FROM t WHERE 0"]
 )
-def test_types_that_only_later_rows_show(connect_autocommit: ConnectTo, rest: str) -> None:
+def test_types_that_only_later_rows_show(connect_autocommit: Connect, rest: str) -> None:
     cursor, query = connect_autocommit(":memory:").executescript(TABLE), f"SELECT {rest}"
     assert pa.table(cursor.stream(query, size=2)) == pa.table(cursor.execute(query))
 
 
-def test_no_value_is_rounded_to_fit(connect_autocommit: ConnectTo) -> None:
+def test_no_value_is_rounded_to_fit(connect_autocommit: Connect) -> None:
     rows = connect_autocommit(":memory:").executescript(TABLE).stream("SELECT odd FROM t", size=2)
     with pytest.raises(DataError, match="odd"):
         list(rows.arrow_batches())
     assert list(rows) == [(0.5,)]
 
 
-def test_duckdb_gets_the_remaining_rows(connect_autocommit: ConnectTo) -> None:
+def test_duckdb_gets_the_remaining_rows(connect_autocommit: Connect) -> None:
     duckdb = pytest.importorskip("duckdb")
     remaining = (
         connect_autocommit(":memory:").executescript(TABLE).stream("SELECT id FROM t", size=2)

@@ -3,10 +3,10 @@
 import pytest
 
 from pyrqlite import Connection, NotSupportedError
-from tests.support.client_fixtures import client as client
-from tests.support.client_fixtures import connect as connect
-from tests.support.client_fixtures import other as other
 from tests.support.clients import Connect, query
+from tests.support.clients import client as client
+from tests.support.clients import connect as connect
+from tests.support.clients import other as other
 
 pytestmark = pytest.mark.every_case
 

@@ -13,7 +13,7 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from rqlite_embedded import EmbeddedServer
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.servers import RunningServer
 
 pytestmark = pytest.mark.main
@@ -25,7 +25,7 @@ VALUES = [
 
 
 @pytest.fixture
-def connection(server: RunningServer, connect_autocommit: ConnectTo) -> Connection:
+def connection(server: RunningServer, connect_autocommit: Connect) -> Connection:
     return connect_autocommit(server.url)
 
 
@@ -74,7 +74,7 @@ def test_returning_after_keys_were_reserved(connection: Connection) -> None:
     assert connection.execute("SELECT * FROM t").fetchall() == rows
 
 
-def test_first_read(server: RunningServer, connect_autocommit: ConnectTo) -> None:
+def test_first_read(server: RunningServer, connect_autocommit: Connect) -> None:
     assert connect_autocommit(server.url).execute("SELECT 0.1 + 0.2").fetchall() == [(0.1 + 0.2,)]
 
 
@@ -90,7 +90,7 @@ def test_returning_of_wide_and_virtual_tables(connection: Connection) -> None:
 
 
 def test_commit_sees_the_last_digit_change(
-    connection: Connection, server: RunningServer, connect_autocommit: ConnectTo
+    connection: Connection, server: RunningServer, connect_autocommit: Connect
 ) -> None:
     connection.executescript("CREATE TABLE t (r); INSERT INTO t VALUES (1.0)")
     connection.execute("BEGIN")
@@ -112,7 +112,7 @@ def own_url(request: pytest.FixtureRequest) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("encoding", ["UTF-16le", "UTF-16be"])
-def test_utf16(own_url: str, connect_autocommit: ConnectTo, encoding: str) -> None:
+def test_utf16(own_url: str, connect_autocommit: Connect, encoding: str) -> None:
     connection, rows = connect_autocommit(own_url), [(value,) for value in VALUES]
     with closing(sqlite3.connect(":memory:")) as source:
         source.executescript(f"PRAGMA encoding = '{encoding}'; CREATE TABLE t (v, n)")

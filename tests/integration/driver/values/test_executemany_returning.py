@@ -10,7 +10,6 @@ import pytest
 import pyrqlite
 import pyrqlite.aio
 import pyrqlite.sqlite3
-from tests.support.every_target import target as target
 
 SCHEMA = """
     CREATE TABLE star (id INTEGER PRIMARY KEY, name UNIQUE, size DEFAULT 1 CHECK (size > 0));

@@ -12,19 +12,19 @@ import pyrqlite
 from pyrqlite import Connection, DataError, OperationalError, ProgrammingError
 from rqlite_embedded import EmbeddedServer
 from rqlite_embedded.http import MAX_BODY
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.servers import RunningServer
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def connection(server: RunningServer, connect_autocommit: ConnectTo) -> Connection:
+def connection(server: RunningServer, connect_autocommit: Connect) -> Connection:
     return connect_autocommit(server.url)
 
 
 def test_many_rows(
-    server: RunningServer, connect_autocommit: ConnectTo, transport: dict[str, Any]
+    server: RunningServer, connect_autocommit: Connect, transport: dict[str, Any]
 ) -> None:
     connection = connect_autocommit(server.url, **transport)
     connection.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a TEXT, b REAL, c BLOB)")
@@ -136,7 +136,7 @@ def test_deep_expressions(connection: Connection) -> None:
     assert connection.execute(f"SELECT {deep}, {'+'.join(['1'] * 900)}").fetchone() == (1, 900)
 
 
-def test_request_that_is_too_large(server: RunningServer, connect_autocommit: ConnectTo) -> None:
+def test_request_that_is_too_large(server: RunningServer, connect_autocommit: Connect) -> None:
     connection = connect_autocommit(server.url, max_request_bytes=10_000)
     connection.execute("CREATE TABLE t (a)")
     with pytest.raises(DataError, match="nothing was sent"):
@@ -149,7 +149,7 @@ EACH = 25
 
 
 def test_threads_with_connections_of_their_own(
-    server: RunningServer, connect_autocommit: ConnectTo, transport: dict[str, Any]
+    server: RunningServer, connect_autocommit: Connect, transport: dict[str, Any]
 ) -> None:
     connect_autocommit(server.url).execute("CREATE TABLE t (who, number)")
     start = threading.Barrier(THREADS)
@@ -170,7 +170,7 @@ def test_threads_with_connections_of_their_own(
 
 
 def test_threads_with_one_connection(
-    server: RunningServer, connect_autocommit: ConnectTo, transport: dict[str, Any]
+    server: RunningServer, connect_autocommit: Connect, transport: dict[str, Any]
 ) -> None:
     """No result is delivered to the wrong cursor."""
     connection = connect_autocommit(server.url, **transport)
@@ -192,7 +192,7 @@ def test_threads_with_one_connection(
 
 
 def test_threads_with_one_transaction(
-    server: RunningServer, connect_autocommit: ConnectTo, transport: dict[str, Any]
+    server: RunningServer, connect_autocommit: Connect, transport: dict[str, Any]
 ) -> None:
     """The threads share the transaction: they see each other's writes, and one commit applies all."""
     connection = connect_autocommit(server.url, **transport)
@@ -217,7 +217,7 @@ def test_threads_with_one_transaction(
 
 
 def test_threads_that_commit_and_roll_back(
-    server: RunningServer, connect_autocommit: ConnectTo, transport: dict[str, Any]
+    server: RunningServer, connect_autocommit: Connect, transport: dict[str, Any]
 ) -> None:
     """If another thread commits, the next statement begins a new transaction. None is applied twice."""
     connection = connect_autocommit(server.url, **transport)
@@ -239,7 +239,7 @@ def test_threads_that_commit_and_roll_back(
 
 
 def test_other_clients_change_the_schema(
-    server: RunningServer, connect_autocommit: ConnectTo
+    server: RunningServer, connect_autocommit: Connect
 ) -> None:
     """Cached table metadata must not outlive the table."""
     mine, other = connect_autocommit(server.url), connect_autocommit(server.url, user="other")
@@ -264,7 +264,7 @@ def test_other_clients_change_the_schema(
     assert mine.execute(sql).fetchall() == [(1.0, "new")]
 
 
-def test_returning_follows_the_schema(server: RunningServer, connect_autocommit: ConnectTo) -> None:
+def test_returning_follows_the_schema(server: RunningServer, connect_autocommit: Connect) -> None:
     mine, other = connect_autocommit(server.url), connect_autocommit(server.url, user="other")
     other.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, a)")
     sql = "INSERT INTO t(a) VALUES (?) RETURNING *"
@@ -277,7 +277,7 @@ def test_returning_follows_the_schema(server: RunningServer, connect_autocommit:
     assert mine.execute("SELECT count(*) FROM t").fetchone() == (1,)
 
 
-def test_insert_follows_the_schema(server: RunningServer, connect_autocommit: ConnectTo) -> None:
+def test_insert_follows_the_schema(server: RunningServer, connect_autocommit: Connect) -> None:
     """The driver stops supplying a timestamp default once another client drops that column."""
     mine, other = connect_autocommit(server.url), connect_autocommit(server.url, user="other")
     other.execute("CREATE TABLE t (a, made TEXT DEFAULT CURRENT_TIMESTAMP)")

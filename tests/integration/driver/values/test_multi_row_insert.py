@@ -12,8 +12,8 @@ import pyrqlite.sqlite3
 from pyrqlite._sql import statement
 from pyrqlite._sql.repeated_rows import first_row
 from pyrqlite._sql.tokenizer import Token, significant
+from tests.support.clients import as_process
 from tests.support.io_modes import IOMode
-from tests.support.simulated_processes import as_process
 
 Rows = Sequence[tuple[Any, Any]]
 

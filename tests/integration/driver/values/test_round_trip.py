@@ -14,7 +14,7 @@ from tests.integration.driver.values.choices import Chooser, choosers
 from tests.integration.driver.values.reference import Reference
 from tests.integration.driver.values.values import DECLARED, POOLS, Value, sortable_row, value
 from tests.support.properties import examples
-from tests.support.sqlite_versions import STORED_ANEW
+from tests.support.sqlite_oracle import STORED_ANEW
 
 EVERY: list[Value] = [sample for pool in POOLS for sample in pool]
 NULLABLE = sorted({declared.replace(" NOT NULL DEFAULT 'd'", "") for declared in DECLARED})

@@ -8,7 +8,7 @@ import pytest
 
 import pyrqlite
 import pyrqlite.sqlite3
-from tests.support.simulated_processes import as_process
+from tests.support.clients import as_process
 
 SCHEMA = """
 CREATE TABLE item (id INTEGER PRIMARY KEY AUTOINCREMENT, a UNIQUE);

@@ -11,7 +11,7 @@ import pyrqlite.sqlite3
 from pyrqlite._plan import plan as plan_module
 from pyrqlite._sql import statement as statement_module
 from tests.support import io_modes
-from tests.support.simulated_processes import as_process
+from tests.support.clients import as_process
 
 UUID = "(lower(hex(randomblob(6)) || substr('89ab', 1 + (random() & 3), 1)))"
 NOW = "(strftime('%Y-%m-%d %H:%M:%f', 'NOW'))"

@@ -12,7 +12,7 @@ import pytest
 
 import pyrqlite.sqlite3
 from pyrqlite import NotSupportedError, ProgrammingError
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
 from tests.support.servers import RunningServer
 
 both_modes = pytest.mark.parametrize(
@@ -155,7 +155,7 @@ def test_server_rewrites_nothing(pair: list[Any], begin: str, first: str) -> Non
 
 @both_modes
 def test_returning_of_a_table_that_another_program_has_just_created(
-    server: RunningServer, connect_autocommit: ConnectTo, begin: str
+    server: RunningServer, connect_autocommit: Connect, begin: str
 ) -> None:
     connection = connect_autocommit(server.url)
     sql, row = "INSERT INTO t VALUES (?, ?, ?) RETURNING *", ("2026-01-02", 1.0, b"\xff")
@@ -168,7 +168,7 @@ def test_returning_of_a_table_that_another_program_has_just_created(
     assert connection.execute("SELECT * FROM t").fetchall() == [row]
 
 
-def test_returning_is_frozen(server: RunningServer, connect_autocommit: ConnectTo) -> None:
+def test_returning_is_frozen(server: RunningServer, connect_autocommit: Connect) -> None:
     connection = connect_autocommit(server.url, clock=lambda: 0)
     connection.execute("CREATE TABLE t (d)")
     cursor = connection.execute("INSERT INTO t VALUES (date('now')) RETURNING d")
@@ -177,7 +177,7 @@ def test_returning_is_frozen(server: RunningServer, connect_autocommit: ConnectT
 
 @both_modes
 def test_syntax_that_the_grammar_does_not_know(
-    server: RunningServer, connect_autocommit: ConnectTo, begin: str
+    server: RunningServer, connect_autocommit: Connect, begin: str
 ) -> None:
     connection, deep = connect_autocommit(server.url), f"{'(' * 600}b{')' * 600}"
     for sql in [*TABLE, begin]:
@@ -193,7 +193,7 @@ def test_syntax_that_the_grammar_does_not_know(
 
 @both_modes
 def test_rows_and_rowids_of_unknown_syntax(
-    server: RunningServer, connect_autocommit: ConnectTo, begin: str
+    server: RunningServer, connect_autocommit: Connect, begin: str
 ) -> None:
     connection, one = connect_autocommit(server.url), f"{'(' * 600}1{')' * 600}"
     with closing(apsw.Connection(":memory:")) as oracle:
@@ -217,7 +217,7 @@ def test_rows_and_rowids_of_unknown_syntax(
 
 
 def test_random_values_in_table_copy_of_unknown_syntax_are_refused(
-    server: RunningServer, connect_autocommit: ConnectTo
+    server: RunningServer, connect_autocommit: Connect
 ) -> None:
     """Each node would store a different value."""
     connection = connect_autocommit(server.url)

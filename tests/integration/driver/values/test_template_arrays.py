@@ -14,7 +14,6 @@ import pytest
 
 import pyrqlite
 import pyrqlite.sqlite3
-from tests.support.every_target import target as target
 
 KEYS = [1, 2]
 NAMES = ["ann", "bob"]

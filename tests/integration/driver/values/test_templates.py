@@ -11,7 +11,6 @@ import pytest
 import pyrqlite
 import pyrqlite.sqlite3
 from pyrqlite import sql
-from tests.support.every_target import target as target
 
 COLUMNS = "i INTEGER, r REAL, x TEXT, n NUMERIC, b BLOB, k TEXT COLLATE NOCASE"
 VALUES = [

@@ -16,9 +16,8 @@ import pyrqlite
 from pyrqlite.admin._verify import verify
 from rqlite_embedded import EmbeddedServer, Options
 from tests import ROOT
-from tests.support.example_programs import load
 from tests.support.meter import measure
-from tests.support.pages import Step, reader, steps
+from tests.support.pages import Step, load_example, reader, steps
 from tests.support.rqlited import NodeOptions, running_cluster
 
 sqlite_vec = pytest.importorskip("sqlite_vec")
@@ -93,13 +92,13 @@ def outcome(connection: Any, statement: str) -> object:
 
 
 def test_the_example_on_a_file(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    load("vector_search").main(str(tmp_path / "notes.db"))
+    load_example("vector_search").main(str(tmp_path / "notes.db"))
     assert capsys.readouterr().out == "['tea', 'coffee']\n['snow', 'rain']\n"
 
 
 @pytest.mark.parametrize("scheme", ["rqlite", "sqlite+rqlite"])
 def test_the_example(scheme: str, url: str) -> None:
-    example = load("vector_search")
+    example = load_example("vector_search")
     with closing(pyrqlite.connect(url)) as connection:
         connection.executescript(example.SCHEMA)
         notes = [("tea", [1, 0, 0]), ("coffee", [0.9, 0.3, 0]), ("rain", [0, 0, 1])]
@@ -144,7 +143,7 @@ def test_the_guides_unedited_program(url: str, tmp_path: Path) -> None:
 def test_the_guides_import_sends_linear_bytes(url: str) -> None:
     note = ("word " * 400, [1, 2, 3])
     with closing(pyrqlite.connect(url)) as connection:
-        example = load("vector_search")
+        example = load_example("vector_search")
         connection.executescript(example.SCHEMA)
         example.import_notes(connection, [note] * 3)
 

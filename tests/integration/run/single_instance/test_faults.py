@@ -22,10 +22,10 @@ from tests.integration.run.single_instance.machines import (
     Machine,
     Machines,
 )
+from tests.support.proxy import Wire
 from tests.support.rqlited import NodeOptions, User, wait_until
 from tests.support.secured import SecuredCluster, running_secured_cluster
 from tests.support.servers import ClusterFactory
-from tests.support.wires import Wire
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -13,7 +13,7 @@ import pytest
 
 import pyrqlite
 from tests.integration.run.single_instance.machines import WAITING, Machines
-from tests.support.guides import files
+from tests.support.pages import DOCS, blocks
 from tests.support.plain_http import send_once
 from tests.support.rqlited import NodeOptions, free_port, wait_until
 from tests.support.servers import ClusterFactory
@@ -34,7 +34,7 @@ def app(environ, start_response):
 
 
 def unit_command(addresses: str, port: int) -> list[str]:
-    [text] = files("run.md", "ini")
+    [text] = blocks(DOCS / "run.md", "ini")
     unit = RawConfigParser()
     unit.read_string(text.replace("\\\n", ""))
 

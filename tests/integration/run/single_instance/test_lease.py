@@ -12,8 +12,8 @@ from pyrqlite._cli.single_instance.instance_lease import LOST, InstanceLease
 from pyrqlite._cli.single_instance.lease_store import LeaseStore
 from pyrqlite.hooks import connection_hooks, lease_hooks
 from pyrqlite.options import make_options
+from tests.support.clients import as_process
 from tests.support.servers import RunningServer, reset_server
-from tests.support.simulated_processes import as_process
 
 pytestmark = pytest.mark.main
 

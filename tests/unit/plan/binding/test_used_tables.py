@@ -15,8 +15,9 @@ from pyrqlite._plan.binding.used_tables import UsedTablesFinder, _recorder, reac
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import parse
-from tests.support.plain_sqlite import Database, RandomSql, Sql
+from tests.support.generators.statements import RandomSql
 from tests.support.properties import examples
+from tests.support.sqlite_oracle import Database, Sql
 
 DATABASE = Database(
     "CREATE TABLE parents(id INTEGER PRIMARY KEY AUTOINCREMENT, x)",

@@ -3,7 +3,7 @@
 from pyrqlite._plan.conflicts.conflict_ranges import READS_ALL, WRITES_ALL, ConflictRange
 from pyrqlite._plan.plan import plan
 from pyrqlite._sql.statement import parse
-from tests.support.plain_sqlite import Database, Sql
+from tests.support.sqlite_oracle import Database, Sql
 
 
 def read_names(database: Database, sql: Sql) -> frozenset[str]:

@@ -12,8 +12,8 @@ from pyrqlite._plan.conflicts.predicate import Predicate, layouts_of
 from pyrqlite._plan.plan import plan
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
-from tests.support.plain_sqlite import Database, Sql
 from tests.support.properties import examples
+from tests.support.sqlite_oracle import Database, Sql
 from tests.unit.plan.conflicts.checks import check, read_names
 
 TYPES = ("INT", "UUID", "BLOB", "TEXT", "UUID COLLATE NOCASE", "TEXT COLLATE RTRIM")

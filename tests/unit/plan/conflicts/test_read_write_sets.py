@@ -20,8 +20,9 @@ from pyrqlite._plan.conflicts.read_write_sets import DDL, UNKNOWN, ReadWriteSets
 from pyrqlite._plan.plan import plan
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
-from tests.support.plain_sqlite import Database, RandomSql, Sql
+from tests.support.generators.statements import RandomSql
 from tests.support.properties import examples
+from tests.support.sqlite_oracle import Database, Sql
 from tests.unit.plan.conflicts.checks import check, read_names
 
 SHOP = Database(

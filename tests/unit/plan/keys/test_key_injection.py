@@ -23,8 +23,8 @@ from pyrqlite._protocol.messages import parts_of
 from pyrqlite._sql.schema import Table
 from pyrqlite._sql.statement import parse
 from pyrqlite.types import Value
-from tests.support.plain_sqlite import Database
 from tests.support.properties import examples
+from tests.support.sqlite_oracle import Database
 
 T = "CREATE TABLE t(id INTEGER PRIMARY KEY, x DEFAULT 7, y TEXT DEFAULT 'y')"
 

@@ -25,7 +25,8 @@ from tests.integration.driver.determinism.triggers.shapes import (
     send,
 )
 from tests.support.clients import Connect, query
-from tests.support.twin import SQLiteClock, Twin
+from tests.support.sqlite_oracle import SQLiteClock
+from tests.support.twin import Twin
 from tests.support.write_groups import run_as_group
 
 pytestmark = pytest.mark.main

@@ -1,3 +1,3 @@
 """Provide the comparison with plain SQLite."""
 
-from tests.support.mirrored import both as both
+from tests.support.sqlite_oracle import both as both

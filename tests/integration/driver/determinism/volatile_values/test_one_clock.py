@@ -9,10 +9,10 @@ import pytest
 
 from pyrqlite import Connection, NotSupportedError
 from pyrqlite._database.system_tables.version_table import WATERMARK
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
+from tests.support.fake_clock import YEAR, clock_ahead, date_versions
 from tests.support.io_modes import sync_only
-from tests.support.meter import measure
-from tests.support.wrong_clocks import YEAR, clock_ahead, date_versions
+from tests.support.meter import count_requests, measure
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 

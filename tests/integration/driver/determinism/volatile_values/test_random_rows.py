@@ -4,8 +4,9 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.io_modes import SYNC, IOMode
+from tests.support.meter import count_requests
 
 FILL = "INSERT INTO t (id, a) VALUES (1, 1), (2, 1), (3, 2), (4, 2)"
 

@@ -10,9 +10,9 @@ import pyrqlite
 from pyrqlite import Connection
 from tests.support.generators.tied_batches import KEYS, tied_batch, tied_schema
 from tests.support.meter import measure
-from tests.support.mirrored import Mirrored
 from tests.support.properties import SCALE
 from tests.support.servers import Server
+from tests.support.sqlite_oracle import Mirrored
 
 # Without statistics, SQLite uses the index on `state`. With them, it uses an index with the reverse order.
 JOBS = """

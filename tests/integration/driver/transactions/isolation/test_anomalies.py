@@ -8,8 +8,9 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from tests.integration.driver.with_replica import replica_is_quick
-from tests.support.clients import Connect, query, without_validation
+from tests.support.clients import Connect, query
 from tests.support.io_modes import asyncio_is_slow
+from tests.support.limits import without_validation
 
 pytestmark = pytest.mark.main
 
@@ -194,7 +195,7 @@ def test_changed_returning_value(
 
 def write_before_commit(client: Connection, other: Connection, change: str) -> None:
     """Make another client write just before the commit request."""
-    from tests.support.clients import count_requests
+    from tests.support.meter import count_requests
 
     recorder = count_requests(client)
 

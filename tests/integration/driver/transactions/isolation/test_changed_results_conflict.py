@@ -10,9 +10,11 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from tests.integration.driver.with_replica import nodes_only
-from tests.support.clients import count_requests, query, without_validation
+from tests.support.clients import query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
+from tests.support.limits import without_validation
+from tests.support.meter import count_requests
 
 pytestmark = pytest.mark.main
 

@@ -4,9 +4,10 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite.types import Value
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import asyncio_is_slow
+from tests.support.meter import count_requests
 
 pytestmark = pytest.mark.main
 

@@ -6,9 +6,10 @@ from contextlib import suppress
 import pytest
 
 from pyrqlite import Connection, DatabaseError, SerializationError
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
 

@@ -8,13 +8,11 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, SerializationError
-from tests.support.clients import query
+from tests.support.clients import as_process, query, write_by_queue
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer, empty_database, reset_server
-from tests.support.simulated_processes import as_process
-from tests.support.write_queue import write_by_queue
 
 pytestmark = pytest.mark.main
 

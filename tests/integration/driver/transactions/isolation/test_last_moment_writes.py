@@ -11,8 +11,9 @@ import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError
 from pyrqlite._transaction.statements import in_sandbox
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.plain_http import post
 from tests.support.servers import RunningServer
 

@@ -8,9 +8,10 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, SerializationError
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 
 pytestmark = pytest.mark.main
 

@@ -5,7 +5,8 @@ from collections.abc import Callable
 import pytest
 
 from pyrqlite import Connection
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
+from tests.support.meter import count_requests
 
 pytestmark = pytest.mark.main
 

@@ -13,13 +13,12 @@ import pyrqlite
 from pyrqlite import Connection, ProgrammingError, SerializationError, run_transaction
 from pyrqlite._plan.conflicts.schema_fingerprint import fingerprint, with_children
 from tests.integration.driver.with_replica import nodes_only
-from tests.support.clients import Connect, query
+from tests.support.canned_nodes import LocalNode
+from tests.support.clients import Connect, query, write_by_queue
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
-from tests.support.local_node import LocalNode
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
-from tests.support.write_queue import write_by_queue
 
 pytestmark = pytest.mark.main
 

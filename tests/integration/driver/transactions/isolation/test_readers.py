@@ -12,7 +12,8 @@ from pyrqlite._plan.binding.system_table_names import VERSIONS
 from pyrqlite._transaction.log import statement_log
 from pyrqlite._transport.sans_io import Request
 from tests.integration.driver.with_replica import nodes_only
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 from tests.support.plain_http import post
 from tests.support.servers import RunningServer
 

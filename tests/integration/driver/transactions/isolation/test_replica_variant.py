@@ -4,7 +4,8 @@ import pytest
 
 from pyrqlite import Connection
 from tests.integration.driver.with_replica import replica_is_quick
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 
 pytestmark = pytest.mark.main
 

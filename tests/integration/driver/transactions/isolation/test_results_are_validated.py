@@ -11,9 +11,10 @@ from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transaction.workspace.prefetch import FetchedPredicates
 from tests.integration.driver.with_replica import nodes_only
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
 

@@ -17,9 +17,10 @@ from tests.integration.driver.transactions.workload import (
     history_of,
     interleave,
 )
-from tests.support.clients import Connect, connection_factory, query, without_validation
+from tests.support.clients import Connect, connection_factory, query
 from tests.support.histories import Anomaly, Transaction, check
 from tests.support.io_modes import asyncio_is_slow
+from tests.support.limits import without_validation
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.main

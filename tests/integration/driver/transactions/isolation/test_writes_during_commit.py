@@ -7,8 +7,9 @@ import pytest
 from pyrqlite import Connection, SerializationError
 from pyrqlite._transport.sans_io import Request
 from tests.integration.driver.with_replica import nodes_only
-from tests.support.clients import Connect, count_requests
+from tests.support.clients import Connect
 from tests.support.io_modes import restore_transports, sync_only
+from tests.support.meter import count_requests
 
 io_mode = sync_only
 pytestmark = [pytest.mark.main, nodes_only, pytest.mark.usefixtures("each_age")]

@@ -8,9 +8,9 @@ from rqlite_embedded import EmbeddedServer, Options
 from tests.integration.driver.with_replica import connect as connect
 from tests.integration.driver.with_replica import has_replica as has_replica
 from tests.support.fake_clock import FakeClock
-from tests.support.mirrored import both as both
-from tests.support.mirrored import low_fetch_limits as low_fetch_limits
+from tests.support.limits import low_fetch_limits as low_fetch_limits
 from tests.support.servers import RunningServer, reset_server
+from tests.support.sqlite_oracle import both as both
 
 
 @pytest.fixture(

@@ -11,7 +11,7 @@ from pyrqlite import Connection, SerializationError
 from pyrqlite._runtime.compact_tuples import CompactTuples
 from pyrqlite._sandbox import loaded_predicates
 from pyrqlite._transaction.log import commit_size
-from tests.support.mirrored import Mirrored, fill
+from tests.support.sqlite_oracle import Mirrored, fill
 
 TABLE = """
     CREATE TABLE item (id INTEGER PRIMARY KEY, code TEXT UNIQUE, value);

@@ -4,7 +4,7 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite._transaction.workspace import workspace
-from tests.support.mirrored import Mirrored, fill
+from tests.support.sqlite_oracle import Mirrored, fill
 
 KEYS = ["INTEGER PRIMARY KEY", "INTEGER PRIMARY KEY AUTOINCREMENT", "TEXT PRIMARY KEY"]
 EMPTY = "DELETE FROM price"

@@ -4,7 +4,7 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite._sandbox import loaded_predicates
-from tests.support.mirrored import Mirrored, fill
+from tests.support.sqlite_oracle import Mirrored, fill
 
 TABLES = """
 CREATE TABLE buyer (id INTEGER PRIMARY KEY, name TEXT, rank INT);

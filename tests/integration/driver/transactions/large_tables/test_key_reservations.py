@@ -6,7 +6,7 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from tests.support.clients import Connect, query
-from tests.support.mirrored import Mirrored, fill
+from tests.support.sqlite_oracle import Mirrored, fill
 
 TABLE = "CREATE TABLE line (id INTEGER PRIMARY KEY AUTOINCREMENT, n);"
 SEQUENCE = "(SELECT seq FROM sqlite_sequence WHERE name = 'line')"

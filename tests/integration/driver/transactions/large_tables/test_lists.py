@@ -5,11 +5,12 @@ import pytest
 from pyrqlite import Connection, SerializationError
 from pyrqlite._sandbox import loaded_predicates
 from tests.integration.driver.with_replica import nodes_only
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.fake_clock import FakeClock
-from tests.support.mirrored import Mirrored, fill, marks
+from tests.support.meter import count_requests
 from tests.support.plain_http import post
 from tests.support.servers import RunningServer
+from tests.support.sqlite_oracle import Mirrored, fill, marks
 
 TABLE = "CREATE TABLE parcel (id INTEGER PRIMARY KEY, code INT, shop INT, n INT);"
 PARCELS = TABLE + fill("parcel", 600, "i, i, i % 2, 0")

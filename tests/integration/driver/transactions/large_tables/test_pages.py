@@ -4,7 +4,7 @@ import pytest
 
 from pyrqlite import Connection, SerializationError
 from pyrqlite._sandbox import loaded_predicates
-from tests.support.mirrored import Mirrored, fill, marks
+from tests.support.sqlite_oracle import Mirrored, fill, marks
 
 TABLE = "CREATE TABLE item (id INTEGER PRIMARY KEY, at INT, n);"
 ITEMS = TABLE + fill("item", 400, "i, i / 4, 0")

@@ -5,7 +5,7 @@ import pytest
 from pyrqlite import Connection, SerializationError
 from tests.integration.driver.with_replica import nodes_only
 from tests.support.clients import query
-from tests.support.mirrored import Mirrored, fill
+from tests.support.sqlite_oracle import Mirrored, fill
 
 ROWID = "id INTEGER PRIMARY KEY, shop INT)"
 TEXT = "id TEXT PRIMARY KEY, shop INT)"

@@ -20,8 +20,9 @@ from pyrqlite import (
 )
 from pyrqlite._transport.sans_io import Request
 from pyrqlite.errors import UncommittedWarning
-from tests.support.clients import Connect, as_another_client, count_requests, query
+from tests.support.clients import Connect, as_another_client, query
 from tests.support.io_modes import IOMode, asyncio_is_slow
+from tests.support.meter import count_requests
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
 

@@ -12,8 +12,9 @@ from pyrqlite import (
     ProgrammingError,
     SerializationError,
 )
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 
 pytestmark = pytest.mark.main
 

@@ -15,10 +15,10 @@ from pyrqlite.hooks import (
     sqlite3_hooks,
     transaction_hooks,
 )
-from tests.support.clients import count_requests, query
+from tests.support.clients import as_process, query
 from tests.support.io_modes import sync_only
-from tests.support.mirrored import marks
-from tests.support.simulated_processes import as_process
+from tests.support.meter import count_requests
+from tests.support.sqlite_oracle import marks
 
 io_mode = sync_only
 

@@ -39,7 +39,7 @@ from pyrqlite._transport.wakeup import Wakeup
 from pyrqlite.hooks import Attempts
 from pyrqlite.node import EMBEDDED, Node
 from tests.support.interrupts import DRIVER, TimeLimitError, interrupts
-from tests.support.replicas import wait_for_download
+from tests.support.replica_sites import wait_for_download
 from tests.support.servers import RunningServer
 
 # Python reports and then ignores an exception raised in a finalizer.

@@ -12,12 +12,11 @@ import pyrqlite
 from pyrqlite import Connection, IntegrityError, OperationalError
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite.options import LEGACY_TRANSACTION_CONTROL
-from tests.support.clients import Connect
+from tests.support.clients import Connect, write_by_queue
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
 from tests.support.waiting import Clock, keep
-from tests.support.write_queue import write_by_queue
 
 io_mode = asyncio_is_slow
 

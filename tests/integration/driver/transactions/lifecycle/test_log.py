@@ -10,7 +10,7 @@ from pyrqlite._transaction.log.read_set import Dependency
 from pyrqlite._transaction.transaction import Status, Transaction
 from tests.support.clients import query
 from tests.support.io_modes import sync_only
-from tests.support.plain_sqlite import Database
+from tests.support.sqlite_oracle import Database
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 

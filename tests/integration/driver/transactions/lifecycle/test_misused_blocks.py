@@ -9,7 +9,6 @@ import pytest
 import pyrqlite
 import pyrqlite.sqlite3
 from pyrqlite import OperationalError, ProgrammingError, Rollback
-from tests.support.every_target import target as target
 from tests.support.io_modes import wait_for
 
 ADD = "INSERT INTO star VALUES (?)"

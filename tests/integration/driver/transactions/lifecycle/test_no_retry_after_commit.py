@@ -7,9 +7,8 @@ import pytest
 
 from pyrqlite import Connection, IntegrityError, SerializationError
 from pyrqlite.hooks import Attempts
-from tests.support.clients import Connect, as_another_client, query
+from tests.support.clients import Connect, as_another_client, query, write_by_queue
 from tests.support.io_modes import IOMode
-from tests.support.write_queue import write_by_queue
 
 pytestmark = pytest.mark.main
 

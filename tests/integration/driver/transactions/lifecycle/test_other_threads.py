@@ -10,10 +10,10 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection, aio, sqlite3
 from pyrqlite._transport.sans_io import Request
-from tests.support.clients import count_requests, query, write_unless_locked
+from tests.support.clients import as_process, query, write_unless_locked
 from tests.support.interrupts import switches
+from tests.support.meter import count_requests
 from tests.support.servers import RunningServer
-from tests.support.simulated_processes import as_process
 
 pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.UncommittedWarning")
 INSERT = "INSERT INTO job (state) VALUES ('new')"

@@ -13,7 +13,6 @@ import pytest
 
 import pyrqlite
 import pyrqlite.sqlite3
-from tests.support.every_target import target as target
 from tests.support.io_modes import ASYNCIO
 from tests.support.properties import SCALE
 

@@ -13,8 +13,9 @@ from pyrqlite._database.delivery.send import send_repeatable
 from pyrqlite._database.system_tables.lock_tickets import WHOLE_DATABASE
 from pyrqlite._sql import statement
 from pyrqlite._sql.tokenizer import Token
-from tests.support.clients import Connect, count_requests, query, write_unless_locked
-from tests.support.replicas import wait_for_download
+from tests.support.clients import Connect, query, write_unless_locked
+from tests.support.meter import count_requests
+from tests.support.replica_sites import wait_for_download
 from tests.support.servers import empty_database
 from tests.support.waiting import Clock
 

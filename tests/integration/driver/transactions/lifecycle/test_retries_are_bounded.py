@@ -10,8 +10,9 @@ from pyrqlite import Connection, DatabaseError, OperationalError
 from pyrqlite._plan.conflicts.schema_fingerprint import Fingerprint
 from pyrqlite._plan.keys.key_injection import KEY_TAKEN
 from pyrqlite._transport.sans_io import Request
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 
 io_mode = sync_only
 

@@ -11,14 +11,9 @@ import pyrqlite
 from pyrqlite import Connection
 from pyrqlite._transport.sans_io import Request
 from rqlite_embedded import EmbeddedServer, Options
-from tests.support.clients import (
-    Connect,
-    as_another_client,
-    count_requests,
-    query,
-    write_unless_locked,
-)
+from tests.support.clients import Connect, as_another_client, query, write_unless_locked
 from tests.support.io_modes import IOMode
+from tests.support.meter import count_requests
 
 INSERT = "INSERT INTO t (a) VALUES (0)"
 

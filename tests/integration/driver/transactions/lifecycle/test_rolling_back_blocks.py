@@ -6,7 +6,6 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Rollback
-from tests.support.every_target import target as target
 
 
 @pytest.fixture(params=[True, False], ids=["autocommit", "transaction"])

@@ -10,10 +10,10 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection, aio
 from pyrqlite._transport.sans_io import Request
-from tests.support.clients import count_requests, query, write_unless_locked
+from tests.support.clients import as_process, query, write_unless_locked
+from tests.support.meter import count_requests
 from tests.support.rqlited import wait_until
 from tests.support.servers import RunningServer
-from tests.support.simulated_processes import as_process
 from tests.support.waiting import PROCESSES, keep
 
 pytestmark = pytest.mark.main

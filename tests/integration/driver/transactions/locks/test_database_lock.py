@@ -12,12 +12,12 @@ from pyrqlite._database.system_tables.version_table import LOCK_COUNTER
 from pyrqlite._plan.binding.system_table_names import QUEUE, VERSIONS
 from pyrqlite._transaction import lock_policy
 from pyrqlite._transport.sans_io import Request
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query, write_by_queue
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
 from tests.support.waiting import PROCESSES, Clock, keep
-from tests.support.write_queue import write_by_queue
 
 pytestmark = pytest.mark.main
 

@@ -3,9 +3,10 @@
 import pytest
 
 from pyrqlite import Connection, IntegrityError
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
 from tests.support.waiting import Clock

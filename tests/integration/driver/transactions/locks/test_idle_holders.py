@@ -9,8 +9,9 @@ import pytest
 from pyrqlite import Connection, OperationalError, SerializationError
 from pyrqlite._transport.sans_io import Request
 from pyrqlite.hooks import connection_hooks, transaction_hooks
-from tests.support.clients import Connect, count_requests, query, write_unless_locked
+from tests.support.clients import Connect, query, write_unless_locked
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.waiting import PROCESSES, Clock, keep
 
 io_mode = sync_only

@@ -14,8 +14,8 @@ from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._transport.sans_io import Flow, Request, Sleep
 from pyrqlite._transport.wakeup import Wakeup
-from tests.support.clients import Connect, count_requests
-from tests.support.meter import calls_of
+from tests.support.clients import Connect
+from tests.support.meter import calls_of, count_requests
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
 

@@ -16,8 +16,9 @@ from pyrqlite._database.delivery.send import send_repeatable
 from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from tests.integration.driver.with_replica import nodes_only
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.rqlited import wait_until
 from tests.support.servers import RunningServer
 from tests.support.waiting import PROCESSES, Clock, keep

@@ -11,12 +11,12 @@ from pyrqlite._database.delivery.send import send_repeatable
 from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._transport.sans_io import Request
-from tests.support.clients import Connect, count_requests, query, write_unless_locked
+from tests.support.clients import Connect, query, write_by_queue, write_unless_locked
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.plain_http import post, send_once
 from tests.support.servers import RunningServer
 from tests.support.waiting import Clock, keep
-from tests.support.write_queue import write_by_queue
 
 io_mode = sync_only
 pytestmark = [pytest.mark.every_case, pytest.mark.usefixtures("clock")]

@@ -4,8 +4,9 @@ import pytest
 
 from pyrqlite import Connection, OperationalError
 from pyrqlite._transport.sans_io import Request
-from tests.support.clients import Connect, count_requests
+from tests.support.clients import Connect
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.waiting import PROCESSES, Clock, keep
 
 io_mode = sync_only

@@ -11,9 +11,10 @@ from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._transaction.statements import locking_read
 from pyrqlite._transport.sans_io import Request
 from tests.integration.driver.with_replica import nodes_only, replica_is_quick
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.waiting import Clock
 
 has_replica = replica_is_quick

@@ -5,8 +5,9 @@ import pytest
 from pyrqlite import Connection, OperationalError
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite.hooks import transaction_hooks
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.waiting import PROCESSES, Clock, keep
 
 io_mode = sync_only

@@ -6,8 +6,9 @@ import pytest
 
 from pyrqlite import Connection, NotSupportedError, OperationalError, PerformanceWarning, sqlite3
 from tests.integration.driver.with_replica import nodes_only, replica_is_quick
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.fake_clock import FakeClock
+from tests.support.meter import count_requests
 from tests.support.servers import RunningServer
 
 has_replica = replica_is_quick

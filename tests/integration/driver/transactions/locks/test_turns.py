@@ -17,9 +17,9 @@ from pyrqlite import IntegrityError, SerializationError, UncommittedWarning, aio
 from pyrqlite._database.state import row_turns
 from pyrqlite._transport.wakeup import Wakeup
 from tests.integration.driver.with_replica import nodes_only
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
 from tests.support.io_modes import sync_only
-from tests.support.meter import measure
+from tests.support.meter import count_requests, measure
 
 io_mode = sync_only
 

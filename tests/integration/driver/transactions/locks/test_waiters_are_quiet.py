@@ -12,8 +12,9 @@ from pyrqlite._database.system_tables import lock_tickets
 from pyrqlite._plan.binding.system_table_names import QUEUE
 from pyrqlite._protocol.messages import WireStatement
 from pyrqlite._transport.sans_io import Sleep
-from tests.support.clients import Connect, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.io_modes import sync_only
+from tests.support.meter import count_requests
 from tests.support.waiting import Clock, keep
 
 io_mode = sync_only

@@ -3,8 +3,8 @@
 import pytest
 
 from tests.support.io_modes import asyncio_is_slow
-from tests.support.mirrored import Mirrored
-from tests.support.mirrored import both as both
+from tests.support.sqlite_oracle import Mirrored
+from tests.support.sqlite_oracle import both as both
 
 io_mode = asyncio_is_slow
 EVENTS = "CREATE TABLE event (id INTEGER PRIMARY KEY, data); CREATE TABLE urgent (data);"

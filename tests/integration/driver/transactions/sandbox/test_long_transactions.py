@@ -22,8 +22,9 @@ from pyrqlite._plan.conflicts.predicate import Predicate
 from pyrqlite._protocol.messages import WireResult
 from pyrqlite._sandbox.transaction_sandbox import TransactionSandbox
 from pyrqlite._transaction.workspace.predicate_queries import unpack_predicates
-from tests.support.clients import Connect, Counting, count_requests, query
+from tests.support.clients import Connect, query
 from tests.support.io_modes import sync_only
+from tests.support.meter import Counting, count_requests
 from tests.support.rqlited import NodeOptions, running_node
 from tests.support.servers import RunningServer, reset_server
 

@@ -18,7 +18,7 @@ from pyrqlite._sandbox.callbacks import Callbacks
 from pyrqlite._sql.schema import Schema, SchemaObject
 from pyrqlite._sql.statement import parse
 from pyrqlite.events import Call
-from tests.support.fetch_limits import fetch_limits
+from tests.support.limits import fetch_limits
 from tests.support.sqlite_oracle import schema_of
 
 TABLES = """

@@ -8,8 +8,9 @@ import pytest
 
 import pyrqlite
 from pyrqlite import IntegrityError
-from tests.support.clients import Connect, connection_factory, count_requests, query
+from tests.support.clients import Connect, connection_factory, query
 from tests.support.extensions import build_extension
+from tests.support.meter import count_requests
 from tests.support.rqlited import NodeOptions, running_node
 
 pytestmark = pytest.mark.rqlited

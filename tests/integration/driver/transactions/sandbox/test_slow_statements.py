@@ -23,9 +23,9 @@ from pyrqlite.events import Call
 from tests.support.clients import Connect, query
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import SYNC
+from tests.support.meter import record_requests
 from tests.support.rqlited import wait_until
 from tests.support.servers import RunningServer
-from tests.support.slow_statements import record_requests
 
 FIRST_WRITE = "UPDATE t SET a = 0 WHERE id = 1"
 PAIRS = "FROM t, t AS rival WHERE rival.a > t.a"

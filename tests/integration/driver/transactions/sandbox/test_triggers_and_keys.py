@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.io_modes import sync_only
-from tests.support.mirrored import both as both
+from tests.support.sqlite_oracle import both as both
 
 io_mode = sync_only
 pytestmark = pytest.mark.every_case

@@ -1,7 +1,7 @@
 """Cases for encoding results: every storage class under every declared type."""
 
 from tests.integration.embedded.differential.model import Case, case, execute, query, request, setup
-from tests.support.sqlite_versions import STORED_ANEW
+from tests.support.sqlite_oracle import STORED_ANEW
 
 DECLARED_TYPES = (
     *("", "INTEGER", "INT", "BIGINT", "UNSIGNED BIG INT", "BOOLEAN", "Boolean", "BOOL"),
