@@ -179,7 +179,9 @@ class BlockingTransportAdapter:
         wait_for(self._transport.close())
 
 
-def replace_transport[T](connection: Connection, transport: Callable[[Transport], T]) -> T:
+def replace_transport[T: Transport](
+    connection: Connection, transport: Callable[[Transport], T]
+) -> T:
     """Replace the connection's shared transport with `transport(current_transport)`, and return that.
 
     In asyncio mode the replacement runs in a worker thread, so it can make blocking database calls.
@@ -198,8 +200,8 @@ def replace_transport[T](connection: Connection, transport: Callable[[Transport]
     cluster = connection._session.cluster
     # The cluster object outlives this test if another test has left a connection open.
     _undo.callback(setattr, cluster, "transport", cluster.transport)
-    cluster.transport = transport(cluster.transport)
-    return cluster.transport
+    cluster.transport = made = transport(cluster.transport)
+    return made
 
 
 _undo = ExitStack()
