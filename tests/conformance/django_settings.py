@@ -4,8 +4,7 @@ import os
 
 import django
 
-from tests.support.known_syntax import require_known_syntax
-from tests.support.recorded_queries import record_queries
+from tests.support.upstream_suites import record_queries, require_known_syntax
 
 require_known_syntax()
 record_queries()

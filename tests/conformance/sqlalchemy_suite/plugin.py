@@ -15,10 +15,9 @@ import pytest
 
 from tests.conformance.sqlalchemy_suite import known
 from tests.support.known_differences import reason_for
-from tests.support.known_syntax import require_known_syntax
 from tests.support.own_servers import own_server
-from tests.support.recorded_queries import record_queries
 from tests.support.servers import dialect_url
+from tests.support.upstream_suites import record_queries, require_known_syntax
 
 _servers = contextlib.ExitStack()
 

@@ -7,14 +7,14 @@ import pytest
 
 from pyrqlite import Connection
 from rqlite_embedded import EmbeddedServer, Options
-from tests.support.client_fixtures import client as client
-from tests.support.client_fixtures import connect as connect
-from tests.support.client_fixtures import other as other
-from tests.support.client_fixtures import schema_script as schema_script
-from tests.support.connections import ConnectTo
+from tests.support.clients import Connect
+from tests.support.clients import client as client
+from tests.support.clients import connect as connect
+from tests.support.clients import other as other
+from tests.support.clients import schema_script as schema_script
 from tests.support.fake_clock import FakeClock
-from tests.support.mirrored import both as both
 from tests.support.servers import RunningServer, reset_server
+from tests.support.sqlite_oracle import both as both
 from tests.support.waiting import Clock
 
 
@@ -52,7 +52,7 @@ def url(server: RunningServer) -> str:
 
 
 @pytest.fixture
-def connection(url: str, connect_autocommit: ConnectTo) -> Connection:
+def connection(url: str, connect_autocommit: Connect) -> Connection:
     """A connection to `url`, in autocommit mode."""
     return connect_autocommit(url)
 

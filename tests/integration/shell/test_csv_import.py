@@ -14,7 +14,8 @@ import pyrqlite
 from pyrqlite._cli import main
 from pyrqlite._cli.shell.csv_import import import_csv
 from pyrqlite._cli.shell.csv_reader import ImportOptions
-from tests.support.clients import count_requests, query
+from tests.support.clients import query
+from tests.support.meter import count_requests
 
 STAR = "CREATE TABLE star (id INTEGER PRIMARY KEY, name TEXT UNIQUE, magnitude REAL)"
 CLEAN = 'id,name,magnitude\n1,"Vega, λ Lyr",0.03\n2,007,\n'

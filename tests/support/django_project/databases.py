@@ -11,9 +11,6 @@ def use(alias: str, name: str, **options: Any) -> Any:
     connection = connections[alias]
     connection.close()
     connection.settings_dict.update(NAME=name, OPTIONS=options)
-    for cached in ("features", "ops"):
-        for attribute in ("supports_foreign_keys",):
-            getattr(connection, cached).__dict__.pop(attribute, None)
     return connection
 
 

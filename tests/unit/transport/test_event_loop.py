@@ -24,7 +24,7 @@ from pyrqlite.aio import _transports
 from pyrqlite.aio._transports import AsyncEmbeddedTransport
 from pyrqlite.node import Node
 from pyrqlite.options import Options
-from tests.support.connections import Files
+from tests.support.certificates import Files
 from tests.support.socket_server import (
     SocketServer,
     combine_actions,

@@ -13,7 +13,7 @@ from pyrqlite._transport.sans_io import Request, RequestKind, Send, SendAll
 from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite._transport.wakeup import Wakeup
 from pyrqlite.node import Node
-from tests.support.connections import Files
+from tests.support.certificates import Files
 from tests.support.rqlited import wait_until
 from tests.support.socket_server import SECONDS, SocketServer, respond
 from tests.unit.transport.helpers import server_context

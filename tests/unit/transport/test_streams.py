@@ -23,7 +23,7 @@ from pyrqlite._transport.sans_io import (
 )
 from pyrqlite._transport.transport_options import TransportOptions
 from pyrqlite.node import Node
-from tests.support.connections import Files
+from tests.support.certificates import Files
 from tests.support.socket_server import (
     Act,
     Received,

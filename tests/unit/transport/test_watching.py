@@ -20,7 +20,7 @@ from pyrqlite._transport.sans_io import (
     ResponseLost,
 )
 from pyrqlite.node import Node
-from tests.support.connections import Files
+from tests.support.certificates import Files
 from tests.support.socket_server import (
     SECONDS,
     Act,

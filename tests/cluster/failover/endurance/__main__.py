@@ -15,7 +15,7 @@ from tests.cluster.failover import machines
 from tests.cluster.failover.endurance.clients import Page, check_books, check_pages, run_clients
 from tests.cluster.failover.endurance.deployment import MACHINES, SITES, Deployment
 from tests.cluster.failover.endurance.faults import FAULTS, WITHOUT_ERRORS
-from tests.support.haproxy import HAPROXY
+from tests.support.reverse_proxies import HAPROXY
 from tests.support.rqlited import RqlitedError, RqlitedNode, wait_until
 
 _MAX_GROWTH = 1.1

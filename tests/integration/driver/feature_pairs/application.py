@@ -16,7 +16,7 @@ from pyrqlite import sqlite3
 from pyrqlite._sandbox.sandbox import Sandbox
 from tests.integration.driver.feature_pairs.configurations import AT_LEADER, PLAIN, Configuration
 from tests.support import io_modes
-from tests.support.clients import count_requests
+from tests.support.meter import count_requests
 from tests.support.rqlited import wait_until
 
 INTERFACES: dict[str, Any] = {"blocking": pyrqlite, "asyncio": io_modes, "sqlite3": sqlite3}

@@ -22,8 +22,8 @@ from tests.integration.driver.feature_pairs.configurations import (
     name_of,
     pairs_of,
 )
+from tests.support.proxy import Wire
 from tests.support.servers import RunningServer
-from tests.support.wires import Wire
 
 
 def test_each_pair_is_covered() -> None:

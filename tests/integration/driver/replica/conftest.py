@@ -5,11 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.clients import Connect, Counting
+from tests.support.clients import Connect
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import IOMode
+from tests.support.limits import without_timeouts
+from tests.support.meter import Counting
 from tests.support.replica_sites import Site
-from tests.support.replicas import without_timeouts
 from tests.support.servers import RunningServer, Server
 
 TABLES = """

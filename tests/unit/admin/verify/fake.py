@@ -13,7 +13,7 @@ from pyrqlite._transport.sans_io import NotSent, Request, Response
 from pyrqlite.admin import Report, verify
 from pyrqlite.admin._verify.report import ComparedRow
 from pyrqlite.node import Node
-from tests.support.local_node import LocalNode
+from tests.support.canned_nodes import LocalNode
 
 WireStatement = str | list[Any]
 Event = Callable[["FakeNode", Request], Response | None]

@@ -12,9 +12,10 @@ from pyrqlite._database import lock_waits
 from pyrqlite.connection import run_transaction
 from tests.integration.driver.transactions import workload
 from tests.integration.driver.transactions.workload import clients, history_of, interleave
-from tests.support.clients import Connect, connection_factory, query, without_validation
+from tests.support.clients import Connect, connection_factory, query
 from tests.support.histories import Anomaly, Transaction, check
 from tests.support.io_modes import asyncio_is_slow
+from tests.support.limits import without_validation
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = pytest.mark.main

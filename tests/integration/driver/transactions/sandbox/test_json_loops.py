@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.io_modes import asyncio_is_slow
-from tests.support.mirrored import Mirrored
+from tests.support.sqlite_oracle import Mirrored
 
 io_mode = asyncio_is_slow
 EVENTS = "CREATE TABLE event (id INTEGER PRIMARY KEY, data); CREATE TABLE urgent (data);"
