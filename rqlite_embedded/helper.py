@@ -13,7 +13,7 @@ them all. A server in the application's process could therefore lose commits.
 | the helper closes inherited descriptors      | it would keep a web server's port or a pipe open |
 | Python starts without `site`                 | the application's startup hooks would run again  |
 
-The application imports this module instead of the server. The helper runs `local.serve`.
+The application imports this module instead of the server. The helper runs `lingering.serve`.
 """
 
 import json
@@ -32,7 +32,8 @@ _SEARCH_PATH = "RQLITE_EMBEDDED_SEARCH_PATH"
 _PROGRAM = (
     "import gc, os, sys; gc.disable(); os.closerange(3, 4096); os.fork() and os._exit(0); "
     f"sys.path += os.environ['{_SEARCH_PATH}'].split(':'); "
-    "from rqlite_embedded.local import serve; gc.freeze(); gc.enable(); serve(*sys.argv[1:])"
+    "from rqlite_embedded.lingering import serve; "
+    "gc.freeze(); gc.enable(); serve(*sys.argv[1:])"
 )
 _MAX_STARTS = 3
 

@@ -1,9 +1,11 @@
 """Notice that an open database was deleted, moved or replaced, and free its path for the next one."""
 
 import os
+import time
 from contextlib import ExitStack, suppress
 
 _SQLITE_READONLY_DBMOVED = 1032
+_TICK_SECONDS = 2.0  # a second change within this time may leave a file's timestamp as it is
 
 
 class DatabaseMoved(RuntimeError):
@@ -62,6 +64,33 @@ class OpenFiles:
         with suppress(OSError):
             return inode_of(name) != self._companions[name]
         return False
+
+    def fingerprint(self) -> str:
+        """Return the database's size and times as a text."""
+        with suppress(OSError):
+            status = os.stat(self._path)
+            return f"{status.st_ino} {status.st_size} {status.st_mtime_ns} {status.st_ctime_ns}"
+        return "missing"
+
+    def seal(self) -> str:
+        """Return a fingerprint that any later change makes outdated, or "" if there is none."""
+        if self.have_moved:
+            return ""
+
+        with suppress(OSError):  # only the file's owner can set its time
+            status = os.stat(self._path)
+            if status.st_mtime < time.time() - _TICK_SECONDS:
+                return self.fingerprint()
+
+            # No later write can get a time that precedes the last one's.
+            os.utime(self._path, ns=(status.st_atime_ns, status.st_mtime_ns - 1))
+            if os.stat(self._path).st_mtime_ns < status.st_mtime_ns:
+                return self.fingerprint()
+        return ""
+
+    def is_complete(self, fingerprint: str) -> bool:
+        """Return whether the database has this fingerprint, and no WAL with later commits."""
+        return not os.path.exists(f"{self._path}-wal") and self.fingerprint() == fingerprint
 
     def leave_path(self) -> None:
         """Delete the files beside the path. SQLite would apply the old WAL to a new database."""

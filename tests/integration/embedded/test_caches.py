@@ -98,5 +98,5 @@ def test_replaced_sessions_are_not_kept() -> None:
     for _ in range(5):
         database.reopen()
 
-    assert len(database._sessions) == 2  # the writer and one reader
+    assert len(database._sessions) == 1  # the writer
     database.close()

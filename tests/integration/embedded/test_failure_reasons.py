@@ -5,7 +5,7 @@ import errno
 import pytest
 
 from rqlite_embedded import DatabaseInUse
-from rqlite_embedded.local import _describe
+from rqlite_embedded.local import describe
 
 
 @pytest.mark.parametrize(
@@ -17,7 +17,7 @@ from rqlite_embedded.local import _describe
     ],
 )
 def test_reason(failure: Exception, reason: str) -> None:
-    assert _describe(failure) == reason
+    assert describe(failure) == reason
 
 
 @pytest.mark.parametrize(

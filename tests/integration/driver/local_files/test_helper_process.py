@@ -314,7 +314,7 @@ def test_helper_lingers_with_its_file_closed() -> None:
 
 
 def test_lingering_helper_ends_and_is_replaced(monkeypatch) -> None:
-    hurry = "sys.modules['rqlite_embedded.local'].LINGER_SECONDS = 0.05; serve(*"
+    hurry = "sys.modules['rqlite_embedded.lingering'].LINGER_SECONDS = 0.05; serve(*"
     monkeypatch.setattr(helper, "_PROGRAM", helper._PROGRAM.replace("serve(*", hurry))
     for _ in range(2):
         with closing(pyrqlite.connect("file:app.db")) as connection:

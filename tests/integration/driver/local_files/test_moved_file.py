@@ -13,7 +13,6 @@ import pytest
 
 import pyrqlite
 from pyrqlite._database import schema_loader
-from pyrqlite._transport import embedded
 from rqlite_embedded import EmbeddedServer, helper, open_database
 from tests.support.rqlited import wait_until
 
@@ -140,8 +139,7 @@ def test_next_connection_gets_its_own_settings(old):
         assert new.execute("SELECT 'a' REGEXP 'a'").fetchall() == [(1,)]
 
 
-@pytest.mark.parametrize("age", ["recent", "old"])
-def test_schema_is_checked_only_if_the_closed_file_may_have_changed(tmp_path, monkeypatch, age):
+def test_schema_is_checked_only_if_the_closed_file_has_changed(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
     def read():
@@ -151,12 +149,11 @@ def test_schema_is_checked_only_if_the_closed_file_may_have_changed(tmp_path, mo
     for name, column in (("app.db", "a"), ("backup.db", "b")):
         with closing(sqlite3.connect(name)) as file:
             file.execute(f"CREATE TABLE t (id INTEGER PRIMARY KEY, {column})")
-    monkeypatch.setattr(embedded, "_TICK_SECONDS", -1 if age == "old" else 3600)
     assert read() == "a"
 
     with mock.patch.object(schema_loader, "send_query", wraps=schema_loader.send_query) as check:
         assert read() == "a"
-    assert check.called is (age == "recent")
+    assert not check.called
 
     shutil.copyfile("backup.db", "app.db")  # in place, and with the same schema_version
     assert read() == "b"
@@ -167,7 +164,7 @@ def test_schema_is_checked_only_if_the_closed_file_may_have_changed(tmp_path, mo
 @pytest.mark.parametrize("has_visitor", [False, True])
 def test_writes_follow_a_renamed_folder(tmp_path, monkeypatch, has_visitor):
     monkeypatch.chdir(tmp_path)
-    hurry = "sys.modules['rqlite_embedded.local'].LINGER_SECONDS = 0.001; serve(*"
+    hurry = "sys.modules['rqlite_embedded.lingering'].LINGER_SECONDS = 0.001; serve(*"
     monkeypatch.setattr(helper, "_PROGRAM", helper._PROGRAM.replace("serve(*", hurry))
     os.mkdir("before")
 
