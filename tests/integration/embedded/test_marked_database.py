@@ -99,6 +99,26 @@ with rqlite_embedded.EmbeddedServer("file:app.db"):
     subprocess.run([sys.executable, "-W", "ignore", "-c", script], check=True, timeout=120)
 
 
+def test_forked_child_is_told_to_connect_to_a_file_that_its_parent_has_opened() -> None:
+    script = """
+import os, rqlite_embedded
+handler = rqlite_embedded.open_database("app.db")
+reader, writer = os.pipe()
+if os.fork():
+    os._exit(0)
+os.close(writer)
+os.read(reader, 1)  # returns when the parent has ended
+rqlite_embedded.open_database("other.db").close()
+try:
+    rqlite_embedded.open_database("app.db")
+except rqlite_embedded.DatabaseInUse as error:
+    print(error)
+"""
+    command = [sys.executable, "-W", "ignore", "-c", script]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120)
+    assert "use pyrqlite.connect('file:app.db')" in done.stdout
+
+
 def test_forked_child_keeps_no_lock_of_its_parent() -> None:
     script = """
 import os, sys, rqlite_embedded
