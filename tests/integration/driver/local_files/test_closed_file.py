@@ -12,11 +12,10 @@ import pytest
 
 import pyrqlite
 from pyrqlite._database.state.database import forget_clusters
-from rqlite_embedded import helper
+from rqlite_embedded import helper, lingering
 from rqlite_embedded._api import statements
 from rqlite_embedded._store.database import EmbeddedDatabase
 from rqlite_embedded._store.open_files import OpenFiles
-from rqlite_embedded.lingering import LingeringService
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="Windows has no helper")
 
@@ -45,7 +44,7 @@ def is_open():
 def service():
     """Return a helper's service in this process, whose file is closed."""
     with closing(EmbeddedDatabase("app.db")) as database:
-        service = LingeringService(database)
+        service = lingering.LingeringService(database)
         service.url = "http://127.0.0.1:1"
         send(service, "GET", "/readyz?close")
         yield service
@@ -137,6 +136,20 @@ def test_replaced_file_is_neither_read_nor_opened(service):
 
     status, body = send(service, "POST", "/db/query", json.dumps([NOTES]).encode())
     assert (status, b"was moved" in body, is_open()) == (500, True, False)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+def test_helper_stays_in_a_renamed_folder_until_its_file_is_gone(service, monkeypatch, tmp_path):
+    monkeypatch.setattr(lingering, "LINGER_SECONDS", -1)
+    assert not service.is_needed()
+
+    os.rename(os.getcwd(), tmp_path / "renamed")
+    assert service.is_needed()
+    assert (column(service), is_open()) == (["first"], False)
+
+    send(service, "GET", "/readyz?close")
+    os.remove("app.db")
+    assert not service.is_needed()
 
 
 @pytest.mark.every_case
