@@ -16,7 +16,9 @@ def _link_files(app: Sphinx, doctree: Any) -> None:
         # The name of a page is relative to the manual's folder.
         if node.get("refdomain") == "doc" and Path(node["reftarget"]).is_absolute():
             target = os.path.relpath(f"{node['reftarget']}.md", app.srcdir)
-            node.replace_self(download_reference("", "", *node.children, reftarget=target))
+            node.replace_self(
+                download_reference("", "", *node.children, reftarget=target)
+            )
 
 
 def setup(app: Sphinx) -> dict[str, bool]:

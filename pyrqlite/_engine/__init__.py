@@ -7,7 +7,6 @@ functions return flows, which are generators that yield requests for the sync or
 | module                | purpose                                                        |
 |-----------------------|----------------------------------------------------------------|
 | execute               | the entry point, which routes a statement by its kind          |
-| shared_forms          | the form in which similar statements share a plan              |
 | run_dml               | INSERT, REPLACE, UPDATE and DELETE                             |
 | run_non_dml           | every other statement that is more than a plain query          |
 | statement_steps       | the steps that those two share, such as finding a transaction  |

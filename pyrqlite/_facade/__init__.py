@@ -15,7 +15,5 @@ The server shares one SQLite connection among all clients, so these modules emul
 
     authorizer.py         compiles a statement locally, for the authorizer and other restrictions
     limits.py             `setlimit`
-    length_guards.py      its limit for the values that a statement computes
     tracing.py            `set_trace_callback`
-    extensions_check.py   `load_extension`
 """

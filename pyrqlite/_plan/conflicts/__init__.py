@@ -8,6 +8,5 @@
 | `predicate` | the row sets that a transaction fetches, and the SQL that fetches them |
 | `stand_ins` | the columns that a fetch may leave out |
 | `predicate_ranges` | the conflict ranges that cover a predicate's rows |
-| `partial_indexes` | the lookups that need to watch only the row in a partial unique index |
 | `schema_fingerprint` | SQL that detects changes to the definitions a plan relies on |
 """

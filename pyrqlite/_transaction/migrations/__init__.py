@@ -5,7 +5,6 @@ statement. Add a rule for a migration's statements there. Add a rule that change
 copying it to `_plan/migrations/in_place.py`.
 
 - `migration`: `Migration`, which decides on the database lock. Start here.
-- `table_reload`: reads a table that the migration has rebuilt into the sandbox.
 - `reflection`: answers schema queries after uncommitted DDL without a dry run. An ordinary
   transaction also uses it after ten dry runs.
 - `local_reflection`: recognizes those queries.

@@ -3,7 +3,6 @@
 - `commit`: sends the writes, guarded by an assertion that the read set is unchanged.
 - `validate`: reruns statements and compares their results to rule out false conflicts.
 - `rerun_order`: which of those statements must follow the buffered writes.
-- `row_counts`: makes the commit check each write's `rowcount`.
 - `deferred_rowids`: resolves rowids that SQLite generates only at commit.
 
 Special cases, which an ordinary transaction does not use:

@@ -17,7 +17,6 @@ Reading a file, which sends no request:
     early_refusal       refuse a large file in another format, without reading all of it
     pipe_input          read a pipe ahead, without making its writer wait for results
     script_digest       parse a file, once for all similar statements
-    script_repeats      keep those statements in little memory
     script_file         decide whether a file can be sent to the nodes as it is
     script_syntax       check its syntax without running it
     script_progress     follow its transactions, to say what it has applied
@@ -30,5 +29,4 @@ Running it:
     script_check        refuse to load statements that could store different rows on each node
     script_indexes      keep their full-text tables and R*Trees from stopping the nodes
     script_runner       run a file through the driver, and say what it has applied when it stops
-    unsupported_steps   refuse a file before it runs, if the driver would stop halfway
 """

@@ -17,7 +17,9 @@ A run of commands whose statements have all occurred before is *folded*: only it
 step, and the others are stored in the step before it. So a dump has about two steps for each table.
 """
 
+import pickle
 import re
+import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -25,7 +27,6 @@ from typing import NamedTuple
 from pyrqlite._sql.statement import Statement, parse, parse_once
 from pyrqlite.admin._sql_files.early_refusal import LONG_BYTES, refuse_invalid
 from pyrqlite.admin._sql_files.script_reader import Command
-from pyrqlite.admin._sql_files.script_repeats import Repeats
 from pyrqlite.errors import Error
 
 _NAME = rb"""(?:(?:"[^"]*")++|(?:'[^']*')++|`[^`]*`|\[[^\]]*\]|[\w\x80-\xff]+)"""
@@ -56,6 +57,8 @@ _OPERAND = re.compile(
     re.DOTALL,
 )
 
+_BLOCK_BYTES = 1 << 17
+
 
 class Step(NamedTuple):
     """A command, and a statement that differs from it at most in its literal values."""
@@ -64,7 +67,7 @@ class Step(NamedTuple):
     statement: Statement  # empty for a dot command
     rows_at: int = 0  # the offset after VALUES in a *plain INSERT*, which has only literal values
     is_added: bool = False  # the driver has added the step to the file
-    repeats: Repeats | None = None  # the commands that are folded into this step, and follow it
+    repeats: _Repeats | None = None  # the commands that are folded into this step, and follow it
     numbered: Sequence[Statement] = ()  # the statements that `repeats` refers to
 
     @property
@@ -127,7 +130,7 @@ def digest(commands: Iterable[Command]) -> list[Step]:
     """Parse commands. Steps share a statement only if no other kind of statement separates them."""
     models: list[_Model] = []
     kept: list[tuple[Command, int, int]] = []
-    folded: dict[int, Repeats] = {}  # by the position in `kept`
+    folded: dict[int, _Repeats] = {}  # by the position in `kept`
 
     known = 0
     was_repeat = False
@@ -137,7 +140,7 @@ def digest(commands: Iterable[Command]) -> list[Step]:
         known = len(models)
         if is_repeat and was_repeat:
             if repeats is None:
-                repeats = folded[len(kept) - 2] = Repeats()
+                repeats = folded[len(kept) - 2] = _Repeats()
             repeats.append(*kept.pop())
         elif repeats is not None:
             repeats.flush()
@@ -246,3 +249,43 @@ def _plain_rows(sql: bytes, start: int) -> set[bytes]:
         rows.update(text.rstrip(b",")[1:-1].split(b"),("))
         start = batch.end()
     return rows
+
+
+class _Repeats:
+    """Consecutive commands, each with the number of its statement and the offset of its rows.
+
+    As objects, short INSERTs need several times their size. Compressed, they need a fraction of it.
+
+    Attributes:
+        numbers: The distinct statement numbers, in order.
+        count: The number of commands.
+        size: The length of their texts.
+    """
+
+    def __init__(self) -> None:
+        self.numbers: dict[int, None] = {}
+        self.count = 0
+        self.size = 0
+        self._blocks: list[bytes] = []
+        self._pending: list[tuple[str, int, bytes, int, int]] = []
+        self._compressed_size = 0
+
+    def append(self, command: Command, number: int, rows_at: int) -> None:
+        """Add a command. Call `flush` after the last one."""
+        self.numbers[number] = None
+        self.count += 1
+        self.size += len(command.text)
+        self._pending.append((*command, number, rows_at))
+        if self.size - self._compressed_size >= _BLOCK_BYTES:
+            self.flush()
+
+    def flush(self) -> None:
+        """Compress the commands that were added."""
+        self._blocks.append(zlib.compress(pickle.dumps(self._pending), level=1))
+        self._pending = []
+        self._compressed_size = self.size
+
+    def __iter__(self) -> Iterator[tuple[Command, int, int]]:
+        for block in self._blocks:
+            for source, line, text, number, rows_at in pickle.loads(zlib.decompress(block)):
+                yield Command(source, line, text), number, rows_at

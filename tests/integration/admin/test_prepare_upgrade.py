@@ -12,7 +12,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite._cli import main, rehearsal
-from pyrqlite._cli.index_check import changed_indexes
+from pyrqlite._cli.rehearsal import changed_indexes
 from pyrqlite._database.system_tables import stored_format
 from pyrqlite._plan.binding.system_table_names import VERSIONS, create
 from pyrqlite.admin import Admin, check

@@ -11,7 +11,7 @@ from pyrqlite._database.delivery.request_head import node_setup
 from pyrqlite._database.delivery.send import send_query, send_repeatable
 from pyrqlite._database.delivery.table_creation import prepare_tables
 from pyrqlite._database.writes.autocommit import write
-from pyrqlite._database.writes.skipped_writes import refuse_after_skipped_writes
+from pyrqlite._database.writes.node_differences import refuse_after_skipped_writes
 from pyrqlite._engine.execute import execute
 from pyrqlite._sql.statement import parse
 from pyrqlite._transport.sans_io import NotSent, Request

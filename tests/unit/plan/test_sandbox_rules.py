@@ -5,7 +5,7 @@ import pytest
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.sandboxing.index_steps import failing_triggers
 from pyrqlite._plan.sandboxing.json_subtypes import may_nest_stored_values
-from pyrqlite._plan.sandboxing.numeric_operands import numeric_operands
+from pyrqlite._plan.sandboxing.operand_checks import numeric_operands
 from pyrqlite._plan.sandboxing.sandbox_plan import plan_on_new_tables
 from pyrqlite._plan.sandboxing.supported_sql import (
     is_supported_call,

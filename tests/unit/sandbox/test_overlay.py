@@ -4,7 +4,7 @@ from types import MappingProxyType
 
 import pytest
 
-from pyrqlite._sandbox.overlay import with_changes
+from pyrqlite._sandbox.schema_description import with_changes
 
 BASE = {f"t{number}": number for number in range(9)}
 # Each step has the names that DDL has touched, and the new values of those that still exist.

@@ -14,12 +14,7 @@ from pyrqlite._plan.binding.column_values import names_in
 from pyrqlite._plan.binding.lazy_schema_copy import LazySchemaCopy
 from pyrqlite._plan.binding.schema_copy import empty_copy
 from pyrqlite._plan.binding.used_tables import relations_in
-from pyrqlite._plan.determinism.row_order.automatic_indexes import (
-    alias_edits,
-    sort_columns,
-    used_columns,
-)
-from pyrqlite._plan.determinism.row_order.functional_dependencies import Relation
+from pyrqlite._plan.determinism.row_order.functional_dependencies import Relation, ResolvedQuery
 from pyrqlite._plan.determinism.row_order.tied_queries import TiedQuery
 from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold
@@ -37,6 +32,8 @@ _UNKNOWN_VALUE = "abs(0)"  # a constant whose value the planner does not know
 # Since this version, SQLite takes a bound -1, 0 or 1 for a flag that matches many rows, which can
 # change the order of a join.
 _SEES_BOUND_FLAGS = (3, 54)
+
+_SEARCH = re.compile(r"search (?:main\.)?(.+) using automatic (?:partial )?covering index \((.+)\)")
 
 
 class ServerPlanner(NamedTuple):
@@ -76,7 +73,7 @@ class StandaloneQuery:
         query = resolved.query
         text = write.text
         self.write = write
-        self.used_columns = [] if tied.is_copy else used_columns(resolved)
+        self.used_columns = [] if tied.is_copy else _used_columns(resolved)
         self.alias = f"_pyrqlite_tied{query.start}"  # its table's name in the plan of the write
         self.alias_edits = alias_edits(query, self.alias) if self.used_columns else []
         self.relations = resolved.relations
@@ -181,7 +178,7 @@ def _automatic_order(query: StandaloneQuery, nested_steps: Sequence[str]) -> Sca
     if not query.used_columns:
         return None
 
-    names = sort_columns(nested_steps, query.alias, query.used_columns)
+    names = _sort_columns(nested_steps, query.alias, query.used_columns)
     if names is None:
         return None
     if query.is_correlated and not query.is_ordered:
@@ -333,3 +330,69 @@ def _leading_name(text: str, names: Iterable[str]) -> str | None:
     """Return the name with which `text` begins. A plan does not quote names that have spaces."""
     matches = (name for name in names if text == name or text.startswith(f"{name} "))
     return max(matches, key=len, default=None)
+
+
+def _used_columns(resolved: ResolvedQuery) -> list[str]:
+    """Return the columns of a query's only table that an automatic index would contain."""
+    table = resolved.relations[0].table if len(resolved.relations) == 1 else None
+    if table is None:
+        return []
+
+    query = resolved.query
+    references = set(query.walk(tree.Reference)).difference(resolved.outer_references())
+    names = {reference.name.folded for reference in references}
+    return [
+        column.name
+        for column in table.columns
+        if column is not table.rowid_column and (query.has(tree.Star) or fold(column.name) in names)
+    ]
+
+
+def alias_edits(query: tree.Query, alias: str) -> list[Edit]:
+    """Return the edits that give a query's only table an alias of its own.
+
+    A line of a plan names only the table or alias, which several subqueries often share.
+    """
+    if query.select is None or query.select.from_ is None:
+        return []
+
+    [source] = query.select.from_.sources
+    if source.alias:
+        edits = [Edit(source.alias.start, source.alias.stop, alias)]
+    else:
+        edits = [Edit(source.relation.stop, source.relation.stop, f" AS {alias}")]
+
+    name = source.qualifier
+    columns: set[tree.Reference | tree.Star] = {*query.walk(tree.Reference), *query.walk(tree.Star)}
+    for inner in query.walk(tree.Query):
+        if inner is not query and any(item.qualifier == name for item in inner.walk(tree.Source)):
+            columns.difference_update(inner.walk(tree.AstNode))
+
+    for column in columns:
+        if column.table and column.table.folded == name:
+            edits.append(Edit(column.start, column.table.stop, alias))
+    return edits
+
+
+def _sort_columns(steps: Iterable[str], alias: str, used: list[str]) -> list[str] | None:
+    """Return the columns that order the matching rows, or None if there is no automatic index.
+
+    With statistics, SQLite may build such an index for a subquery in a loop, although it scans the table
+    for the same query by itself. Only the plan of the whole write shows this. The index is sorted by the
+    columns that are compared, then by the query's other columns in table order, and then by rowid.
+
+    `steps` are the folded lines of the subqueries in the write's plan.
+
+    >>> step = "search job using automatic partial covering index (state=?)"
+    >>> _sort_columns([step], "job", ["name", "state", "due"])
+    ['name', 'due']
+    """
+    for step in steps:
+        match = _SEARCH.match(step)
+        if match is None or match[1] != fold(alias):
+            continue
+
+        compared = {term.removesuffix("=?") for term in match[2].split(" and ")}
+        if compared <= set(map(fold, used)):
+            return [name for name in used if fold(name) not in compared]
+    return None

@@ -5,10 +5,10 @@ import json
 import apsw
 import pytest
 
-from pyrqlite._plan.determinism.row_order.automatic_indexes import alias_edits
 from pyrqlite._plan.determinism.row_order.scan_order import (
     ServerPlanner,
     StandaloneQuery,
+    alias_edits,
     scan_orders,
 )
 from pyrqlite._plan.determinism.row_order.tied_queries import find_ties
