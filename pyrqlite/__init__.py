@@ -3,6 +3,14 @@
 Start with `connect`. This package also exports the exceptions, row factories and PEP 249 types.
 `pyrqlite.aio` provides the asyncio interface, and `pyrqlite.sqlite3` replaces the standard
 `sqlite3` module. Modules whose names start with an underscore are private.
+
+- The synchronous API: `connection`, `cursor`, `feed`, `replica` and `admin`. `_runner` does its I/O.
+- Shared with asyncio: `errors`, `events`, `node`, `options`, `row`, `selectors`, `sql` and `types`.
+- Tools and integrations: `local_cluster`, `pytest_plugin`, `contrib`, `hooks`, `dbshell` and `_cli`.
+- Version 2: `dbapi2`, `connections`, `constants`, `cursors`, `exceptions`, `extensions`, `_version2`.
+- The core, from the top: `_base`, `_engine`, `_transaction`, `_database`, `_cluster`, `_transport`,
+  `_sandbox`, `_plan`, `_protocol`, `_sql`, `_options` and `_runtime`. See "Architecture" in the manual.
+- Optional features: `_client_objects`, `_facade`, `_feed` and `_replica`.
 """
 
 from typing import TYPE_CHECKING

@@ -2,6 +2,9 @@
 
 Run it as a process with `python -m rqlite_embedded DATA_DIR`, or in background threads with
 `EmbeddedServer`. Use `open_database` to call the API directly, without HTTP.
+
+`server`, `cli`, `local` and `pytest_plugin` start it on the file that `paths` finds. `helper` starts
+it in another process, which runs `lingering`. A request passes `http`, `_wire`, `_api` and `_store`.
 """
 
 from __future__ import annotations

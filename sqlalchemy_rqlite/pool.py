@@ -44,20 +44,20 @@ class _AnyLoopQueue[T](Queue[T]):
                 with self.mutex:
                     with suppress(Empty):
                         return super().get(False)
-                    turn: Future[None] = Future()
-                    self._waiting.append(turn)
+                    waiter: Future[None] = Future()
+                    self._waiting.append(waiter)
 
                 try:
-                    await asyncio.wrap_future(turn)
+                    await asyncio.wrap_future(waiter)
                 finally:
-                    turn.cancel()
+                    waiter.cancel()
 
     def _wake_next(self) -> None:
         with self.mutex:
             while self._waiting and not self.empty():
-                turn = self._waiting.popleft()
-                if turn.set_running_or_notify_cancel():
-                    turn.set_result(None)
+                waiter = self._waiting.popleft()
+                if waiter.set_running_or_notify_cancel():
+                    waiter.set_result(None)
                     return
 
 
@@ -74,7 +74,7 @@ class AnyLoopPool(AsyncAdaptedQueuePool):
 
     def _create_connection(self) -> ConnectionPoolEntry:
         if not self._has_connected:
-            # SQLAlchemy guards the first connection with an asyncio.Lock, which works in only one
+            # SQLAlchemy protects the first connection with an asyncio.Lock, which works in only one
             # event loop.
             self._turn.get()
             try:

@@ -105,7 +105,7 @@ class _Aggregate:
 
     def step(self, *values: Any) -> None:
         if self._object is None:
-            self._object = _guarded(self._factory, _METHOD_FAILED.format("__init__"))
+            self._object = _call_or_fail(self._factory, _METHOD_FAILED.format("__init__"))
         self._run("step", *values)
 
     def inverse(self, *values: Any) -> None:
@@ -118,7 +118,7 @@ class _Aggregate:
         return self._result("finalize")
 
     def _run(self, method: str, *values: Value) -> None:
-        _guarded(self._method(method), _METHOD_FAILED.format(method), *values)
+        _call_or_fail(self._method(method), _METHOD_FAILED.format(method), *values)
 
     def _result(self, method: str) -> Value:
         if self._object is None:
@@ -127,10 +127,10 @@ class _Aggregate:
 
     def _method(self, name: str) -> Any:
         failure = f"user-defined aggregate's '{name}' method not defined"
-        return _guarded(getattr, failure, self._object, name)
+        return _call_or_fail(getattr, failure, self._object, name)
 
 
-def _guarded(callback: Callable[..., Any], failure: str, *values: Any) -> Any:
+def _call_or_fail(callback: Callable[..., Any], failure: str, *values: Any) -> Any:
     try:
         return callback(*values)
     except MemoryError:
@@ -142,7 +142,7 @@ def _guarded(callback: Callable[..., Any], failure: str, *values: Any) -> Any:
 
 
 def _call(callback: Callable[..., Any], failure: str, *values: Value) -> Value:
-    result: Value = _guarded(lambda: _as_value(callback(*values)), failure)
+    result: Value = _call_or_fail(lambda: _as_value(callback(*values)), failure)
     return result
 
 

@@ -7,6 +7,5 @@ current rows in one snapshot. A *reset* entry means that a whole table must be r
     log_reader         reads the log in pages and detects invalid positions
     initial_snapshot   reads a whole table, for a new feed or after a reset
     change_stream      merges log pages and snapshots into a sequence of `Change` objects
-    position           serializes feed positions as resume tokens
     feed_base          buffers and polls for the sync and asyncio feeds
 """

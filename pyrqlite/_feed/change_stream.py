@@ -5,11 +5,14 @@ changes to that table are skipped. Each change carries the position from which a
 the next change.
 """
 
+import base64
+import json
+import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from operator import itemgetter
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from pyrqlite._database.delivery.exactly_once import MAX_PREPARATIONS
 from pyrqlite._database.schema_loader import renewed_schema
@@ -22,8 +25,16 @@ from pyrqlite._database.system_tables.capture_triggers import (
 )
 from pyrqlite._feed.enable_tracking import track
 from pyrqlite._feed.initial_snapshot import in_copy_order, parents_first, read_copy
-from pyrqlite._feed.log_reader import LogPage, LogReader, NeedsReloadError, read_end, skip_trimmed
-from pyrqlite._feed.position import CopyProgress, FeedPosition
+from pyrqlite._feed.log_reader import (
+    Anchor,
+    LogPage,
+    LogPosition,
+    LogReader,
+    NeedsReloadError,
+    Subset,
+    read_end,
+    skip_trimmed,
+)
 from pyrqlite._sql.identifiers import fold
 from pyrqlite._sql.schema import Schema, Table
 from pyrqlite._transport.sans_io import Flow, Sleep
@@ -35,12 +46,15 @@ from pyrqlite.errors import (
     ProgrammingError,
 )
 from pyrqlite.row import Row
+from pyrqlite.types import Value
 
 # Retry delays in seconds. A read-only user cannot refresh the triggers after DDL, and waits for the
 # client that ran the DDL to refresh them.
 _RENEWAL_DELAYS = (0.1, 0.4, 1.5, 3.0)
 # A special position that starts at the end of the log and skips existing rows.
 NOW = "now"
+
+_FORMAT = "1"
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +171,7 @@ class FeedReader:
                 position = self.position
                 if position.copy is None and position.may_be_renumbered:
                     position = position._replace(
-                        copy=CopyProgress("", "without key"), may_be_renumbered=False, handled=0
+                        copy=_CopyProgress("", "without key"), may_be_renumbered=False, handled=0
                     )
 
                 if position.copy is None:
@@ -214,7 +228,7 @@ class FeedReader:
                 )
 
             end, anchor = yield from read_end(session, schema.version, self._names)
-            copy = None if self.begins_now else CopyProgress("", "all")
+            copy = None if self.begins_now else _CopyProgress("", "all")
             position = FeedPosition(end, self._names, copy, anchor=anchor)
 
         logged = logged_tables(schema)
@@ -288,7 +302,7 @@ class FeedReader:
             entries.append((stop, 0, _ChangeEntry(name)))
             table = self._tables.get(fold(name))
             if table is not None and table.name == name:
-                after = after._replace(copy=CopyProgress(fold(name), "one", ()))
+                after = after._replace(copy=_CopyProgress(fold(name), "one", ()))
 
         # Each change carries the position just before the next change.
         positions = [at(seq - 1, number) for seq, number, _ in entries[1:]]
@@ -315,13 +329,13 @@ class FeedReader:
                 yield seq, entry
 
     def _copy(
-        self, session: Session, before: FeedPosition, copy: CopyProgress
+        self, session: Session, before: FeedPosition, copy: _CopyProgress
     ) -> Flow[tuple[list[Change], FeedPosition]]:
         """Return the next rows of the tables that are being copied, and the position after them."""
         names = self._to_copy(copy)
         if copy != copy.with_done(names[: copy.done]):
             # The table order changed, so resuming could skip a table.
-            copy = CopyProgress("", copy.which)
+            copy = _CopyProgress("", copy.which)
         if copy.done == len(names):
             return [], before._replace(copy=None)
 
@@ -336,7 +350,7 @@ class FeedReader:
         self._check_resets(head.resets)
         log = head.end._replace(seq=before.log.seq)
 
-        def at(key: tuple[Any, ...] | None, state: CopyProgress = copy) -> FeedPosition:
+        def at(key: tuple[Any, ...] | None, state: _CopyProgress = copy) -> FeedPosition:
             return before._replace(
                 log=log, copy=state._replace(table=name, after=key), anchor=head.anchor
             )
@@ -359,7 +373,7 @@ class FeedReader:
             return changes, following
         return changes, at(_key_in(rows[-1], table.order))
 
-    def _to_copy(self, copy: CopyProgress) -> list[str]:
+    def _to_copy(self, copy: _CopyProgress) -> list[str]:
         if copy.which == "one":
             return [copy.table] if copy.table in self._tables else []
         if copy.which == "all":
@@ -382,3 +396,92 @@ def _schema_with_triggers(session: Session) -> Flow[Schema]:
                 raise
         yield Sleep(delay)
     return (yield from renewed_schema(session))
+
+
+class _CopyProgress(NamedTuple):
+    """A feed's progress in copying whole tables.
+
+    The feed finishes these copies before it continues reading the change log.
+    """
+
+    # The case-folded name of the table being copied.
+    table: str
+    which: Literal["one", "all", "without key"]
+    # The key of the last row emitted. None before the table's reset is emitted, and empty
+    # immediately afterwards.
+    after: tuple[Value, ...] | None = None
+    # The number of completed tables, and a digest of their names that detects a changed copy order.
+    done: int = 0
+    digest: int = 0
+
+    def with_done(self, names: Sequence[str]) -> _CopyProgress:
+        """Return a new `_CopyProgress` in which the tables in `names` are marked as fully copied."""
+        text = "\0".join(sorted(names))
+        return self._replace(done=len(names), digest=zlib.crc32(text.encode()))
+
+
+class FeedPosition(NamedTuple):
+    """The state needed to resume a feed.
+
+    A position includes the progress of the initial snapshot, so a restarted feed need not re-read whole
+    tables.
+    """
+
+    log: LogPosition
+    # The case-folded names of the followed tables, or None for all tables.
+    tables: tuple[str, ...] | None
+    copy: _CopyProgress | None = None
+    # Set when the schema version changes. The cause may have been a VACUUM, which can change the
+    # rowids in tables without a primary key.
+    may_be_renumbered: bool = False
+    # The number of changes already delivered from the next log entry, which can produce several.
+    handled: int = 0
+    anchor: Anchor | None = None
+
+    @property
+    def subset(self) -> Subset | None:
+        """The followed tables and their anchor, or None if the feed follows all tables."""
+        return None if self.tables is None else Subset(self.tables, self.anchor)
+
+    def text(self) -> str:
+        """Serialize the position as a URL-safe token."""
+        data = json.dumps(self, separators=(",", ":"), default=lambda blob: [blob.hex()]).encode()
+        encoded = base64.urlsafe_b64encode(data).decode().rstrip("=")
+        return f"{_FORMAT}.{encoded}.{zlib.crc32(data):x}"
+
+    @classmethod
+    def parse(cls, text: str) -> FeedPosition:
+        """Parse a token produced by `text()`. Raise ProgrammingError if it is invalid."""
+        try:
+            data = base64.urlsafe_b64decode(text.split(".")[1] + "==")
+            log, tables, copy, may_be_renumbered, handled, anchor = json.loads(data)
+
+            if copy is not None:
+                table, which, after, done, digest = copy
+                if after is not None:
+                    after = tuple(map(_value, after))
+                copy = _CopyProgress(str(table), which, after, int(done), int(digest))
+            if tables is not None:
+                tables = tuple(map(str, tables))
+            if anchor is not None:
+                anchor = Anchor(*map(int, anchor))
+
+            log_position = LogPosition(*map(int, log))
+            position = cls(log_position, tables, copy, may_be_renumbered, int(handled), anchor)
+        except AttributeError, LookupError, TypeError, ValueError:
+            position = None
+
+        # Re-encoding verifies the checksum. A corrupted token could otherwise skip changes.
+        if position is None or position.text() != text.strip():
+            raise ProgrammingError(
+                f"{text!r} is not a valid feed position: pass the `position` of a change, or 'now'"
+            )
+        return position
+
+
+def _value(value: object) -> Value:
+    if isinstance(value, int | float | str):
+        return value
+
+    # A blob is stored as a list that holds one hexadecimal string.
+    return bytes.fromhex(*value)  # type: ignore[misc]

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pyrqlite._plan.fallback import NeedsServer
 from pyrqlite._plan.sandboxing.supported_sql import check_supported
 from pyrqlite._sql import tree
-from pyrqlite._sql.functions import CLOCK_KEYWORDS, GUARDED_FUNCTIONS
+from pyrqlite._sql.functions import CHECKED_FUNCTIONS, CLOCK_KEYWORDS
 from pyrqlite._sql.pattern_operands import PATTERN_FUNCTIONS, casts_to_text, pattern_operands
 from pyrqlite._sql.schema import INTERNAL_PREFIX, Schema
 from pyrqlite._sql.statement import Statement
@@ -19,7 +19,7 @@ from pyrqlite._sql.text_edits import splice
 
 _NAMES_PATTERN = re.compile(r"\b(glob|like)\W")
 # These functions vary between SQLite versions for some arguments, so each call is checked.
-CHECKED_FUNCTIONS = GUARDED_FUNCTIONS - PATTERN_FUNCTIONS
+CHECKED_ON_REPLICA = CHECKED_FUNCTIONS - PATTERN_FUNCTIONS
 # Tables with these prefixes can differ between databases that hold the same user data.
 _INTERNAL = ("sqlite_", "pragma_", INTERNAL_PREFIX)
 

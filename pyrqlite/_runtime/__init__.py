@@ -1,11 +1,14 @@
-"""Services for any layer: caches, logging, the clock, forks, the exit, advice and shell quoting.
+"""Services for any layer.
+
+`cache`, `cache_clock` and `compact_tuples` keep data. `callers`, `context`, `threads`, `fork_safety`
+and `exit_handlers` follow the process. `logging`, `frames`, `advice` and `shell` serve messages.
 
 Threads, greenlets and event loops share the state below. An *interrupt* is an exception that a
 signal handler or `gevent.Timeout` raises in the driver's code. The mutexes are reentrant, so they
 do not exclude a finalizer or signal handler in the same thread. Prefer *ownership* for new state:
 take the object from its pool, and return it only after it has been used successfully.
 
-    state                        guard          after an interrupt
+    state                        protection     after an interrupt
     statements and plans         none           only complete values are stored
     group commit queues          mutex          another writer takes over the queue
     sockets, idempotency keys    ownership      closed, or reused once the outcome is known

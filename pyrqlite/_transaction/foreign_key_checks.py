@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from pyrqlite._database.delivery.dry_run import DryRun
 from pyrqlite._protocol.messages import WireResult, WireStatement
-from pyrqlite._runtime import monotonic
+from pyrqlite._runtime import cache_clock
 from pyrqlite._sql.identifiers import quote_name
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transport.sans_io import Flow
@@ -80,7 +80,7 @@ class ForeignKeyChecks:
             # Results stop at the first error.
             for name, result in zip(tables, dry_run.results, strict=False):
                 if result.error is None:
-                    self._results[name] = ForeignKeyCheck(result, dry_run.time, monotonic.now())
+                    self._results[name] = ForeignKeyCheck(result, dry_run.time, cache_clock.now())
 
         self._next_entry = place + 1
         return self._results.pop(table)

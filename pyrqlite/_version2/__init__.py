@@ -1,7 +1,7 @@
 """The pyrqlite 2 interface: `from pyrqlite import dbapi2; dbapi2.connect(host=..., port=...)`.
 
-The modules `dbapi2`, `connections`, `cursors`, `constants`, `exceptions` and `extensions` provide
-the import paths of version 2. The rest of the driver never imports this package.
+`legacy_connection`, `legacy_cursor` and `legacy_types` implement it, and `pyrqlite.dbapi2` and its
+neighbours provide the import paths. The rest of the driver never imports this package.
 """
 
 import sys

@@ -1,4 +1,8 @@
-"""Cluster administration: membership, backups, health checks and data verification."""
+"""Cluster administration: membership, backups, health checks and data verification.
+
+`_admin` has the API, which uses `_node_operations`, `_backup` and `_sql_files`. `_diagnosis` is
+`check`, and `_verify` is `verify`. `_import` and `_schema_needs` examine a SQLite file.
+"""
 
 from pyrqlite._cluster.node_info import NodeInfo, Readiness
 from pyrqlite.admin._admin import Admin

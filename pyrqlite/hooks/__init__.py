@@ -21,7 +21,7 @@ from pyrqlite._base.sqlite3_registry import (
     sqlite3_parameter_sets,
     sqlite3_parameters,
 )
-from pyrqlite._database.delivery.retry_guard import Attempts
+from pyrqlite._database.delivery.retry_veto import Attempts
 from pyrqlite._database.leases import running_migration
 from pyrqlite._database.state.session import Revision
 from pyrqlite._database.state.transaction_mode import check_sqlite3_settings

@@ -1,1 +1,1 @@
-"""The endpoints of rqlite's API, with routing and authentication."""
+"""rqlite's API. `service` asks `auth`, and routes a request to `statements`, `admin` or `status`."""

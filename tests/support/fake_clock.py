@@ -10,10 +10,10 @@ import pytest
 
 from pyrqlite._database.state import read_your_writes
 from pyrqlite._plan.binding.system_table_names import VERSIONS
-from pyrqlite._runtime import monotonic
+from pyrqlite._runtime import cache_clock
 from pyrqlite._transaction.validation import commit
 
-_real_wait = monotonic.wait
+_real_wait = cache_clock.wait
 _MAX_UNCHECKED_SECONDS = commit._MAX_UNCHECKED_SECONDS
 # Every clock starts at the same time, so that data cached by wider-scoped fixtures has not expired
 # when a test begins.
@@ -41,13 +41,13 @@ class FakeClock:
 
     def pause_lease_renewal(self) -> None:
         """Stop the lease renewal thread from sending requests while this clock is installed."""
-        self._patch.setattr(monotonic, "wait", self._wait)
+        self._patch.setattr(cache_clock, "wait", self._wait)
 
     def now(self) -> float:
         return self._time
 
     def _wait(self, event: threading.Event, seconds: float) -> bool:
-        while not _real_wait(event, seconds) and monotonic.wait == self._wait:
+        while not _real_wait(event, seconds) and cache_clock.wait == self._wait:
             continue
         return event.is_set()
 
@@ -57,7 +57,7 @@ def installed_clock() -> Iterator[FakeClock]:
     """Replace the driver's clock with a `FakeClock` for the duration of the block."""
     with pytest.MonkeyPatch.context() as patch:
         clock = FakeClock(patch)
-        patch.setattr(monotonic, "now", clock.now)
+        patch.setattr(cache_clock, "now", clock.now)
         # Request timestamps use the real clock, because they also order requests. Disable the age
         # limit that depends on them.
         patch.setattr(read_your_writes, "_RESTART_SECONDS", math.inf)

@@ -1,1 +1,4 @@
-"""One module per subcommand or group of related subcommands."""
+"""The subcommands: `backup`, `changes`, `check`, `load`, `prepare_upgrade`, `run`, `track`, `verify`.
+
+`run_sql` is the shell, `start_cluster` starts a local cluster, and `nodes` manages the members.
+"""

@@ -8,7 +8,6 @@ dot_commands        `.tables`, `.read` and the other commands that are not SQL
 csv_reader          split a CSV file into columns
 csv_values          convert their fields to the values of a table's columns
 csv_import          `.import`: match a file to a table, and store its rows
-failed_row          find the imported row that violates a constraint
 result_formats      print rows as a table, CSV, JSON or another format
 shell_messages      reword the driver's errors and warnings
 """

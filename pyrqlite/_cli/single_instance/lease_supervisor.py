@@ -1,4 +1,4 @@
-"""Supervise all descendants under a lease. The command and the guard both run this code."""
+"""Supervise all descendants under a lease. The command and the launcher both run this code."""
 
 import ctypes
 import os
@@ -54,7 +54,7 @@ _STUCK = (
 )
 
 
-def run_guard(lease: InstanceLease, command: int, start_application: Callable[[], int]) -> int:
+def run_launcher(lease: InstanceLease, command: int, start_application: Callable[[], int]) -> int:
     """Start the application once the lease is held, supervise it, and return its exit code.
 
     `command` is the ID of the command's process. If this function returns, no process of the
@@ -65,7 +65,7 @@ def run_guard(lease: InstanceLease, command: int, start_application: Callable[[]
         return lease.expiry if os.getppid() == command else LOST
 
     def in_application_process() -> int:
-        # The command may be killed together with the guard.
+        # The command may be killed together with the launcher.
         _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, FORWARDED_SIGNALS)
         return start_application()
@@ -80,9 +80,9 @@ def run_guard(lease: InstanceLease, command: int, start_application: Callable[[]
         time.sleep(POLL_SECONDS)
 
     supervisor = LeaseSupervisor(in_application_process, expiry)
-    # The guard must outlive Ctrl-Z, and a SIGKILL for the command's process group.
+    # The launcher must outlive Ctrl-Z, and a SIGKILL for the command's process group.
     os.setpgid(0, 0)
-    # With `stty tostop`, a message would now stop the guard.
+    # With `stty tostop`, a message would now stop the launcher.
     signal.signal(signal.SIGTTOU, signal.SIG_IGN)
 
     exit_code = supervisor.wait_for_all()
@@ -204,7 +204,7 @@ class LeaseSupervisor(Supervisor):
                 raise PermissionError(_OUT_OF_REACH) from None
 
     def _after_own_death(self) -> None:
-        """Spare the guard, which kills the application and its descendants."""
+        """Spare the launcher, which kills the application and its descendants."""
 
     # The command's supervisor overrides the following methods.
 

@@ -28,7 +28,7 @@ from pyrqlite._plan.determinism.row_order.statistics_use import StatisticsUse
 from pyrqlite._protocol.endpoints import EXECUTE, Endpoint
 from pyrqlite._protocol.error_mapping import without_values
 from pyrqlite._protocol.messages import BatchResult, WireResult, WireStatement
-from pyrqlite._runtime import monotonic
+from pyrqlite._runtime import cache_clock
 from pyrqlite._transport.sans_io import Flow
 from pyrqlite.errors import (
     OperationalError,
@@ -65,11 +65,11 @@ def _record_name(session: Session) -> Flow[None]:
     """
     name = session.options.name
     recorded = session.database.recorded_names
-    if name is not None and recorded.get(name, 0.0) <= monotonic.now():
+    if name is not None and recorded.get(name, 0.0) <= cache_clock.now():
         batch_result = yield from send_with_version_table(session, database_name.record(session))
         database_name.raise_other_name(session, batch_result.results)
         batch_result.results[-1].check()
-        recorded[name] = monotonic.now() + database_name.TRUSTED_SECONDS
+        recorded[name] = cache_clock.now() + database_name.TRUSTED_SECONDS
 
 
 def _create_tables(

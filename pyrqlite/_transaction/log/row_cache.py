@@ -31,7 +31,7 @@ class CachedRows:
     time: int
 
     def is_valid(self, read_set: ReadSet) -> bool:
-        """Return whether the rows are still current as of the last version probe."""
+        """Return whether the rows are still current as of the last version query."""
         # A rerun may return the same result even though other columns have changed.
         return self.read.time == self.time and not read_set.is_possibly_stale(self.read)
 

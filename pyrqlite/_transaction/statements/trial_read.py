@@ -17,7 +17,7 @@ from pyrqlite._plan.packing.packed_query import count_query
 from pyrqlite._plan.plan import ReadPlan
 from pyrqlite._protocol.endpoints import QUERY, TIME_LIMIT_MARGIN
 from pyrqlite._protocol.messages import wire_statement
-from pyrqlite._runtime import monotonic
+from pyrqlite._runtime import cache_clock
 from pyrqlite._sql import tree
 from pyrqlite._transaction.log.log_entries import Write
 from pyrqlite._transaction.transaction import Transaction
@@ -78,7 +78,7 @@ def _finishes(
     transaction: Transaction, prepared: Prepared, seconds: float | None, timeout: float | None
 ) -> Flow[bool]:
     """Return whether the node ends a query within `seconds`. `timeout` is the client's limit."""
-    began = monotonic.now()
+    began = cache_clock.now()
     batch_result = yield from send_statements(
         transaction.session,
         _ENDPOINT._replace(time_limit=seconds),
@@ -93,5 +93,5 @@ def _finishes(
     if result.error in ("query timeout", "interrupted"):
         return False
 
-    transaction.dry_runs.add_trial(prepared.original.text, monotonic.now() - began)
+    transaction.dry_runs.add_trial(prepared.original.text, cache_clock.now() - began)
     return True

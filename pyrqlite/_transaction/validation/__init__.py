@@ -1,6 +1,6 @@
 """Validate a transaction's results, and commit its writes.
 
-- `commit`: sends the writes, guarded by an assertion that the read set is unchanged.
+- `commit`: sends the writes, with an assertion that the read set is unchanged.
 - `validate`: reruns statements and compares their results to rule out false conflicts.
 - `rerun_order`: which of those statements must follow the buffered writes.
 - `deferred_rowids`: resolves rowids that SQLite generates only at commit.

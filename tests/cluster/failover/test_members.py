@@ -10,7 +10,7 @@ import pytest
 
 from pyrqlite._cluster.discovery import update_nodes
 from pyrqlite._runner import run
-from pyrqlite._runtime import monotonic
+from pyrqlite._runtime import cache_clock
 from pyrqlite.connection import Connection
 from tests.support.fault_clients import SCHEMA, Clients, check, connection_factory, write
 from tests.support.io_modes import IOMode
@@ -163,7 +163,7 @@ def test_new_process_that_holds_the_lock_survives_a_failover(
     with closing(io_mode.connect(f"http://{','.join(hosts)}", autocommit=True)) as connection:
         connection.execute("CREATE TABLE t (a)")
         connection.execute("BEGIN IMMEDIATE")
-        connection._session.cluster.next_update = monotonic.now()  # the first refresh is due
+        connection._session.cluster.next_update = cache_clock.now()  # the first refresh is due
         connection.execute("SELECT count(*) FROM t")
 
         leader.kill()

@@ -351,6 +351,6 @@ def test_validation_terminates_with_clock_in_key(checker: Checker) -> None:
         assert time < 50
         return time
 
-    with mock.patch("pyrqlite._sandbox.callbacks.Callbacks._on_guarded_call", now):
+    with mock.patch("pyrqlite._sandbox.callbacks.Callbacks._on_checked_call", now):
         assert checker.difference(program(setup, RAISE, f"!{RAISE}", SUM)) is None
     assert 5 < next(clock) < 50

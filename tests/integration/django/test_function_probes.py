@@ -9,13 +9,13 @@ import pytest
 
 import pyrqlite.sqlite3
 from django_rqlite.functions import TEMPLATES
-from django_rqlite.probes import PROBES, UsableFunctions
+from django_rqlite.server_functions import SAMPLES, UsableFunctions
 from rqlite_embedded import EmbeddedServer, Options
 
 
 def test_each_function_that_is_needed_has_a_probe() -> None:
     needed = {need for templates in TEMPLATES.values() for one in templates for need in one.needs}
-    assert set(PROBES) == needed | {"regexp"}
+    assert set(SAMPLES) == needed | {"regexp"}
 
 
 @pytest.mark.parametrize(

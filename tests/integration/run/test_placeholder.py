@@ -289,7 +289,7 @@ def test_shipped_placeholder_needs_no_writable_folder(
     WITNESS.unlink()
     refuse = Mock(side_effect=PermissionError)
     monkeypatch.setattr("pyrqlite._facade.placeholder_file.open", refuse, raising=False)
-    monkeypatch.setattr("pyrqlite._facade.start_checks._try_to_write", refuse)
+    monkeypatch.setattr("pyrqlite._facade.redirect._try_to_write", refuse)
 
     with redirect(FILE, filled_server.url):
         assert execute() == [(1,)]
@@ -480,7 +480,7 @@ def test_empty_file_that_cannot_be_written_is_refused(
 ) -> None:
     FILE.touch()
     refuse = Mock(side_effect=PermissionError)  # file modes do not restrict root
-    monkeypatch.setattr("pyrqlite._facade.start_checks.open", refuse, raising=False)
+    monkeypatch.setattr("pyrqlite._facade.redirect.open", refuse, raising=False)
 
     with pytest.raises(pyrqlite.OperationalError, match="cannot create the placeholder"):
         redirect(FILE, server.url)

@@ -6,10 +6,10 @@ from dataclasses import replace
 import pytest
 
 from pyrqlite import NotSupportedError, OperationalError
-from pyrqlite._database.delivery.fk_flag import learn_fk_flag
 from pyrqlite._database.delivery.request_head import node_setup
 from pyrqlite._database.delivery.send import send_query, send_repeatable
 from pyrqlite._database.delivery.table_creation import prepare_tables
+from pyrqlite._database.schema_loader import learn_fk_flag
 from pyrqlite._database.writes.autocommit import write
 from pyrqlite._database.writes.node_differences import refuse_after_skipped_writes
 from pyrqlite._engine.execute import execute

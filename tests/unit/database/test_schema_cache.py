@@ -3,7 +3,7 @@
 import pytest
 
 from pyrqlite._database.state.schema_cache import SchemaCache
-from pyrqlite._runtime import monotonic
+from pyrqlite._runtime import cache_clock
 from pyrqlite._sql.planner_statistics import Statistics
 from tests.support.canned_nodes import LocalNode
 from tests.support.fake_clock import FakeClock
@@ -39,7 +39,7 @@ def test_no_read_uses_an_expired_schema(cache: SchemaCache) -> None:
     cache.expire()
 
     assert cache.begin_spare_read() == 0
-    assert cache.at_node_until <= monotonic.now()
+    assert cache.at_node_until <= cache_clock.now()
 
 
 def test_load_renews_the_spare_reads(cache: SchemaCache) -> None:

@@ -17,4 +17,4 @@ def test_the_table_uses_the_documented_traits() -> None:
 
 
 def test_date_functions_are_guarded() -> None:
-    assert set(DATE_FUNCTIONS) <= functions.GUARDED_FUNCTIONS
+    assert set(DATE_FUNCTIONS) <= functions.CHECKED_FUNCTIONS

@@ -71,7 +71,7 @@ def make_log(*entries: LoggedRead | Write) -> StatementLog:
 
 def possibly_stale_after(log: StatementLog, time: int, *newer: list[Any]) -> list[LoggedStatement]:
     """Return the possibly stale entries after a probe at `time` finds these (range, version) pairs."""
-    log.read_set.advance(log.read_set.probe(), result(*newer), time)
+    log.read_set.advance(log.read_set.version_query(), result(*newer), time)
     return log.read_set.possibly_stale(Dependency.OBSERVED)
 
 
@@ -86,7 +86,7 @@ def test_all_conflict_ranges_have_the_earliest_time_until_a_probe_moves_it() -> 
 
 def test_probe_does_not_advance_later_reads() -> None:
     log = make_log(read("SELECT * FROM t WHERE id = 1", 5))
-    probe = log.read_set.probe()
+    probe = log.read_set.version_query()
     log.add_read(read("SELECT * FROM u", 6))  # from another task
     log.read_set.advance(probe, result(), 9)
     assert log.asserted()[ConflictRange("u*")] <= 6

@@ -9,6 +9,5 @@ These steps run once for each statement and schema:
     random_values   fail if random() runs for several rows   store the same value in all those rows
 
 For each execution, `freeze` then replaces the calls that `volatile_calls` has found.
-`indexed_calls` finds the calls that must keep matching an index. `query_times` does the same job
-for a query, which needs only the time.
+`query_times` does the same job for a query, which needs only the time.
 """

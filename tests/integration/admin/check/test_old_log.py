@@ -51,7 +51,7 @@ def test_older_database_is_reported(
     write(node.server.url)
     assert stored_format(node.server.url) == 1
 
-    monkeypatch.setattr("pyrqlite.admin._diagnosis.old_log.node_versions", lambda _: {"1": version})
+    monkeypatch.setattr("pyrqlite.admin._diagnosis.rules.node_versions", lambda _: {"1": version})
     [finding] = [item for item in stage.check(probes=False).findings if item.kind == "old-log"]
     assert finding.is_error is is_error
     assert "pyrqlite prepare-upgrade" in finding.remedy

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from pyrqlite import Connection, DatabaseError, NotSupportedError
-from pyrqlite._client_objects.sandbox_counters import _UNKNOWN_CHANGES
+from pyrqlite._client_objects.connection_sandbox import _UNKNOWN_CHANGES
 from tests.integration.driver.client_objects.steps import define, run_all
 from tests.support.clients import Connect, query
 from tests.support.fake_clock import FakeClock

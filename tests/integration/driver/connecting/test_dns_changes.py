@@ -37,7 +37,7 @@ class Dns:
         self._real, clock = socket.getaddrinfo, time.monotonic
         patch.setattr(socket, "getaddrinfo", self._resolve)
         patch.setattr(time, "monotonic", lambda: clock() + self._skipped)
-        patch.setattr("pyrqlite._runtime.monotonic.now", time.monotonic)
+        patch.setattr("pyrqlite._runtime.cache_clock.now", time.monotonic)
 
     def _resolve(self, host: str, port: int, *rest: Any, **options: Any) -> list[Any]:
         if host != "db.test":

@@ -13,7 +13,7 @@ from sqlalchemy import NullPool, create_engine
 
 import pyrqlite
 from pyrqlite import Connection
-from pyrqlite._transaction.migrations import table_reload
+from pyrqlite._transaction.migrations import migration
 from tests.support.clients import write_unless_locked
 from tests.support.meter import measure
 from tests.support.properties import slow_except
@@ -122,7 +122,7 @@ def test_other_transactions_do_not_reload(connection: Connection) -> None:
 def test_warning(
     connection: Connection, monkeypatch: pytest.MonkeyPatch, table: str, reason: str
 ) -> None:
-    monkeypatch.setattr(table_reload, "MAX_BYTES", 50_000)
+    monkeypatch.setattr(migration, "MAX_BYTES", 50_000)
     ddl = [RENAME.replace("item", table)]
     with pytest.warns(pyrqlite.PerformanceWarning, match=f"{reason}.*of its own") as caught:
         cost = measure(lambda: migrate(connection, ddl, loop(UPDATE, table=table)[:8]))

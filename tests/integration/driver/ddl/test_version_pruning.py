@@ -7,7 +7,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from pyrqlite import Connection, SerializationError
-from pyrqlite._database.system_tables.version_table import PRUNE_VERSIONS
+from pyrqlite._database.system_tables.version_pruning import PRUNE_VERSIONS
 from tests.support.canned_nodes import LocalNode
 from tests.support.clients import Connect, query
 from tests.support.servers import RunningServer

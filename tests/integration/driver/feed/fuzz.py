@@ -20,7 +20,7 @@ import pyrqlite
 from pyrqlite._database.state.database import forget_clusters
 from pyrqlite._database.system_tables import capture_triggers
 from pyrqlite._feed import log_reader
-from pyrqlite._feed.position import FeedPosition
+from pyrqlite._feed.change_stream import FeedPosition
 from pyrqlite._replica import log_applier
 from tests.integration.driver.feed.consumer import (
     Consumer,

@@ -9,7 +9,7 @@ import pytest
 from pyrqlite._database.schema_loader import renewed_schema
 from pyrqlite._database.system_tables.capture_triggers import logged_tables
 from pyrqlite._feed import log_reader
-from pyrqlite._feed.position import FeedPosition
+from pyrqlite._feed.change_stream import FeedPosition
 from pyrqlite._transport.sans_io import Request
 from tests.integration.driver.feed.consumer import (
     Consumer,

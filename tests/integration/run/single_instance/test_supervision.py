@@ -408,7 +408,7 @@ def test_application_does_not_start_with_an_expired_lease(fork, server, monkeypa
     def guard():
         signal.pthread_sigmask(signal.SIG_BLOCK, supervisor.FORWARDED_SIGNALS)
         signal.raise_signal(signal.SIGTERM)  # this ends the wait
-        print(supervisor.run_guard(expired, os.getppid(), lambda: shell(SLEEPER)))
+        print(supervisor.run_launcher(expired, os.getppid(), lambda: shell(SLEEPER)))
 
     waiting = fork(guard)
 

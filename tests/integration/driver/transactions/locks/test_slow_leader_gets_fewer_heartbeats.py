@@ -87,7 +87,7 @@ def test_time_in_the_queue_does_not_count_as_holding(client: Connection) -> None
         return False
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(lease_renewal, "monotonic", SimpleNamespace(wait=next_round))
+        patch.setattr(lease_renewal, "cache_clock", SimpleNamespace(wait=next_round))
         patch.setattr(lease_renewal, "send_heartbeat", send)
         lease_renewal._renew_leases(session.database, session.options)
 

@@ -61,7 +61,7 @@ def test_text_needs_no_python_call(
     client: Connection, other: Connection, calls: list[Call], query: str, values: list[object]
 ) -> None:
     expected = other.execute(query, values)
-    with mock.patch.object(Callbacks, "_on_guarded_call") as python_call:
+    with mock.patch.object(Callbacks, "_on_checked_call") as python_call:
         client.execute(FIRST_WRITE)
         seen = client.execute(query, values)
 

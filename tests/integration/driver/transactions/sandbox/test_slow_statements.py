@@ -13,7 +13,7 @@ import pytest
 import pyrqlite
 from pyrqlite import Connection, OperationalError, SerializationError, aio, sqlite3
 from pyrqlite._runtime import fork_safety
-from pyrqlite._sandbox import callbacks, known_calls, transaction_sandbox
+from pyrqlite._sandbox import callbacks, transaction_sandbox
 from pyrqlite._transaction.log import digest
 from pyrqlite._transaction.workspace import statement_watch, workspace
 from pyrqlite._transaction.workspace.statement_watch import StatementWatch
@@ -284,7 +284,7 @@ def test_statement_pauses_for_a_fork(server: RunningServer) -> None:
 def test_many_guarded_calls_leave_the_sandbox(
     client: Connection, calls: list[Call], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(callbacks, "_MAX_GUARDED_CALLS", 100)
+    monkeypatch.setattr(callbacks, "_MAX_CHECKED_CALLS", 100)
     client.execute(FIRST_WRITE)
     assert client.execute("SELECT max(printf('%s', b, a)) FROM t").fetchall() == [("{}",)]
     assert reasons(calls) == ["it takes too long in the sandbox"]
@@ -350,7 +350,7 @@ def test_guarded_calls_are_remembered_until_the_transaction_ends(
 def test_number_of_remembered_calls_is_limited(
     client: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(known_calls, "_MAX_CALLS", 3)
+    monkeypatch.setattr(callbacks, "_MAX_CALLS", 3)
     client.execute(FIRST_WRITE)
 
     with mock.patch.object(callbacks, "_call", wraps=callbacks._call) as call:
@@ -408,7 +408,7 @@ def test_commit_of_a_slow_query_on_a_small_table_locks_early(
 def test_recursion_that_an_own_write_makes_slow_never_leaves(
     client: Connection, calls: list[Call], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(callbacks, "_MAX_GUARDED_CALLS", 100)
+    monkeypatch.setattr(callbacks, "_MAX_CHECKED_CALLS", 100)
     client.execute("UPDATE t SET a = 1000000 WHERE id = 1")
 
     countdown = """

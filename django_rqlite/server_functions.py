@@ -43,7 +43,7 @@ def _hash(name: str, algorithm: str) -> str:
 
 
 # For each function the backend may use, an SQL condition that is true if it behaves correctly.
-PROBES = {
+SAMPLES = {
     **{
         name: _near(name, *((x, getattr(math, name)(x)) for x in (0.5, _LARGE)))
         for name in ("atan", "cos", "sin", "sqrt", "tan")
@@ -68,9 +68,9 @@ PROBES = {
 
 
 class UsableFunctions:
-    """The set of server functions, excluding any that fail their probe.
+    """The set of server functions, excluding any that get their sample wrong.
 
-    Probes run on first use, so a process with a replica can start while the cluster is down.
+    The samples run on first use, so a process with a replica can start while the cluster is down.
     """
 
     def __init__(self, listed: Collection[str], connect: Callable[[], pyrqlite.Connection]) -> None:
@@ -79,23 +79,25 @@ class UsableFunctions:
         self._failing: dict[str, str] | None = None
 
     def __contains__(self, name: object) -> bool:
-        return name in self.listed and name not in self._probe()
+        return name in self.listed and name not in self._failures()
 
     def lacks(self, name: str) -> bool:
         """Return whether the server has no function of this name, not even an incompatible one."""
         if name not in self.listed:
             return True
         # An embedded server without extensions lists the math functions that it has disabled.
-        return name in MATH_FUNCTIONS and self._probe().get("ln", "").startswith("no such function")
+        return name in MATH_FUNCTIONS and self._failures().get("ln", "").startswith(
+            "no such function"
+        )
 
-    def _probe(self) -> dict[str, str]:
-        """Return the functions that fail their probe, each with its error message or with ""."""
+    def _failures(self) -> dict[str, str]:
+        """Return the functions that get their sample wrong, each with its error message or with ""."""
         if self._failing is None:
             # Django does not translate errors during query compilation. Use a separate connection,
             # because the query's connection may be in a transaction.
             as_django_errors = DatabaseErrorWrapper(SimpleNamespace(Database=dbapi))
             with as_django_errors, closing(self._connect()) as connection:
-                names = sorted(self.listed & PROBES.keys())
+                names = sorted(self.listed & SAMPLES.keys())
                 self._failing = _failing(connection, names)
 
         return self._failing
@@ -105,7 +107,7 @@ def _failing(connection: pyrqlite.Connection, names: Sequence[str]) -> dict[str,
     if not names:
         return {}
 
-    conditions = ",".join(PROBES[name] for name in names)
+    conditions = ",".join(SAMPLES[name] for name in names)
     try:
         row = connection.execute(f"SELECT {conditions}").fetchone()
     except pyrqlite.DatabaseError as error:
@@ -113,7 +115,7 @@ def _failing(connection: pyrqlite.Connection, names: Sequence[str]) -> dict[str,
             raise
 
         # Either a function has a different signature, or an embedded server lists a function that
-        # it has disabled. Probe each function separately.
+        # it has disabled. Try each function separately.
         if len(names) == 1:
             return {names[0]: str(error)}
         failing: dict[str, str] = {}

@@ -19,7 +19,7 @@ from pyrqlite._database.state.session import Session
 from pyrqlite._database.system_tables.version_table import SCHEMA_VERSION
 from pyrqlite._protocol.messages import WireResult, WireStatement
 from pyrqlite._sql.schema import Schema
-from pyrqlite._transaction.log.read_set import VersionProbe
+from pyrqlite._transaction.log.read_set import VersionQuery
 from pyrqlite._transaction.log.statement_log import StatementLog
 from pyrqlite._transport.sans_io import Flow
 
@@ -55,23 +55,23 @@ def take_time(
     return time
 
 
-def take_probe(
+def take_versions(
     session: Session,
     log: StatementLog,
     clock: WireResult,
-    probe: VersionProbe | None,
-    probed: WireResult | None,
+    version_query: VersionQuery | None,
+    versions: WireResult | None,
     *,
     is_of_leader: bool = True,
 ) -> int:
-    """Record the clock and the result of a probe from the same snapshot, and return the time."""
+    """Record the clock and the versions from the same snapshot, and return the time."""
     time = take_clock(session, log, clock, is_of_leader=is_of_leader)
-    if probe is None or probed is None:
+    if version_query is None or versions is None:
         return time
 
     # Ignore a lagging follower. If the leader's clock is behind, the database was restored.
-    if is_of_leader or time >= probe.latest:
-        log.read_set.advance(probe, probed, time)
+    if is_of_leader or time >= version_query.latest:
+        log.read_set.advance(version_query, versions, time)
     return time
 
 
