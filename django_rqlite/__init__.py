@@ -2,7 +2,7 @@
 
 - Django's usual modules: `base`, `client`, `compiler`, `creation`, `features`, `introspection`,
   `operations`, `schema` and `validation`. `sqlite3` is an alias of the backend.
-- Connections: `settings`, `dbapi`, `driver_connection`, `driver_cursor` and `errors`.
+- Connections: `settings`, `dbapi`, `driver_cursor` and `errors`.
 - Transactions: `block_lock`, `retry`, `request_state` and `migrate_command`.
 - SQL functions: `functions`, `temporal`, `zones`, `let_expressions`, `server_functions` and
   `client_functions`.

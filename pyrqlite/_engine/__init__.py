@@ -25,7 +25,6 @@ Special cases, which an ordinary transaction does not use:
 | script_position       | how much of a script has taken effect                          |
 | failed_calls          | the rules for batches and scripts that fail as on a file       |
 | partial_batch         | `executemany` that keeps the rows before an error              |
-| result_sets           | `executemany` with one result set for each parameter set       |
 | parameter_source      | the rows that a failed batch leaves to a retry                 |
 | batch_lookups         | whether a batch's generator queries the batch's rows           |
 | stream                | reading large results in batches                               |

@@ -7,7 +7,7 @@
 | a block that is left before an inner block is undone   | it would commit half of that block   |
 | an unrelated thread cannot open a block inside a block | each could undo the other's writes   |
 
-`transaction_control.py` enforces the first rule, and `aio/_blocks.py` has the rules for tasks.
+`transaction_control.py` enforces the first rule, and `aio/connection.py` has the rules for tasks.
 A context variable holds membership, so a block's tasks and `asyncio.to_thread` inherit it.
 """
 

@@ -7,11 +7,10 @@ installs `proxy_connection` and `proxy_cursor`, and `proxy_classes` and `builtin
 A program must never take a local file for the cluster's database. These modules see to that:
 
     placeholder_file.py   creates the file at a redirected path, and detects changes to it
-    file_hooks.py         wraps standard functions in a redirected process, with the next four
+    file_hooks.py         wraps standard functions in a redirected process, with the next three
     file_copies.py        copying, archiving and moving the placeholder
-    file_reads.py         reading it
+    file_reads.py         reading it, also with `manage.py dbshell`
     file_lookups.py       looking for it, after another machine has filled the cluster
-    django_shell.py       opening it with `manage.py dbshell`
     cluster_names.py      opening a cluster's name as a file, without any redirection
     local_files.py        writing to a file that is not redirected
 

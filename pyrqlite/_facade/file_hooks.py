@@ -11,7 +11,7 @@ from functools import wraps
 from types import FunctionType, ModuleType
 from typing import Any
 
-from pyrqlite._facade import django_shell, file_copies, file_lookups, file_reads
+from pyrqlite._facade import file_copies, file_lookups, file_reads
 from pyrqlite._facade.builtin_wrapper import BuiltinWrapper
 from pyrqlite._facade.database_paths import routes
 
@@ -20,7 +20,7 @@ type _Function = Callable[..., Any]
 # Python has all of these functions.
 _REPLACEMENTS: dict[str, dict[str, _Function]] = {
     "builtins": {"open": file_reads.open_file},
-    "django.db.backends.sqlite3.client": {"DatabaseClient.runshell": django_shell.run_shell},
+    "django.db.backends.sqlite3.client": {"DatabaseClient.runshell": file_reads.run_shell},
     "io": {"open": file_reads.open_file},
     "mmap": {"mmap": file_reads.map_file},
     "os": {

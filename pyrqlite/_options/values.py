@@ -1,15 +1,20 @@
 """Parse and check the values of connection and statement options."""
 
+import dataclasses
+import functools
 import math
+import os
 import re
 import threading
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import Field
-from typing import Any
+from types import NoneType, SimpleNamespace
+from typing import Any, get_type_hints
 
 from pyrqlite._runtime.fork_safety import fork_barrier
 from pyrqlite.errors import InterfaceError
+from pyrqlite.row import RowFactory
 
 # The options by name, as in a dataclass.
 type Fields = Mapping[str, Field[Any]]
@@ -19,6 +24,22 @@ TLS_OPTIONS = ("ca_cert", "client_cert", "client_key", "insecure", "ssl_context"
 TRUE = ("1", "true", "yes", "on")
 FALSE = ("0", "false", "no", "off")
 _DURATION = r"(?:\d+(?:\.\d*)?(?:ns|us|µs|ms|s|m|h))+"
+
+# Maps an option's type, without `| None`, to the accepted classes and their description in errors.
+_TYPES: dict[Any, tuple[Any, str]] = {
+    str: (str, "a str"),
+    int: (int, "an int"),
+    float: ((int, float), "a number of seconds"),
+    bool: (int, "True or False"),
+    bool | int: (int, "True or False"),
+    str | float: ((str, int, float), "a number of seconds, or a string such as '1.5s'"),
+    str | os.PathLike[str]: ((str, os.PathLike), "the path of a file"),
+    str | Callable[[], str]: ((str, Callable), "a str, or a function that returns one"),
+    Callable[[], float]: (Callable, "a function"),
+    Callable[[str], str | None]: (Callable, "a function"),
+    RowFactory: (Callable, "a function such as pyrqlite.dict_row"),
+    Mapping[str, Any]: (Mapping, "a dict such as {'fk': True}"),
+}
 
 
 class Secret(str):
@@ -151,3 +172,35 @@ def check_policy(name: str, policy: object) -> None:
             "works with asyncio"
         )
     raise InterfaceError(f"{name}={policy!r} is not a retry policy: pass a tenacity.Retrying")
+
+
+def check_types(options: Any) -> None:
+    """Raise InterfaceError if an attribute of the dataclass `options` has the wrong type."""
+    for name, classes, wanted in _type_checks(options.__class__):
+        value = getattr(options, name)
+        if not isinstance(value, classes):
+            # The value may be a password.
+            raise InterfaceError(f"{name} must be {wanted}, not {type(value).__name__}")
+
+
+@functools.cache
+def _type_checks(declaration: type) -> list[tuple[str, Any, str]]:
+    """Return the name, accepted classes and their description for each option of the `_TYPES`."""
+    # These modules are slow to import, so the options that use their classes are checked separately.
+    deferred = SimpleNamespace(SSLContext=object, Session=object, Retrying=object)
+    modules = dict.fromkeys(("ssl", "requests", "tenacity"), deferred)
+    hints = get_type_hints(declaration, localns=modules)
+
+    checks = []
+    for option in dataclasses.fields(declaration):
+        hint = hints[option.name]
+        for declared, (classes, wanted) in _TYPES.items():
+            if hint not in (declared, declared | None):
+                continue
+
+            allows_none = hint != declared or option.default is False
+            if allows_none:
+                classes = (classes, NoneType)
+            checks.append((option.name, classes, wanted))
+
+    return checks

@@ -8,6 +8,5 @@
 Special cases, which an ordinary transaction does not use:
 
 - `reader_snapshot`: keeps a transaction that has only read at its snapshot after a result changes.
-- `two_databases`: also commits the connection's TEMP tables and attached files.
 - `related_keys`: finds the foreign keys that the commit of a migration must check.
 """

@@ -85,7 +85,7 @@ MUTATIONS = {
         ),
     ),
     "it has no sqlite_sequence": Mutation(
-        "_replica.eligibility._INTERNAL",
+        "_replica.replica_reader._INTERNAL",
         (),
         on_replica(
             "autocommit",

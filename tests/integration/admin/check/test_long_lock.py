@@ -9,7 +9,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite.admin import check
-from pyrqlite.admin._diagnosis import long_lock
+from pyrqlite.admin._diagnosis import rules
 from tests.support.servers import RunningServer
 from tests.support.waiting import Clock, keep
 
@@ -43,7 +43,7 @@ def test_severity(
         checker_time = SimpleNamespace(
             time=lambda: time.time() + skew, sleep=lambda _: keep(holder) if is_alive else None
         )
-        monkeypatch.setattr(long_lock, "time", checker_time)
+        monkeypatch.setattr(rules, "time", checker_time)
         findings = check(server.url, probes=False).findings
     locks = [finding for finding in findings if finding.kind == "lock"]
     assert [finding.is_error for finding in locks] == errors
