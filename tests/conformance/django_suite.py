@@ -19,7 +19,7 @@ from subprocess import PIPE, STDOUT
 import django
 
 from tests import ROOT
-from tests.support.sdists import unpacked_source
+from tests.support.upstream_suites import unpacked_source
 
 # The slowest labels come first, so that parallel processes finish at about the same time.
 # With `--quick`, each line shares a process, because a small label takes longer to start than to run.

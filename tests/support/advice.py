@@ -13,7 +13,7 @@ from pyrqlite.admin import check
 from tests.support.node_contents import rows, wait_for_replication
 from tests.support.pages import assert_succeeds, section
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode
-from tests.support.writers import create_table, running_writer, wait_for_progress
+from tests.support.writers import Writer, create_table, wait_for_progress
 
 LIBRARY = """
     CREATE TABLE author (id INTEGER PRIMARY KEY, name TEXT);
@@ -117,7 +117,7 @@ def cascading_writer(cluster: RqlitedCluster, directory: Path) -> Iterator[None]
         create_table(connection, "visit")
         connection.executescript(_BASKETS)
 
-        with running_writer(cluster.leader().url, "visit", directory) as writer:
+        with Writer(cluster.leader().url, "visit", directory) as writer:
             wait_for_progress([writer], 2)
             yield
             wait_for_progress([writer], 2)

@@ -12,14 +12,21 @@ from tests.support.rqlited import wait_until
 TIMEOUT = 300.0  # seconds
 
 
-class Process(subprocess.Popen[bytes]):
+class Process(subprocess.Popen[str]):
     """A process that runs in its own process group, and is killed at the end of a `with` block.
 
     Its output is appended to `log`, and `variables` are added to its environment.
     """
 
     def __init__(
-        self, command: Sequence[object], log: Path, cwd: Path | None = None, **variables: str
+        self,
+        command: Sequence[object],
+        log: Path,
+        cwd: Path | None = None,
+        *,
+        stdin: int = subprocess.DEVNULL,
+        stderr: int | None = subprocess.STDOUT,
+        **variables: str,
     ) -> None:
         self.log = log
         with log.open("ab") as file:
@@ -27,14 +34,16 @@ class Process(subprocess.Popen[bytes]):
                 command,
                 cwd=cwd,
                 env=os.environ | variables,
-                stdin=subprocess.DEVNULL,
+                stdin=stdin,
                 stdout=file,
-                stderr=file,
+                stderr=stderr,
+                text=True,
                 start_new_session=True,
             )
 
     def __exit__(self, *error: object) -> None:
         self.kill()
+        super().__exit__(*error)
 
     @property
     def output(self) -> str:
@@ -44,12 +53,12 @@ class Process(subprocess.Popen[bytes]):
         """Wait until `text` appears in the output."""
         self._wait_until(lambda: text in self.output, f"prints {text!r}", seconds)
 
-    def wait_for_port(self, port: int) -> None:
+    def wait_for_port(self, port: int, host: str = "127.0.0.1") -> None:
         """Wait until the process listens on a loopback port."""
 
         def is_listening() -> bool:
             with socket.socket() as client:
-                return client.connect_ex(("127.0.0.1", port)) == 0
+                return client.connect_ex((host, port)) == 0
 
         self._wait_until(is_listening, f"listens on port {port}", TIMEOUT)
 

@@ -10,6 +10,7 @@ from django.db.models.functions import Now
 
 import pyrqlite
 from tests.support.django_project.databases import use
+from tests.support.sqlite_oracle import search_triggers
 
 # Exceeds the row limit of a fetch.
 ROWS = 2500
@@ -36,16 +37,6 @@ WITH RECURSIVE numbers (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHER
 INSERT INTO {0} (id, name, created, maker_id) SELECT {2}, 'old ' || n, '2020-01-01 00:00:00', 1 FROM numbers;
 CREATE VIRTUAL TABLE {0}_words USING fts5(name, content={0});
 INSERT INTO {0}_words ({0}_words) VALUES ('rebuild');
-CREATE TRIGGER {0}_added AFTER INSERT ON {0} BEGIN
-    INSERT INTO {0}_words (rowid, name) VALUES (new.rowid, new.name);
-END;
-CREATE TRIGGER {0}_removed AFTER DELETE ON {0} BEGIN
-    INSERT INTO {0}_words ({0}_words, rowid, name) VALUES ('delete', old.rowid, old.name);
-END;
-CREATE TRIGGER {0}_changed AFTER UPDATE ON {0} BEGIN
-    INSERT INTO {0}_words ({0}_words, rowid, name) VALUES ('delete', old.rowid, old.name);
-    INSERT INTO {0}_words (rowid, name) VALUES (new.rowid, new.name);
-END;
 """
 
 
@@ -53,10 +44,10 @@ def create(url: str, table: str, rows: int, *, is_deferred: bool = True) -> None
     """Create the `article` or `document` table, with rows named "old 1", "old 2" and so on."""
     key, value = _KEYS[table]
     deferred = "DEFERRABLE INITIALLY DEFERRED" if is_deferred else ""
+    script = _TABLE.format(table, key, value, rows=rows, deferred=deferred, type=key.split()[0])
+    script += search_triggers(table, f"{table}_words", "name", "rowid", prefix=f"{table}_")
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
-        connection.executescript(
-            _TABLE.format(table, key, value, rows=rows, deferred=deferred, type=key.split()[0])
-        )
+        connection.executescript(script)
 
 
 def count_changes(url: str, table: str, rows: int) -> int:

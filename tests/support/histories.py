@@ -37,13 +37,8 @@ class Transaction:
         self.reads.append((key, seen, own))
 
 
-def check(
-    history: Sequence[Transaction], final: Mapping[int, Elements], *, late_reads: bool = False
-) -> int:
-    """Raise Anomaly unless the history is serializable. Return the number of dependencies.
-
-    With `late_reads`, a read-only transaction may see a stale state.
-    """
+def check(history: Sequence[Transaction], final: Mapping[int, Elements]) -> int:
+    """Raise Anomaly unless the history is serializable. Return the number of dependencies."""
     committed = [transaction for transaction in history if transaction.committed]
     writers = {
         append: transaction.number for transaction in committed for append in transaction.appends
@@ -55,7 +50,7 @@ def check(
     for before, after in itertools.chain(
         _by_versions(final, writers),
         _by_reads(committed, final, writers),
-        _by_time(committed, late_reads),
+        _by_time(committed),
     ):
         if before != after:
             graph[after].add(before)
@@ -92,7 +87,7 @@ def _by_reads(
                 yield transaction.number, writers[key, following[0]]
 
 
-def _by_time(committed: Sequence[Transaction], late_reads: bool) -> Iterator[tuple[int, int]]:
+def _by_time(committed: Sequence[Transaction]) -> Iterator[tuple[int, int]]:
     for first, second in itertools.permutations(committed, 2):
-        if first.end < second.start and (second.appends or not late_reads):
+        if first.end < second.start:
             yield first.number, second.number

@@ -7,7 +7,7 @@ import inspect
 import threading
 import weakref
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
+from contextlib import AbstractAsyncContextManager, ExitStack
 from dataclasses import dataclass
 from typing import Any, cast
 
@@ -59,13 +59,7 @@ class BlockingProxy:
     """Wraps an asyncio driver object, so that its coroutine methods become blocking calls."""
 
     def __init__(
-        self,
-        inner: aio.AsyncConnection
-        | aio.AsyncCursor
-        | aio.AsyncStream
-        | aio.AsyncFeed
-        | AsyncAdmin
-        | AsyncReplicaStatus,
+        self, inner: AbstractAsyncContextManager | AsyncAdmin | AsyncReplicaStatus
     ) -> None:
         self.__dict__["inner"] = inner
 
@@ -84,12 +78,11 @@ class BlockingProxy:
     def __hash__(self) -> int:
         return hash(self.inner)
 
-    def __enter__(self) -> BlockingProxy:
-        entered: BlockingProxy = _make_blocking(wait_for(self.inner.__aenter__()))
-        return entered
+    def __enter__(self) -> Any:
+        return _make_blocking(wait_for(self.inner.__aenter__()))
 
-    def __exit__(self, *error: Any) -> None:
-        wait_for(self.inner.__aexit__(*error))
+    def __exit__(self, *error: Any) -> bool | None:
+        return wait_for(self.inner.__aexit__(*error))
 
     def __iter__(self) -> Iterator[Any]:
         return self
@@ -120,23 +113,10 @@ def _call_blocking(function: Callable[..., Any], *args: Any, **kwargs: Any) -> A
     if isinstance(result, Coroutine):
         result = wait_for(result)
     elif isinstance(result, AbstractAsyncContextManager) and not isinstance(
-        result, (aio.AsyncCursor, aio.AsyncStream, aio.AsyncFeed)
+        result, aio.AsyncCursor
     ):
-        return _block(result)
+        return BlockingProxy(result)
     return _make_blocking(result)
-
-
-@contextmanager
-def _block(inner: AbstractAsyncContextManager[Any]) -> Iterator[Any]:
-    """Adapt an asynchronous context manager for a plain `with` statement."""
-    entered = wait_for(inner.__aenter__())
-    try:
-        yield entered
-    except BaseException as error:
-        if not wait_for(inner.__aexit__(type(error), error, error.__traceback__)):
-            raise
-    else:
-        wait_for(inner.__aexit__(None, None, None))
 
 
 def connect(*args: Any, **options: Any) -> Connection:
@@ -156,13 +136,7 @@ def run_transaction[T](
     async def run(inner: aio.AsyncConnection) -> T:
         return await asyncio.to_thread(function, _make_blocking(inner))
 
-    return wait_for(aio.run_transaction(_async_connection(connection), run, **options))
-
-
-def _async_connection(connection: Connection) -> aio.AsyncConnection:
-    found = cast(Any, connection).inner
-    assert isinstance(found, aio.AsyncConnection)
-    return found
+    return wait_for(aio.run_transaction(connection.inner, run, **options))
 
 
 class BlockingTransportAdapter:
@@ -187,7 +161,7 @@ def replace_transport[T: Transport](
     In asyncio mode the replacement runs in a worker thread, so it can make blocking database calls.
     """
     if isinstance(connection, BlockingProxy):
-        inner: Any = _async_connection(connection)._transport
+        inner: Any = connection.inner._transport
         _undo.callback(vars(inner).pop, "send", None)
         made = transport(BlockingTransportAdapter(inner, inner.send))
 

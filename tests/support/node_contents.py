@@ -3,12 +3,10 @@
 import json
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from typing import Any
 
-import apsw
-
 from tests.support.rqlited import RqlitedCluster, RqlitedError, RqlitedNode, wait_until
+from tests.support.sqlite_oracle import open_serialized
 
 OPTIMIZER, VACUUMER = 1, 2  # indexes of the nodes that optimize or vacuum at each snapshot
 PER_NODE = {
@@ -72,8 +70,7 @@ def snapshot(node: RqlitedNode) -> None:
 def integrity_of(node: RqlitedNode) -> str | list[str]:
     """Check a copy of a node's own database, because newer nodes deny the check to their readers."""
     image = node.send("GET", "/db/backup?noleader&fmt=delete").body
-    with closing(apsw.Connection(":memory:")) as copy:
-        copy.deserialize("main", image)
+    with open_serialized(image) as copy:
         return copy.pragma("integrity_check")
 
 

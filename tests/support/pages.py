@@ -33,8 +33,8 @@ from typing import Any
 
 from pyrqlite.local_cluster import LocalCluster, find_rqlited
 from tests import ROOT
+from tests.support.background import Process
 from tests.support.rqlited import free_port
-from tests.support.servers import wait_for_port
 
 DOCS = ROOT / "docs"
 TUTORIAL = DOCS / "tutorial.md"
@@ -202,7 +202,7 @@ class Reader:
     folder: Path
     stack: contextlib.ExitStack
     ports: dict[str, str] = field(default_factory=dict)
-    servers: dict[str, subprocess.Popen[bytes]] = field(default_factory=dict)
+    servers: dict[str, Process] = field(default_factory=dict)
     namespace: dict[str, object] = field(default_factory=lambda: {"__name__": "__example__"})
     cluster: LocalCluster | None = None
     printed: str | None = None
@@ -260,18 +260,11 @@ class Reader:
         port = next(iter(re.findall(r"\b\d{4,5}\b", commands)))
         if port in self.servers:
             _stop(self.servers[port])
-        log = self.stack.enter_context((self.folder / f"server-{port}.log").open("ab"))
-        server = subprocess.Popen(
-            ["bash", "-c", f"exec {commands}"],
-            cwd=self.folder,
-            env=_environment(),
-            stdout=log,
-            stderr=log,
-            start_new_session=True,
-        )
+        log = self.folder / f"server-{port}.log"
+        server = Process(["bash", "-c", f"exec {commands}"], log, self.folder, **_environment())
         self.servers[port] = server
         self.stack.callback(_stop, server)
-        assert wait_for_port(server, int(port)), Path(log.name).read_text()
+        server.wait_for_port(int(port))
 
 
 @contextlib.contextmanager
@@ -281,7 +274,7 @@ def reader(folder: Path) -> Iterator[Reader]:
         yield Reader(folder, stack)
 
 
-def _stop(server: subprocess.Popen[bytes]) -> None:
+def _stop(server: Process) -> None:
     """Send SIGINT to the server's process group, as Ctrl-C does."""
     with contextlib.suppress(ProcessLookupError):
         os.killpg(server.pid, signal.SIGINT)

@@ -136,3 +136,18 @@ def post(url: str, target: str, statements: list[str]) -> Any:
 
     body = json.dumps(statements).encode()
     return send_once(url, "POST", target, body, headers, context=context).json
+
+
+def execute_over_http(url: str, *statements: str, may_fail: bool = False) -> int:
+    """Execute statements without the driver, and return how many succeeded."""
+    results = post(url, "/db/execute?norwrandom&norwtime", list(statements))["results"]
+    errors = [result["error"] for result in results if "error" in result]
+    assert may_fail or not errors, errors
+    return len(results) - len(errors)
+
+
+def download(url: str, target: str = "/db/backup") -> bytes:
+    """Return the server's file, without the driver."""
+    response = send_once(url, "GET", target)
+    assert response.status == 200, response
+    return response.body

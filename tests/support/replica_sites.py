@@ -13,7 +13,7 @@ from pyrqlite._replica import FileReplica
 from pyrqlite._replica.freshness import NEEDS_DOWNLOAD, ReplicaFreshness, freshness_of
 from tests.support.clients import as_process, query
 from tests.support.meter import Counting, count_requests
-from tests.support.plain_http import post
+from tests.support.plain_http import execute_over_http
 from tests.support.rqlited import wait_until
 from tests.support.servers import reset_server
 
@@ -59,8 +59,7 @@ class Site(AbstractContextManager):
 
     def without_driver(self, *statements: str) -> None:
         """Execute statements over plain HTTP."""
-        response = post(self.url, "/db/execute", list(statements))
-        assert not any("error" in result for result in response["results"]), response
+        execute_over_http(self.url, *statements)
 
     def assert_same(self, connection: Connection, *queries: str) -> None:
         """Assert that the replica catches up to the server's rows, comparing types too."""

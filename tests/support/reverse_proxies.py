@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.background import Process
 from tests.support.pages import DEPLOYMENT_FILES
 from tests.support.rqlited import RqlitedNode, TLSFiles, free_port
-from tests.support.servers import running_process, wait_for_port
 
 HAPROXY = shutil.which("haproxy") or shutil.which("/usr/sbin/haproxy")
 needs_haproxy = pytest.mark.skipif(HAPROXY is None, reason="haproxy is not installed")
@@ -70,8 +70,8 @@ def running_haproxy(
     ca = tls.ca if tls else None
     file.write_text(configuration(f"127.0.0.1:{port}", addresses, ca, client_cert))
 
-    with running_process([HAPROXY, "-db", "-f", file]) as process:
-        assert wait_for_port(process, port), "haproxy has refused its configuration"
+    with Process([HAPROXY, "-db", "-f", file], directory / "haproxy.log") as process:
+        process.wait_for_port(port)
         yield f"{'https' if tls else 'http'}://127.0.0.1:{port}"
 
 
@@ -82,6 +82,6 @@ def running_nginx(nodes: Sequence[RqlitedNode], tls: TLSFiles, directory: Path) 
     file = directory / "nginx.conf"
     file.write_text(_NGINX_FILE.format(tls=tls, servers="\n".join(servers)))
 
-    with running_process([NGINX, "-p", directory, "-c", file]) as process:
-        assert wait_for_port(process, NGINX_PORT, nodes[-1].host), "nginx has refused its file"
+    with Process([NGINX, "-p", directory, "-c", file], directory / "nginx.log") as process:
+        process.wait_for_port(NGINX_PORT, nodes[-1].host)
         yield

@@ -11,6 +11,7 @@ import signal
 import socket
 import ssl
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, replace
@@ -18,7 +19,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from pyrqlite.local_cluster import LocalNode
+from pyrqlite.local_cluster import LocalNode, find_rqlited
 from tests.support.plain_http import PlainResponse, basic_authorization, send_once
 
 READY_SECONDS = 30.0
@@ -77,6 +78,11 @@ class User:
     def authorization(self) -> str:
         """The value of the Authorization header."""
         return basic_authorization(self.username, self.password)
+
+
+def require_rqlited() -> Path:
+    """Return the path to rqlited, or exit with advice."""
+    return find_rqlited() or sys.exit("rqlited was not found: put it on PATH, or set RQLITED_PATH")
 
 
 @cache

@@ -76,6 +76,18 @@ def database_with(*scripts: str) -> apsw.Connection:
     return database
 
 
+def without_wal(file: bytes) -> bytes:
+    """Clear the WAL flags in a file's header, which an in-memory database does not support."""
+    return file[:18] + b"\1\1" + file[20:]
+
+
+def open_serialized(file: bytes) -> closing[apsw.Connection]:
+    """Open a serialized database in memory."""
+    database = apsw.Connection(":memory:")
+    database.deserialize("main", without_wal(file))
+    return closing(database)
+
+
 def schema_of(database: apsw.Connection | sqlite3.Connection) -> Schema:
     """Load a local database's schema as the driver does, with unknown syntax in place of each NEWER."""
     objects, *others = [database.execute(sql).fetchall()[0][0] for sql in SCHEMA_QUERIES]
@@ -106,9 +118,7 @@ def with_other_nocase(schema: Schema) -> Schema:
 
 
 class _Arguments(Exception):
-    def __init__(self, arguments: Sequence[str]) -> None:
-        super().__init__()
-        self.arguments = arguments
+    """Carries the arguments out of SQLite."""
 
 
 class _Probe:
@@ -129,7 +139,7 @@ def module_arguments(tokens: str) -> Sequence[str] | str:
     try:
         _probing.execute(f"CREATE VIRTUAL TABLE temp.x USING probe({tokens}\n)")
     except _Arguments as found:
-        return found.arguments
+        return found.args[0]
     except apsw.SQLError as error:
         return str(error)
     raise AssertionError("the probe was not asked")
@@ -230,6 +240,19 @@ def fill(table: str, count: int, cells: str) -> str:
     """Return an INSERT of `count` rows. In `cells`, `i` is the row's number, starting at 1."""
     series = f"WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < {count})"
     return f"INSERT INTO {table} {series} SELECT {cells} FROM s;"
+
+
+def search_triggers(table: str, index: str, column: str, key: str, prefix: str = "") -> str:
+    """Return the triggers that keep an FTS5 index of one column in step with its content table."""
+    add = f"INSERT INTO {index} (rowid, {column}) VALUES (new.{key}, new.{column})"
+    remove = (
+        f"INSERT INTO {index} ({index}, rowid, {column}) VALUES ('delete', old.{key}, old.{column})"
+    )
+    return f"""
+        CREATE TRIGGER {prefix}added AFTER INSERT ON {table} BEGIN {add}; END;
+        CREATE TRIGGER {prefix}removed AFTER DELETE ON {table} BEGIN {remove}; END;
+        CREATE TRIGGER {prefix}changed AFTER UPDATE ON {table} BEGIN {remove}; {add}; END;
+    """
 
 
 def marks(count: int) -> str:

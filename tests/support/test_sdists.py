@@ -8,7 +8,7 @@ from threading import Barrier
 import pytest
 
 from tests.support.io_modes import SECONDS
-from tests.support.sdists import unpacked_source
+from tests.support.upstream_suites import unpacked_source
 
 
 def test_concurrent_downloads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,13 +1,17 @@
-"""Watch the SQL that third-party test suites run: check its syntax, and record its queries.
+"""Download third-party test suites, check the syntax of the SQL that they run, and record its queries.
 
-The driver also executes statements it cannot parse, so the suites alone would not reveal grammar
-gaps.
+The suites come from source distributions, because wheels omit them. The driver also executes
+statements it cannot parse, so the suites alone would not reveal grammar gaps.
 """
 
 import marshal
 import os
+import subprocess
+import sys
+import tarfile
 from contextlib import closing
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 from unittest import mock
 
@@ -18,9 +22,36 @@ from pyrqlite._database.prepare import adapt_parameters
 from pyrqlite._plan.plan import plan
 from pyrqlite._sql import tree
 from pyrqlite._sql.statement import Statement, parse
+from tests import ROOT
 
 VARIABLE = "PYRQLITE_RECORDED_QUERIES"
 _SYNTAX_ERRORS = ("syntax error", "incomplete input", "unrecognized token")
+CACHE = ROOT / ".cache"
+
+
+def unpacked_source(project: str, version: str, folder: Path = CACHE) -> Path:
+    """Return a release's source tree inside `folder`, downloading it on first use."""
+    source = folder / f"{project.replace('-', '_')}-{version}"
+    if source.exists():
+        return source
+
+    folder.mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory(dir=folder) as temporary:
+        pip = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps"]
+        options = ["--no-binary", project, "--dest", temporary]
+        subprocess.run([*pip, *options, f"{project}=={version}"], check=True)
+
+        [download] = Path(temporary).iterdir()
+        with tarfile.open(download) as archive:
+            archive.extractall(temporary, filter="data")
+
+        # Rename last, so that an interrupted run does not leave half a suite in the cache.
+        try:
+            Path(temporary, source.name).rename(source)
+        except OSError:
+            if not source.exists():  # otherwise, another worker finished first
+                raise
+    return source
 
 
 def has_syntax_error(sql: str) -> bool:

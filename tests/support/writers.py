@@ -10,19 +10,18 @@ import select
 import socket
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from collections.abc import Iterable, Sequence
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from pyrqlite import Connection, events
 from tests import ROOT
+from tests.support.background import Process
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.rqlited import wait_until
 from tests.support.secured import DNS_NAME
-from tests.support.servers import running_process
 
 # Less than the driver's default `timeout`, which a writer must not need to leave a frozen node.
 _PROGRESS_SECONDS = 50.0
@@ -30,21 +29,28 @@ _PROGRESS_SECONDS = 50.0
 _PACE_SECONDS = 0.25
 
 
-@dataclass
-class Writer:
-    """A process that inserts 0, 1, 2, ... into `table`, and logs each acknowledged write."""
+class Writer(Process):
+    """A process that inserts 0, 1, 2, ... into `table`, and logs each acknowledged write.
 
-    table: str
-    process: subprocess.Popen[bytes]
-    log: Path
+    In that process, `DNS_NAME` resolves to `hosts`.
+    """
+
+    def __init__(
+        self, url: str, table: str, folder: Path, io_mode: IOMode = SYNC, hosts: Sequence[str] = ()
+    ) -> None:
+        self.table = table
+        log = folder / f"{table}.jsonl"
+        log.unlink(missing_ok=True)
+        command = [sys.executable, "-m", __name__, url, table, io_mode.name, *hosts]
+        super().__init__(command, log, ROOT, stdin=subprocess.PIPE, stderr=None)
 
     def writes(self) -> list[list[str]]:
         """Return, for each acknowledged write, the node address of each of its requests."""
-        assert not self.process.poll(), f"the writer {self.table} failed: see the captured stderr"
-        *lines, _incomplete = self.log.read_text().split("\n")
+        assert not self.poll(), f"the writer {self.table} failed: see the captured stderr"
+        *lines, _incomplete = self.output.split("\n")
         return [json.loads(line) for line in lines]
 
-    def wait_for(self, count: int) -> None:
+    def wait_for_writes(self, count: int) -> None:
         """Wait until `count` writes in total are acknowledged."""
         wait_until(
             lambda: len(self.writes()) >= count,
@@ -54,7 +60,7 @@ class Writer:
 
     def stop_and_check(self, connection: Connection) -> None:
         """Let the current write finish, and assert that every write is stored exactly once."""
-        self.process.communicate(timeout=_PROGRESS_SECONDS)
+        self.communicate(timeout=_PROGRESS_SECONDS)
         expected = [(number,) for number in range(len(self.writes()))]
         query = f'SELECT number FROM "{self.table}" ORDER BY number'
         assert connection.execute(query, level="strong").fetchall() == expected, self.table
@@ -65,25 +71,11 @@ def create_table(connection: Connection, table: str) -> None:
     connection.execute(f'CREATE TABLE "{table}" (id INTEGER PRIMARY KEY, number INTEGER)')
 
 
-@contextmanager
-def running_writer(
-    url: str, table: str, directory: Path, io_mode: IOMode = SYNC, hosts: Sequence[str] = ()
-) -> Iterator[Writer]:
-    """Start a writer in which `DNS_NAME` resolves to `hosts`, and kill it on exit."""
-    log = directory / f"{table}.jsonl"
-    command = [sys.executable, "-m", __name__, url, table, io_mode.name, *hosts]
-    with (
-        log.open("wb") as output,
-        running_process(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=output) as process,
-    ):
-        yield Writer(table, process, log)
-
-
 def wait_for_progress(writers: Iterable[Writer], count: int = 4) -> None:
     """Wait until each writer has completed `count` more writes."""
     goals = [(writer, len(writer.writes()) + count) for writer in writers]
     for writer, goal in goals:
-        writer.wait_for(goal)
+        writer.wait_for_writes(goal)
 
 
 def _resolve_name_to(hosts: Sequence[str]) -> None:

@@ -1,20 +1,19 @@
 """A shared cluster that is restored to health before each test."""
 
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.cluster.failover.clusters import Wired, attach_wires, heal
 from tests.support.rqlited import RqlitedCluster, running_cluster
+from tests.support.servers import Start, starter
+
+start_for_package = pytest.fixture(starter, name="start_for_package", scope="package")
 
 
 @pytest.fixture(scope="package")
-def fault_cluster(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[RqlitedCluster]:
-    with running_cluster(rqlited_binary, tmp_path_factory.mktemp("faults")) as cluster:
-        yield cluster
+def fault_cluster(start_for_package: Start) -> RqlitedCluster:
+    return start_for_package(running_cluster, "faults")
 
 
 @pytest.fixture

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.failover.clusters import hosts_of
-from tests.cluster.failover.silence import FAULTS, OPTIONS, prepare_fault
+from tests.cluster.failover.clusters import FAULTS, OPTIONS, hosts_of, prepare_fault
 from tests.support.fault_clients import (
     SCHEMA,
     Clients,

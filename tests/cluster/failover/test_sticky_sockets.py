@@ -10,8 +10,8 @@ import pytest
 from pyrqlite._transport.network_errors import connect_error
 from pyrqlite._transport.sans_io import HandshakeAborted
 from rqlite_embedded import TLS, EmbeddedServer, Options
+from tests.cluster.failover.clusters import OPTIONS, USERS
 from tests.cluster.failover.partitions import CAN_TELL_NODES_APART, Network
-from tests.cluster.failover.silence import OPTIONS, USERS
 from tests.support.certificates import (
     Files,
     files,  # noqa: F401

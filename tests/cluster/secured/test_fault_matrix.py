@@ -15,7 +15,7 @@ from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.reverse_proxies import HAPROXY, NGINX, needs_haproxy
 from tests.support.rqlited import RqlitedNode, wait_until
 from tests.support.secured import DIRECT_ROUTES, HAPROXY_ROUTES, SecuredCluster
-from tests.support.writers import Writer, create_table, running_writer, wait_for_progress
+from tests.support.writers import Writer, create_table, wait_for_progress
 
 needs_nginx = pytest.mark.skipif(NGINX is None, reason="nginx is not installed")
 ALL_ROUTES = (*DIRECT_ROUTES, *HAPROXY_ROUTES, "nginx")
@@ -53,7 +53,7 @@ def writing(
 
         before_start()
         writers = [
-            stack.enter_context(running_writer(url, table, cluster.directory, io_mode, hosts))
+            stack.enter_context(Writer(url, table, cluster.directory, io_mode, hosts))
             for table, (url, io_mode) in clients.items()
         ]
         yield writers

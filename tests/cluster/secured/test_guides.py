@@ -16,7 +16,7 @@ from pyrqlite import sqlite3
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import User, wait_until
 from tests.support.secured import SecuredCluster, guide_block, guide_users
-from tests.support.writers import Writer, create_table, running_writer, wait_for_progress
+from tests.support.writers import Writer, create_table, wait_for_progress
 
 pytestmark = [
     pytest.mark.cluster,
@@ -35,9 +35,7 @@ def application(cluster: SecuredCluster, user: str = "app") -> Iterator[list[Wri
         for io_mode in (SYNC, ASYNCIO):
             table = f"{user}-{io_mode.name}"
             create_table(connection, table)
-            writers.append(
-                stack.enter_context(running_writer(url, table, cluster.directory, io_mode))
-            )
+            writers.append(stack.enter_context(Writer(url, table, cluster.directory, io_mode)))
 
         wait_for_progress(writers)
         yield writers

@@ -15,11 +15,11 @@ from tests import ROOT
 from tests.conformance.load.sites.hanging import HANG_SECONDS, MARKER_FILE
 from tests.conformance.load.users import Customer, Member, User, Write
 from tests.support.background import Process
-from tests.support.own_servers import require_rqlited
 from tests.support.rqlited import (
     NodeOptions,
     RqlitedCluster,
     free_port,
+    require_rqlited,
     running_cluster,
     wait_until,
 )

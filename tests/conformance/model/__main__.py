@@ -16,7 +16,7 @@ from tests.conformance.model.jobs import job_program
 from tests.conformance.model.large_tables import large_program, tied_program
 from tests.conformance.model.program import Program
 from tests.conformance.model.search import Checker, refuses_too_much
-from tests.support.own_servers import SERVERS
+from tests.support.servers import SERVERS
 
 # The options that replace `random_program`.
 GENERATORS = {

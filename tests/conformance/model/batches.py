@@ -15,10 +15,7 @@ def batch_program(seed: int, length: int) -> Program:
     random = Random(seed)
     schema = random_schema(random)
     statements = Statements(random, schema)
-    setup = list(schema.statements)
-    for table in schema.tables:
-        statements.table = table
-        setup += [statements.first_row(number) for number in range(1, 6)]
+    setup = [*schema.statements, *statements.first_rows(5)]
 
     steps: list[Step] = []
     numbers = count(20)

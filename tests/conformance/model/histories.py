@@ -42,10 +42,7 @@ def _general_program(seed: int, length: int) -> Program:
     random = Random(seed)
     schema = random_schema(random)
     statements = Statements(random, schema)
-    setup = list(schema.statements)
-    for table in schema.tables:
-        statements.table = table
-        setup += [statements.first_row(number) for number in range(1, 6)]
+    setup = [*schema.statements, *statements.first_rows(5)]
     # One thread runs all clients, so only one of them may take locks.
     first: list[Mode] = [*MODES, *LOCKING_MODES]
     modes = (random.choice(first), *random.choices(MODES, k=random.choice([0, 1, 1, 2])))

@@ -77,9 +77,7 @@ def race_program(seed: int, length: int, *, tracks: bool) -> Program:
     schema = random_schema(random)
     statements = RaceStatements(random, schema)
     setup = [*schema.statements, *_additions(random, schema, noise=0.3 if tracks else 0.8)]
-    for table in schema.tables:
-        statements.table = table
-        setup += [statements.first_row(number) for number in range(1, 9)]
+    setup += statements.first_rows(8)
 
     steps: list[Step] = []
     while len(steps) < length:

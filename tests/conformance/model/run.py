@@ -1,19 +1,23 @@
 """Run one program through the driver, and have the model judge each step."""
 
 import io
+import threading
 import warnings
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from itertools import cycle
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from unittest import mock
 
 import pyrqlite
 from pyrqlite._database.state.database import forget_clusters
+from pyrqlite._replica import replica_reader
+from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite._transaction.workspace import table_cache
 from tests.conformance.model.client import Client
 from tests.conformance.model.faults import Faults
-from tests.conformance.model.local_file import Replica
 from tests.conformance.model.low_limits import counted_paths, lowered_limits, only_large_values
 from tests.conformance.model.model import MissedRestore, Model
 from tests.conformance.model.oracle import OBJECTS, Oracle, contents_of, first_state
@@ -21,9 +25,11 @@ from tests.conformance.model.program import Difference, Outcome, Program
 from tests.support.clients import as_process
 from tests.support.fake_clock import installed_clock
 from tests.support.generators.steps import Step
-from tests.support.limits import large_batches_above
-from tests.support.plain_http import post, send_once
+from tests.support.limits import large_batches_above, without_timeouts
+from tests.support.plain_http import download, post, send_once
+from tests.support.replica_sites import poll_next, wait_for_download
 from tests.support.rqlited import wait_until
+from tests.support.sqlite_oracle import without_wal
 
 # External writes of more rows move the clock so far past the watermark that a restore shows.
 FEW_ROWS = 1000
@@ -65,6 +71,47 @@ def check(program: Program, urls: Sequence[str], counts: Counter[str]) -> None:
             if step.call == "shell" and not program.tracks:
                 clock.advance(UNTRACKED_SECONDS)
         run.compare_nodes()
+
+
+class Replica:
+    """A real replica that polls at a `follow` step or on demand, and downloads in the background."""
+
+    def __init__(self, url: str, stack: ExitStack) -> None:
+        stack.enter_context(without_timeouts())
+        stack.enter_context(mock.patch.object(ReplicaFreshness, "warn"))  # downloads warn
+        self.path = str(Path(stack.enter_context(TemporaryDirectory())).resolve() / "file")
+        self.mode = "follow"
+        # Index of the oldest model state that the replica may contain.
+        self.state = 0
+        stack.callback(_end_threads)
+        connection = pyrqlite.connect(url, autocommit=True, replica=self.path)
+        self._connection = stack.enter_context(closing(connection))
+
+    @property
+    def hits(self) -> int:
+        """The number of reads served by the replica."""
+        reader = replica_reader._files.get(self.path)
+        return reader.hits if reader else 0
+
+    def update(self, newest: int, *, is_locked: bool) -> None:
+        """Poll the server if the mode calls for it, and wait for any download."""
+        if self.mode == "follow":
+            poll_next(self._connection)
+            self._connection.execute("SELECT 1")
+            if not is_locked:  # a download may have to add triggers, and would wait for the lock
+                wait_for_download(self._connection)
+            self.mode, before = "lag", self.hits
+            self._connection.execute("SELECT 1")
+            if self.hits > before:
+                self.state = newest
+
+
+def _end_threads() -> None:
+    """Stop the replica threads, so that a download cannot track the next program's tables."""
+    forget_clusters()
+    for thread in threading.enumerate():
+        if thread.name == "pyrqlite file":
+            thread.join(10)
 
 
 class Run:
@@ -142,9 +189,7 @@ class Run:
         if len(self.urls) > 1:
             self._wait_for_followers()
         for url in self.urls:
-            file = send_once(url, "GET", "/db/backup?noleader").body
-            # SQLite can open a file in memory only if its header does not specify WAL mode.
-            found = contents_of(file[:18] + b"\1\1" + file[20:])
+            found = contents_of(without_wal(download(url, "/db/backup?noleader")))
             for name in sorted(truth.keys() | found.keys()):
                 if found.get(name) != truth.get(name):
                     detail = f"{name}\nnode:   {found.get(name)}\nSQLite: {truth.get(name)}"

@@ -12,7 +12,7 @@ import apsw
 from tests.conformance.model.oracle import first_state
 from tests.conformance.model.program import Difference, Program
 from tests.conformance.model.run import check
-from tests.support.own_servers import own_server
+from tests.support.servers import own_server
 from tests.support.sqlite_oracle import load_apsw
 
 

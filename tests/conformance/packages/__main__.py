@@ -16,7 +16,7 @@ from tests import ROOT
 from tests.conformance.packages.known import KNOWN
 from tests.conformance.packages.suites import SUITES
 from tests.support.background import Process
-from tests.support.sdists import CACHE, unpacked_source
+from tests.support.upstream_suites import CACHE, unpacked_source
 
 WORKER = Path(__file__).with_name("worker.py")
 _TIMEOUT_SECONDS = 1800

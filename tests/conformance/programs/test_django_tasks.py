@@ -7,13 +7,16 @@ from pathlib import Path
 import pytest
 
 import pyrqlite
-from tests.conformance.programs.faults import (
+from tests.conformance.programs.running import (
+    TIMEOUT,
     WORKERS,
+    Program,
+    ScenarioSite,
+    hosts,
     rows_of_all_nodes,
     wait_for_count,
     work_through_faults,
 )
-from tests.conformance.programs.running import TIMEOUT, Program, ScenarioSite, hosts
 from tests.support.rqlited import RqlitedCluster, wait_until
 
 pytest.importorskip("django.tasks", reason="Django has tasks since version 6")

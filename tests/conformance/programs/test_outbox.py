@@ -7,8 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.conformance.programs.faults import WORKERS, rows_of_all_nodes, work_through_faults
-from tests.conformance.programs.running import SCENARIOS, Process, ScenarioSite, hosts
+from tests.conformance.programs.running import (
+    SCENARIOS,
+    WORKERS,
+    Process,
+    ScenarioSite,
+    hosts,
+    rows_of_all_nodes,
+    work_through_faults,
+)
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.cluster]

@@ -15,8 +15,7 @@ import pytest
 
 from tests.conformance.sqlalchemy_suite import known
 from tests.support.known_differences import reason_for
-from tests.support.own_servers import own_server
-from tests.support.servers import dialect_url
+from tests.support.servers import dialect_url, own_server
 from tests.support.upstream_suites import record_queries, require_known_syntax
 
 _servers = contextlib.ExitStack()

@@ -14,7 +14,7 @@ from importlib.metadata import version
 from tests import ROOT
 from tests.conformance.sqlalchemy_suite import known
 from tests.conformance.sqlalchemy_suite.plugin import start_server
-from tests.support.sdists import unpacked_source
+from tests.support.upstream_suites import unpacked_source
 
 TEST_CFG = """\
 [sqla_testing]

@@ -16,8 +16,8 @@ from tests.conformance.sqlite_replay.compare import check
 from tests.conformance.sqlite_replay.record import Event, find_files, fixed_half, other_half, record
 from tests.conformance.sqlite_replay.replay import MODES, Replay
 from tests.support.isolation import isolate_global_state
-from tests.support.own_servers import own_server
 from tests.support.rqlited import RqlitedNode
+from tests.support.servers import own_server
 from tests.support.sqlite_oracle import load_apsw
 
 _FILES_PER_NODE = 40  # each loaded database stays in the node's Raft log

@@ -1,7 +1,6 @@
 """A cluster with foreign keys, shared by the tests that do not change its nodes."""
 
 import sqlite3
-from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
@@ -9,6 +8,9 @@ import pytest
 
 from tests.support.advice import LIBRARY, connect
 from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster
+from tests.support.servers import Start, starter
+
+start_for_package = pytest.fixture(starter, name="start_for_package", scope="package")
 
 
 @pytest.fixture(autouse=True)
@@ -17,12 +19,9 @@ def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(scope="package")
-def shared_cluster(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[RqlitedCluster]:
+def shared_cluster(start_for_package: Start) -> RqlitedCluster:
     options = NodeOptions(foreign_keys=True, raft_timeout="1s")
-    with running_cluster(rqlited_binary, tmp_path_factory.mktemp("advice"), 3, options) as cluster:
-        yield cluster
+    return start_for_package(running_cluster, "advice", 3, options)
 
 
 @pytest.fixture

@@ -28,7 +28,7 @@ from tests.support.rqlited import (
     running_cluster,
 )
 from tests.support.secured import guide_block, guide_users
-from tests.support.writers import create_table, running_writer, wait_for_progress
+from tests.support.writers import Writer, create_table, wait_for_progress
 
 pytestmark = [pytest.mark.slow, pytest.mark.cluster]
 
@@ -108,8 +108,8 @@ def test_add_tls_and_users(rqlited_binary: Path, tmp_path: Path) -> None:
             create_table(connection, "visit")
 
         nodes = [*cluster.followers(), cluster.leader()]
-        with running_writer(cluster.leader().url, "visit", tmp_path) as writer:
-            writer.wait_for(2)
+        with Writer(cluster.leader().url, "visit", tmp_path) as writer:
+            writer.wait_for_writes(2)
             for node in nodes:
                 node.terminate()
                 node.options = secured
@@ -136,8 +136,8 @@ def test_change_the_flags_of_a_local_cluster(tmp_path: Path) -> None:
         connection.execute("REPLACE INTO author VALUES (1, 'ann')")
         create_table(connection, "visit")
 
-        with running_writer(old.url, "visit", tmp_path) as writer:
-            writer.wait_for(2)
+        with Writer(old.url, "visit", tmp_path) as writer:
+            writer.wait_for_writes(2)
             run_command(f"pyrqlite export {old.url} running.db")
             wait_for_progress([writer], 2)
             writer.stop_and_check(connection)

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import closing
 from functools import cache
 from pathlib import Path
 
@@ -12,9 +12,10 @@ import pyrqlite
 from pyrqlite._cli import main
 from tests.support.awkward_database import create_awkward_database
 from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster
-from tests.support.servers import reset_server
+from tests.support.servers import Start, own_server, reset_server, starter
 
 _ON_THREE_NODES = [pytest.mark.slow, pytest.mark.cluster]
+start_for_package = pytest.fixture(starter, name="start_for_package", scope="package")
 
 
 @pytest.fixture(autouse=True)
@@ -25,19 +26,15 @@ def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(scope="package")
-def shared_cluster(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[Callable[[bool], RqlitedCluster]]:
+def shared_cluster(start_for_package: Start) -> Callable[[bool], RqlitedCluster]:
     """A function that returns three nodes with or without `-fk`, and starts them only once."""
-    with ExitStack() as stack:
 
-        @cache
-        def start(foreign_keys: bool) -> RqlitedCluster:
-            options = NodeOptions(foreign_keys=foreign_keys, raft_timeout="2s")
-            directory = tmp_path_factory.mktemp("recipes")
-            return stack.enter_context(running_cluster(rqlited_binary, directory, 3, options))
+    @cache
+    def start(foreign_keys: bool) -> RqlitedCluster:
+        options = NodeOptions(foreign_keys=foreign_keys, raft_timeout="2s")
+        return start_for_package(running_cluster, "recipes", 3, options)
 
-        yield start
+    return start
 
 
 @pytest.fixture(
@@ -50,9 +47,7 @@ def shared_cluster(
 def empty_nodes(request: pytest.FixtureRequest) -> Iterator[list[str]]:
     """The URLs of an empty cluster's nodes, beginning with the leader."""
     if request.param == "embedded":
-        from rqlite_embedded import EmbeddedServer, Options
-
-        with EmbeddedServer(None, Options(fk=True)) as server:
+        with own_server("embedded", fk=True) as [server]:
             yield [server.url]
         return
 

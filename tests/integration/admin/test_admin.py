@@ -28,9 +28,8 @@ from pyrqlite.admin._backup.integrity import SqliteCheck, check_complete, databa
 from tests.support.clients import Connect
 from tests.support.guard_inputs import file_that_fails_quick_check
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
-from tests.support.restarts import NO_RETRY
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, wait_until
-from tests.support.servers import ClusterFactory, NodeFactory, RunningServer, reset_server
+from tests.support.servers import NO_RETRY, ClusterFactory, NodeFactory, RunningServer, reset_server
 
 MEGABYTE = 1_000_000
 

@@ -10,7 +10,7 @@ from rqlite_embedded import EmbeddedServer, Options
 from tests.integration.django.values import Evaluator
 from tests.support.django_project.databases import make_tables, use
 from tests.support.secured import secured_url
-from tests.support.servers import Server, reset_server
+from tests.support.servers import Server, empty_url
 
 
 @pytest.fixture(scope="session")
@@ -27,9 +27,7 @@ def url(request: pytest.FixtureRequest) -> str:
         return secured
 
     fixture = {"embedded": "embedded_with_everything", "rqlited": "rqlited_with_keys"}
-    server: Server = request.getfixturevalue(fixture[request.param])
-    reset_server(server.url)
-    return server.url
+    return empty_url(request, fixture[request.param])
 
 
 @pytest.fixture(scope="module")

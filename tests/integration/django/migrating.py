@@ -1,14 +1,20 @@
-"""Apply migration operations to a database, and inspect the result."""
+"""Define models for one test, apply migration operations to a database, and inspect the result."""
 
 import re
 from typing import Any
 
-from django.db import DatabaseError, migrations
+from django.apps.registry import Apps
+from django.db import DatabaseError, migrations, models
 from django.db.migrations.state import ProjectState
 from django.test.utils import CaptureQueriesContext
 
 from pyrqlite import quote_name
 from tests.support.plain_http import post
+
+
+def model(apps: Apps, name: str, /, **fields: Any) -> Any:
+    meta = type("Meta", (), {"app_label": "shop", "apps": apps})
+    return type(name, (models.Model,), {"__module__": "shop", "Meta": meta, **fields})
 
 
 def apply(editor: Any, state: Any, operations: list[Any]) -> Any:

@@ -18,8 +18,8 @@ from django.db.models.expressions import RawSQL
 
 from django_rqlite import client_functions
 from rqlite_embedded import EmbeddedServer, Options
-from tests.integration.django.temporary_models import create, model
-from tests.support.django_project.databases import use
+from tests.integration.django.migrating import model
+from tests.support.django_project.databases import make_tables, use
 from tests.support.meter import calls_of
 from tests.support.servers import reset_server
 
@@ -127,7 +127,7 @@ def database(request):
 
 
 def fill(alias):
-    create(connections[alias], Owner, Sample)
+    make_tables(connections[alias], Owner, Sample)
     Owner.objects.using(alias).bulk_create([Owner(id=1, rank=4), Owner(id=2, rank=9)])
     samples = [Sample(id=key, owner_id=1 + key % 2, **row) for key, row in enumerate(ROWS, 1)]
     Sample.objects.using(alias).bulk_create(samples)

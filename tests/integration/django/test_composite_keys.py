@@ -8,15 +8,15 @@ from django.apps.registry import Apps
 from django.db import models, transaction
 
 import pyrqlite
-from tests.integration.django.temporary_models import create, model
-from tests.support.django_project.databases import use
+from tests.integration.django.migrating import model
+from tests.support.django_project.databases import make_tables, use
 
 
 @pytest.fixture
 def seat(shop: Any) -> Any:
     fields = {name: models.IntegerField(default=1) for name in ("hall", "number", "price")}
     made = model(Apps(), "Seat", pk=models.CompositePrimaryKey("hall", "number"), **fields)
-    create(shop, made)
+    make_tables(shop, made)
     made.objects.bulk_create([made(number=1), made(number=2)])
     return made
 

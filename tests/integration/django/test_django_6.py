@@ -11,8 +11,8 @@ from django.apps.registry import Apps
 from django.db import models, transaction
 from django.db.models import functions
 
-from tests.integration.django.temporary_models import create, model
-from tests.support.django_project.databases import use
+from tests.integration.django.migrating import model
+from tests.support.django_project.databases import make_tables, use
 from tests.support.servers import reset_server
 
 pytestmark = pytest.mark.skipif(django.VERSION < (6, 1), reason="needs Django 6.1")
@@ -41,7 +41,7 @@ def test_uuids(database: Any, version: int) -> None:
     function = getattr(functions, f"UUID{version}")
     key = models.UUIDField(primary_key=True, db_default=function())
     token = model(Apps(), "Token", key=key, other=models.UUIDField(null=True))
-    create(database, token)
+    make_tables(database, token)
     began = time.time()
     created = [token.objects.create(), token.objects.create(other=function())]
     created += token.objects.bulk_create(
@@ -72,7 +72,7 @@ def test_uuid7_values_are_in_order(database: Any) -> None:
     database.settings_dict["OPTIONS"]["clock"] = lambda: now
     key = models.UUIDField(db_default=functions.UUID7())
     token = model(Apps(), "Token", key=key, note=models.TextField())
-    create(database, token)
+    make_tables(database, token)
     token.objects.bulk_create(token() for _ in range(20))
     with transaction.atomic():
         for _ in range(5):
@@ -89,7 +89,7 @@ def test_a_new_random_column_gives_each_row_its_own_value(database: Any) -> None
     before = model(Apps(), "Token", note=models.TextField())
     field = models.UUIDField(db_default=functions.UUID4())
     after = model(Apps(), "Token", note=models.TextField(), key=field)
-    create(database, before)
+    make_tables(database, before)
     before.objects.bulk_create([before(), before()])
     with database.schema_editor() as editor:
         editor.add_field(before, field)
@@ -104,7 +104,7 @@ def test_on_delete_leaves_no_orphans(database: Any, rule: str, left: list[int | 
     parent = model(apps, "Parent")
     key = models.ForeignKey(parent, getattr(models, rule), null=True, db_default=1)
     child = model(apps, "Child", parent=key)
-    create(database, parent, child)
+    make_tables(database, parent, child)
     parent.objects.create(pk=1)
     child.objects.create(parent=parent.objects.create(pk=2))
     errors = {message.id for message in child.check(databases=["default"]) if message.is_serious()}

@@ -11,7 +11,7 @@ from django.db import OperationalError, connections
 import pyrqlite
 from django_rqlite.base import DatabaseWrapper
 from tests.support.fake_clock import FakeClock
-from tests.support.restarts import RestartingServer
+from tests.support.servers import RestartingServer
 
 
 def wrapper(alias: str = "new", **settings: Any) -> Any:

@@ -15,7 +15,8 @@ from django.db.models.functions import Coalesce
 from django.test.utils import CaptureQueriesContext
 
 from django_rqlite.functions import SUBQUERY_AGGREGATES, template_of
-from tests.integration.django.temporary_models import create, model
+from tests.integration.django.migrating import model
+from tests.support.django_project.databases import make_tables
 
 pytestmark = pytest.mark.main
 
@@ -118,7 +119,7 @@ def test_aggregates_are_linear(sqlite: apsw.Connection, name: str) -> None:
 def test_bulk_update_adds_durations_once(shop: Any, field: Any, start: date) -> None:
     term = models.DurationField(default=timedelta(30))
     licence = model(Apps(), "Licence", issued=field(), expires=field(null=True), term=term)
-    create(shop, licence)
+    make_tables(shop, licence)
     issued = start - timedelta(400)
 
     changes: list[tuple[Any, date | None]] = [(None, None), (issued, issued), (F("issued"), issued)]
@@ -150,7 +151,7 @@ def test_bulk_update_adds_durations_once(shop: Any, field: Any, start: date) -> 
 
 def test_a_case_that_returns_bytes_is_left_as_it_is(shop: Any) -> None:
     record = model(Apps(), "Record", day=models.DateField(), data=models.BinaryField(null=True))
-    create(shop, record)
+    make_tables(shop, record)
     record.objects.create(id=9, day=date(2030, 1, 31))
     branches = [models.When(id=n, then=F("day") + timedelta(n)) for n in range(3)]
 

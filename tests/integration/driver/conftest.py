@@ -13,7 +13,7 @@ from tests.support.clients import connect as connect
 from tests.support.clients import other as other
 from tests.support.clients import schema_script as schema_script
 from tests.support.fake_clock import FakeClock
-from tests.support.servers import RunningServer, reset_server
+from tests.support.servers import RunningServer, empty_url
 from tests.support.sqlite_oracle import both as both
 from tests.support.waiting import Clock
 
@@ -26,10 +26,7 @@ def empty_server(request: pytest.FixtureRequest) -> Iterator[Callable[[str, bool
         def url_of(kind: str, has_fk: bool) -> str:
             if kind == "embedded":
                 return stack.enter_context(EmbeddedServer(None, Options(fk=has_fk))).url
-
-            node = request.getfixturevalue("rqlited_with_keys" if has_fk else "rqlited_node")
-            reset_server(node.url)
-            return node.url
+            return empty_url(request, "rqlited_with_keys" if has_fk else "rqlited_node")
 
         yield url_of
 

@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from tests.integration.embedded.processes import process
 from tests.support.guard_inputs import SLOW_QUERY
 from tests.support.plain_http import PlainClient
+from tests.support.servers import embedded_process
 
 _SERVER = "from rqlite_embedded import cli, server; server._MAX_RESULT = {}; cli.main()"
 _PATHS = (
@@ -174,7 +174,10 @@ def fuzz(folder: Path, seconds: float, seed: int, connections: int, max_result: 
     `max_result` is the server's limit on the results of one request, in bytes.
     """
     with (
-        process(folder, "-extensions", program=("-c", _SERVER.format(max_result))) as (server, url),
+        embedded_process(folder, "-extensions", program=("-c", _SERVER.format(max_result))) as (
+            server,
+            url,
+        ),
         PlainClient(url) as client,
         ThreadPoolExecutor(connections) as pool,
     ):

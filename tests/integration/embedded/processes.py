@@ -1,37 +1,18 @@
 """Run the embedded server in a subprocess, and end it while clients write."""
 
 import signal
-import subprocess
-import sys
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from http.client import HTTPException
 from pathlib import Path
 
 from tests.support.plain_http import PlainClient, post
 from tests.support.rqlited import wait_until
+from tests.support.servers import embedded_process
 
 WRITERS = 4
 # With sequential keys, the next run would reuse a lost key and hide the loss.
 _INSERT = b'["INSERT INTO t VALUES (random())"]'
-
-
-@contextmanager
-def process(
-    directory: Path, *flags: str, program: tuple[str, ...] = ("-m", "rqlite_embedded")
-) -> Iterator[tuple[subprocess.Popen[str], str]]:
-    """Start a server, yield its process and URL when it is ready, and kill it on exit."""
-    command = [sys.executable, *program, "-http-addr", "127.0.0.1:0", *flags, directory]
-    server = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
-    with server, ThreadPoolExecutor(1) as pool:
-        try:
-            greeting = server.stderr.readline()
-            pool.submit(sys.stderr.writelines, server.stderr)  # a full pipe would block the server
-            assert greeting.startswith("rqlite_embedded serves"), greeting
-            yield server, greeting.split()[-1]
-        finally:
-            server.kill()
 
 
 def _insert_until_stopped(url: str, acknowledged: list[int]) -> None:
@@ -44,7 +25,7 @@ def _insert_until_stopped(url: str, acknowledged: list[int]) -> None:
 def end_under_load(folder: Path, number: signal.Signals) -> set[int]:
     """Start a server, signal it while clients write, and return the acknowledged keys."""
     acknowledged: list[list[int]] = [[] for _ in range(WRITERS)]
-    with ThreadPoolExecutor(WRITERS) as pool, process(folder) as (server, url):
+    with ThreadPoolExecutor(WRITERS) as pool, embedded_process(folder) as (server, url):
         post(url, "/db/execute", ["CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY)"])
         writers = [pool.submit(_insert_until_stopped, url, keys) for keys in acknowledged]
         wait_until(lambda: min(map(len, acknowledged)) >= 50, what="all write", seconds=120)
@@ -57,6 +38,6 @@ def end_under_load(folder: Path, number: signal.Signals) -> set[int]:
 
 def stored_keys(folder: Path) -> set[int]:
     """Restart the server and return the stored keys."""
-    with process(folder) as (_, url):
+    with embedded_process(folder) as (_, url):
         [result] = post(url, "/db/query", ["SELECT id FROM t"])["results"]
     return {key for (key,) in result["values"]}

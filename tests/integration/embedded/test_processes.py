@@ -14,10 +14,11 @@ import pytest
 
 from rqlite_embedded import DatabaseInUse, EmbeddedServer, open_database
 from tests.integration.embedded.api_client import in_process
-from tests.integration.embedded.processes import end_under_load, process, stored_keys
+from tests.integration.embedded.processes import end_under_load, stored_keys
 from tests.support.guard_inputs import SLOW_QUERY
 from tests.support.plain_http import PlainClient, send_once
 from tests.support.rqlited import wait_until
+from tests.support.servers import embedded_process
 
 
 def test_acknowledged_writes_survive_a_kill(tmp_path: Path) -> None:
@@ -38,13 +39,13 @@ def test_log_index_increases_across_restarts(tmp_path: Path) -> None:
         index: int = reply.json["raft_index"]
         return index
 
-    with process(tmp_path) as (_, url):
+    with embedded_process(tmp_path) as (_, url):
         killed = write(url)
-    with process(tmp_path) as (server, url):
+    with embedded_process(tmp_path) as (server, url):
         stopped = write(url)
         server.send_signal(signal.SIGTERM)
         assert server.wait(20) == 0
-    with process(tmp_path) as (_, url):
+    with embedded_process(tmp_path) as (_, url):
         assert write(url) == stopped + 1
     assert killed < stopped
 
@@ -63,7 +64,7 @@ sys.exit(cli.main())
 
 
 def test_a_second_process_is_refused(tmp_path: Path) -> None:
-    with process(tmp_path) as (server, url):
+    with embedded_process(tmp_path) as (server, url):
         second = subprocess.run(
             [sys.executable, "-m", "rqlite_embedded", "-http-addr", "127.0.0.1:0", str(tmp_path)],
             capture_output=True,
@@ -99,7 +100,7 @@ def test_a_closed_handler() -> None:
 
 def test_sigterm_ends_a_busy_server(tmp_path: Path) -> None:
     body = json.dumps([SLOW_QUERY]).encode()
-    with process(tmp_path) as (server, url), ThreadPoolExecutor(1) as pool:
+    with embedded_process(tmp_path) as (server, url), ThreadPoolExecutor(1) as pool:
         with PlainClient(url) as client:
             long = pool.submit(send_once, url, "POST", "/db/query", body)
             wait_until(
@@ -134,7 +135,10 @@ def test_a_signal_ends_a_server_that_cannot_be_interrupted(
     tmp_path: Path, number: signal.Signals, endpoint: str
 ) -> None:
     with (
-        process(tmp_path, "-extensions", program=("-c", SERVER_WITH_WAIT)) as (server, url),
+        embedded_process(tmp_path, "-extensions", program=("-c", SERVER_WITH_WAIT)) as (
+            server,
+            url,
+        ),
         PlainClient(url) as client,
     ):
         client.send("POST", "/db/execute", b'["CREATE TABLE t (a)", "INSERT INTO t VALUES (1)"]')
@@ -154,7 +158,7 @@ def test_a_signal_ends_a_server_that_cannot_be_interrupted(
             assert server.wait(10) == 0
             with pytest.raises(ConnectionError):  # the statement was still running at exit
                 stuck.getresponse()
-    with process(tmp_path) as (_, url):
+    with embedded_process(tmp_path) as (_, url):
         reply = send_once(url, "POST", "/db/query", count)
         assert reply.json["results"][0]["values"] == [[1]]
 

@@ -10,8 +10,7 @@ from sqlalchemy.engine import ObjectKind
 
 from rqlite_embedded import EmbeddedServer
 from tests.integration.sqlalchemy.counting import requests
-from tests.support.restarts import NO_RETRY
-from tests.support.servers import dialect_url
+from tests.support.servers import NO_RETRY, dialect_url
 
 SCHEMA = """
 CREATE TABLE parent (id INTEGER PRIMARY KEY, code TEXT NOT NULL, CONSTRAINT uq_code UNIQUE (code)) STRICT;

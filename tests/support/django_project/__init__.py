@@ -3,6 +3,8 @@
 import django
 from django.conf import settings
 
+urlpatterns: list[object] = []  # the tests call views directly
+
 if not settings.configured:
     settings.configure(
         DATABASES={
@@ -17,7 +19,7 @@ if not settings.configured:
         ],
         DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",
         SECRET_KEY="for tests",
-        ROOT_URLCONF="tests.support.django_project.shop.urls",
+        ROOT_URLCONF=__name__,
         ALLOWED_HOSTS=["*"],
         USE_TZ=True,
     )

@@ -14,8 +14,8 @@ def use(alias: str, name: str, **options: Any) -> Any:
     return connection
 
 
-def make_tables(connection: Any) -> None:
-    """Create the `shop` app's tables."""
+def make_tables(connection: Any, *models: Any) -> None:
+    """Create the tables of these models, by default those of the `shop` app."""
     with connection.schema_editor() as editor:
-        for model in apps.get_app_config("shop").get_models():
+        for model in models or apps.get_app_config("shop").get_models():
             editor.create_model(model)

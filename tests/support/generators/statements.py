@@ -5,7 +5,7 @@ that column.
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import count
 from random import Random
 from typing import Any
@@ -235,10 +235,7 @@ class Statements:
         """Return a statement that uses the TEMP table or the Python function."""
         if self.random.random() < 0.9:
             return self.step("<private>")
-        steps = [
-            self.step("UPDATE <t> SET n = py(n + $small) WHERE <by_key>", "?") for _ in range(3)
-        ]
-        return Step(0, "executemany", steps[0].sql, [step.parameters for step in steps])
+        return self.many_by_key("UPDATE <t> SET n = py(n + $small)")
 
     def many(self) -> Step:
         """Return an `executemany`."""
@@ -282,6 +279,12 @@ class Statements:
         tail = self.expand("<upsert>" * (verb == "INSERT") + "<returning>" * returning)
         asks_rowid = automatic or self.random.random() < 0.3
         return self._insert(verb, rows, tail, style)._replace(asks_rowid=asks_rowid)
+
+    def first_rows(self, count: int) -> Iterator[str]:
+        """Yield the INSERTs of each table's first rows."""
+        for table in self.schema.tables:
+            self.table = table
+            yield from map(self.first_row, range(1, count + 1))
 
     def first_row(self, number: int) -> str:
         row = self._row(False) | dict(zip(self.table.key, self.table.key_of(number), strict=True))

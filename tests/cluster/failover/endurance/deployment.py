@@ -10,9 +10,8 @@ import trustme
 import pyrqlite
 from tests.cluster.failover.machines import HUB, NODES, PORT, command_on, hide, start_nodes
 from tests.support.background import Process
-from tests.support.own_servers import require_rqlited
 from tests.support.reverse_proxies import HAPROXY, configuration
-from tests.support.rqlited import NodeOptions, TLSFiles, User, wait_until
+from tests.support.rqlited import NodeOptions, TLSFiles, User, require_rqlited, wait_until
 
 BALANCE = 1000  # each account's initial balance
 _BANK = "tests.cluster.failover.endurance.bank"

@@ -1,22 +1,17 @@
 """A shared cluster for the `verify` tests. Each test must leave all nodes with identical data."""
 
-from collections.abc import Iterator
-from pathlib import Path
-
 import pytest
 
 from tests.integration.admin.verify.nodes import execute
 from tests.support.node_contents import rows
 from tests.support.rqlited import RqlitedCluster, running_cluster
+from tests.support.servers import Start
 
 
 @pytest.fixture(scope="module")
-def own_cluster(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[RqlitedCluster]:
+def own_cluster(start_for_module: Start) -> RqlitedCluster:
     """A three-node cluster for one test module, whose tests may inject faults."""
-    with running_cluster(rqlited_binary, tmp_path_factory.mktemp("verify")) as cluster:
-        yield cluster
+    return start_for_module(running_cluster, "verify")
 
 
 @pytest.fixture

@@ -16,9 +16,8 @@ from pyrqlite import (
 from tests.support.certificates import Files, tls_options
 from tests.support.clients import Connect, write_by_queue
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
-from tests.support.restarts import NO_RETRY
 from tests.support.rqlited import NodeOptions, RqlitedCluster, RqlitedNode, wait_until
-from tests.support.servers import ClusterFactory, NodeFactory, reset_server
+from tests.support.servers import NO_RETRY, ClusterFactory, NodeFactory, reset_server
 
 
 class TestSuspendedNode:

@@ -17,7 +17,7 @@ from tests.support import fake_cluster as scripted
 from tests.support.fake_cluster import OK, READ
 from tests.support.io_modes import IOMode
 from tests.support.replica_sites import ROWS, Site, poll_next
-from tests.support.restarts import RestartingServer
+from tests.support.servers import RestartingServer
 
 
 @pytest.fixture

@@ -13,9 +13,8 @@ import apsw
 
 import pyrqlite
 from pyrqlite import Connection, quote_name
-from pyrqlite._database.state.database import forget_clusters
-from tests.integration.driver.costs.steps import CountedServer, StepCounter
-from tests.support.plain_http import send_once
+from tests.integration.driver.costs.database_pair import CountedServer, StepCounter
+from tests.support.servers import reset_server
 from tests.support.upstream_suites import RecordedQuery
 
 # A transaction also fetches up to 101 keys. Even a third of the small table exceeds that limit.
@@ -82,8 +81,7 @@ def _costs(
 ) -> Iterator[tuple[tuple[RecordedQuery, str], Cost]]:
     with closing(apsw.Connection(":memory:")) as plain:
         tables = _create(plain, schema, size, spread)
-        assert send_once(server.url, "POST", "/db/load", plain.serialize("main")).status == 200
-        forget_clusters()
+        reset_server(server.url, plain.serialize("main"))
         counter = StepCounter()
         with (
             closing(pyrqlite.connect(server.url, autocommit=True)) as client,

@@ -5,7 +5,7 @@ Each key of `SLOW` is a row of "Loops that need dry runs" in docs/transaction-co
 
 from dataclasses import dataclass, replace
 
-from tests.support.sqlite_oracle import fill
+from tests.support.sqlite_oracle import fill, search_triggers
 
 
 @dataclass(frozen=True)
@@ -51,15 +51,11 @@ def on_change(body: str) -> str:
     return f"{on_save(body)} CREATE TRIGGER deleted AFTER DELETE ON doc BEGIN {of_old_row}; END;"
 
 
-def search_triggers(key: str) -> str:
-    add = f"INSERT INTO search (rowid, title) VALUES (new.{key}, new.title)"
-    remove = f"INSERT INTO search (search, rowid, title) VALUES ('delete', old.{key}, old.title)"
+def search_index(key: str) -> str:
     return f"""
         CREATE VIRTUAL TABLE search USING fts5(title, content=doc);
         INSERT INTO search (search) VALUES ('rebuild');
-        CREATE TRIGGER added AFTER INSERT ON doc BEGIN {add}; END;
-        CREATE TRIGGER saved AFTER UPDATE ON doc BEGIN {remove}; {add}; END;
-        CREATE TRIGGER deleted AFTER DELETE ON doc BEGIN {remove}; END;
+        {search_triggers("doc", "search", "title", key)}
     """
 
 
@@ -118,8 +114,8 @@ FAST = {
     "text key": Feature(key=TEXT),
     "autoincrement": Feature(key="INTEGER PRIMARY KEY AUTOINCREMENT"),
     "strict, without rowid": Feature(key=TEXT, options="STRICT, WITHOUT ROWID"),
-    "fts5 triggers": Feature(search_triggers("id"), last=(SEARCH,)),
-    "fts5 triggers, text key": Feature(search_triggers("rowid"), key=TEXT),
+    "fts5 triggers": Feature(search_index("id"), last=(SEARCH,)),
+    "fts5 triggers, text key": Feature(search_index("rowid"), key=TEXT),
     "fts5 insert": Feature(FTS5, after_save=("INSERT INTO search VALUES (:title)",)),
     "fts5 replace": Feature(FTS5, after_save=(f"REPLACE {INDEX_TITLE}",)),
     "fts4 triggers": Feature(
@@ -175,7 +171,7 @@ SLOW = {
         "delete and insert": Feature(
             FTS5, after_save=("DELETE FROM search WHERE +rowid = :id", f"INSERT {INDEX_TITLE}")
         ),
-        "search": Feature(search_triggers("id"), after_save=(SEARCH,)),
+        "search": Feature(search_index("id"), after_save=(SEARCH,)),
     },
     "a trigger that writes to another virtual table, such as an R*Tree": {
         "rtree": Feature(

@@ -13,8 +13,8 @@ from django.db.utils import ConnectionHandler
 from sqlalchemy import orm
 from sqlalchemy.ext.automap import automap_base
 
-import tests.support.django_project  # noqa: F401 (configures Django)
 from tests.integration.driver.costs.database_pair import Work
+from tests.support.django_project.databases import make_tables
 
 # Receives the keys for its lists and loops. If it returns a query, the recorder runs that query.
 Operation = Callable[[list[int]], object]
@@ -182,10 +182,7 @@ class Recorder:
     """Runs operations on plain SQLite, and rolls them back."""
 
     def __init__(self, django: Any, size: int) -> None:
-        with django.schema_editor() as editor:
-            for model in (Org, Tag, User, Sale, Line, Note, Token, Stock):
-                editor.create_model(model)
-
+        make_tables(django, Org, Tag, User, Sale, Line, Note, Token, Stock)
         self._sqlite = django.connection
         self._sqlite.executescript(_SQLALCHEMY_TABLES)
         definitions = self._sqlite.execute(

@@ -10,8 +10,8 @@ from random import Random
 import pytest
 
 from tests import ROOT
+from tests.integration.driver.costs.database_pair import CountedServer, counted_server
 from tests.integration.driver.costs.query_steps import SPREADS, compare
-from tests.integration.driver.costs.steps import CountedServer, counted_server
 from tests.support.generators.schemas import random_schema
 from tests.support.generators.statements import Statements
 from tests.support.isolation import PROXY_VARIABLES

@@ -8,7 +8,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite import Connection, SerializationError
-from tests.integration.driver.costs.steps import counted_server
+from tests.integration.driver.costs.database_pair import counted_server
 from tests.support.meter import Cost, measure
 
 # Tenant 1 is too large to fetch, and tenant 2 has 50 sales. Sale 9 is a deleted namesake of sale 8.

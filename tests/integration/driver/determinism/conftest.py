@@ -1,25 +1,20 @@
 """Clusters configured to provoke differences between nodes."""
 
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.support.node_contents import PER_NODE, wait_for_replication
 from tests.support.rqlited import RqlitedCluster, running_cluster, version_of
-from tests.support.servers import reset_server
+from tests.support.servers import Start, reset_server
 
 
 @pytest.fixture(scope="session")
-def uneven_nodes(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[RqlitedCluster]:
+def uneven_nodes(rqlited_binary: Path, start_shared: Start) -> RqlitedCluster:
     """Three nodes. At each snapshot, one node optimizes its database and another vacuums."""
-    directory = tmp_path_factory.mktemp("uneven")
     # A newer leader would put its maintenance into the log, for all nodes, every millisecond.
     per_node = PER_NODE if version_of(rqlited_binary) < (10, 10, 2) else {}
-    with running_cluster(rqlited_binary, directory, per_node=per_node) as cluster:
-        yield cluster
+    return start_shared(running_cluster, "uneven", per_node=per_node)
 
 
 @pytest.fixture

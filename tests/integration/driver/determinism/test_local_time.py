@@ -6,7 +6,6 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-import apsw
 import pytest
 
 import pyrqlite
@@ -52,7 +51,7 @@ def url(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[str]:
         if request.param == "rqlited":
             url = request.getfixturevalue("rqlited_factory")(NodeOptions(zone=BERLIN)).url
         else:
-            url = stack.enter_context(embedded_process(Path(apsw.__file__).parents[1], tmp_path))
+            _, url = stack.enter_context(embedded_process(tmp_path))
 
         post(url, "/db/execute?noparse&norwtime", [SCHEMA])
         yield url

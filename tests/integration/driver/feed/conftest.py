@@ -4,7 +4,7 @@ import pytest
 
 from pyrqlite import Connection
 from tests.integration.driver.feed.consumer import Consumer
-from tests.support.servers import reset_server
+from tests.support.servers import empty_url
 
 _RQLITED = pytest.param("rqlited_node", marks=[pytest.mark.rqlited, pytest.mark.slow])
 
@@ -12,9 +12,7 @@ _RQLITED = pytest.param("rqlited_node", marks=[pytest.mark.rqlited, pytest.mark.
 @pytest.fixture(params=["embedded_server", _RQLITED])
 def url(request: pytest.FixtureRequest) -> str:
     """Each kind of server in turn, with an empty database."""
-    found: str = request.getfixturevalue(request.param).url
-    reset_server(found)
-    return found
+    return empty_url(request, request.param)
 
 
 @pytest.fixture

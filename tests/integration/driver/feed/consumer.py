@@ -2,14 +2,14 @@
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from contextlib import closing
 from itertools import islice
 from typing import Any
 
 import apsw
 
 from pyrqlite import Change, Connection, quote_name
-from tests.support.plain_http import post, send_once
+from tests.support.plain_http import download, execute_over_http
+from tests.support.sqlite_oracle import open_serialized
 
 Tables = dict[str, dict[tuple[Any, ...], dict[str, Any]]]
 
@@ -56,28 +56,6 @@ def assert_same_rows(own: Iterable[object], real: Iterable[object], what: str) -
     """Compare a copy's rows with the server's, in any order, by value and type."""
     here, there = Counter(map(repr, own)), Counter(map(repr, real))
     assert here == there, f"{what}: only here {here - there}, only on the server {there - here}"
-
-
-def execute_over_http(url: str, *statements: str, may_fail: bool = False) -> int:
-    """Execute statements over plain HTTP and return how many succeeded."""
-    results = post(url, "/db/execute?norwrandom&norwtime", list(statements))["results"]
-    errors = [result["error"] for result in results if "error" in result]
-    assert may_fail or not errors, errors
-    return len(results) - len(errors)
-
-
-def download(url: str) -> bytes:
-    """Return the server's file, without the driver."""
-    response = send_once(url, "GET", "/db/backup")
-    assert response.status == 200, response
-    return response.body
-
-
-def open_serialized(file: bytes) -> closing[apsw.Connection]:
-    """Open a serialized database in memory."""
-    database = apsw.Connection(":memory:")
-    database.deserialize("main", file[:18] + b"\1\1" + file[20:])  # no WAL mode in memory
-    return closing(database)
 
 
 def user_tables(database: apsw.Connection) -> list[str]:

@@ -3,14 +3,9 @@
 import pytest
 
 from pyrqlite import Connection, NotSupportedError
-from tests.integration.driver.feed.consumer import (
-    Consumer,
-    begin,
-    catch_up,
-    execute_over_http,
-    resets_in,
-)
+from tests.integration.driver.feed.consumer import Consumer, begin, catch_up, resets_in
 from tests.support.clients import query
+from tests.support.plain_http import execute_over_http
 
 TABLE = "CREATE TABLE Item (id INTEGER PRIMARY KEY, a)"
 SETUP = (TABLE, "INSERT INTO item VALUES (1, 'x')", "CREATE TABLE other (id INTEGER PRIMARY KEY)")

@@ -14,20 +14,13 @@ from pyrqlite import Connection, PositionLostError, ProgrammingError
 from pyrqlite._feed import log_reader
 from pyrqlite._transport.sans_io import Request, Response, Transport
 from pyrqlite.node import Node
-from tests.integration.driver.feed.consumer import (
-    Consumer,
-    begin,
-    catch_up,
-    download,
-    execute_over_http,
-    resets_in,
-)
+from tests.integration.driver.feed.consumer import Consumer, begin, catch_up, resets_in
 from tests.integration.driver.feed.fuzz import fuzz
 from tests.support.clients import as_process, query
 from tests.support.fake_clock import YEAR, date_versions
 from tests.support.io_modes import replace_transport
 from tests.support.meter import Counting, count_requests
-from tests.support.plain_http import send_once
+from tests.support.plain_http import download, execute_over_http, send_once
 from tests.support.servers import ClusterFactory, reset_server
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a)"

@@ -18,9 +18,9 @@ from pyrqlite._cli import main
 from pyrqlite._feed import change_stream as feed_module
 from rqlite_embedded import EmbeddedServer, Options
 from tests import ROOT
-from tests.integration.driver.feed.consumer import execute_over_http
 from tests.support.clients import query
 from tests.support.meter import count_requests
+from tests.support.plain_http import execute_over_http
 from tests.support.rqlited import User, write_users
 
 TABLE = "CREATE TABLE Article (id INTEGER PRIMARY KEY, title, body, size AS (length(body)))"

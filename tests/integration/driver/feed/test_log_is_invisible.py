@@ -13,9 +13,10 @@ from alembic.operations import Operations
 import pyrqlite
 import pyrqlite.sqlite3
 from pyrqlite import Connection
-from tests.integration.driver.feed.consumer import Consumer, begin, catch_up, execute_over_http
+from tests.integration.driver.feed.consumer import Consumer, begin, catch_up
 from tests.support.clients import query
 from tests.support.meter import count_requests
+from tests.support.plain_http import execute_over_http
 from tests.support.servers import reset_server
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a UNIQUE, b)"

@@ -11,17 +11,11 @@ from pyrqlite import Connection
 from pyrqlite._database.schema_loader import renewed_schema
 from pyrqlite._database.system_tables import capture_triggers, tracked_tables
 from pyrqlite._transport.sans_io import Request
-from tests.integration.driver.feed.consumer import (
-    Consumer,
-    begin,
-    catch_up,
-    download,
-    execute_over_http,
-    open_serialized,
-    resets_in,
-)
+from tests.integration.driver.feed.consumer import Consumer, begin, catch_up, resets_in
 from tests.support.clients import query
 from tests.support.meter import count_requests
+from tests.support.plain_http import download, execute_over_http
+from tests.support.sqlite_oracle import open_serialized
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)"
 ROWS = "INSERT INTO t VALUES (1, 'x', 1), (2, 'y', 2)"

@@ -4,7 +4,8 @@ import pytest
 
 from pyrqlite import NotSupportedError
 from pyrqlite._feed import log_reader
-from tests.integration.driver.feed.consumer import Consumer, begin, catch_up, execute_over_http
+from tests.integration.driver.feed.consumer import Consumer, begin, catch_up
+from tests.support.plain_http import execute_over_http
 
 TABLE = "CREATE TABLE t (shop TEXT COLLATE NOCASE, code, name, PRIMARY KEY (shop, code))"
 DISTINCT = "INSERT INTO t VALUES ('a', NULL, 1), ('b', NULL, 2), (NULL, NULL, 3), ('a', 1, 4)"

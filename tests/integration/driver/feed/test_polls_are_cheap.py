@@ -11,14 +11,10 @@ from pyrqlite._database.system_tables.capture_triggers import logged_tables
 from pyrqlite._feed import log_reader
 from pyrqlite._feed.position import FeedPosition
 from pyrqlite._transport.sans_io import Request
-from tests.integration.driver.feed.consumer import (
-    Consumer,
-    begin,
-    download,
-    execute_over_http,
-    open_serialized,
-)
+from tests.integration.driver.feed.consumer import Consumer, begin
 from tests.support.meter import count_requests
+from tests.support.plain_http import download, execute_over_http
+from tests.support.sqlite_oracle import open_serialized
 
 TABLES = [f"CREATE TABLE t{n} (id INTEGER PRIMARY KEY)" for n in range(10)]
 WRITES = [f"INSERT INTO t{n} VALUES (NULL)" for n in range(10)]

@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.integration.driver.feed.consumer import Consumer, catch_up, execute_over_http, resets_in
+from tests.integration.driver.feed.consumer import Consumer, catch_up, resets_in
+from tests.support.plain_http import execute_over_http
 
 
 @pytest.fixture(autouse=True)

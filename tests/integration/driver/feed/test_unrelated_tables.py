@@ -4,8 +4,8 @@ import pytest
 
 from pyrqlite import Connection, PositionLostError
 from pyrqlite._database.system_tables import capture_triggers
-from tests.integration.driver.feed.consumer import Consumer, begin, download, execute_over_http
-from tests.support.plain_http import send_once
+from tests.integration.driver.feed.consumer import Consumer, begin
+from tests.support.plain_http import download, execute_over_http, send_once
 
 BULK = "INSERT INTO busy VALUES " + ", ".join(["(NULL)"] * 45)
 WRITE = "INSERT INTO quiet VALUES (NULL)"

@@ -4,24 +4,13 @@ import io
 import json
 
 from tests.support.meter import count_requests
+from tests.support.sqlite_oracle import search_triggers
 
-TRIGGERS = """
-CREATE TRIGGER added AFTER INSERT ON doc BEGIN
-    INSERT INTO search (rowid, body) VALUES (new.id, new.body);
-END;
-CREATE TRIGGER removed AFTER DELETE ON doc BEGIN
-    INSERT INTO search (search, rowid, body) VALUES ('delete', old.id, old.body);
-END;
-CREATE TRIGGER changed AFTER UPDATE ON doc BEGIN
-    INSERT INTO search (search, rowid, body) VALUES ('delete', old.id, old.body);
-    INSERT INTO search (rowid, body) VALUES (new.id, new.body);
-END;
-"""
 DOCUMENTS = f"""
 CREATE TABLE doc (id INTEGER PRIMARY KEY, body TEXT, slug TEXT UNIQUE, rank);
 CREATE TABLE log (value);
 CREATE VIRTUAL TABLE search USING fts5(body, content=doc, content_rowid=id);
-{TRIGGERS}
+{search_triggers("doc", "search", "body", "id")}
 INSERT INTO doc (body) VALUES ('green tea'), ('black tea leaves'), ('milk'), ('sugar'), ('lemon');
 """
 TOTALS = "SELECT hex(block) FROM search_data WHERE id = 1"

@@ -1,15 +1,26 @@
-"""Generate random databases and queries.
+"""Generate random databases and queries, and get their expected results from SQLite.
 
 Different SQLite versions may choose different query plans. Results that depend on the plan (order
 without ORDER BY, ties under LIMIT, REAL sums over a join) are therefore avoided or compared as
 multisets.
 """
 
+from collections.abc import Sequence
 from random import Random
-from typing import NamedTuple
+from typing import Any, NamedTuple
+
+import apsw
+import apsw.ext
 
 from pyrqlite import quote_name
-from tests.integration.driver.values.values import DECLARED, Value, chance, literal, value
+from tests.integration.driver.values.values import (
+    DECLARED,
+    Value,
+    chance,
+    literal,
+    sortable_row,
+    value,
+)
 from tests.support.generators.grammar import Grammar, parse_rules
 
 NAMES = [
@@ -90,6 +101,7 @@ _DRESSES = (
     "/* first */ {}\n/* last */;",
     "{} -- ; not the end",
 )
+Columns = list[tuple[str, str | None]]
 
 
 class Table(NamedTuple):
@@ -116,6 +128,50 @@ class Query(NamedTuple):
     values: list[Value]
     dressed: str
     ordered: bool
+
+
+class QueryResult(NamedTuple):
+    """A query's rows and columns, or a failure marker."""
+
+    rows: list[tuple[str, ...]]
+    columns: Columns
+    failed: bool = False
+
+    def as_bag(self) -> QueryResult:
+        return QueryResult(sorted(self.rows), self.columns, self.failed)
+
+
+FAILED = QueryResult([], [], failed=True)
+
+
+class Reference:
+    """An in-memory reference database."""
+
+    def __init__(self) -> None:
+        self.connection = apsw.Connection(":memory:")
+        # Allow double-quoted strings as rqlite does. apsw disables them by default.
+        self.connection.config(apsw.SQLITE_DBCONFIG_DQS_DML, 1)
+        self.connection.config(apsw.SQLITE_DBCONFIG_DQS_DDL, 1)
+
+    def run(self, sql: str, values: Sequence[Value] = ()) -> list[tuple[Value, ...]]:
+        rows: list[Any] = self.connection.execute(sql, values).fetchall()
+        return rows
+
+    def load(self, made: Database) -> None:
+        with self.connection:
+            for sql, values in made.statements:
+                self.connection.execute(sql, values)
+
+    def result_of(self, query: Query) -> QueryResult:
+        try:
+            info = apsw.ext.query_info(self.connection, query.dressed)
+            rows = [sortable_row(row) for row in self.run(query.sql, query.values)]
+        except apsw.Error, UnicodeDecodeError:
+            return FAILED
+        columns: Columns = [
+            (name, declared.lower() if declared else None) for name, declared in info.description
+        ]
+        return QueryResult(rows, columns)
 
 
 def database(random: Random) -> Database:

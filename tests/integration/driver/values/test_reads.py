@@ -10,8 +10,14 @@ from hypothesis import strategies as st
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.integration.driver.values.queries import Query, database, query
-from tests.integration.driver.values.reference import FAILED, QueryResult, Reference
+from tests.integration.driver.values.queries import (
+    FAILED,
+    Query,
+    QueryResult,
+    Reference,
+    database,
+    query,
+)
 from tests.integration.driver.values.values import sortable_row
 from tests.support.properties import examples
 from tests.support.servers import reset_server

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.integration.driver.values.reference import Reference
+from tests.integration.driver.values.queries import Reference
 from tests.integration.driver.values.values import DECLARED, POOLS, Value, sortable_row, value
 from tests.support.properties import examples
 from tests.support.sqlite_oracle import STORED_ANEW

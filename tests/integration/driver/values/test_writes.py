@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.integration.driver.values.reference import Reference
+from tests.integration.driver.values.queries import Reference
 from tests.integration.driver.values.values import DECLARED, chance, value
 from tests.support.properties import examples
 from tests.support.servers import reset_server

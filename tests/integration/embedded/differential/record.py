@@ -23,7 +23,7 @@ from tests.integration.embedded.differential.differences import key, reasons_for
 from tests.integration.embedded.differential.model import get
 from tests.integration.embedded.differential.perform import Targets
 from tests.integration.embedded.differential.responses import NormalizedResponse
-from tests.support.own_servers import require_rqlited
+from tests.support.rqlited import require_rqlited
 
 RECORDED = Path(__file__).with_name("recorded.json")
 KNOWN_DIFFERENCES = Path(__file__).with_name("known_differences.json")

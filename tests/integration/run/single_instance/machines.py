@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
+from tests.support.background import Process
 from tests.support.rqlited import wait_until
 
 # The application and a child in another session hold a lock on a file that all machines share. A
@@ -50,28 +51,20 @@ def has_ended(process: int) -> bool:
     return state_of(process) == "Z"
 
 
-class Machine:
+class Machine(Process):
     def __init__(self, folder: Path, command: Sequence[str]) -> None:
         folder.mkdir()
-        self._log = folder / "output.txt"
-        with self._log.open("w") as log:
-            self.process = subprocess.Popen(
-                command,
-                cwd=folder,
-                env={**os.environ, "TMPDIR": str(folder)},
-                stdin=subprocess.PIPE,
-                stdout=log,
-                stderr=log,
-                text=True,
-                start_new_session=True,
-            )
+        log = folder / "output.txt"
+        super().__init__(command, log, folder, stdin=subprocess.PIPE, TMPDIR=str(folder))
 
-    @property
-    def output(self) -> str:
-        return self._log.read_text()
+    def __exit__(self, *error: object) -> None:
+        self.die()
+        super().__exit__(*error)
+        assert "OVERLAP" not in self.output
 
-    def wait_for(self, text: str) -> None:
-        wait_until(lambda: text in self.output, what=f"{self._log} has {text!r}", seconds=90)
+    def wait_for(self, text: str, seconds: float = 90) -> None:
+        """Wait for output, which a descendant may print after the command has ended."""
+        wait_until(lambda: text in self.output, what=f"{self.log} has {text!r}", seconds=seconds)
 
     def processes(self) -> list[int]:
         """Return the IDs of the command, the guard, and their other descendants, in this order."""
@@ -81,7 +74,7 @@ class Machine:
                 fields = status.read_bytes().rpartition(b")")[2].split()
                 parents[int(status.parent.name)] = int(fields[1])
 
-        found = [self.process.pid]
+        found = [self.pid]
         for process in found:
             found += [child for child, parent in parents.items() if parent == process]
         return found
@@ -93,7 +86,7 @@ class Machine:
 
     def die(self) -> None:
         """Kill all processes, without letting any of them react."""
-        if self.process.poll() is None:
+        if self.poll() is None:
             processes = self.processes()
             for number in (signal.SIGSTOP, signal.SIGKILL):
                 for process in processes:
@@ -101,15 +94,15 @@ class Machine:
                         os.kill(process, number)
 
     def end_application(self, exit_code: int) -> None:
-        self.process.communicate(f"{exit_code}\n", timeout=90)
+        self.communicate(f"{exit_code}\n", timeout=90)
 
 
-class Machines:
+class Machines(ExitStack):
     """Starts machines, and at the end kills them and checks that no two instances overlapped."""
 
-    def __init__(self, folder: Path, stack: ExitStack) -> None:
+    def __init__(self, folder: Path) -> None:
+        super().__init__()
         self._folder = folder
-        self._stack = stack
         self._count = 0
 
     def start(self, url: str, *program: str, script: str | None = None) -> Machine:
@@ -126,11 +119,7 @@ class Machines:
 
     def run(self, command: Sequence[str]) -> Machine:
         self._count += 1
-        machine = Machine(self._folder / f"machine-{self._count}", command)
-        self._stack.enter_context(machine.process)
-        self._stack.callback(_assert_no_overlap, machine)
-        self._stack.callback(machine.die)
-        return machine
+        return self.enter_context(Machine(self._folder / f"machine-{self._count}", command))
 
     def start_pair(self, url: str, waiters_url: str | None = None) -> tuple[Machine, Machine]:
         """Return a machine that runs the application, and one that waits."""
@@ -139,7 +128,3 @@ class Machines:
         waiter = self.start(waiters_url or url)
         waiter.wait_for(WAITING)
         return holder, waiter
-
-
-def _assert_no_overlap(machine: Machine) -> None:
-    assert "OVERLAP" not in machine.output

@@ -56,7 +56,7 @@ def assert_no_restart(url: str, holder: Machine, waiter: Machine, heartbeats: in
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
 
         def beats() -> int:
-            assert holder.process.poll() is None, holder.output
+            assert holder.poll() is None, holder.output
             return int(connection.execute("SELECT beats FROM _pyrqlite_instance").fetchall()[0][0])
 
         target = beats() + 2 * heartbeats
@@ -99,7 +99,7 @@ def test_machine_is_cut_off(cluster_factory: ClusterFactory, machines: Machines)
 
         waiter.wait_for(STARTED)
         assert PAUSED in holder.output
-        assert holder.process.wait(120) == os.EX_TEMPFAIL
+        assert holder.wait(120) == os.EX_TEMPFAIL
 
 
 def test_thawed_machine_cannot_write(cluster: SecuredCluster, machines: Machines) -> None:
@@ -116,12 +116,12 @@ def test_thawed_machine_cannot_write(cluster: SecuredCluster, machines: Machines
     # The application wakes before its supervisors.
     for process in application:
         os.kill(process, signal.SIGCONT)
-    print("late", file=holder.process.stdin, flush=True)
+    print("late", file=holder.stdin, flush=True)
     holder.wait_for("rejected: this instance of the application has lost the lease")
 
     for process in (guard, command):
         os.kill(process, signal.SIGCONT)
-    assert holder.process.wait(60) == os.EX_TEMPFAIL
+    assert holder.wait(60) == os.EX_TEMPFAIL
 
     with closing(pyrqlite.connect(cluster.url(), autocommit=True)) as connection:
         assert connection.execute("SELECT a FROM t", level="strong").fetchall() == []
@@ -181,7 +181,7 @@ def test_slow_write(cluster_factory: ClusterFactory, machines: Machines, tmp_pat
     )
 
     def reads() -> int:
-        assert holder.process.poll() is None, holder.output
+        assert holder.poll() is None, holder.output
         return int(leader.send("GET", "/debug/vars").json["http"]["queries"])
 
     with ThreadPoolExecutor() as pool:
@@ -204,13 +204,13 @@ def test_status_permission_is_not_needed(
     (tmp_path / "nodes").mkdir()
     with running_secured_cluster(rqlited_binary, tmp_path / "nodes", more_users=[user]) as cluster:
         machine = machines.start(cluster.url(user="writer"), "true")
-        assert machine.process.wait(60) == 0
+        assert machine.wait(60) == 0
 
 
 def test_wrong_password_is_named(cluster: SecuredCluster, machines: Machines) -> None:
     machine = machines.start(cluster.url().replace("change-me", "wrong"))
 
-    assert machine.process.wait(60) == 1
+    assert machine.wait(60) == 1
     assert "credentials are wrong" in machine.output
 
 

@@ -191,11 +191,11 @@ def test_child_process_inherits_the_term(
 ) -> None:
     """A process that has escaped the supervision still has its environment."""
     machine = machines.start(server.url, "sh", "-c", f"export -p > ../variables; echo {STARTED}")
-    assert machine.process.wait(60) == 0
+    assert machine.wait(60) == 0
     instances.take_over()
 
     write = "import sqlite3; sqlite3.connect('../machine-1/app.db').execute('DROP TABLE t')"
     child = machines.run(["sh", "-c", '. ../variables; "$@"', "sh", sys.executable, "-c", write])
 
-    assert child.process.wait(60) == 1
+    assert child.wait(60) == 1
     assert f"OperationalError: this instance of the application {LOST}" in child.output

@@ -81,7 +81,7 @@ def test_no_acknowledged_request_is_lost(
     cluster.leader().kill()
     visit(10)
 
-    second.process.terminate()
-    assert second.process.wait(60) == 0
+    second.terminate()
+    assert second.wait(60) == 0
     with closing(pyrqlite.connect(f"http://{addresses}")) as connection:
         assert [path for (path,) in connection.execute("SELECT path FROM visit")] == acknowledged

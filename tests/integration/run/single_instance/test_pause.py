@@ -133,9 +133,9 @@ def test_lease_expires_while_one_supervisor_is_frozen(
         os.kill(frozen, signal.SIGSTOP)
 
     waiter.wait_for(STARTED)
-    holder.process.send_signal(signal.SIGCONT)
-    holder.process.terminate()  # otherwise the pause would last a minute
-    assert holder.process.wait(60) == os.EX_TEMPFAIL
+    holder.send_signal(signal.SIGCONT)
+    holder.terminate()  # otherwise the pause would last a minute
+    assert holder.wait(60) == os.EX_TEMPFAIL
     assert "has not confirmed its lease" in holder.output
 
 
@@ -148,14 +148,14 @@ def test_pause_reaches_new_processes_and_spares_stopped_ones(
     holder = machines.start(server.url, "sh", "-c", script)
     stopped = holder.printed_process()
 
-    holder.process.send_signal(signal.SIGSTOP)
+    holder.send_signal(signal.SIGSTOP)
     holder.wait_for(PAUSED)
     paused = holder.processes()[2:]
     # A parent stays in state D during vfork.
     wait_until(lambda: all(state_of(p) in "DTZ" for p in paused), what="all processes are paused")
     assert set(holder.processes()[2:]) <= set(paused)
 
-    holder.process.send_signal(signal.SIGCONT)
+    holder.send_signal(signal.SIGCONT)
     holder.wait_for(RESUMED)
     # On a busy machine, a second, brief pause can follow.
     wait_until(
@@ -231,9 +231,9 @@ def test_command_exits_if_it_may_not_signal_the_application(
         if event == "takeover":
             with closing(pyrqlite.connect(server.url, autocommit=True)) as connection:
                 connection.execute("UPDATE _pyrqlite_instance SET holder = 'another'")
-            machine.process.wait(60)
+            machine.wait(60)
 
-    assert machine.process.wait(60) == 1
+    assert machine.wait(60) == 1
     assert "cannot stop all" in machine.output
     assert PAUSED not in machine.output
 
@@ -246,7 +246,7 @@ def test_process_that_cannot_be_killed_prevents_the_release(
     words += ["sh", "-c", f"sleep 600 & echo {STARTED} $!"]
     machine = machines.run([sys.executable, "-c", MAY_NOT_SIGNAL, *words])
 
-    assert machine.process.wait(60) == 1
+    assert machine.wait(60) == 1
     os.kill(machine.printed_process(), signal.SIGKILL)
 
     assert "cannot stop all" in machine.output

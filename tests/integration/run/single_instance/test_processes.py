@@ -44,11 +44,11 @@ def has_pending_signal(process: int) -> bool:
 def test_waiter_takes_over_and_finds_the_file(server: RunningServer, machines: Machines) -> None:
     holder, waiter = machines.start_pair(server.url)
     assert f"{STARTED} a file: False" in holder.output
-    assert f"process {holder.process.pid} on " in waiter.output
+    assert f"process {holder.pid} on " in waiter.output
 
     holder.end_application(7)
 
-    assert holder.process.returncode == 7
+    assert holder.returncode == 7
     assert "left behind" in holder.output
     waiter.wait_for(f"{STARTED} a file: True")
 
@@ -64,21 +64,21 @@ def test_graceful_stop_finishes_first(
     waiter = machines.start(server.url, "grep", "stopped", "../machine-1/output.txt")
     waiter.wait_for(WAITING)
     if not wrapper:
-        holder.process.send_signal(signal.SIGUSR1)
+        holder.send_signal(signal.SIGUSR1)
         holder.wait_for("reloaded")
 
-    holder.process.terminate()
+    holder.terminate()
     holder.wait_for("stopping")
 
     # A second signal must not cut the stop short.
     supervisors = holder.processes()[:2]
-    holder.process.terminate()
+    holder.terminate()
     wait_until(lambda: not any(map(has_pending_signal, supervisors)), what="the signal is taken")
     assert not has_ended(supervisors[1])
     (tmp_path / "may-stop").write_text("")
 
-    assert holder.process.wait(60) == (-signal.SIGTERM if wrapper else 0)
-    assert waiter.process.wait(60) == 0
+    assert holder.wait(60) == (-signal.SIGTERM if wrapper else 0)
+    assert waiter.wait(60) == 0
     assert "left behind" not in holder.output
 
 
@@ -89,20 +89,20 @@ def test_signal_for_the_group_arrives_once(
     holder = machines.start(server.url, sys.executable, "-c", SERVER)
     holder.wait_for(STARTED)
 
-    assert [os.getpgid(process) for process in holder.processes()].count(holder.process.pid) == 1
+    assert [os.getpgid(process) for process in holder.processes()].count(holder.pid) == 1
 
-    os.killpg(holder.process.pid, signal.SIGUSR1)
+    os.killpg(holder.pid, signal.SIGUSR1)
     holder.wait_for("reloaded")
-    holder.process.terminate()  # follows the first signal through both supervisors
+    holder.terminate()  # follows the first signal through both supervisors
 
-    assert holder.process.wait(60) == 0
+    assert holder.wait(60) == 0
     assert holder.output.count("reloaded") == 1
 
 
 def test_application_can_start_a_session(server: RunningServer, machines: Machines) -> None:
     holder = machines.start(server.url, sys.executable, "-c", "import os; os.setsid()")
 
-    assert holder.process.wait(60) == 0
+    assert holder.wait(60) == 0
 
 
 @pytest.mark.slow
@@ -123,7 +123,7 @@ def test_no_process_outlives_a_killed_one(
     os.kill(targets[victim], signal.SIGKILL)
 
     waiter.wait_for(STARTED)
-    assert holder.process.wait(60) in (-signal.SIGKILL, 128 + signal.SIGKILL)
+    assert holder.wait(60) in (-signal.SIGKILL, 128 + signal.SIGKILL)
 
 
 def test_application_ends_if_both_supervisors_are_killed(
@@ -145,7 +145,7 @@ def test_option_survives_the_restart_without_a_password(
 ) -> None:
     _, waiter = machines.start_pair(server.url.replace("://", "://user:change-me@"))
 
-    assert "change-me" not in Path(f"/proc/{waiter.process.pid}/cmdline").read_text()
+    assert "change-me" not in Path(f"/proc/{waiter.pid}/cmdline").read_text()
 
 
 @pytest.mark.slow
@@ -158,7 +158,7 @@ def test_lost_heartbeat_causes_no_takeover(server: RunningServer, machines: Mach
         wait_until(lambda: proxy.count(APPLY) >= target, what="further heartbeats")
         proxy.release_held()
 
-        assert holder.process.poll() is None
+        assert holder.poll() is None
         assert STARTED not in waiter.output
 
 
@@ -166,21 +166,21 @@ def test_lost_heartbeat_causes_no_takeover(server: RunningServer, machines: Mach
 def test_signal_ends_a_waiter(server: RunningServer, machines: Machines, number: int) -> None:
     holder, waiter = machines.start_pair(server.url)
 
-    waiter.process.send_signal(number)
+    waiter.send_signal(number)
 
-    assert waiter.process.wait(60) == -number
+    assert waiter.wait(60) == -number
     assert STARTED not in waiter.output
-    assert holder.process.poll() is None
+    assert holder.poll() is None
 
 
 def test_waiter_ignores_a_hangup_under_nohup(server: RunningServer, machines: Machines) -> None:
     holder = machines.start(server.url)
     holder.wait_for(STARTED)
-    assert isinstance(holder.process.args, list)
-    waiter = machines.run(["nohup", *holder.process.args])
+    assert isinstance(holder.args, list)
+    waiter = machines.run(["nohup", *holder.args])
     waiter.wait_for(WAITING)
 
-    waiter.process.send_signal(signal.SIGHUP)
+    waiter.send_signal(signal.SIGHUP)
     holder.end_application(0)
 
     waiter.wait_for(STARTED)
@@ -192,38 +192,38 @@ def test_read_without_a_response_is_repeated(server: RunningServer, machines: Ma
         proxy.stall_read("_pyrqlite_instance")
         machine = machines.start(f"{proxy.url}/?discovery=false", "true")
 
-        assert machine.process.wait(60) == 0
+        assert machine.wait(60) == 0
         assert proxy.abandoned.is_set()
 
 
 def test_failed_start_releases_the_lease(server: RunningServer, machines: Machines) -> None:
     machine = machines.start(server.url, "no-such-program")
-    assert machine.process.wait(60) == 127
+    assert machine.wait(60) == 127
     assert "cannot run no-such-program" in machine.output
 
     machine = machines.start(server.url, "true")
-    assert machine.process.wait(60) == 0
+    assert machine.wait(60) == 0
     assert WAITING not in machine.output
 
 
 def test_parent_that_ignores_its_children(server: RunningServer, machines: Machines) -> None:
     machine = machines.start(server.url, "sh", "-c", "exit 3", script="trap '' CHLD")
 
-    assert machine.process.wait(60) == 3
+    assert machine.wait(60) == 3
 
 
 def test_application_inherits_systemds_sockets(server: RunningServer, machines: Machines) -> None:
     program = ["sh", "-c", 'test "$LISTEN_PID" = $$']
     machine = machines.start(server.url, *program, script="export LISTEN_PID=$$")
 
-    assert machine.process.wait(60) == 0
+    assert machine.wait(60) == 0
 
 
 def test_log_filter_outlives_the_command(server: RunningServer, machines: Machines) -> None:
     program = ["sh", "-c", "sleep 600 & echo last words"]
     machine = machines.start(server.url, *program, script="exec > >(sort)")
 
-    assert machine.process.wait(60) == 0
+    assert machine.wait(60) == 0
     machine.wait_for("last words")  # `sort` prints once `sleep` has been killed
 
 
@@ -234,7 +234,7 @@ def test_terminal_that_stops_background_output(server: RunningServer, machines: 
 
     machine = machines.run([sys.executable, "-c", IN_TERMINAL, "sh", "-c", script])
 
-    assert machine.process.wait(60) == 3
+    assert machine.wait(60) == 3
     assert "left behind" in machine.output
 
 
@@ -260,7 +260,7 @@ def test_group_in_a_terminal(
 def test_missing_ca_file_is_named(machines: Machines) -> None:
     machine = machines.start("https://127.0.0.1:1/?ca_cert=missing.pem")
 
-    assert machine.process.wait(60) == 1
+    assert machine.wait(60) == 1
     assert "ca_cert" in machine.output
 
 
@@ -283,4 +283,4 @@ def test_standby_checks_its_file_before_it_waits(
     standby = machines.run([*command, f"--database=../old.db={server.url}", "true"])
 
     standby.wait_for("move it away")
-    assert standby.process.wait(90) == 1
+    assert standby.wait(90) == 1

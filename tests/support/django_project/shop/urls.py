@@ -1,3 +1,0 @@
-"""An empty URLconf. The tests call views directly."""
-
-urlpatterns: list[object] = []
