@@ -4,14 +4,12 @@ import doctest
 from importlib import import_module
 from pathlib import Path
 
-import apsw
 import pytest
 
 import pyrqlite
-from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse
 from tests import ROOT
-from tests.support.sqlite_oracle import schema_of
+from tests.support.sqlite_oracle import schema_from
 
 pytestmark = pytest.mark.main
 
@@ -21,13 +19,6 @@ MODULES = [
     for file in sorted((ROOT / package).rglob("*.py"))
     if b">>>" in file.read_bytes()
 ]
-
-
-def make_schema(ddl: str) -> Schema:
-    """Return the schema that `ddl` creates. The planner's examples use this."""
-    database = apsw.Connection(":memory:")
-    database.execute(ddl)
-    return schema_of(database)
 
 
 @pytest.mark.every_case
@@ -44,7 +35,7 @@ def test_doctests(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     results = doctest.testmod(
         module,
         verbose=False,
-        globs={"pyrqlite": pyrqlite, "parse": parse, "make_schema": make_schema, **vars(module)},
+        globs={"pyrqlite": pyrqlite, "parse": parse, "make_schema": schema_from, **vars(module)},
         optionflags=doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE,
     )
     assert results.attempted, "the module contains >>>, but doctest found no example"

@@ -40,7 +40,7 @@ _BASKETS = """
 
 
 def connect(cluster: RqlitedCluster, **options: Any) -> closing[pyrqlite.Connection]:
-    url = "http://" + ",".join(node.http_address for node in cluster.nodes)
+    url = "http://" + ",".join(cluster.hosts)
     return closing(pyrqlite.connect(url, autocommit=True, **options))
 
 

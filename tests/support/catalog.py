@@ -1,15 +1,13 @@
 """Realistic tables (constraints, defaults, triggers, FTS5) and their Django models."""
 
 import uuid
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from typing import Any
+from contextlib import closing
 
 from django.db import models
 from django.db.models.functions import Now
 
 import pyrqlite
-from tests.support.django_project.databases import use
+import tests.support.django_project  # noqa: F401 (configures Django)
 from tests.support.sqlite_oracle import search_triggers
 
 # Exceeds the row limit of a fetch.
@@ -60,16 +58,6 @@ def count_changes(url: str, table: str, rows: int) -> int:
             f"SELECT sum(stock = 6) + max(0, ? - count(*)) FROM {table}", (rows,)
         )
     return int(count)
-
-
-@contextmanager
-def django_at(url: str, **options: Any) -> Iterator[None]:
-    """Point Django's default database at `url` for the duration of the block."""
-    use("default", url, **options)
-    try:
-        yield
-    finally:
-        use("default", ":memory:")
 
 
 class Maker(models.Model):

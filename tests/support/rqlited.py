@@ -320,6 +320,10 @@ class RqlitedCluster:
     def urls(self) -> list[str]:
         return [node.url for node in self.nodes]
 
+    @property
+    def hosts(self) -> list[str]:
+        return [node.http_address for node in self.nodes]
+
     def revive(self) -> None:
         """Resume or restart any stopped nodes, and wait until the cluster is ready."""
         for node in self.nodes:

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass
 from typing import Any
 
 from tests.support.fault_clients import SCHEMA, connection_factory
@@ -20,21 +19,20 @@ OPTIONS = NodeOptions(users=(*USERS, User("*", "", ("join",))), raft_timeout="1s
 def heal(cluster: RqlitedCluster) -> None:
     """Revive all nodes and recreate the tables."""
     cluster.revive()
-    with closing(connection_factory(hosts_of(cluster), timeout=30.0)()) as connection:
+    with closing(connection_factory(cluster.hosts, timeout=30.0)()) as connection:
         connection.executescript(";".join(SCHEMA))
     wait_for_replication(cluster)
 
 
-def hosts_of(cluster: RqlitedCluster) -> list[str]:
-    return [node.http_address for node in cluster.nodes]
-
-
-@dataclass
-class Wired:
+class Wired(ExitStack):
     """A cluster that clients reach through one `Wire` relay per node."""
 
-    cluster: RqlitedCluster
-    wires: dict[str, Wire]
+    def __init__(self, cluster: RqlitedCluster) -> None:
+        super().__init__()
+        self.cluster = cluster
+        self.wires = {
+            node.http_address: self.enter_context(Wire(node.http_port)) for node in cluster.nodes
+        }
 
     def wire(self, node: RqlitedNode) -> Wire:
         return self.wires[node.http_address]
@@ -45,16 +43,6 @@ class Wired:
     def connecting(self, **options: Any) -> Any:
         hosts = [wire.address for wire in self.wires.values()]
         return connection_factory(hosts, translate_address=self.translate, **options)
-
-
-@contextmanager
-def attach_wires(cluster: RqlitedCluster) -> Iterator[Wired]:
-    """Put a `Wire` relay in front of each node."""
-    with ExitStack() as stack:
-        wires = {
-            node.http_address: stack.enter_context(Wire(node.http_port)) for node in cluster.nodes
-        }
-        yield Wired(cluster, wires)
 
 
 Fault = Callable[[RqlitedCluster, RqlitedNode], object]

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster.failover.clusters import Wired, attach_wires, heal
+from tests.cluster.failover.clusters import Wired, heal
 from tests.support.rqlited import RqlitedCluster, running_cluster
 from tests.support.servers import Start, starter
 
@@ -25,5 +25,5 @@ def cluster(fault_cluster: RqlitedCluster) -> RqlitedCluster:
 
 @pytest.fixture
 def wired_cluster(cluster: RqlitedCluster) -> Iterator[Wired]:
-    with attach_wires(cluster) as wired:
+    with Wired(cluster) as wired:
         yield wired

@@ -13,7 +13,7 @@ import pytest
 from pyrqlite import OperationalError, OutcomeUnknownError, SerializationError, aio
 from pyrqlite._transport.sans_io import Request, Response
 from pyrqlite.node import Node
-from tests.cluster.failover.clusters import Fault, hosts_of, kill, step_down, stop
+from tests.cluster.failover.clusters import Fault, kill, step_down, stop
 from tests.support.fault_clients import SECONDS, Operation, Tally, check, connection_factory
 from tests.support.rqlited import RqlitedCluster
 
@@ -143,7 +143,7 @@ async def _run_with_fault(
 ) -> CancelledTally:
     tally = CancelledTally()
     clients = [Client(number, tally) for number in range(CLIENTS)]
-    url = f"http://{','.join(hosts_of(cluster))}"
+    url = f"http://{','.join(cluster.hosts)}"
 
     async def run(client: Client) -> None:
         options: dict[str, Any] = {"timeout": 2.0, "connect_timeout": 1.0}
@@ -178,7 +178,7 @@ def test_reported_outcomes_match_stored_data(
     tally = asyncio.run(_run_with_fault(cluster, fault, exactly_once))
     cluster.revive()
     tally.show_errors()
-    check(connection_factory(hosts_of(cluster), timeout=30.0), tally, parts=2)
+    check(connection_factory(cluster.hosts, timeout=30.0), tally, parts=2)
     assert tally.cancelled
     if exactly_once:
         assert not tally.ambiguous

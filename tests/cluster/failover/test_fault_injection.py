@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.cluster.failover.clusters import Wired, hosts_of
+from tests.cluster.failover.clusters import Wired
 from tests.support.fault_clients import Clients, check, connection_factory, write
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import RqlitedCluster
@@ -52,7 +52,7 @@ def rounds(wired_cluster: Wired, seed: int, count: int) -> str:
             injector.inject(clients)
         clients.inject_fault(lambda: None, then=5)
     clients.tally.show_errors()
-    check(connection_factory(hosts_of(wired_cluster.cluster), timeout=30.0), clients.tally)
+    check(connection_factory(wired_cluster.cluster.hosts, timeout=30.0), clients.tally)
     assert not clients.tally.ambiguous
     return clients.tally.summary(f"seed {seed}, {io_mode.name}: {', '.join(injector.done)}")
 
@@ -65,7 +65,7 @@ def test_fault_injection(wired_cluster: Wired, seed: int) -> None:
 
 def test_threads_with_one_connection(cluster: RqlitedCluster) -> None:
     """Eight threads share one connection while the leader is killed."""
-    with closing(connection_factory(hosts_of(cluster), exactly_once=True)()) as connection:
+    with closing(connection_factory(cluster.hosts, exactly_once=True)()) as connection:
 
         class SharedConnection:
             """A wrapper that keeps the threads from closing the shared connection."""
@@ -81,6 +81,6 @@ def test_threads_with_one_connection(cluster: RqlitedCluster) -> None:
             clients.wait(5)
             leader = cluster.leader()
             clients.inject_fault(leader.kill, then=5)
-    check(connection_factory(hosts_of(cluster), timeout=30.0), clients.tally)
+    check(connection_factory(cluster.hosts, timeout=30.0), clients.tally)
     assert not clients.tally.ambiguous
     print(clients.tally.summary("eight threads, one connection"))

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests import ROOT
-from tests.cluster.failover.firewall.judge import anomalies
+from tests.cluster.failover.firewall.workload import anomalies
 from tests.cluster.failover.machines import UNSHARE, find_obstacle
 
 # Not every kernel lets `ss` kill a socket.

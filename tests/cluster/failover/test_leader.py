@@ -6,12 +6,14 @@ from contextlib import closing
 import pytest
 
 from pyrqlite.connection import Connection
-from tests.cluster.failover.clusters import Fault, hosts_of, kill, step_down, stop
-from tests.cluster.failover.workloads import TRANSACTIONS, WRITES, Work
+from tests.cluster.failover.clusters import Fault, kill, step_down, stop
 from tests.support.fault_clients import (
+    TRANSACTIONS,
+    WRITES,
     Clients,
     Operation,
     Perform,
+    Work,
     check,
     connection_factory,
     write,
@@ -34,7 +36,7 @@ def run_with_fault(
 ) -> str:
     """Inject `fault` while clients run, repair the cluster and check the data. Return a summary."""
     connect = connection_factory(
-        hosts_of(cluster),
+        cluster.hosts,
         autocommit=work.autocommit,
         exactly_once=exactly_once,
         io_mode=io_mode,
@@ -51,7 +53,7 @@ def run_with_fault(
         leader.restart()
     cluster.wait_ready()
     clients.tally.show_errors()
-    check(connection_factory(hosts_of(cluster), timeout=30.0), clients.tally, work.parts)
+    check(connection_factory(cluster.hosts, timeout=30.0), clients.tally, work.parts)
     if exactly_once:
         assert not clients.tally.ambiguous
     once = ", exactly once" if exactly_once else ""

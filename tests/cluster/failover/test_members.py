@@ -105,7 +105,7 @@ def test_a_removed_node_is_not_read_from(cluster_factory: ClusterFactory) -> Non
 def test_address_reused_by_another_cluster(cluster_factory: ClusterFactory) -> None:
     """The address now belongs to a single-node cluster with a higher Raft term than the real leader's."""
     cluster = cluster_factory(3)
-    hosts = [node.http_address for node in cluster.nodes]
+    hosts = cluster.hosts
     stray = cluster.leader()
     with closing(connection_factory(hosts)()) as connection:
         connection.execute("CREATE TABLE t (a)")

@@ -1,9 +1,7 @@
 """The client loses its route to the leader, or never had a route."""
 
 import threading
-from collections.abc import Iterator
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
@@ -11,9 +9,10 @@ import pyrqlite
 from pyrqlite import IntegrityError, OutcomeUnknownError
 from pyrqlite._database.state.database import forget_clusters
 from pyrqlite.connection import Connection
-from tests.cluster.failover.clusters import Wired, hosts_of
+from tests.cluster.failover.clusters import Wired
 from tests.support.fault_clients import Clients, check, connection_factory, write
 from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster, wait_until
+from tests.support.servers import Start
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -30,7 +29,7 @@ def test_clients_without_route_to_leader(wired_cluster: Wired, exactly_once: boo
         clients.wait(15)
         clients.inject_fault(wire.repair, then=5)
     clients.tally.show_errors()
-    check(connection_factory(hosts_of(wired_cluster.cluster), timeout=30.0), clients.tally)
+    check(connection_factory(wired_cluster.cluster.hosts, timeout=30.0), clients.tally)
     if exactly_once:
         assert not clients.tally.ambiguous
     print(clients.tally.summary(f"no way to the leader{', exactly once' * exactly_once}"))
@@ -60,7 +59,7 @@ class TestLateAttempt:
         self, wired_cluster: Wired, exactly_once: bool
     ) -> None:
         """Another client's row makes the retry fail, and is deleted before the first attempt arrives."""
-        with closing(connection_factory(hosts_of(wired_cluster.cluster), timeout=30.0)()) as other:
+        with closing(connection_factory(wired_cluster.cluster.hosts, timeout=30.0)()) as other:
             for _ in range(3):
                 self.try_once(wired_cluster, other, exactly_once=exactly_once)
 
@@ -95,7 +94,7 @@ class TestLateAttempt:
         leader = wired_cluster.cluster.leader()
         wire = wired_cluster.wire(leader)
         with (
-            closing(connection_factory(hosts_of(wired_cluster.cluster), timeout=30.0)()) as other,
+            closing(connection_factory(wired_cluster.cluster.hosts, timeout=30.0)()) as other,
             closing(wired_cluster.connecting(exactly_once=True)()) as connection,
         ):
             other.executescript("DROP TABLE IF EXISTS late; CREATE TABLE late (id, n)")
@@ -112,14 +111,10 @@ class TestLateAttempt:
 
 
 @pytest.fixture(scope="module")
-def hidden_cluster(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[RqlitedCluster]:
+def hidden_cluster(start_for_module: Start) -> RqlitedCluster:
     # Nothing listens on the discard port, and privileged ports are never assigned automatically.
     options = NodeOptions(raft_timeout="500ms", extra=("-http-adv-addr", "127.0.0.1:9"))
-    directory = tmp_path_factory.mktemp("hidden")
-    with running_cluster(rqlited_binary, directory, options=options) as cluster:
-        yield cluster
+    return start_for_module(running_cluster, "hidden", options=options)
 
 
 class TestUnreachableAdvertisedAddresses:

@@ -40,7 +40,7 @@ def test_new_leader_that_has_not_applied_the_write(
     cluster = cluster_factory()
     followers = cluster.followers()
     with ExitStack() as stack:
-        url = "http://" + ",".join(node.http_address for node in cluster.nodes)
+        url = "http://" + ",".join(cluster.hosts)
         if is_balanced:
             url = stack.enter_context(running_haproxy(cluster.nodes, tmp_path))
         connection = connect_autocommit(url, discovery=not is_balanced)

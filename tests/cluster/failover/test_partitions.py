@@ -4,17 +4,26 @@ import itertools
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from pathlib import Path
 
 import pytest
 import tenacity
 
-from tests.cluster.failover.clusters import attach_wires, heal, hosts_of
+from tests.cluster.failover.clusters import Wired, heal
 from tests.cluster.failover.partitions import CAN_TELL_NODES_APART, Network
-from tests.cluster.failover.workloads import LEVELS, TRANSACTIONS, WRITES, Watch, Work
-from tests.support.fault_clients import Clients, check, connection_factory, write
+from tests.support.fault_clients import (
+    LEVELS,
+    TRANSACTIONS,
+    WRITES,
+    Clients,
+    Watch,
+    Work,
+    check,
+    connection_factory,
+    write,
+)
 from tests.support.io_modes import ASYNCIO, SYNC, IOMode
 from tests.support.rqlited import RqlitedCluster, RqlitedNode, running_cluster, wait_until
+from tests.support.servers import Start
 
 pytestmark = [
     pytest.mark.cluster,
@@ -32,12 +41,8 @@ def net() -> Iterator[Network]:
 
 
 @pytest.fixture(scope="module")
-def networked_cluster(
-    net: Network, rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[RqlitedCluster]:
-    directory = tmp_path_factory.mktemp("partitions")
-    with running_cluster(rqlited_binary, directory, advertise=net.add) as cluster:
-        yield cluster
+def networked_cluster(net: Network, start_for_module: Start) -> RqlitedCluster:
+    return start_for_module(running_cluster, "partitions", advertise=net.add)
 
 
 @pytest.fixture
@@ -88,7 +93,7 @@ def run_with_fault(
 ) -> str:
     """Partition and repair the network while clients that reach all nodes run. Return a summary."""
     connect = connection_factory(
-        hosts_of(cluster),
+        cluster.hosts,
         autocommit=work.autocommit,
         exactly_once=exactly_once,
         io_mode=io_mode,
@@ -105,7 +110,7 @@ def run_with_fault(
         clients.inject_fault(net.repair, then=5)
     cluster.wait_ready()
     clients.tally.show_errors()
-    check(connection_factory(hosts_of(cluster), timeout=30.0), clients.tally, work.parts)
+    check(connection_factory(cluster.hosts, timeout=30.0), clients.tally, work.parts)
     if exactly_once:
         assert not clients.tally.ambiguous
     once = ", exactly once" if exactly_once else ""
@@ -155,7 +160,7 @@ def test_half_of_the_clients_are_with_the_isolated_leader(
 ) -> None:
     """Each half reaches only the nodes on its side."""
     leader, others = cluster.leader(), cluster.followers()
-    with attach_wires(cluster) as minority, attach_wires(cluster) as majority:
+    with Wired(cluster) as minority, Wired(cluster) as majority:
         minority_clients, majority_clients = (
             Clients(
                 wired.connecting(exactly_once=exactly_once, timeout=0.9, retry=SHORT_TIMEOUTS),
@@ -183,7 +188,7 @@ def test_half_of_the_clients_are_with_the_isolated_leader(
     cluster.wait_ready()
     tally = minority_clients.tally | majority_clients.tally
     tally.show_errors()
-    check(connection_factory(hosts_of(cluster), timeout=30.0), tally)
+    check(connection_factory(cluster.hosts, timeout=30.0), tally)
     if exactly_once:
         assert not tally.ambiguous
     print(minority_clients.tally.summary("with the isolated leader"))
@@ -206,7 +211,7 @@ def all_working(everybody: Sequence[Clients]) -> Iterator[None]:
 @pytest.mark.parametrize("fault", [*QUORUM_LOSSES, bridge])
 def test_reads_continue_at_each_level(cluster: RqlitedCluster, net: Network, fault: Fault) -> None:
     """Clients that can reach all nodes keep reading."""
-    connect = connection_factory(hosts_of(cluster), timeout=None)
+    connect = connection_factory(cluster.hosts, timeout=None)
     watch = Watch()
     writers = Clients(connect, watch.write, count=2)
     readers = {level: Clients(connect, watch.read(level), count=1) for level in LEVELS}
@@ -236,7 +241,7 @@ def test_reads_from_leader_without_quorum(
     leader = cluster.leader()
     others = cluster.followers()
     watch = Watch()
-    writers = Clients(connection_factory(hosts_of(cluster)), watch.write, count=2)
+    writers = Clients(connection_factory(cluster.hosts), watch.write, count=2)
     alone = connection_factory(
         [leader.http_address],
         discovery=False,

@@ -6,9 +6,8 @@ from contextlib import closing
 import pytest
 
 from pyrqlite import OperationalError
-from tests.cluster.failover.clusters import hosts_of, kill, step_down, stop
-from tests.cluster.failover.workloads import LEVELS, Watch
-from tests.support.fault_clients import Clients, connection_factory
+from tests.cluster.failover.clusters import kill, step_down, stop
+from tests.support.fault_clients import LEVELS, Clients, Watch, connection_factory
 from tests.support.rqlited import RqlitedCluster, RqlitedNode
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -18,7 +17,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 def test_reads_at_each_level_during_leader_fault(
     cluster: RqlitedCluster, fault: Callable[[RqlitedCluster, RqlitedNode], object]
 ) -> None:
-    connect = connection_factory(hosts_of(cluster), timeout=None)
+    connect = connection_factory(cluster.hosts, timeout=None)
     watch = Watch()
     writers = Clients(connect, watch.write, count=2)
     readers = {level: Clients(connect, watch.read(level), count=1) for level in LEVELS}
@@ -57,7 +56,7 @@ def test_reads_at_each_level_during_leader_fault(
 def test_reads_at_none_need_no_leader(cluster: RqlitedCluster) -> None:
     """Only one of the three nodes is running."""
     _, *others = cluster.nodes
-    with closing(connection_factory(hosts_of(cluster), timeout=0.9, deadline=2.0)()) as connection:
+    with closing(connection_factory(cluster.hosts, timeout=0.9, deadline=2.0)()) as connection:
         connection.execute("INSERT INTO written VALUES (1, 1, 0)")
         connection.execute("SELECT count(*) FROM written", level="none").fetchone()
         for node in others:
@@ -71,7 +70,7 @@ def test_reads_at_none_need_no_leader(cluster: RqlitedCluster) -> None:
 
 def test_view_with_case_sensitive_like_needs_no_leader(cluster: RqlitedCluster) -> None:
     _, *others = cluster.nodes
-    with closing(connection_factory(hosts_of(cluster), timeout=0.9, deadline=2.0)()) as connection:
+    with closing(connection_factory(cluster.hosts, timeout=0.9, deadline=2.0)()) as connection:
         connection.execute("CREATE VIEW answer AS SELECT 42")
         connection.execute("PRAGMA case_sensitive_like = ON")
         connection.execute("SELECT * FROM answer", level="strong")

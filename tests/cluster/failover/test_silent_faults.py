@@ -1,12 +1,10 @@
 """Clients without a `timeout` recover from faults that produce no TCP reset or error."""
 
-from collections.abc import Iterator
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
-from tests.cluster.failover.clusters import FAULTS, OPTIONS, hosts_of, prepare_fault
+from tests.cluster.failover.clusters import FAULTS, OPTIONS, prepare_fault
 from tests.support.fault_clients import (
     SCHEMA,
     Clients,
@@ -17,16 +15,14 @@ from tests.support.fault_clients import (
 )
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import RqlitedCluster, running_cluster
+from tests.support.servers import Start
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")
-def nodes(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[RqlitedCluster]:
-    with running_cluster(rqlited_binary, tmp_path_factory.mktemp("silence"), 3, OPTIONS) as cluster:
-        yield cluster
+def nodes(start_for_module: Start) -> RqlitedCluster:
+    return start_for_module(running_cluster, "silence", 3, OPTIONS)
 
 
 @pytest.mark.parametrize("fault", FAULTS)
@@ -37,7 +33,7 @@ def test_client_without_status_permission_recovers(
     io_mode, perform, parts = (
         (SYNC, write, 1) if work.endswith("writes") else (ASYNCIO, transact, 2)
     )
-    admin = connection_factory(hosts_of(nodes), user="admin", password="secret", timeout=30.0)
+    admin = connection_factory(nodes.hosts, user="admin", password="secret", timeout=30.0)
     with closing(admin()) as connection:
         connection.executescript(";".join(SCHEMA))
     with prepare_fault(nodes, fault) as (hosts, inject_fault):

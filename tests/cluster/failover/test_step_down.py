@@ -4,7 +4,6 @@ from contextlib import closing
 
 import pytest
 
-from tests.cluster.failover.clusters import hosts_of
 from tests.support.fault_clients import Clients, check, connection_factory, write
 from tests.support.rqlited import RqlitedCluster
 
@@ -14,7 +13,7 @@ ROUNDS = 2
 
 @pytest.mark.parametrize("end", ["kill", "suspend"])
 def test_successor_fails_after_step_down(cluster: RqlitedCluster, end: str) -> None:
-    connect = connection_factory(hosts_of(cluster), timeout=0.9)
+    connect = connection_factory(cluster.hosts, timeout=0.9)
     clients = Clients(connect, write, count=2)
     for _ in range(ROUNDS):
         with closing(connect()) as connection:
@@ -38,5 +37,5 @@ def test_successor_fails_after_step_down(cluster: RqlitedCluster, end: str) -> N
             successor.restart()
         cluster.wait_ready()
     clients.tally.show_errors()
-    check(connection_factory(hosts_of(cluster), timeout=30.0), clients.tally)
+    check(connection_factory(cluster.hosts, timeout=30.0), clients.tally)
     print(clients.tally.summary(f"step-down, then {end} of the new leader"))

@@ -5,14 +5,13 @@ from contextlib import closing
 import pytest
 
 import pyrqlite
-from tests.cluster.failover.clusters import hosts_of
 from tests.support.rqlited import RqlitedCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
 def test_temp_tables_survive_failover(cluster: RqlitedCluster) -> None:
-    with closing(pyrqlite.connect(host=",".join(hosts_of(cluster)))) as connection:
+    with closing(pyrqlite.connect(host=",".join(cluster.hosts))) as connection:
         connection.executescript(
             "DROP TABLE IF EXISTS page; CREATE TABLE page (id INT PRIMARY KEY);"
             "INSERT INTO page VALUES (1), (2), (3)"

@@ -96,7 +96,7 @@ def run_with_hang(users: list[User], label: str, folder: Path) -> Counter[Write]
 def run_application(name: str, visits: int, cluster: RqlitedCluster, folder: Path) -> None:
     """Install an application, kill the leader without and with a replica, and let a view hang."""
     user_class = APPLICATIONS[name]
-    hosts = [node.http_address for node in cluster.nodes]
+    hosts = cluster.hosts
     url = user_class.database_url.format(
         hosts=",".join(hosts), first_host=hosts[0], other_hosts=",".join(hosts[1:])
     )

@@ -11,8 +11,7 @@ from itertools import count
 from pathlib import Path
 
 from tests.conformance.model import histories
-from tests.conformance.model.batches import batch_program
-from tests.conformance.model.jobs import job_program
+from tests.conformance.model.jobs import batch_program, job_program
 from tests.conformance.model.large_tables import large_program, tied_program
 from tests.conformance.model.program import Program
 from tests.conformance.model.search import Checker, refuses_too_much

@@ -16,8 +16,7 @@ from pyrqlite._database.state.database import forget_clusters
 from pyrqlite._replica import replica_reader
 from pyrqlite._replica.freshness import ReplicaFreshness
 from pyrqlite._transaction.workspace import table_cache
-from tests.conformance.model.client import Client
-from tests.conformance.model.faults import Faults
+from tests.conformance.model.client import Client, Faults
 from tests.conformance.model.low_limits import counted_paths, lowered_limits, only_large_values
 from tests.conformance.model.model import MissedRestore, Model
 from tests.conformance.model.oracle import OBJECTS, Oracle, contents_of, first_state

@@ -8,7 +8,7 @@ from pyrqlite._plan.determinism.pinning import trigger_text
 from rqlite_embedded import EmbeddedServer, Options
 from tests.conformance.model import run
 from tests.conformance.model.races import race_program
-from tests.support.twin import twin_of
+from tests.support.twin import Twin
 
 
 def differences_after_program(seed: int) -> set[str]:
@@ -16,7 +16,7 @@ def differences_after_program(seed: int) -> set[str]:
     program = race_program(seed, 60, tracks=False)
     program = program._replace(steps=tuple(step for step in program.steps if step.call != "shell"))
 
-    with EmbeddedServer(None, Options(fk=program.fk)) as server, twin_of(server.url) as twin:
+    with EmbeddedServer(None, Options(fk=program.fk)) as server, Twin(server.url) as twin:
         run.check(program, [twin.url], Counter())
         return twin.differing_tables()
 

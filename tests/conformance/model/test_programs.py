@@ -22,14 +22,13 @@ from pyrqlite._transaction.statements import first_write, transaction_write
 from pyrqlite._transaction.validation import reader_snapshot
 from pyrqlite._transaction.workspace.large_values import LargeValues
 from pyrqlite._transport.sans_io import Flow
-from tests.conformance.model.batches import batch_program
 from tests.conformance.model.histories import (
     random_program,
     reader_program,
     small_programs,
     with_replica,
 )
-from tests.conformance.model.jobs import job_program
+from tests.conformance.model.jobs import batch_program, job_program
 from tests.conformance.model.large_tables import large_program, tied_program
 from tests.conformance.model.low_limits import PATHS
 from tests.conformance.model.program import Difference, Mode, Program

@@ -27,7 +27,7 @@ BATCH = 40  # jobs for each fault
 
 def hosts(cluster: RqlitedCluster) -> str:
     """Return a comma-separated list of all node addresses."""
-    return ",".join(node.http_address for node in cluster.nodes)
+    return ",".join(cluster.hosts)
 
 
 class Process(background.Process):

@@ -7,15 +7,11 @@ from pathlib import Path
 import pytest
 
 from tests.support.advice import LIBRARY, connect
+from tests.support.isolation import in_empty_folder as in_empty_folder
 from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster
 from tests.support.servers import Start, starter
 
 start_for_package = pytest.fixture(starter, name="start_for_package", scope="package")
-
-
-@pytest.fixture(autouse=True)
-def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
 
 
 @pytest.fixture(scope="package")

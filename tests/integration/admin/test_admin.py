@@ -494,7 +494,7 @@ class TestClusters:
         self, cluster_factory: ClusterFactory, connect_autocommit: Connect, tmp_path: Path
     ) -> None:
         cluster = cluster_factory(3)
-        connection = connect_autocommit(host=",".join(node.http_address for node in cluster.nodes))
+        connection = connect_autocommit(host=",".join(cluster.hosts))
         connection.admin.load(create_large_file(tmp_path / "given", 20))
         before = summary(connection)
         leader = cluster.leader()

@@ -8,7 +8,7 @@ import pytest
 
 from rqlite_embedded import EmbeddedServer, Options
 from tests.integration.django.values import Evaluator
-from tests.support.django_project.databases import make_tables, use
+from tests.support.django_project.databases import django_at, make_tables
 from tests.support.secured import secured_url
 from tests.support.servers import Server, empty_url
 
@@ -39,7 +39,6 @@ def evaluator() -> Iterator[Evaluator]:
 @pytest.fixture
 def shop(url: str) -> Iterator[Any]:
     """The default connection with the `shop` tables created, on each kind of server."""
-    connection = use("default", url)
-    make_tables(connection)
-    yield connection
-    use("default", ":memory:")
+    with django_at(url) as connection:
+        make_tables(connection)
+        yield connection

@@ -21,7 +21,7 @@ from rqlite_embedded import EmbeddedServer, Options
 from tests.integration.django.migrating import model
 from tests.support.django_project.databases import make_tables, use
 from tests.support.meter import calls_of
-from tests.support.servers import reset_server
+from tests.support.servers import empty_url
 
 APPS = Apps()
 Owner = model(APPS, "Owner", rank=models.IntegerField())
@@ -112,8 +112,7 @@ OTHERS = [
 )
 def database(request):
     """The default database on a server without extensions, and Django's SQLite as `stock`."""
-    url = request.getfixturevalue(request.param).url
-    reset_server(url)
+    url = empty_url(request, request.param)
     default = use("default", url)
     stock = SQLiteWrapper({**default.settings_dict, "NAME": ":memory:"}, "stock")
     connections["stock"] = stock
@@ -122,8 +121,7 @@ def database(request):
     yield default
     del connections["stock"]
     stock.connection.close()
-    default.close()
-    default.settings_dict.update(NAME=":memory:", OPTIONS={})
+    use("default", ":memory:")
 
 
 def fill(alias):

@@ -12,12 +12,8 @@ import pytest
 import pyrqlite
 from pyrqlite._cli import main
 from tests.support.awkward_database import NEXT_WRITES, assert_nodes_have, create_awkward_database
+from tests.support.isolation import in_empty_folder as in_empty_folder
 from tests.support.servers import RunningServer
-
-
-@pytest.fixture(autouse=True)
-def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
 
 
 def write_settings(url: str, engine: str = "django_rqlite", more: str = "") -> None:

@@ -12,8 +12,8 @@ from django.db import models, transaction
 from django.db.models import functions
 
 from tests.integration.django.migrating import model
-from tests.support.django_project.databases import make_tables, use
-from tests.support.servers import reset_server
+from tests.support.django_project.databases import django_at, make_tables
+from tests.support.servers import empty_url
 
 pytestmark = pytest.mark.skipif(django.VERSION < (6, 1), reason="needs Django 6.1")
 
@@ -28,12 +28,8 @@ pytestmark = pytest.mark.skipif(django.VERSION < (6, 1), reason="needs Django 6.
 )
 def database(request: pytest.FixtureRequest) -> Iterator[Any]:
     """An empty database, on servers with and without -fk."""
-    url = request.getfixturevalue(request.param).url
-    reset_server(url)
-    made = use("default", url)
-    yield made
-    made.close()
-    made.settings_dict.update(NAME=":memory:", OPTIONS={})
+    with django_at(empty_url(request, request.param)) as made:
+        yield made
 
 
 @pytest.mark.parametrize("version", [4, 7])

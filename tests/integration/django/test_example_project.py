@@ -6,12 +6,14 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 import requests
 
 from tests import ROOT
+from tests.support.background import Process
 from tests.support.rqlited import free_port, wait_until
 
 pytestmark = pytest.mark.slow
@@ -71,22 +73,13 @@ def site(url: str, tmp_path: Path) -> Iterator[Site]:
     manage(url, "migrate", "--verbosity", "0")
     manage(url, "createsuperuser", "--noinput", "--username", "root", "--email", "root@example.com")
     port = free_port()
-    with (tmp_path / "log").open("wb") as log:
-        process = subprocess.Popen(
-            [sys.executable, "manage.py", "runserver", "--noreload", f"127.0.0.1:{port}"],
-            cwd=PROJECT,
-            env=environment(url),
-            stdout=log,
-            stderr=log,
-        )
-        running = Site(f"http://127.0.0.1:{port}")
-        try:
-            wait_until(lambda: _responds(running), what="the project responds", seconds=120)
-            yield running
-        finally:
-            running.close()
-            process.terminate()
-            process.wait(30)
+    command = [sys.executable, "manage.py", "runserver", "--noreload", f"127.0.0.1:{port}"]
+    with (
+        Process(command, tmp_path / "log", PROJECT, **environment(url)),
+        closing(Site(f"http://127.0.0.1:{port}")) as running,
+    ):
+        wait_until(lambda: _responds(running), what="the project responds", seconds=120)
+        yield running
 
 
 def _responds(site: Site) -> bool:

@@ -87,8 +87,7 @@ def shop_with_extension(rqlited_binary: Path, extensions: Path, tmp_path: Path) 
         connection = use("default", node.url)
         make_tables(connection)
         yield connection
-        connection.close()
-        connection.settings_dict.update(NAME=":memory:", OPTIONS={})
+        use("default", ":memory:")
 
 
 @pytest.mark.usefixtures("shop_with_extension")

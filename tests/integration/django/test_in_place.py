@@ -28,11 +28,11 @@ from django.db.models.functions import Now
 
 import pyrqlite
 from tests.integration.django.migrating import Project, rows
-from tests.support.django_project.databases import use
+from tests.support.django_project.databases import django_at
 from tests.support.limits import without_timeouts
 from tests.support.meter import measure
 from tests.support.replica_sites import wait_for_download
-from tests.support.servers import reset_server
+from tests.support.servers import empty_url
 
 
 def start() -> list[Any]:
@@ -65,14 +65,10 @@ def start() -> list[Any]:
 )
 def project(request: pytest.FixtureRequest) -> Iterator[Project]:
     """Makers and items on the embedded server, and on rqlited with and without `-fk`."""
-    url = request.getfixturevalue(request.param).url
-    reset_server(url)
-    database = use("default", url)
-    project = Project(database)
-    project.migrate(*start())
-    yield project
-    database.close()
-    database.settings_dict.update(NAME=":memory:", OPTIONS={})
+    with django_at(empty_url(request, request.param)) as database:
+        project = Project(database)
+        project.migrate(*start())
+        yield project
 
 
 @pytest.fixture

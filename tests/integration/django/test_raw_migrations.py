@@ -9,7 +9,7 @@ from django.db import IntegrityError, connection, migrations, models, transactio
 from django.db.migrations.state import ProjectState
 from django.test.utils import CaptureQueriesContext
 
-from tests.support.django_project.databases import use
+from tests.support.django_project.databases import django_at
 
 OFF = "PRAGMA foreign_keys = OFF"
 ON = "PRAGMA foreign_keys = ON"
@@ -29,11 +29,9 @@ each_atomicity = pytest.mark.parametrize("atomic", [True, False], ids=["atomic",
 
 @pytest.fixture(autouse=True)
 def _database(fk_server: str) -> Iterator[None]:
-    database = use("default", fk_server)
-    run(SCHEMA)
-    yield
-    database.close()
-    database.settings_dict.update(NAME=":memory:", OPTIONS={})
+    with django_at(fk_server):
+        run(SCHEMA)
+        yield
 
 
 def run(script: str) -> None:

@@ -12,10 +12,10 @@ from django.db.models.functions import Upper
 from django.utils import timezone
 
 from tests.support.busy_writer import busy_writer
-from tests.support.django_project.databases import make_tables, use
+from tests.support.django_project.databases import django_at, make_tables
 from tests.support.django_project.shop.models import Customer, Order
 from tests.support.meter import measure
-from tests.support.servers import Server, reset_server
+from tests.support.servers import empty_url
 
 pytestmark = pytest.mark.main
 
@@ -30,13 +30,9 @@ SERVERS = ["embedded_with_everything", "rqlited_with_keys", "embedded_server", "
 )
 def tables(request: pytest.FixtureRequest) -> Iterator[Any]:
     """The `shop` tables, on servers with and without -fk."""
-    server: Server = request.getfixturevalue(request.param)
-    reset_server(server.url)
-    made = use("default", server.url)
-    make_tables(made)
-    yield made
-    made.close()
-    made.settings_dict.update(NAME=":memory:", OPTIONS={})
+    with django_at(empty_url(request, request.param)) as made:
+        make_tables(made)
+        yield made
 
 
 def rows() -> list[tuple[Any, ...]]:

@@ -19,7 +19,7 @@ from django.utils import timezone
 
 from tests.support.django_project.databases import use
 from tests.support.meter import measure
-from tests.support.servers import reset_server
+from tests.support.servers import empty_url
 
 BERLIN, NEW_YORK = ZoneInfo("Europe/Berlin"), ZoneInfo("America/New_York")
 INDIA = datetime.timezone(datetime.timedelta(hours=5, minutes=30))
@@ -37,8 +37,7 @@ BOTH = ("default", "stock")
 )
 def rqlite_database(request: pytest.FixtureRequest) -> Iterator[Any]:
     """The default database on a server without extensions, plus Django's SQLite as `stock`."""
-    url = request.getfixturevalue(request.param).url
-    reset_server(url)
+    url = empty_url(request, request.param)
     made = use("default", url)
     stock = SQLiteWrapper({**made.settings_dict, "NAME": ":memory:"}, "stock")
     connections["stock"] = stock
@@ -47,8 +46,7 @@ def rqlite_database(request: pytest.FixtureRequest) -> Iterator[Any]:
     del connections["stock"]
     if stock.connection:
         stock.connection.close()
-    made.close()
-    made.settings_dict.update(NAME=":memory:", OPTIONS={})
+    use("default", ":memory:")
 
 
 def model(meta: dict[str, Any] | None = None, **fields: Any) -> Any:

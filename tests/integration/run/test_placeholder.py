@@ -22,6 +22,7 @@ from pyrqlite._facade.database_paths import size_of
 from pyrqlite._facade.placeholder_file import hold, is_awaited, state_of
 from pyrqlite.sqlite3 import redirect
 from rqlite_embedded import EmbeddedServer
+from tests.support.isolation import in_empty_folder as in_empty_folder
 from tests.support.meter import measure
 from tests.support.redirecting import WRITE, command, make_file, on_cluster, run
 from tests.support.rqlited import wait_until
@@ -29,11 +30,6 @@ from tests.support.servers import RunningServer
 
 FILE = Path("app.db")
 WITNESS = Path(".app.db-pyrqlite")
-
-
-@pytest.fixture(autouse=True)
-def _in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
 
 
 def execute(sql: str = "SELECT a FROM t", path: Path = FILE) -> list[object]:

@@ -20,15 +20,10 @@ import pyrqlite
 from pyrqlite.sqlite3 import redirect
 from tests import ROOT
 from tests.support.clients import as_process
+from tests.support.isolation import in_empty_folder as in_empty_folder
 from tests.support.pages import steps
 from tests.support.redirecting import WRITE, command, make_file, on_cluster, run
 from tests.support.servers import RunningServer
-
-
-@pytest.fixture(autouse=True)
-def _in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
-
 
 PROGRAM = """
 import asyncio, multiprocessing, os, sqlite3, subprocess, sys

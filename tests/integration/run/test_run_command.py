@@ -16,15 +16,11 @@ import pytest
 from pyrqlite import NotSupportedError
 from pyrqlite._cli.isolated_python import without_isolation
 from pyrqlite.sqlite3 import redirect
+from tests.support.isolation import in_empty_folder as in_empty_folder
 from tests.support.redirecting import WRITE, command, make_file, on_cluster, run
 from tests.support.servers import RunningServer
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs scripts and a POSIX shell")
-
-
-@pytest.fixture(autouse=True)
-def _in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
 
 
 def make_script(first_line: str, body: str = "") -> str:

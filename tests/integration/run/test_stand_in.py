@@ -11,6 +11,7 @@ import pytest
 
 import pyrqlite
 from pyrqlite._cli.process_tree import descendants, kill, read_process
+from tests.support.isolation import in_empty_folder as in_empty_folder
 from tests.support.redirecting import command, make_file, run
 from tests.support.rqlited import wait_until
 
@@ -27,11 +28,6 @@ print(os.getpid(), flush=True)
 while True:
     print(signal.Signals(signal.sigwait(numbers)).name, flush=True)
 """
-
-
-@pytest.fixture(autouse=True)
-def _in_empty_folder(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
 
 
 @contextmanager

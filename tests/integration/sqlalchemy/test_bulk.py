@@ -6,8 +6,8 @@ from sqlalchemy import Engine, bindparam, delete, func, insert, select, update
 from sqlalchemy.dialects.sqlite import insert as upsert
 from sqlalchemy.orm import Session
 
-from tests.integration.sqlalchemy.counting import requests
 from tests.integration.sqlalchemy.models import Author, Base, Book
+from tests.support.engines import requests
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("fake_clock")]
 

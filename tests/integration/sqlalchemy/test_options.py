@@ -9,9 +9,8 @@ from sqlalchemy.exc import DBAPIError, InvalidRequestError, OperationalError
 from sqlalchemy.orm import Session
 
 import pyrqlite
-from tests.integration.sqlalchemy.counting import requests
 from tests.integration.sqlalchemy.models import Author, Base
-from tests.support.engines import MakeEngine
+from tests.support.engines import MakeEngine, requests
 from tests.support.servers import ClusterFactory, NodeFactory, dialect_url
 
 

@@ -9,7 +9,7 @@ from sqlalchemy import Connection, Engine, MetaData, Table, create_engine, inspe
 from sqlalchemy.engine import ObjectKind
 
 from rqlite_embedded import EmbeddedServer
-from tests.integration.sqlalchemy.counting import requests
+from tests.support.engines import requests
 from tests.support.servers import NO_RETRY, dialect_url
 
 SCHEMA = """

@@ -1,5 +1,7 @@
 """Point Django at a database, and create the project's tables."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from django.apps import apps
@@ -12,6 +14,15 @@ def use(alias: str, name: str, **options: Any) -> Any:
     connection.close()
     connection.settings_dict.update(NAME=name, OPTIONS=options)
     return connection
+
+
+@contextmanager
+def django_at(url: str, **options: Any) -> Iterator[Any]:
+    """Point the default database at `url` for the duration of the block, and yield its connection."""
+    try:
+        yield use("default", url, **options)
+    finally:
+        use("default", ":memory:")
 
 
 def make_tables(connection: Any, *models: Any) -> None:

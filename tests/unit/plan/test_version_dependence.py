@@ -7,7 +7,7 @@ from pyrqlite._plan.binding.statement_shape import runs_stored_sql
 from pyrqlite._plan.version_dependence import changes_constraint, version_dependence
 from pyrqlite._sql.schema import Schema
 from pyrqlite._sql.statement import parse
-from tests.support.sqlite_oracle import NEWER_SYNTAX, schema_of
+from tests.support.sqlite_oracle import NEWER_SYNTAX, schema_from, schema_of
 
 pytestmark = [pytest.mark.main, pytest.mark.every_case]
 DDL = """
@@ -100,9 +100,7 @@ REFUSED = {
 
 @pytest.fixture(scope="module")
 def schema() -> Schema:
-    database = apsw.Connection(":memory:")
-    database.execute(DDL)
-    return schema_of(database)
+    return schema_from(DDL)
 
 
 @pytest.mark.parametrize("sql", ACCEPTED)

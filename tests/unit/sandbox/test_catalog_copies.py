@@ -1,22 +1,14 @@
 """Databases that answer queries about a schema which only the transaction has."""
 
-import apsw
-
 from pyrqlite._sandbox.catalog_copies import FullList, objects_of, table_copy
 from pyrqlite._sql.schema import SchemaObject
-from tests.support.sqlite_oracle import schema_of
+from tests.support.sqlite_oracle import schema_from
 
 NAMES = "SELECT name FROM sqlite_master"
 
 
-def schema_after(ddl):
-    database = apsw.Connection(":memory:")
-    database.execute(ddl)
-    return schema_of(database)
-
-
 def test_copy_describes_a_table_and_its_counter():
-    schema = schema_after("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, code UNIQUE)")
+    schema = schema_from("CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, code UNIQUE)")
     for table, columns in (("t", ["id", "code"]), ("sqlite_sequence", ["name", "seq"])):
         copy = table_copy(objects_of([table], schema), "UTF-8")
         _, rows = copy.run("SELECT name FROM pragma_table_info(?)", [table])
@@ -29,7 +21,7 @@ def test_table_that_the_client_cannot_create_has_no_copy():
 
 
 def test_only_the_drivers_triggers_are_left_out():
-    schema = schema_after("""
+    schema = schema_from("""
         CREATE TABLE t (x);
         CREATE INDEX _pyrqlite_index ON t (x);
         CREATE TRIGGER own AFTER INSERT ON t BEGIN SELECT 1; END;
@@ -39,13 +31,13 @@ def test_only_the_drivers_triggers_are_left_out():
 
 
 def test_full_list_has_the_servers_order_and_follows_the_schema():
-    committed = schema_after("CREATE TABLE old (x); CREATE TABLE older (x)")
-    first = schema_after("CREATE TABLE new (x); CREATE TABLE older (x); CREATE TABLE old (x)")
+    committed = schema_from("CREATE TABLE old (x); CREATE TABLE older (x)")
+    first = schema_from("CREATE TABLE new (x); CREATE TABLE older (x); CREATE TABLE old (x)")
     full_list = FullList()
 
     copy = full_list.of(first, committed, "UTF-8")
     assert copy.run(NAMES)[1] == [("old",), ("older",), ("new",)]
     assert full_list.of(first, committed, "UTF-8") is copy
 
-    second = schema_after("CREATE TABLE other (x)")
+    second = schema_from("CREATE TABLE other (x)")
     assert full_list.of(second, None, "UTF-8").run(NAMES)[1] == [("other",)]

@@ -12,7 +12,7 @@ from pyrqlite._sql.schema import ForeignKey, Schema, Table, Trigger, View
 from pyrqlite._sql.schema_queries import SCHEMA_QUERIES, schema_from_rows
 from pyrqlite._sql.statement import parse, parse_once
 from pyrqlite._sql.volatile_functions import Volatility, stored_times, uses_node_zone
-from tests.support.sqlite_oracle import schema_of
+from tests.support.sqlite_oracle import schema_from, schema_of
 
 DEFINITIONS = """
 CREATE TABLE plain(id INTEGER PRIMARY KEY, name TEXT NOT NULL DEFAULT 'it''s', "odd ""name"" x" VARCHAR(10));
@@ -50,9 +50,7 @@ CREATE VIRTUAL TABLE texts USING fts5(body);
 
 @pytest.fixture(scope="module")
 def schema() -> Schema:
-    connection = apsw.Connection(":memory:")
-    connection.execute(DEFINITIONS)
-    return schema_of(connection)
+    return schema_from(DEFINITIONS)
 
 
 def _table(schema: Schema, name: str) -> Table:

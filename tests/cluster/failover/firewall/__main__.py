@@ -149,7 +149,7 @@ def main(binary: Path, folder: Path, flags: Sequence[str]) -> None:
     machines.enter(MACHINES)
     options = NodeOptions(foreign_keys="--fk" in flags, raft_timeout="1s")
     cluster = machines.start_nodes(binary, folder, options)
-    url = "http://" + ",".join(node.http_address for node in cluster.nodes)
+    url = "http://" + ",".join(cluster.hosts)
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         connection.executescript(SCHEMA)
     is_broken = "--broken" in flags

@@ -262,7 +262,7 @@ def test_an_unresponsive_node(
     execute(leader, "CREATE TABLE t (a)", "INSERT INTO t VALUES (1)")
     follower.suspend()
     try:
-        addresses = ",".join(node.http_address for node in empty_cluster.nodes)
+        addresses = ",".join(empty_cluster.hosts)
         url = f"http://{addresses}?timeout=0.3&discovery=false"
         assert main(["verify", url, "--watch", "0"]) == 1
         assert "NOT COMPARED, cannot be reached" in capsys.readouterr().out

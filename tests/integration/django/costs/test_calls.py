@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from tests.support import catalog
+from tests.support.django_project.databases import django_at
 from tests.support.meter import measure
 
 ROWS = 1000
@@ -52,7 +53,7 @@ def test_orm_call_stays_within_request_budget(
     url: str, call: Callable[[Any, int], None], requests: int, entries: int
 ) -> None:
     catalog.create(url, "article", ROWS)
-    with catalog.django_at(url):
+    with django_at(url):
         call(catalog.Article.objects, 1)  # loads the schema
         cost = measure(lambda: call(catalog.Article.objects, 2))
     assert len(cost.requests) <= requests

@@ -14,6 +14,7 @@ from django.db.models import F
 
 from pyrqlite._transaction.lock_policy import MAX_TICKETS
 from tests.support import catalog
+from tests.support.django_project.databases import django_at
 from tests.support.meter import assert_linear, keys_off_is_slow
 
 pytestmark = pytest.mark.parametrize(
@@ -89,7 +90,7 @@ def test_loop_cost_is_linear(
                 done.append(n)
 
     mode = "DEFERRED" if step is update_or_create else None
-    with catalog.django_at(url, transaction_mode=mode):
+    with django_at(url, transaction_mode=mode):
         inserts = step not in (save, increment, delete)
         # update_or_create locks existing rows, and the conditions that found no row. Each kind gets
         # up to MAX_TICKETS tickets, and then the transaction takes the database lock.
@@ -120,7 +121,7 @@ def test_loaddata(url: str, model: Any, size: int, rows: int, tmp_path: Path) ->
         done.extend(numbers)
 
     # The models do not belong to an installed app.
-    with catalog.django_at(url), mock.patch.object(apps, "get_model", return_value=model):
+    with django_at(url), mock.patch.object(apps, "get_model", return_value=model):
         # Django takes the lock, and ends with a foreign key check, which only the server can do.
         assert_linear(load, size, reserves_keys=False, entries=4)
     assert catalog.count_changes(url, table, rows) == len(done)

@@ -2,7 +2,7 @@
 
 import io
 import ssl
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -20,7 +20,7 @@ from pyrqlite import (
 from tests.support.certificates import Files, tls_options
 from tests.support.clients import Connect
 from tests.support.rqlited import NodeOptions, RqlitedNode, User, running_node
-from tests.support.servers import NodeFactory
+from tests.support.servers import NodeFactory, Start
 
 PASSWORD = "s:e@c/r?e#t[ü]% +"
 PERMISSIONS = (
@@ -38,15 +38,12 @@ USERS = (
 
 
 @pytest.fixture(scope="module")
-def node_with_users(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[RqlitedNode]:
-    options = NodeOptions(users=USERS)
-    with running_node(rqlited_binary, tmp_path_factory.mktemp("guarded"), options) as node:
-        node.send(
-            "POST", "/db/execute", b'["CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY, a)"]'
-        )
-        yield node
+def node_with_users(start_for_module: Start) -> RqlitedNode:
+    node = start_for_module(running_node, "guarded", NodeOptions(users=USERS))
+    node.send(
+        "POST", "/db/execute", b'["CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY, a)"]'
+    )
+    return node
 
 
 def use(connection: Connection) -> None:
@@ -227,23 +224,13 @@ class TestAuthentication:
 
 
 @pytest.fixture(scope="module")
-def tls_node(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory, files: Files
-) -> Iterator[RqlitedNode]:
-    folder = tmp_path_factory.mktemp("secure")
-    options = tls_options(files, verify_client=False)
-    with running_node(rqlited_binary, folder, options) as node:
-        yield node
+def tls_node(start_for_module: Start, files: Files) -> RqlitedNode:
+    return start_for_module(running_node, "secure", tls_options(files, verify_client=False))
 
 
 @pytest.fixture(scope="module")
-def mutual_tls_node(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory, files: Files
-) -> Iterator[RqlitedNode]:
-    folder = tmp_path_factory.mktemp("mutual")
-    options = tls_options(files, verify_client=True)
-    with running_node(rqlited_binary, folder, options) as node:
-        yield node
+def mutual_tls_node(start_for_module: Start, files: Files) -> RqlitedNode:
+    return start_for_module(running_node, "mutual", tls_options(files, verify_client=True))
 
 
 @pytest.mark.rqlited

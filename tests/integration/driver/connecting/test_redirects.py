@@ -15,6 +15,7 @@ import pyrqlite
 from tests.support.clients import Connect
 from tests.support.io_modes import ASYNCIO, SYNC
 from tests.support.rqlited import NodeOptions, RqlitedCluster, User, running_cluster, running_node
+from tests.support.servers import Start
 
 pytestmark = pytest.mark.cluster
 LOGIN: dict[str, Any] = {"user": "app", "password": "secret"}
@@ -56,23 +57,18 @@ def foreign_server(
 
 
 @pytest.fixture(scope="module")
-def tunnelled_cluster(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory, foreign_server: ForeignServer
-) -> Iterator[RqlitedCluster]:
+def tunnelled_cluster(foreign_server: ForeignServer, start_for_module: Start) -> RqlitedCluster:
     options = NodeOptions(
         foreign_keys=True,
         users=(User("app", "secret", ("all",)),),
         raft_timeout="1s",
         extra=("-join-as", "app", "-http-adv-addr", f"127.0.0.1:{foreign_server.server_port}"),
     )
-    with running_cluster(
-        rqlited_binary, tmp_path_factory.mktemp("own"), options=options
-    ) as cluster:
-        with closing(
-            pyrqlite.connect(cluster.leader().url, autocommit=True, discovery=False, **LOGIN)
-        ) as connection:
-            connection.execute("CREATE TABLE t (a)")
-        yield cluster
+    cluster = start_for_module(running_cluster, "own", options=options)
+    url = cluster.leader().url
+    with closing(pyrqlite.connect(url, autocommit=True, discovery=False, **LOGIN)) as connection:
+        connection.execute("CREATE TABLE t (a)")
+    return cluster
 
 
 @pytest.mark.parametrize("client", ["sync", "async", "session"])

@@ -3,7 +3,6 @@
 import base64
 import logging
 import sqlite3
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -28,6 +27,7 @@ from tests.support.rqlited import (
     running_cluster,
     wait_until,
 )
+from tests.support.servers import Start
 
 PASSWORD = "s:e@c/r?e#t[ü]% +"
 USERS = (
@@ -39,9 +39,7 @@ USERS = (
 
 
 @pytest.fixture(scope="module")
-def secured_cluster(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory, files: Files
-) -> Iterator[RqlitedCluster]:
+def secured_cluster(start_for_module: Start, files: Files) -> RqlitedCluster:
     """A cluster with mutual TLS for both client and inter-node connections."""
     between = ("-node-cert", files.cert, "-node-key", files.key, "-node-ca-cert", files.ca)
     options = NodeOptions(
@@ -50,9 +48,7 @@ def secured_cluster(
         raft_timeout="500ms",
         extra=(*between, "-node-verify-client", "-join-as", "all"),
     )
-    folder = tmp_path_factory.mktemp("secured")
-    with running_cluster(rqlited_binary, folder, options=options) as cluster:
-        yield cluster
+    return start_for_module(running_cluster, "secured", options=options)
 
 
 def options_of(files: Files, user: str = "app") -> dict[str, Any]:

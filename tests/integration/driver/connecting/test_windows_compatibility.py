@@ -18,12 +18,8 @@ from pyrqlite._runtime.shell import shell_quote
 from pyrqlite.sqlite3 import redirect
 from rqlite_embedded import EmbeddedServer
 from tests import ROOT
+from tests.support.isolation import in_empty_folder as in_empty_folder
 from tests.support.servers import RunningServer
-
-
-@pytest.fixture(autouse=True)
-def _in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
 
 
 def python(*arguments: str) -> subprocess.CompletedProcess[bytes]:

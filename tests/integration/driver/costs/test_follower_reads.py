@@ -1,6 +1,5 @@
 """Transactions from a client that is close to a follower and far from the leader."""
 
-import json
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
@@ -18,10 +17,11 @@ from rqlite_embedded import EmbeddedServer
 from tests.support import catalog
 from tests.support.catalog import Article, Maker
 from tests.support.clients import query
+from tests.support.django_project.databases import django_at
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import replace_transport
 from tests.support.meter import Cost, is_logged, measure
-from tests.support.plain_http import send_once
+from tests.support.plain_http import execute_over_http, send_once
 
 
 def round_trips(cost: Cost) -> int:
@@ -49,7 +49,7 @@ def test_checkout_round_trips(url: str, options: dict[str, Any], expected: int) 
                 Article.objects.create(name=f"line {n} of {maker.pk}", maker=maker)
             Article.objects.filter(pk=3).update(stock=F("stock") + 1)
 
-    with catalog.django_at(url, transaction_mode="DEFERRED", **options):
+    with django_at(url, transaction_mode="DEFERRED", **options):
         costs = [measure(checkout) for _ in range(5)]
         assert round_trips(costs[-1]) <= expected
         if options:  # only the first checkout reserves keys; by default, a new process reserves few at a time
@@ -110,16 +110,10 @@ def lagging_connection(url: str, leader: Connection, fake_clock: FakeClock) -> I
         connection.rollback()
 
 
-def write_outside(url: str, sql: str) -> None:
-    """Write without the driver, so that the logical clock does not advance."""
-    body, headers = json.dumps([sql]).encode(), {"Content-Type": "application/json"}
-    send_once(url, "POST", "/db/execute", body, headers)
-
-
 def test_the_commit_validates_the_rows_of_a_follower(
     url: str, lagging_connection: Connection
 ) -> None:
-    write_outside(url, "UPDATE t SET n = 10")
+    execute_over_http(url, "UPDATE t SET n = 10")
     increment = "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n"
     assert query(lagging_connection, increment) == [(1,)]
     with pytest.raises(pyrqlite.SerializationError):
@@ -134,7 +128,7 @@ def test_the_commit_validates_the_rows_of_a_follower(
 def test_lagging_follower_does_not_fail_writes(
     url: str, lagging_connection: Connection, write: str
 ) -> None:
-    write_outside(url, "UPDATE t SET id = 2")
+    execute_over_http(url, "UPDATE t SET id = 2")
     assert lagging_connection.execute(write).rowcount == 1
     lagging_connection.commit()
 

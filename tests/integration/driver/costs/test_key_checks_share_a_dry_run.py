@@ -11,7 +11,7 @@ from django.db import transaction
 
 import pyrqlite
 from pyrqlite import Connection
-from tests.support import catalog
+from tests.support.django_project.databases import django_at
 from tests.support.meter import count_requests, measure
 
 TABLES = [f"Kind {n}" for n in range(20)]
@@ -63,7 +63,7 @@ def load(*statements: str) -> None:
 
 @pytest.mark.usefixtures("other")
 def test_django_loaddata(url: str) -> None:
-    with catalog.django_at(url):
+    with django_at(url):
         with pytest.raises(db.IntegrityError, match="'Kind 7' with primary key '2' has an invalid"):
             load(ORPHAN)
         assert measure(load).entries <= 5  # including the database lock

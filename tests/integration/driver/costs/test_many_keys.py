@@ -12,6 +12,7 @@ from django.db import transaction
 import pyrqlite
 from pyrqlite import Connection, SerializationError
 from tests.support import catalog
+from tests.support.django_project.databases import django_at
 from tests.support.meter import Cost, measure
 
 KEYS = 1000
@@ -110,7 +111,7 @@ def test_cascading_delete_by_key_list(client: Connection, other: Connection, kin
 @pytest.mark.slow
 def test_django_queryset(url: str) -> None:
     catalog.create(url, "article", 2 * KEYS)
-    with catalog.django_at(url, transaction_mode="DEFERRED"):
+    with django_at(url, transaction_mode="DEFERRED"):
         articles = catalog.Article.objects.filter(pk__in=range(1, KEYS + 1))
         catalog.Article.objects.filter(pk=2 * KEYS).update(stock=5)  # creates the system tables
         assert_small(measure(transaction.atomic()(articles.delete)), 6)

@@ -14,6 +14,7 @@ import pyrqlite
 from pyrqlite._database.reads import paged_read, stored_rows
 from pyrqlite._protocol import spool
 from tests.support import catalog
+from tests.support.django_project.databases import django_at
 from tests.support.meter import measure
 
 ROWS = 4000
@@ -56,7 +57,7 @@ def by_asyncio(url: str, order: str) -> Iterator[str]:
 
 
 def by_django(url: str, order: str) -> Iterator[str]:
-    with catalog.django_at(url):
+    with django_at(url):
         articles = catalog.Article.objects.select_related("maker").only("name", "maker", "data")
         for article in articles.order_by(*order.split(",")).iterator(70):
             yield article.name

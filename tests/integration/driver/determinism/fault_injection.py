@@ -241,8 +241,7 @@ class FaultInjector:
         self.writers = Clients(self._connect, self._transact, writers)
         # Only the last attempt of a transaction may be stored in `done`.
         self.last_attempts: dict[Operation, int] = {}
-        self._hosts = [node.http_address for node in cluster.nodes]
-        self._plain_client = Clients(connection_factory(self._hosts), self._write_plainly, 1)
+        self._plain_client = Clients(connection_factory(cluster.hosts), self._write_plainly, 1)
         self._cluster = cluster
         self._seed = seed
         self._numbers = itertools.count()
@@ -272,7 +271,7 @@ class FaultInjector:
     def _connect(self) -> Connection:
         number = next(self._numbers)
         return pyrqlite.connect(
-            host=",".join(self._hosts),
+            host=",".join(self._cluster.hosts),
             autocommit=False,
             isolation_level=("SERIALIZABLE", "READ COMMITTED")[number % 3 == 2],
             level=("weak", "none", None)[number % 3],

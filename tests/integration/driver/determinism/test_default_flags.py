@@ -114,7 +114,7 @@ def writing(url: str) -> Iterator[tuple[list[Writer], Callable[[], None]]]:
 
 def run_through_faults(cluster: RqlitedCluster, folder: Path) -> set[str]:
     """Write while nodes snapshot, crash and join. Return the reports that were acknowledged."""
-    url = "http://" + ",".join(node.http_address for node in cluster.nodes)
+    url = "http://" + ",".join(cluster.hosts)
     with closing(pyrqlite.connect(url, autocommit=True)) as connection:
         connection.executescript(SCHEMA)
 

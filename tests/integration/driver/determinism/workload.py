@@ -17,8 +17,9 @@ DONE = "CREATE TABLE done(id INTEGER PRIMARY KEY)"
 @contextmanager
 def connect_to_cluster(cluster: RqlitedCluster, **options: Any) -> Iterator[Connection]:
     """Connect to all nodes. Autocommit is off by default."""
-    hosts = ",".join(node.http_address for node in cluster.nodes)
-    connection = pyrqlite.connect(**{"host": hosts, "autocommit": False, **options})
+    connection = pyrqlite.connect(
+        **{"host": ",".join(cluster.hosts), "autocommit": False, **options}
+    )
     try:
         yield connection
     finally:

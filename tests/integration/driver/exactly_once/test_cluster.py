@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.main, pytest.mark.slow]
 @pytest.mark.slow
 def test_every_write_is_stored_once(cluster_factory: ClusterFactory) -> None:
     cluster = cluster_factory(3)
-    hosts = ",".join(node.http_address for node in cluster.nodes)
+    hosts = ",".join(cluster.hosts)
     done = [0] * CLIENTS
 
     def connect() -> Connection:

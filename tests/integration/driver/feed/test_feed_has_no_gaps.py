@@ -305,7 +305,7 @@ def test_random_statements_with_foreign_keys(fk_server: str) -> None:
 @pytest.mark.slow
 def test_a_feed_outlasts_its_leader(cluster_factory: ClusterFactory) -> None:
     cluster = cluster_factory(3)
-    nodes = ",".join(node.http_address for node in cluster.nodes)
+    nodes = ",".join(cluster.hosts)
     with closing(pyrqlite.connect(f"http://{nodes}", autocommit=True)) as connection:
         consumer = Consumer(connection)
         begin(cluster.leader().url, consumer, TABLE, ROWS)

@@ -71,7 +71,7 @@ def sizes(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 def connections(
     stack: ExitStack, cluster: RqlitedCluster, io_mode: IOMode, **options: Any
 ) -> list[Connection]:
-    url = "http://" + ",".join(node.http_address for node in cluster.nodes)
+    url = "http://" + ",".join(cluster.hosts)
     options = {"autocommit": True, **options}
     return [stack.enter_context(closing(io_mode.connect(url, **options))) for _ in range(WRITERS)]
 

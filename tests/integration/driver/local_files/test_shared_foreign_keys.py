@@ -4,13 +4,13 @@ import io
 import json
 import sqlite3
 from contextlib import closing
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 import pyrqlite
 from rqlite_embedded import open_database
+from tests.support.isolation import in_empty_folder as in_empty_folder
 
 SCHEMA = """
 CREATE TABLE parent (id INTEGER PRIMARY KEY);
@@ -19,11 +19,6 @@ INSERT INTO parent VALUES (1), (2), (3), (4), (5), (6);
 INSERT INTO child SELECT id FROM parent;
 """
 CHILDREN = "SELECT parent FROM child"
-
-
-@pytest.fixture(autouse=True)
-def _in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
 
 
 def expected_children(flag: bool, deleted: int) -> list[Any]:

@@ -34,7 +34,7 @@ ROUNDS = int(os.environ.get("REPLICA_FAULT_ROUNDS", "1"))
 def test_fault_injection(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
     cluster = cluster_factory(options=NodeOptions(foreign_keys=True, raft_timeout="1s"))
     urls, path = (
-        "http://" + ",".join(node.http_address for node in cluster.nodes),
+        "http://" + ",".join(cluster.hosts),
         tmp_path / "r.db",
     )
     connection = pyrqlite.connect(urls, autocommit=True)

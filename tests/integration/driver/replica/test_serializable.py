@@ -68,7 +68,7 @@ def test_leader_confirms_errors_and_serves_reads_under_a_lock(
 @pytest.mark.cluster
 def test_eight_processes(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
     cluster = cluster_factory(options=NodeOptions(foreign_keys=True, raft_timeout="5s"))
-    url, path = "http://" + ",".join(node.http_address for node in cluster.nodes), tmp_path / "r.db"
+    url, path = "http://" + ",".join(cluster.hosts), tmp_path / "r.db"
     with ExitStack() as stack:
         connection = stack.enter_context(closing(pyrqlite.connect(url, autocommit=True)))
         create_tables(connection)

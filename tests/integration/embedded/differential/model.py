@@ -5,8 +5,37 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 
+from tests.support.rqlited import NodeOptions, User
+
 JSON = "application/json"
 Statement = str | Sequence[object]
+PASSWORD = "secret"
+ALL_PERMISSIONS = (
+    *("all", "execute", "query", "backup", "load", "snapshot", "status", "ready", "remove"),
+    *("leader-ops", "ui", "join", "join-read-only", "join-read-replica"),
+)
+BOTH = ("query", "execute")
+
+# The server configurations. Each applies to both kinds of server.
+PROFILES = {
+    "plain": NodeOptions(),
+    "fk": NodeOptions(foreign_keys=True),
+    "origin": NodeOptions(extra=("-http-allow-origin", "https://example.org")),
+    "auth": NodeOptions(
+        users=(
+            *(User(name, PASSWORD, (name,)) for name in ALL_PERMISSIONS),
+            User("colon", "a:b:c", BOTH),
+            User("ümlaut", "pässwörd", BOTH),
+        )
+    ),
+    "star": NodeOptions(
+        users=(
+            User("*", "", ("query", "ready")),
+            User("execute", PASSWORD, ("execute",)),
+            User("all", PASSWORD, ("all",)),
+        )
+    ),
+}
 
 
 class Compare(Enum):

@@ -52,7 +52,7 @@ def test_no_acknowledged_request_is_lost(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = cluster_factory(3, NodeOptions(foreign_keys=True, raft_timeout="1s"))
-    addresses = ",".join(node.http_address for node in cluster.nodes)
+    addresses = ",".join(cluster.hosts)
     (tmp_path / "app.py").write_text(APP)
     monkeypatch.setenv("GUNICORN_CMD_ARGS", f"--workers 2 --pythonpath {tmp_path}")
     port = free_port()

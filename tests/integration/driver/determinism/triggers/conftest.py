@@ -8,7 +8,7 @@ import pytest
 from pyrqlite import Connection
 from tests.integration.driver.determinism.triggers.shapes import NOW, TABLES
 from tests.support.clients import Connect, connection_factory
-from tests.support.twin import Twin, twin_of
+from tests.support.twin import Twin
 
 
 @pytest.fixture
@@ -19,7 +19,7 @@ def has_fk() -> bool:
 @pytest.fixture
 def twin(any_server: str) -> Iterator[Twin]:
     """The twin of an empty server that enforces foreign keys."""
-    with twin_of(any_server) as started:
+    with Twin(any_server) as started:
         yield started
 
 

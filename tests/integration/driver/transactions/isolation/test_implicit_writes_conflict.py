@@ -1,7 +1,6 @@
 """Open transactions detect changes to tables that a write does not name."""
 
 import io
-import json
 from contextlib import closing
 
 import pytest
@@ -11,7 +10,7 @@ from pyrqlite import Connection, SerializationError
 from tests.support.clients import as_process, query, write_by_queue
 from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
-from tests.support.plain_http import send_once
+from tests.support.plain_http import execute_over_http
 from tests.support.servers import RunningServer, empty_database, reset_server
 
 pytestmark = pytest.mark.main
@@ -23,12 +22,6 @@ io_mode = sync_only  # these tests do not depend on the I/O mode
 def commits_rely_on_version_bumps(fake_clock: FakeClock) -> None:
     """Otherwise a slow transaction would recheck its reads at commit."""
     fake_clock.be_fast()
-
-
-def write_without_driver(url: str, *statements: str) -> None:
-    """Write over plain HTTP, without updating the driver's system tables."""
-    response = send_once(url, "POST", "/db/execute", json.dumps(statements).encode())
-    assert "error" not in response.body.decode()
 
 
 @pytest.mark.every_case
@@ -100,7 +93,7 @@ def test_queued_write_with_stale_schema(client: Connection, other: Connection) -
 
 def test_first_write_to_a_database_is_queued(server: RunningServer, client: Connection) -> None:
     reset_server(server.url)
-    write_without_driver(server.url, "CREATE TABLE made (a)")
+    execute_over_http(server.url, "CREATE TABLE made (a)")
     client._session.database.expire_schema()
     client.autocommit = True
     write_by_queue(client, "INSERT INTO made VALUES (1)")
@@ -134,8 +127,8 @@ def test_database_is_replaced_externally(
     [(found,)] = query(client, "SELECT a FROM t")
     client.execute("UPDATE t SET a = ?", (found + 1,))
     reset_server(server.url)
-    write_without_driver(server.url, "CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT)")
-    write_without_driver(server.url, "INSERT INTO t VALUES (1, 7, '')")
+    execute_over_http(server.url, "CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT)")
+    execute_over_http(server.url, "INSERT INTO t VALUES (1, 7, '')")
     with pytest.raises(SerializationError):
         client.commit()
     assert query(other, "SELECT a FROM t") == [(7,)]

@@ -6,7 +6,6 @@ import sqlite3
 import weakref
 from collections.abc import Iterator, Sequence
 from contextlib import closing
-from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -26,8 +25,7 @@ from pyrqlite.events import Call
 from tests.support.clients import Connect, query
 from tests.support.io_modes import sync_only
 from tests.support.meter import Counting, count_requests
-from tests.support.rqlited import NodeOptions, running_node
-from tests.support.servers import RunningServer, reset_server
+from tests.support.servers import RunningServer, empty_url
 
 io_mode = sync_only
 
@@ -43,15 +41,6 @@ INSERT INTO child(a) VALUES (1);
 """
 
 
-@pytest.fixture(scope="module")
-def strict_url(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """A node that enforces foreign keys."""
-    with running_node(
-        rqlited_binary, tmp_path_factory.mktemp("fk"), NodeOptions(foreign_keys=True)
-    ) as node:
-        yield node.url
-
-
 @pytest.fixture(
     params=[
         "embedded",
@@ -60,12 +49,8 @@ def strict_url(rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory) -
 )
 def server(request: pytest.FixtureRequest) -> RunningServer:
     """Each kind of server, and rqlited with -fk."""
-    name = {"embedded": "embedded_server", "rqlited": "rqlited_node", "fk": "strict_url"}[
-        request.param
-    ]
-    running = request.getfixturevalue(name)
-    url = running if isinstance(running, str) else running.url
-    reset_server(url)
+    fixtures = {"embedded": "embedded_server", "rqlited": "rqlited_node", "fk": "rqlited_with_keys"}
+    url = empty_url(request, fixtures[request.param])
     return RunningServer("embedded" if request.param == "embedded" else "rqlited", url)
 
 

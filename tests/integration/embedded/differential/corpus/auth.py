@@ -1,7 +1,14 @@
 """Authentication cases: every permission at every endpoint, and invalid credentials."""
 
-from tests.integration.embedded.differential.model import Case, Compare, Step, get, post
-from tests.integration.embedded.differential.profiles import ALL_PERMISSIONS, PASSWORD
+from tests.integration.embedded.differential.model import (
+    ALL_PERMISSIONS,
+    PASSWORD,
+    Case,
+    Compare,
+    Step,
+    get,
+    post,
+)
 from tests.support.plain_http import basic_authorization
 
 # These requests do no damage if they are authorized.
