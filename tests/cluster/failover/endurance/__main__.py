@@ -4,7 +4,7 @@ import argparse
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 import psutil
@@ -12,60 +12,13 @@ import psutil
 import pyrqlite
 from pyrqlite.admin import verify
 from tests.cluster.failover import machines
-from tests.cluster.failover.endurance.clients import (
-    Page,
-    check_books,
-    check_pages,
-    run_clients,
-    visit,
-)
-from tests.cluster.failover.endurance.deployment import DIRECT, LIMITED, MACHINES, SITES, Deployment
-from tests.cluster.failover.machines import HUB, cut, forget_connections
+from tests.cluster.failover.endurance.clients import Page, check_books, check_pages, run_clients
+from tests.cluster.failover.endurance.deployment import MACHINES, SITES, Deployment
+from tests.cluster.failover.endurance.faults import FAULTS, WITHOUT_ERRORS
 from tests.support.reverse_proxies import HAPROXY
 from tests.support.rqlited import RqlitedError, RqlitedNode, wait_until
 
 _MAX_GROWTH = 1.1
-
-
-def cut_from_leader(deployment: Deployment) -> None:
-    """The nodes reach each other, but neither the sites nor HAProxy reach the leader."""
-    leader, _ = deployment.sides()
-    cut([leader], [DIRECT.machine, LIMITED.machine, HUB])
-
-
-def forgotten_sockets(deployment: Deployment) -> None:
-    for site in SITES:
-        forget_connections(site.machine)
-
-
-def isolated_leader(deployment: Deployment) -> None:
-    """The leader loses the other nodes. All sites reach both sides."""
-    leader, followers = deployment.sides()
-    cut([leader], followers)
-
-
-def partition(deployment: Deployment) -> None:
-    """One site is on the side of the old leader, one on the other side. HAProxy reaches both."""
-    leader, followers = deployment.sides()
-    cut([leader], [*followers, LIMITED.machine])
-    cut([DIRECT.machine], followers)
-
-
-# Each fault is a list of actions, and lasts until the nodes and the network are repaired.
-FAULTS: dict[str, list[Callable[[Deployment], Page | None]]] = {
-    "do_nothing": [lambda _: None],
-    "stream": [lambda _, site=site: visit(site, "stream") for site in SITES],
-    "migration": [lambda deployment: deployment.migrate("rebuild")],
-    "stepdown": [lambda deployment: deployment.connection.admin.step_down()] * 3,
-    "killed_leader": [lambda deployment: deployment.cluster.leader().kill()],
-    "frozen_leader": [lambda deployment: deployment.cluster.leader().suspend()],
-    "cut_from_leader": [cut_from_leader],
-    "forgotten_sockets": [forgotten_sockets],
-    "isolated_leader": [isolated_leader],
-    "partition": [partition],
-}
-# During the other faults, a request may raise OperationalError.
-WITHOUT_ERRORS = ("do_nothing", "stream", "migration")
 
 
 def run_with_fault(
