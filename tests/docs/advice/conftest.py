@@ -1,28 +1,23 @@
 """A cluster with foreign keys, shared by the tests that do not change its nodes."""
 
 import sqlite3
-from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from tests.support.advice import LIBRARY, connect
+from tests.support.isolation import in_empty_folder as in_empty_folder
 from tests.support.rqlited import NodeOptions, RqlitedCluster, running_cluster
+from tests.support.servers import Start, starter
 
-
-@pytest.fixture(autouse=True)
-def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
+start_for_package = pytest.fixture(starter, name="start_for_package", scope="package")
 
 
 @pytest.fixture(scope="package")
-def shared_cluster(
-    rqlited_binary: Path, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[RqlitedCluster]:
+def shared_cluster(start_for_package: Start) -> RqlitedCluster:
     options = NodeOptions(foreign_keys=True, raft_timeout="1s")
-    with running_cluster(rqlited_binary, tmp_path_factory.mktemp("advice"), 3, options) as cluster:
-        yield cluster
+    return start_for_package(running_cluster, "advice", 3, options)
 
 
 @pytest.fixture

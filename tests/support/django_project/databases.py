@@ -1,5 +1,7 @@
 """Point Django at a database, and create the project's tables."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from django.apps import apps
@@ -14,8 +16,17 @@ def use(alias: str, name: str, **options: Any) -> Any:
     return connection
 
 
-def make_tables(connection: Any) -> None:
-    """Create the `shop` app's tables."""
+@contextmanager
+def django_at(url: str, **options: Any) -> Iterator[Any]:
+    """Point the default database at `url` for the duration of the block, and yield its connection."""
+    try:
+        yield use("default", url, **options)
+    finally:
+        use("default", ":memory:")
+
+
+def make_tables(connection: Any, *models: Any) -> None:
+    """Create the tables of these models, by default those of the `shop` app."""
     with connection.schema_editor() as editor:
-        for model in apps.get_app_config("shop").get_models():
+        for model in models or apps.get_app_config("shop").get_models():
             editor.create_model(model)

@@ -52,7 +52,7 @@ def test_no_acknowledged_request_is_lost(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = cluster_factory(3, NodeOptions(foreign_keys=True, raft_timeout="1s"))
-    addresses = ",".join(node.http_address for node in cluster.nodes)
+    addresses = ",".join(cluster.hosts)
     (tmp_path / "app.py").write_text(APP)
     monkeypatch.setenv("GUNICORN_CMD_ARGS", f"--workers 2 --pythonpath {tmp_path}")
     port = free_port()
@@ -81,7 +81,7 @@ def test_no_acknowledged_request_is_lost(
     cluster.leader().kill()
     visit(10)
 
-    second.process.terminate()
-    assert second.process.wait(60) == 0
+    second.terminate()
+    assert second.wait(60) == 0
     with closing(pyrqlite.connect(f"http://{addresses}")) as connection:
         assert [path for (path,) in connection.execute("SELECT path FROM visit")] == acknowledged
