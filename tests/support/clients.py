@@ -103,8 +103,7 @@ def other(connect: Connect) -> Connection:
 
 def query(connection: Connection, sql: str, *values: Any) -> list[Any]:
     """Execute a query and return all rows."""
-    rows: list[Any] = connection.execute(sql, values).fetchall()
-    return rows
+    return connection.execute(sql, values).fetchall()
 
 
 def as_another_client(function: Callable[..., object], *arguments: Any) -> None:

@@ -225,5 +225,4 @@ def asyncio_is_slow(request: pytest.FixtureRequest) -> IOMode:
 
     Use this for modules that test only the sans-I/O code shared by both modes.
     """
-    chosen: IOMode = request.param
-    return chosen
+    return request.param

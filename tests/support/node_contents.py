@@ -22,8 +22,7 @@ def post(node: RqlitedNode, target: str, statements: Iterable[Any]) -> list[dict
     failures = [result["error"] for result in payload.get("results", []) if "error" in result]
     if "error" in payload or failures:
         raise RqlitedError(f"{node}: {payload.get('error') or failures}")
-    results: list[dict[str, Any]] = payload["results"]
-    return results
+    return payload["results"]
 
 
 def execute(cluster: RqlitedCluster, *statements: Any) -> None:

@@ -40,8 +40,7 @@ class CancellingTransport:
         if not self.calm and self._chance.random() < 0.1:
             assert self._task is not None
             self._cancel(self._task, self._chance.randrange(12))
-        response: Response = await self.transport.send(node, request)
-        return response
+        return await self.transport.send(node, request)
 
     async def close(self) -> None:
         """Never called, because the wrapped transport is restored before closing."""

@@ -33,8 +33,7 @@ def run_by_uvloop(main: Coroutine[Any, Any, None]) -> None:
 
 
 async def count(connection: AsyncConnection) -> int:
-    found: int = (await (await connection.execute("SELECT count(*) FROM t")).fetchone())[0]
-    return found
+    return (await (await connection.execute("SELECT count(*) FROM t")).fetchone())[0]
 
 
 class TestOpening:

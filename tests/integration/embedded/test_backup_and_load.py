@@ -128,8 +128,7 @@ def boot(api: ApiClient, data: bytes) -> None:
 
 @pytest.fixture(params=[load, boot])
 def replace(request: pytest.FixtureRequest) -> Callable[[ApiClient, bytes], None]:
-    way: Callable[[ApiClient, bytes], None] = request.param
-    return way
+    return request.param
 
 
 @pytest.mark.parametrize("page_size", [4096, 8192, 512])

@@ -12,15 +12,11 @@ from rqlite_embedded import DatabaseInUse, EmbeddedServer, open_database
 from rqlite_embedded._store import state_file
 from rqlite_embedded._store.database import EmbeddedDatabase
 from tests.integration.embedded.api_client import in_process
+from tests.support.isolation import in_empty_folder as in_empty_folder
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX permissions")
 
 LOCK = Path("app.db-lock")
-
-
-@pytest.fixture(autouse=True)
-def _in_empty_folder(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
 
 
 def write(handler):

@@ -6,20 +6,15 @@ import sqlite3
 import subprocess
 import sys
 from contextlib import closing
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 import pyrqlite
 from rqlite_embedded import EmbeddedServer, open_database
+from tests.support.isolation import in_empty_folder as in_empty_folder
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs OFD locks")
-
-
-@pytest.fixture(autouse=True)
-def _in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
 
 
 def run_sqlite3(sql: str, path: str = "app.db") -> list[Any]:

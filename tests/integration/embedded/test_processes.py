@@ -36,8 +36,7 @@ def test_sigterm_stores_exactly_the_acknowledged_writes(tmp_path: Path) -> None:
 def test_log_index_increases_across_restarts(tmp_path: Path) -> None:
     def write(url: str) -> int:
         reply = send_once(url, "POST", "/db/execute?raft_index", b'["SELECT 1"]')
-        index: int = reply.json["raft_index"]
-        return index
+        return reply.json["raft_index"]
 
     with embedded_process(tmp_path) as (_, url):
         killed = write(url)

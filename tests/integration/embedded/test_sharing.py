@@ -18,6 +18,7 @@ from pyrqlite.node import Node
 from rqlite_embedded import open_database
 from rqlite_embedded._store.state_file import StateFile
 from rqlite_embedded.http import MAX_HEAD
+from tests.support.isolation import in_empty_folder as in_empty_folder
 from tests.support.socket_server import SocketServer, respond
 
 WRITE = Request("POST", "/db/execute", b"[]", RequestKind.WRITE, timeout=60)
@@ -25,14 +26,9 @@ NODE = Node("http", "embedded", 4001)
 CLOSING = respond(b"leader not found", "503 Service Unavailable")
 
 
-@pytest.fixture(autouse=True)
-def _in_empty_folder(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-
-
 class TestOwner:
     @pytest.fixture(autouse=True)
-    def _owner(self, _in_empty_folder):
+    def _owner(self, in_empty_folder):
         with open_database("app.db") as self.handler:
             yield
 

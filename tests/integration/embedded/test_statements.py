@@ -399,8 +399,7 @@ def test_response_formats(table: ApiClient) -> None:
 
 def test_raft_index_counts_writes_and_strong_reads(table: ApiClient) -> None:
     def index(reply: Any) -> int | None:
-        number: int | None = reply.json.get("raft_index")
-        return number
+        return reply.json.get("raft_index")
 
     first = index(table.execute("SELECT 1", q="raft_index"))
     assert first is not None

@@ -53,10 +53,7 @@ def test_same_on_every_node(rqlited_cluster: RqlitedCluster) -> None:
 
     def rows(url: str) -> list[tuple[object, ...]]:
         with closing(pyrqlite.connect(url, autocommit=True, level="none")) as connection:
-            found: list[tuple[object, ...]] = connection.execute(
-                "SELECT * FROM stamped ORDER BY id"
-            ).fetchall()
-            return found
+            return connection.execute("SELECT * FROM stamped ORDER BY id").fetchall()
 
     leader = rows(rqlited_cluster.leader().url)
     assert len(leader) == 6

@@ -18,8 +18,7 @@ from tests.unit.transport.helpers import MakeTransport
 
 @pytest.fixture(params=["urllib3", "requests", "loop"])
 def name(request: pytest.FixtureRequest) -> str:
-    chosen: str = request.param
-    return chosen
+    return request.param
 
 
 @pytest.fixture

@@ -36,8 +36,7 @@ from tests.unit.transport.helpers import MakeTransport, Sink, server_context
 
 @pytest.fixture(params=["urllib3", "loop"])
 def name(request: pytest.FixtureRequest) -> str:
-    chosen: str = request.param
-    return chosen
+    return request.param
 
 
 @pytest.fixture(autouse=True)

@@ -44,8 +44,7 @@ def lock_database_file(node: RqlitedNode) -> Iterator[None]:
 
 def executions(node: RqlitedNode) -> int:
     """Return the number of statements that the node has started to execute."""
-    found: int = node.send("GET", "/debug/vars").json["db"]["executions"]
-    return found
+    return node.send("GET", "/debug/vars").json["db"]["executions"]
 
 
 def replay_on_locked_file(request: Request, path: Path) -> None:

@@ -41,8 +41,7 @@ INSERT INTO t VALUES (7777, 1);
 def rows(node: RqlitedNode, table: str) -> list[list[Any]]:
     """Return the rows in this node's local copy of `table`."""
     response = node.send("GET", f"/db/query?level=none&q=SELECT%20*%20FROM%20{table}").json
-    found: list[list[Any]] = response["results"][0]["values"]
-    return found
+    return response["results"][0]["values"]
 
 
 def test_key_table_does_not_depend_on_node_connection_state(

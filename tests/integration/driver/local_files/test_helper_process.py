@@ -18,16 +18,12 @@ import pyrqlite
 import pyrqlite.sqlite3
 from rqlite_embedded import EmbeddedServer, helper, open_database
 from tests.support.guard_inputs import SLOW_QUERY
+from tests.support.isolation import in_empty_folder as in_empty_folder
 from tests.support.rqlited import free_port, wait_until
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="finds processes in /proc")
 
 NOTES = "SELECT body FROM note"
-
-
-@pytest.fixture(autouse=True)
-def _in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ multisets.
 
 from collections.abc import Sequence
 from random import Random
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import apsw
 import apsw.ext
@@ -154,8 +154,7 @@ class Reference:
         self.connection.config(apsw.SQLITE_DBCONFIG_DQS_DDL, 1)
 
     def run(self, sql: str, values: Sequence[Value] = ()) -> list[tuple[Value, ...]]:
-        rows: list[Any] = self.connection.execute(sql, values).fetchall()
-        return rows
+        return self.connection.execute(sql, values).fetchall()
 
     def load(self, made: Database) -> None:
         with self.connection:

@@ -156,8 +156,7 @@ def test_threads_with_connections_of_their_own(
             connection.execute("INSERT INTO t VALUES (?, ?)", (who, number))
             assert connection.execute("SELECT ?, ?", (who, number)).fetchone() == (who, number)
         sql = "SELECT who, number FROM t WHERE who = ? ORDER BY number"
-        rows: list[tuple[int, int]] = connection.execute(sql, (who,)).fetchall()
-        return rows
+        return connection.execute(sql, (who,)).fetchall()
 
     with ThreadPoolExecutor(THREADS) as pool:
         results = list(pool.map(work, range(THREADS)))

@@ -4,11 +4,12 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from rqlite_embedded import EmbeddedServer, Options
-from tests.integration.embedded.differential.model import PROFILES, Case, Step
-from tests.integration.embedded.differential.responses import NormalizedResponse, normalize
 from tests.support.plain_http import PlainClient, PlainResponse
 from tests.support.rqlited import running_node, wait_until, write_users
 from tests.support.servers import empty_database
+
+from .model import PROFILES, Case, Step
+from .responses import NormalizedResponse, normalize
 
 
 class Targets(ExitStack):

@@ -18,12 +18,13 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.integration.embedded.differential.corpus import CASES
-from tests.integration.embedded.differential.differences import key, reasons_for
-from tests.integration.embedded.differential.model import get
-from tests.integration.embedded.differential.perform import Targets
-from tests.integration.embedded.differential.responses import NormalizedResponse
 from tests.support.rqlited import require_rqlited
+
+from .corpus import CASES
+from .differences import key, reasons_for
+from .model import get
+from .perform import Targets
+from .responses import NormalizedResponse
 
 RECORDED = Path(__file__).with_name("recorded.json")
 KNOWN_DIFFERENCES = Path(__file__).with_name("known_differences.json")

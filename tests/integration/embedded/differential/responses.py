@@ -11,8 +11,9 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from pyrqlite import quote_name
-from tests.integration.embedded.differential.model import Compare, Step
 from tests.support.plain_http import PlainResponse
+
+from .model import Compare, Step
 
 # Headers that belong to rqlite's API. Date, Content-Length and Connection are transport details.
 HEADERS = (

@@ -49,8 +49,7 @@ def commits(connection: Connection) -> bool:
 
 
 def balance(connection: Connection, number: int) -> int:
-    found: int = query(connection, "SELECT a FROM t WHERE id = ?", number)[0][0]
-    return found
+    return query(connection, "SELECT a FROM t WHERE id = ?", number)[0][0]
 
 
 def pay(connection: Connection, number: int, amount: int) -> None:

@@ -30,8 +30,7 @@ def client(connect: Connect) -> Connection:
 
 
 def count(connection: Connection) -> int:
-    found: int = connection.execute("SELECT count(*) FROM t").fetchone()[0]
-    return found
+    return connection.execute("SELECT count(*) FROM t").fetchone()[0]
 
 
 @pytest.mark.parametrize("level", LEVELS)

@@ -1,6 +1,7 @@
 """API calls that are compared between `sqlite3` and the driver, with known differences."""
 
 from tests.integration.driver.values.calls import conveniences, faults, parameters, results
-from tests.integration.driver.values.calls.model import CALLS, Call, Observed
+
+from .model import CALLS, Call, Observed
 
 __all__ = ["CALLS", "Call", "Observed", "conveniences", "faults", "parameters", "results"]

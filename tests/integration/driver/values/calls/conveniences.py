@@ -4,7 +4,7 @@ import datetime
 import sqlite3
 from typing import Any
 
-from tests.integration.driver.values.calls.model import Observed, differs, error_of, names, same
+from .model import Observed, differs, error_of, names, same
 
 
 @same

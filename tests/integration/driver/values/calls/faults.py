@@ -3,15 +3,7 @@
 import sqlite3
 from typing import Any
 
-from tests.integration.driver.values.calls.model import (
-    TABLE,
-    Observed,
-    differs,
-    error_of,
-    errors_of,
-    names,
-    same,
-)
+from .model import TABLE, Observed, differs, error_of, errors_of, names, same
 
 STATEMENTS_THAT_FAIL = r"""
 SELECT * FROM nope

@@ -6,7 +6,7 @@ import sqlite3
 import warnings
 from typing import Any
 
-from tests.integration.driver.values.calls.model import Observed, differs, error_of, same
+from .model import Observed, differs, error_of, same
 
 
 @same

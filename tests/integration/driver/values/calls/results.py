@@ -2,15 +2,7 @@
 
 from typing import Any
 
-from tests.integration.driver.values.calls.model import (
-    TABLE,
-    Observed,
-    differs,
-    error_of,
-    filled_cursor,
-    names,
-    same,
-)
+from .model import TABLE, Observed, differs, error_of, filled_cursor, names, same
 
 NO_ROWID = (
     "PEP 249: None where a statement has made no row; sqlite3 shows what its connection remembers"

@@ -1,15 +1,8 @@
 """Authentication cases: every permission at every endpoint, and invalid credentials."""
 
-from tests.integration.embedded.differential.model import (
-    ALL_PERMISSIONS,
-    PASSWORD,
-    Case,
-    Compare,
-    Step,
-    get,
-    post,
-)
 from tests.support.plain_http import basic_authorization
+
+from ..model import ALL_PERMISSIONS, PASSWORD, Case, Compare, Step, get, post
 
 # These requests do no damage if they are authorized.
 ENDPOINTS = {

@@ -5,16 +5,7 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
-from tests.integration.embedded.differential.model import (
-    Case,
-    Compare,
-    Step,
-    execute,
-    get,
-    post,
-    query,
-    setup,
-)
+from ..model import Case, Compare, Step, execute, get, post, query, setup
 
 CONTENT = (
     "CREATE TABLE plain (id INTEGER PRIMARY KEY, a INTEGER, b REAL, c TEXT, d BLOB)",

@@ -3,14 +3,7 @@
 import gzip
 from functools import partial
 
-from tests.integration.embedded.differential.model import (
-    Case,
-    execute,
-    get,
-    post,
-    query,
-    setup,
-)
+from ..model import Case, execute, get, post, query, setup
 
 TARGETS = ("/db/execute", "/db/query", "/db/request")
 

@@ -1,15 +1,6 @@
 """Cases for HTTP paths, methods, headers and query strings."""
 
-from tests.integration.embedded.differential.model import (
-    Case,
-    Compare,
-    Step,
-    execute,
-    get,
-    post,
-    query,
-    setup,
-)
+from ..model import Case, Compare, Step, execute, get, post, query, setup
 
 METHODS = ("GET", "POST", "PUT", "DELETE", "PATCH", "HEAD", "OPTIONS")
 

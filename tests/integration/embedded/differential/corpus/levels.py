@@ -1,7 +1,8 @@
 """Read levels, freshness, the Raft index and the other flags of a single node."""
 
-from tests.integration.embedded.differential.model import Case, execute, get, query, request, setup
 from tests.support.guard_inputs import SLOW_QUERY
+
+from ..model import Case, execute, get, query, request, setup
 
 LEVELS = (
     *("none", "weak", "linearizable", "strong", "auto", "NONE", "Strong", "nonsense", "", "%20"),

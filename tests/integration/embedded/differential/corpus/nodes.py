@@ -1,14 +1,6 @@
 """Endpoints about the node and its cluster, on a single node."""
 
-from tests.integration.embedded.differential.model import (
-    Case,
-    Compare,
-    Step,
-    execute,
-    get,
-    post,
-    query,
-)
+from ..model import Case, Compare, Step, execute, get, post, query
 
 KEYS = (
     "build.version",

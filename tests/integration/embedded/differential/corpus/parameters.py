@@ -2,7 +2,7 @@
 
 import json
 
-from tests.integration.embedded.differential.model import Case, post, setup
+from ..model import Case, post, setup
 
 LITERALS = (
     *("0", "-0", "1", "-1", "9223372036854775807", "-9223372036854775808"),

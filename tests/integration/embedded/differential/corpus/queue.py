@@ -1,6 +1,6 @@
 """Queued writes."""
 
-from tests.integration.embedded.differential.model import Case, Step, execute, get, post, setup
+from ..model import Case, Step, execute, get, post, setup
 
 TABLE = setup("CREATE TABLE t (id INTEGER PRIMARY KEY, a)")
 

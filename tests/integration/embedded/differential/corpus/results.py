@@ -1,17 +1,6 @@
 """The shape of results: counts, columns, associative rows, qualified names, several statements."""
 
-from tests.integration.embedded.differential.model import (
-    Case,
-    Compare,
-    Statement,
-    Step,
-    execute,
-    get,
-    query,
-    request,
-    setup,
-    statements,
-)
+from ..model import Case, Compare, Statement, Step, execute, get, query, request, setup, statements
 
 TABLE = (
     "CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT UNIQUE)",

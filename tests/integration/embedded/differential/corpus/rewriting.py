@@ -1,6 +1,6 @@
 """Statements with time and random functions, which the server must run unchanged."""
 
-from tests.integration.embedded.differential.model import Case, execute, query, request, setup
+from ..model import Case, execute, query, request, setup
 
 TABLE = ("CREATE TABLE t (id INTEGER PRIMARY KEY, a, b)", "INSERT INTO t (a) VALUES (1), (2), (3)")
 

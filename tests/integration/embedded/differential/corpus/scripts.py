@@ -3,14 +3,7 @@
 from collections.abc import Sequence
 from random import Random
 
-from tests.integration.embedded.differential.model import (
-    Case,
-    Statement,
-    Step,
-    query,
-    setup,
-    statements,
-)
+from ..model import Case, Statement, Step, query, setup, statements
 
 SCHEMA = (
     "CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER CHECK (n < 8), u TEXT UNIQUE)",

@@ -1,14 +1,6 @@
 """Batches with one failing statement, for every error, position and request form."""
 
-from tests.integration.embedded.differential.model import (
-    Case,
-    Statement,
-    execute,
-    query,
-    request,
-    setup,
-    statements,
-)
+from ..model import Case, Statement, execute, query, request, setup, statements
 
 SCHEMA = (
     "CREATE TABLE t (id INTEGER PRIMARY KEY, n INTEGER NOT NULL DEFAULT 0, u TEXT UNIQUE, "

@@ -1,7 +1,8 @@
 """Cases for encoding results: every storage class under every declared type."""
 
-from tests.integration.embedded.differential.model import Case, execute, query, request, setup
 from tests.support.sqlite_oracle import STORED_ANEW
+
+from ..model import Case, execute, query, request, setup
 
 DECLARED_TYPES = (
     *("", "INTEGER", "INT", "BIGINT", "UNSIGNED BIG INT", "BOOLEAN", "Boolean", "BOOL"),
