@@ -67,6 +67,13 @@ def test_cases_option_partitions_the_tests(tmp_path: Path) -> None:
     assert "2 (no rqlited on PATH or in RQLITED_PATH), 1 (no moon)" in printed
 
 
+def test_cases_option_takes_a_number(tmp_path: Path) -> None:
+    chosen, printed = collect(tmp_path, "--cases=3")
+
+    assert printed.count("test_sampled[") == 3
+    assert {"test_whole[0]", "test_whole[1]", "test_alone"} < chosen
+
+
 @pytest.mark.parametrize(
     ("marks", "server"), [("not slow", "rqlited"), ("not rqlited", "embedded")]
 )

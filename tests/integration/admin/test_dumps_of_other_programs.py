@@ -150,7 +150,6 @@ def _cases() -> Iterator[object]:
             yield pytest.param(program, route, marks=marks)
 
 
-@pytest.mark.main
 @pytest.mark.every_case
 @pytest.mark.parametrize(("program", "route"), list(_cases()))
 def test_dump_loads(

@@ -18,8 +18,6 @@ from django_rqlite.functions import SUBQUERY_AGGREGATES, template_of
 from tests.integration.django.migrating import model
 from tests.support.django_project.databases import make_tables
 
-pytestmark = pytest.mark.main
-
 EXTREMES = [1e300, 5e-324, float("inf")]  # the templates without a loop may refuse these
 VALUES = [None, 0, 7, -7.5, 0.1, *EXTREMES, "", "abc", "12abc", " 3 ", "1.5", b"7"]
 # The functions whose templates have a subquery, and their other arguments.

@@ -13,8 +13,6 @@ from tests.support.clients import query
 from tests.support.io_modes import IOMode
 from tests.support.servers import RunningServer
 
-pytestmark = pytest.mark.main
-
 EXCLUSIVE = "PRAGMA locking_mode = EXCLUSIVE"
 Pair = tuple[sqlite3.Connection, sqlite3.Connection]
 

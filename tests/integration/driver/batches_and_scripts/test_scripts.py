@@ -14,7 +14,7 @@ from tests.support.servers import RunningServer
 from tests.support.sqlite_oracle import Compare
 
 # A script does not depend on the isolation level.
-pytestmark = [pytest.mark.main, pytest.mark.parametrize("connection", [""], indirect=True)]
+pytestmark = [pytest.mark.parametrize("connection", [""], indirect=True)]
 
 BOB = "INSERT INTO author (name) VALUES ('Bob')"
 ANN = "INSERT INTO author (name) VALUES ('Ann')"

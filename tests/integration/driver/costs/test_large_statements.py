@@ -14,8 +14,6 @@ from pyrqlite._plan.binding import used_tables
 from pyrqlite._plan.binding.schema_copy import empty_copy
 from tests.support.meter import calls_of, peak_of
 
-pytestmark = pytest.mark.main
-
 
 @pytest.fixture
 def connection(url: str) -> Iterator[Connection]:

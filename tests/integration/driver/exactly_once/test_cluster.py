@@ -12,7 +12,7 @@ from tests.support.rqlited import RqlitedNode, wait_until
 from tests.support.servers import ClusterFactory
 
 CLIENTS, WRITES, KILLS = 3, 60, 2
-pytestmark = [pytest.mark.main, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.slow

@@ -27,7 +27,7 @@ from tests.support.proxy import (
     reset,
 )
 
-pytestmark = [pytest.mark.main, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 CLIENTS, WRITES = 4, 12
 FAULTS = (drop_request, drop_response, reset, cut_response, bad_gateway, duplicate)

@@ -19,7 +19,7 @@ from tests.support.proxy import (
     wrap_action,
 )
 
-pytestmark = [pytest.mark.main, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
 SECONDS = 0.9
 INSERT = "INSERT INTO t VALUES (2, 20)"

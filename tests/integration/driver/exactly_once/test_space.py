@@ -34,8 +34,6 @@ from tests.support.proxy import (
 )
 from tests.support.servers import RunningServer
 
-pytestmark = pytest.mark.main
-
 MONTH = 30 * 86400
 
 

@@ -177,6 +177,7 @@ TRAPS: dict[str, list[Step]] = {
     "abbreviation": [*recreate("cont='', contentless_u=1"), (REPLACE, 1, 2, 2)],
     "shadow index": [("CREATE UNIQUE INDEX once ON search_content (c0)",), (GENERATED, 1, 2, 2)],
     "shadow write": [
+        *recreate("detail=full"),  # the shadow tables of a committed index cannot be written
         (GENERATED, 1),
         ("INSERT INTO search_content (id) VALUES (50)",),
         (GENERATED, "red"),

@@ -8,6 +8,8 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
+import apsw
+
 from pyrqlite._runner import run
 from pyrqlite._transport.sans_io import NotSent, Request, Response
 from pyrqlite.admin import Report, verify
@@ -46,14 +48,15 @@ class FakeNode(LocalNode):
 
     def apply(self, wire_statements: Sequence[WireStatement]) -> list[dict[str, Any]]:
         """Run a log entry in a transaction, which its first error ends."""
-        results = []
         self.script("BEGIN")
+        results = []
         for statement in wire_statements:
             sql, *values = [statement] if isinstance(statement, str) else statement
-            results.append(self._result(sql, values))
-            if "error" in results[-1]:
+            try:
+                results.append({"values": self.database.execute(sql, values).fetchall()})
+            except apsw.Error as error:
                 self.script("ROLLBACK")
-                return results
+                return [*results, {"error": str(error)}]
         self.script("COMMIT")
         return results
 

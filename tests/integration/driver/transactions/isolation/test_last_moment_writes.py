@@ -18,7 +18,7 @@ from tests.support.plain_http import post
 from tests.support.servers import RunningServer
 
 io_mode = sync_only
-pytestmark = [pytest.mark.main, pytest.mark.every_case, pytest.mark.usefixtures("fake_clock")]
+pytestmark = [pytest.mark.every_case, pytest.mark.usefixtures("fake_clock")]
 
 SCHEMA = """
     CREATE TABLE job (id INTEGER PRIMARY KEY, owner);

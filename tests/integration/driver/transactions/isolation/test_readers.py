@@ -17,7 +17,7 @@ from tests.support.meter import count_requests
 from tests.support.plain_http import post
 from tests.support.servers import RunningServer
 
-pytestmark = [pytest.mark.main, nodes_only, pytest.mark.usefixtures("fake_clock")]
+pytestmark = [nodes_only, pytest.mark.usefixtures("fake_clock")]
 
 STATE = "SELECT state FROM machine WHERE id = 1"
 TAGS = "SELECT id FROM tag WHERE machine = 1"

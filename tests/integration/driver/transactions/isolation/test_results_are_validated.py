@@ -20,7 +20,6 @@ from tests.support.servers import RunningServer
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 pytestmark = [
-    pytest.mark.main,
     pytest.mark.filterwarnings("ignore::pyrqlite.errors.DeterminismWarning"),
 ]
 

@@ -8,7 +8,7 @@ from tests.support.clients import query
 from tests.support.io_modes import sync_only
 
 io_mode = sync_only
-pytestmark = [pytest.mark.main, pytest.mark.every_case]
+pytestmark = pytest.mark.every_case
 
 
 @pytest.fixture
