@@ -17,8 +17,6 @@ from tests.docs.examples import blocks, run
 from tests.docs.page_lists import CLUSTER_TASKS, PAGES, ROOT, TASKS
 from tests.support.pages import TUTORIAL, Step, reader, steps, track, tracks
 
-pytestmark = pytest.mark.main
-
 # `make test` does not install these packages.
 PACKAGES = {"errors.md": "opentelemetry.sdk", "values.md": "polars"}
 
@@ -26,6 +24,7 @@ PACKAGES = {"errors.md": "opentelemetry.sdk", "values.md": "polars"}
 @pytest.mark.parametrize(
     "page", [page for page in PAGES if blocks(page)], ids=lambda page: page.name
 )
+@pytest.mark.main
 @pytest.mark.every_case
 def test_examples_run(page: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     if page.name in PACKAGES:
@@ -84,6 +83,7 @@ def test_all_steps(procedure: list[Step], tmp_path: Path, monkeypatch: pytest.Mo
             follower.follow(step)
 
 
+@pytest.mark.main
 def test_readme_examples_can_be_pasted_at_the_prompt(tmp_path: Path) -> None:
     pasted = "\n".join(blocks(ROOT / "README.md")) + "\n"
     finished = subprocess.run(
@@ -107,6 +107,7 @@ def option_rows() -> str:
     return "".join(rows)
 
 
+@pytest.mark.main
 def test_options_are_documented() -> None:
     page = (ROOT / "docs" / "connecting.md").read_text()
     table = page.partition("<!-- options -->\n")[2].partition("<!-- end of options -->")[0]

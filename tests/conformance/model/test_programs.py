@@ -54,7 +54,6 @@ def expect_no_difference(checker: Checker, programs: Iterable[Program]) -> Count
     return counts
 
 
-@pytest.mark.main
 @pytest.mark.parametrize(
     ("checker", "programs"),
     [

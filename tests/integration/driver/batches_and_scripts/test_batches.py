@@ -17,8 +17,6 @@ from tests.support.meter import measure
 from tests.support.servers import RunningServer
 from tests.support.sqlite_oracle import Compare
 
-pytestmark = pytest.mark.main
-
 INSERT = "INSERT INTO author (name) VALUES (?)"
 NAMES = ["Bob", "Cy", "Ann", "Di", "Bob", "Ed"]
 
