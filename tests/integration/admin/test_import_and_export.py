@@ -87,7 +87,6 @@ def test_load_and_export_round_trip(
             assert found.execute(query).fetchall() == wanted.execute(query).fetchall()
 
 
-@pytest.mark.main
 def test_installed_command_restores_its_backup(
     server: RunningServer, connect_autocommit: Connect
 ) -> None:

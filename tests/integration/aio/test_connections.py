@@ -19,8 +19,6 @@ from pyrqlite.aio import AsyncConnection, AsyncCursor
 from tests.support.rqlited import wait_until
 from tests.support.socket_server import SECONDS, VERSION, SocketServer, no_response, respond
 
-pytestmark = pytest.mark.main
-
 Main = Callable[[], Coroutine[Any, Any, None]]
 
 
@@ -36,6 +34,7 @@ async def count(connection: AsyncConnection) -> int:
     return (await (await connection.execute("SELECT count(*) FROM t")).fetchone())[0]
 
 
+@pytest.mark.main
 class TestOpening:
     def test_awaited_connection_stays_open_after_block(self, url: str) -> None:
         async def main() -> None:
@@ -101,6 +100,7 @@ class TestOpening:
             aio.connect(timeout=-1)
 
 
+@pytest.mark.main
 class TestUse:
     def test_cursors(self, url: str) -> None:
         async def main() -> None:
@@ -356,6 +356,7 @@ def know_versions(connection: AsyncConnection) -> None:
     capabilities.next_listing = float("inf")
 
 
+@pytest.mark.main
 class TestSharing:
     def test_connections_of_a_loop_share_their_sockets(self) -> None:
         served = respond(
@@ -411,6 +412,7 @@ class TestSharing:
         blocking.close()
 
 
+@pytest.mark.main
 class TestInProcess:
     def test_memory(self) -> None:
         async def main() -> None:

@@ -17,8 +17,6 @@ from tests.support.django_project.shop.models import Customer, Order
 from tests.support.meter import measure
 from tests.support.servers import empty_url
 
-pytestmark = pytest.mark.main
-
 SERVERS = ["embedded_with_everything", "rqlited_with_keys", "embedded_server", "rqlited_node"]
 
 

@@ -65,7 +65,6 @@ def shell(url: str, home: Path, greeting: str = "") -> Iterator[Terminal]:
         os.close(theirs)
 
 
-@pytest.mark.main
 def test_session(server: RunningServer, tmp_path: Path) -> None:
     with (
         closing(pyrqlite.connect(server.url, autocommit=True)) as other,

@@ -10,8 +10,6 @@ import pytest
 from tests.integration.driver.proxied_sites import Site
 from tests.support.meter import measure
 
-pytestmark = pytest.mark.main
-
 NEXT = "(SELECT id FROM t WHERE n = :n AND CURRENT_TIMESTAMP > '2000' ORDER BY id LIMIT 1)"
 
 

@@ -155,7 +155,6 @@ def test_no_pragma_is_denied_or_logged(server: RunningServer, db: Connection, ro
     walk(server, route, [form.format(name) for name in pragma_names() for form in forms])
 
 
-@pytest.mark.main
 @pytest.mark.every_case
 @by_each_route
 def test_checks_stay_out_of_the_log(server: RunningServer, db: Connection, route: Route) -> None:
@@ -349,7 +348,6 @@ def deny(text: str) -> Callable[[Proxy, Message], Reply]:
     return act
 
 
-@pytest.mark.main
 @pytest.mark.since(10, 11, 2, reason="an older server denies nothing")
 @pytest.mark.every_case
 @pytest.mark.parametrize(

@@ -18,8 +18,6 @@ from tests.support.rqlited import RqlitedNode
 from tests.support.servers import RunningServer, reset_server
 from tests.support.write_groups import gather_writes
 
-pytestmark = pytest.mark.main
-
 LOST = "has lost the lease"
 WRITES: dict[str, Callable[[Any], object]] = {
     "autocommit": lambda c: c.execute("INSERT INTO t VALUES (1)"),

@@ -103,7 +103,6 @@ def test_each_pause_begins_with_a_search(sleeper: Process) -> None:
     assert find.called
 
 
-@pytest.mark.main
 @pytest.mark.skipif(sys.platform != "linux", reason="--single-instance needs Linux")
 def test_application_is_paused_until_its_lease_is_confirmed(tmp_path: Path) -> None:
     outage = tmp_path / "outage"

@@ -13,8 +13,6 @@ from tests.support.io_modes import sync_only
 from tests.support.plain_http import execute_over_http
 from tests.support.servers import RunningServer, empty_database, reset_server
 
-pytestmark = pytest.mark.main
-
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
 

@@ -10,7 +10,7 @@ from pyrqlite import Connection, SerializationError
 from tests.support.clients import query
 from tests.support.io_modes import sync_only
 
-pytestmark = [pytest.mark.main, pytest.mark.usefixtures("each_age")]
+pytestmark = pytest.mark.usefixtures("each_age")
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
 

@@ -24,8 +24,6 @@ from tests.support.meter import count_requests
 from tests.support.rqlited import wait_until
 from tests.support.waiting import PROCESSES, Clock, keep
 
-pytestmark = pytest.mark.main
-
 io_mode = sync_only
 NEW = "SELECT id FROM job WHERE state = 'new' ORDER BY id"
 NEXT = f"{NEW} LIMIT 1 FOR UPDATE SKIP LOCKED"
