@@ -1,4 +1,4 @@
-"""Give a program that reads a placeholder the cluster's data, or an error.
+"""Give a program that reads a placeholder the cluster's data or an error, and redirect `dbshell`.
 
     the program                                 its purpose     the result
     reads the start of the file                 a header check  the placeholder's bytes

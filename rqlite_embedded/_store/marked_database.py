@@ -2,8 +2,8 @@
 
 SQLite deletes the WAL when a connection closes and finds no locks on the file. POSIX locks cannot
 prevent that within one process. Linux's open file description (OFD) locks can, so the database is
-marked as open with those. The libraries still cannot see each other's transactions, so they must
-take turns.
+marked as open with those. The libraries still cannot see each other's transactions, so their
+transactions must not overlap.
 
 | rule                                              | without it                                 |
 |---------------------------------------------------|--------------------------------------------|

@@ -1,4 +1,4 @@
-"""The backend uses a server function only after a probe confirms that its results are correct."""
+"""The backend uses a server function only after samples confirm that its results are correct."""
 
 import re
 from collections.abc import Callable

@@ -132,7 +132,7 @@ def unindexed_times(root: tree.AstNode, schema: Schema) -> list[tree.Expression]
 
 
 def indexed_calls(root: tree.AstNode, schema: Schema | None) -> set[tree.FunctionCall]:
-    """Return such calls in a statement, trigger or view.
+    """Return the calls in a statement, trigger or view that repeat an indexed expression.
 
     SQLite would not use the index for a rewritten call. Such a call cannot read the clock, because
     SQLite rejects a row for which an indexed expression would.

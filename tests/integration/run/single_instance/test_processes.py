@@ -1,4 +1,4 @@
-"""Signals, exit codes and messages. No process outlives its lease."""
+"""A plain takeover, signals, exit codes and messages. No process outlives its lease."""
 
 import os
 import shlex

@@ -1,4 +1,4 @@
-"""Transaction basics: atomicity, visibility, blocks, retries and pipelines."""
+"""Transaction basics: atomicity, visibility, blocks, retries, pipelines and `close()`."""
 
 import os
 import subprocess

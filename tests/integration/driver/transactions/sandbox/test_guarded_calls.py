@@ -1,4 +1,4 @@
-"""Guarded functions give the node's result for awkward arguments, wherever the call stands."""
+"""Checked calls give the node's result for awkward arguments, wherever the call stands."""
 
 from collections import Counter
 from collections.abc import Iterator
