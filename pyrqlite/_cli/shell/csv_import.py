@@ -17,13 +17,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_string
 from pyrqlite._sql.schema import Column, Schema, Table
 from pyrqlite.connection import Connection
-from pyrqlite.errors import (
-    DatabaseError,
-    Error,
-    IntegrityError,
-    NotSupportedError,
-    OperationalError,
-)
+from pyrqlite.errors import Error, IntegrityError, NotSupportedError, OperationalError
 
 _NO_NAME = re.compile(r"(?i)\W*(n/?a|nan|inf(inity)?|null|none|nil|unknown|missing|n)\W*|\D*\d.*")
 
@@ -78,11 +72,11 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
                     connection.execute(f"CREATE TABLE {quote_name(table)} ({', '.join(types)})")
                     connection.executemany(insert, rows)
                 connection._session.state.total_changes = None if total is None else total + count
-    except DatabaseError as error:
+    except Error as error:
         if isinstance(error, IntegrityError) or isinstance(error.__cause__, IntegrityError):
             by_name = {fold(column.name): values[column] for column in values}
-            with suppress(DatabaseError):  # the first error matters more than its line
-                row, detail = _find_place(connection, error, table, insert, by_name)
+            with suppress(Error):  # the first error matters more than its line
+                row, detail = _locate(connection, error, table, insert, by_name)
                 line = "" if row is None else f", line {file.line_of(row)}"
                 error.args = (f"{name}{line}: {error}{detail}",)
         raise
@@ -181,9 +175,7 @@ def _placeholder(column: Column) -> str:
     return f"coalesce(?, {', '.join(choices)})" if choices else "?"
 
 
-def _find_place(
-    connection: Connection, error: Error, name: str, sql: str, values: Columns
-) -> Place:
+def _locate(connection: Connection, error: Error, name: str, sql: str, values: Columns) -> Place:
     """Return the place of `error`. Its text is empty if `error` already names the columns."""
     schema = connection._run(visible_schema(connection._session))
     table = schema.table(name) if schema else None
