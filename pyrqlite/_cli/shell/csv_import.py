@@ -61,7 +61,7 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     insert = f"INSERT INTO {quote_name(table)} ({names}) VALUES ({cells})"
     try:
         with progress(f"Storing {len(rows):,} rows"):
-            count = _insert(connection, insert, rows) if known else len(rows)
+            count = _insert(connection, table, insert, rows) if known else len(rows)
             if not known:
                 mixed = {c for c in values if {int, float, bytes} & set(map(type, values[c]))}
                 types = (quote_name(c.name) + ("" if c in mixed else " TEXT") for c in values)
@@ -87,12 +87,14 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     return count
 
 
-def _insert(connection: Connection, insert: str, rows: list[tuple[object, ...]]) -> int:
+def _insert(connection: Connection, table: str, insert: str, rows: list[tuple[object, ...]]) -> int:
+    # A row may precede its parent, but deferring keys turns off RESTRICT for a whole transaction.
+    keys = connection.execute(f"PRAGMA foreign_key_list({quote_string(table)})").fetchall()
+    may_defer = not connection.in_transaction and any(fold(key[2]) == fold(table) for key in keys)
     try:
         return connection.executemany(insert, rows).rowcount  # a transaction would run it twice
     except IntegrityError as error:
-        # A row may precede its parent. In the user's transaction, the PRAGMA would last too long.
-        if connection.in_transaction or error.sqlite_errorname != "SQLITE_CONSTRAINT_FOREIGNKEY":
+        if not may_defer or error.sqlite_errorname != "SQLITE_CONSTRAINT_FOREIGNKEY":
             raise
     with connection.transaction():
         connection.execute("PRAGMA defer_foreign_keys = ON")

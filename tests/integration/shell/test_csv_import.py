@@ -678,6 +678,23 @@ def test_rows_are_sent_once(fk_server, tmp_path, table):
         assert query(db, f"SELECT count(*), total_changes() FROM {table}") == [(3000, 3000)]
 
 
+def test_import_does_not_replace_a_restricted_parent(fk_server, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("RQLITE_URL", fk_server)
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as db:
+        db.executescript("""
+            CREATE TABLE price (id INTEGER PRIMARY KEY ON CONFLICT REPLACE, cents INT);
+            CREATE TABLE sale (price REFERENCES price ON DELETE RESTRICT);
+            INSERT INTO price VALUES (1, 100);
+            INSERT INTO sale VALUES (1);
+        """)
+
+        assert run_import("id,cents\n1,200\n", "price") == 1
+
+        assert "FOREIGN KEY constraint failed" in capsys.readouterr().err
+        assert query(db, "SELECT * FROM price") == [(1, 100)]
+
+
 def test_count_leaves_out_ignored_rows(db, capsys, monkeypatch):
     db.execute("CREATE TABLE tag (name UNIQUE ON CONFLICT IGNORE)")
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)
