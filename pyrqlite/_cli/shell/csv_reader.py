@@ -4,7 +4,7 @@ import csv
 import io
 import os
 import re
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from functools import cached_property, partial
 from itertools import chain, islice
@@ -101,7 +101,13 @@ class CsvFile:
         skip = self.options.skip or int(self.text[:6].rstrip("\r\n") == f"sep={separator}")
         # No text has a surrogate. QUOTE_NONE would not yield None for empty fields.
         dialect |= {"delimiter": separator, "quotechar": '"' if self._has_quotes else "\ud800"}
-        deque(islice(csv.reader(self._stream, **dialect), skip), maxlen=0)
+        for _ in range(min(skip, _line_at(self.text))):
+            start = self._stream.tell()
+            try:
+                next(csv.reader(self._stream, strict=True, **dialect), None)
+            except csv.Error:  # a stray quote must not take the following rows with it
+                self._stream.seek(start)
+                self._stream.readline()
         return csv.reader(lines, quoting=csv.QUOTE_NOTNULL, strict=strict, **dialect)
 
     def _sample(self, separator: str) -> list[Fields]:

@@ -589,6 +589,14 @@ def test_rows_do_not_depend_on_the_writer(import_locally, quoting, columns, befo
         assert "empty rows that were left out: 1" in messages
 
 
+@pytest.mark.every_case
+@pytest.mark.parametrize("rows", ["1,x\n2,y\n", '1,x\n2,"y"\n', "1\tx\n2\ty\n"])
+def test_stray_quote_in_a_skipped_title_hides_no_rows(import_locally, rows):
+    stored, _ = import_locally(f'"Sales\n{rows}', "a INT, b TEXT", "--skip 1")
+
+    assert stored == [(1, "x"), (2, "y")]
+
+
 def test_header_below_an_empty_row_is_not_data(import_locally):
     rows, messages = import_locally("Sales,\n,\na,b\nx,y\n", "a TEXT, b TEXT", "--skip 1")
 
