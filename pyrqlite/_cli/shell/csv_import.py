@@ -65,13 +65,14 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
             if not known:
                 mixed = {c for c in values if {int, float, bytes} & set(map(type, values[c]))}
                 types = (quote_name(c.name) + ("" if c in mixed else " TEXT") for c in values)
-                # A pipeline saves a dry run, but delays its errors, and forgets `total_changes()`.
+                # A pipeline saves a dry run, but delays its errors, and forgets the counters.
                 pipeline = nullcontext() if connection.in_transaction else connection.pipeline()
                 total = connection._session.state.total_changes
                 with connection.transaction(), pipeline:
                     connection.execute(f"CREATE TABLE {quote_name(table)} ({', '.join(types)})")
                     connection.executemany(insert, rows)
                 connection._session.state.total_changes = None if total is None else total + count
+                connection._session.state.changes = 1 if rows else connection._session.state.changes
     except Error as error:
         if isinstance(error, IntegrityError) or isinstance(error.__cause__, IntegrityError):
             by_name = {fold(column.name): values[column] for column in values}

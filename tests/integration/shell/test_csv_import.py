@@ -683,6 +683,7 @@ def test_rows_are_sent_once(fk_server, tmp_path, table):
         assert import_csv(db, str(path), table, options) == 3000
 
         assert sum(b"person 2999" in (request.body or b"") for request in counting.requests) == 1
+        assert query(db, "SELECT changes()") == [(1,)]  # of the last row, as in the sqlite3 shell
         assert query(db, f"SELECT count(*), total_changes() FROM {table}") == [(3000, 3000)]
 
 
