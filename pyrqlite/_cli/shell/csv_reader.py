@@ -65,6 +65,7 @@ class CsvFile:
         # An empty row is also the export's row of NULLs, if the table and the settings allow one.
         length = len(self.header) or width
         fits = takes_nulls and length >= width and self.separator == (options.separator or ",")
+        fits = fits and all(len(row) == length for row in islice(filter(_used, rows), 1))
         blank = [at for at, row in enumerate(rows) if not ((row[0] or "").strip() or _used(row))]
         if nulls := {at for at in blank if fits and rows[at] == (None,) * length}:
             fix = "To leave such rows out, run `.nullvalue NULL` first"

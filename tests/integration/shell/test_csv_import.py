@@ -326,6 +326,8 @@ def import_locally(tmp_path, monkeypatch, capsys):
         ('"a","b"\n1,2\n,\n', "a NOT NULL, b", "", [(1, 2)]),
         ('"a"\n1\n\n', "a, b", "", [(1, None)]),
         ('"a","b"\n1,2\n\n', "a, b", "", [(1, 2)]),
+        ("a\n1,\n2,\n\n", "a INT", "", [(1,), (2,)]),
+        ("a,b,\nx,y\nz,w\n,,\n", "", "", [("x", "y"), ("z", "w")]),
         ('"a","b"\n" ",\n', "a, b", "", [(" ", None)]),
         ("a,b\nx,y\n,\n", "a, b", "--skip 1", [("x", "y"), (None, None)]),
         ("a,b\nx,y\n,\n", "", "", [("x", "y"), (None, None)]),
