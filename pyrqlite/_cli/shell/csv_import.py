@@ -17,13 +17,7 @@ from pyrqlite._sql import tree
 from pyrqlite._sql.identifiers import fold, quote_name, quote_string
 from pyrqlite._sql.schema import Column, Schema, Table
 from pyrqlite.connection import Connection
-from pyrqlite.errors import (
-    DatabaseError,
-    Error,
-    IntegrityError,
-    NotSupportedError,
-    OperationalError,
-)
+from pyrqlite.errors import Error, IntegrityError, NotSupportedError, OperationalError
 
 _NO_NAME = re.compile(r"(?i)\W*(n/?a|nan|inf(inity)?|null|none|nil|unknown|missing|n)\W*|\D*\d.*")
 
@@ -67,22 +61,23 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     insert = f"INSERT INTO {quote_name(table)} ({names}) VALUES ({cells})"
     try:
         with progress(f"Storing {len(rows):,} rows"):
-            count = _insert(connection, insert, rows) if known else len(rows)
+            count = _insert(connection, table, insert, rows) if known else len(rows)
             if not known:
                 mixed = {c for c in values if {int, float, bytes} & set(map(type, values[c]))}
                 types = (quote_name(c.name) + ("" if c in mixed else " TEXT") for c in values)
-                # A pipeline saves a dry run, but delays its errors, and forgets `total_changes()`.
+                # A pipeline saves a dry run, but delays its errors, and forgets the counters.
                 pipeline = nullcontext() if connection.in_transaction else connection.pipeline()
                 total = connection._session.state.total_changes
                 with connection.transaction(), pipeline:
                     connection.execute(f"CREATE TABLE {quote_name(table)} ({', '.join(types)})")
                     connection.executemany(insert, rows)
                 connection._session.state.total_changes = None if total is None else total + count
-    except DatabaseError as error:
+                connection._session.state.changes = 1 if rows else connection._session.state.changes
+    except Error as error:
         if isinstance(error, IntegrityError) or isinstance(error.__cause__, IntegrityError):
             by_name = {fold(column.name): values[column] for column in values}
-            with suppress(DatabaseError):  # the first error matters more than its line
-                row, detail = _find_place(connection, error, table, insert, by_name)
+            with suppress(Error):  # the first error matters more than its line
+                row, detail = _locate(connection, error, table, insert, by_name)
                 line = "" if row is None else f", line {file.line_of(row)}"
                 error.args = (f"{name}{line}: {error}{detail}",)
         raise
@@ -93,12 +88,14 @@ def _import(connection: Connection, name: str, table: str, options: ImportOption
     return count
 
 
-def _insert(connection: Connection, insert: str, rows: list[tuple[object, ...]]) -> int:
+def _insert(connection: Connection, table: str, insert: str, rows: list[tuple[object, ...]]) -> int:
+    # A row may precede its parent, but deferring keys turns off RESTRICT for a whole transaction.
+    keys = connection.execute(f"PRAGMA foreign_key_list({quote_string(table)})").fetchall()
+    may_defer = not connection.in_transaction and any(fold(key[2]) == fold(table) for key in keys)
     try:
         return connection.executemany(insert, rows).rowcount  # a transaction would run it twice
     except IntegrityError as error:
-        # A row may precede its parent. In the user's transaction, the PRAGMA would last too long.
-        if connection.in_transaction or error.sqlite_errorname != "SQLITE_CONSTRAINT_FOREIGNKEY":
+        if not may_defer or error.sqlite_errorname != "SQLITE_CONSTRAINT_FOREIGNKEY":
             raise
     with connection.transaction():
         connection.execute("PRAGMA defer_foreign_keys = ON")
@@ -181,9 +178,7 @@ def _placeholder(column: Column) -> str:
     return f"coalesce(?, {', '.join(choices)})" if choices else "?"
 
 
-def _find_place(
-    connection: Connection, error: Error, name: str, sql: str, values: Columns
-) -> Place:
+def _locate(connection: Connection, error: Error, name: str, sql: str, values: Columns) -> Place:
     """Return the place of `error`. Its text is empty if `error` already names the columns."""
     schema = connection._run(visible_schema(connection._session))
     table = schema.table(name) if schema else None

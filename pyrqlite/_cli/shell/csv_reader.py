@@ -4,7 +4,7 @@ import csv
 import io
 import os
 import re
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from functools import cached_property, partial
 from itertools import chain, islice
@@ -65,6 +65,7 @@ class CsvFile:
         # An empty row is also the export's row of NULLs, if the table and the settings allow one.
         length = len(self.header) or width
         fits = takes_nulls and length >= width and self.separator == (options.separator or ",")
+        fits = fits and all(len(row) == length for row in islice(filter(_used, rows), 1))
         blank = [at for at, row in enumerate(rows) if not ((row[0] or "").strip() or _used(row))]
         if nulls := {at for at in blank if fits and rows[at] == (None,) * length}:
             fix = "To leave such rows out, run `.nullvalue NULL` first"
@@ -101,7 +102,13 @@ class CsvFile:
         skip = self.options.skip or int(self.text[:6].rstrip("\r\n") == f"sep={separator}")
         # No text has a surrogate. QUOTE_NONE would not yield None for empty fields.
         dialect |= {"delimiter": separator, "quotechar": '"' if self._has_quotes else "\ud800"}
-        deque(islice(csv.reader(self._stream, **dialect), skip), maxlen=0)
+        for _ in range(min(skip, _line_at(self.text))):
+            start = self._stream.tell()
+            try:
+                next(csv.reader(self._stream, strict=True, **dialect), None)
+            except csv.Error:  # a stray quote must not take the following rows with it
+                self._stream.seek(start)
+                self._stream.readline()
         return csv.reader(lines, quoting=csv.QUOTE_NOTNULL, strict=strict, **dialect)
 
     def _sample(self, separator: str) -> list[Fields]:

@@ -326,6 +326,8 @@ def import_locally(tmp_path, monkeypatch, capsys):
         ('"a","b"\n1,2\n,\n', "a NOT NULL, b", "", [(1, 2)]),
         ('"a"\n1\n\n', "a, b", "", [(1, None)]),
         ('"a","b"\n1,2\n\n', "a, b", "", [(1, 2)]),
+        ("a\n1,\n2,\n\n", "a INT", "", [(1,), (2,)]),
+        ("a,b,\nx,y\nz,w\n,,\n", "", "", [("x", "y"), ("z", "w")]),
         ('"a","b"\n" ",\n', "a, b", "", [(" ", None)]),
         ("a,b\nx,y\n,\n", "a, b", "--skip 1", [("x", "y"), (None, None)]),
         ("a,b\nx,y\n,\n", "", "", [("x", "y"), (None, None)]),
@@ -589,6 +591,14 @@ def test_rows_do_not_depend_on_the_writer(import_locally, quoting, columns, befo
         assert "empty rows that were left out: 1" in messages
 
 
+@pytest.mark.every_case
+@pytest.mark.parametrize("rows", ["1,x\n2,y\n", '1,x\n2,"y"\n', "1\tx\n2\ty\n"])
+def test_stray_quote_in_a_skipped_title_hides_no_rows(import_locally, rows):
+    stored, _ = import_locally(f'"Sales\n{rows}', "a INT, b TEXT", "--skip 1")
+
+    assert stored == [(1, "x"), (2, "y")]
+
+
 def test_header_below_an_empty_row_is_not_data(import_locally):
     rows, messages = import_locally("Sales,\n,\na,b\nx,y\n", "a TEXT, b TEXT", "--skip 1")
 
@@ -675,7 +685,25 @@ def test_rows_are_sent_once(fk_server, tmp_path, table):
         assert import_csv(db, str(path), table, options) == 3000
 
         assert sum(b"person 2999" in (request.body or b"") for request in counting.requests) == 1
+        assert query(db, "SELECT changes()") == [(1,)]  # of the last row, as in the sqlite3 shell
         assert query(db, f"SELECT count(*), total_changes() FROM {table}") == [(3000, 3000)]
+
+
+def test_import_does_not_replace_a_restricted_parent(fk_server, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("RQLITE_URL", fk_server)
+    with closing(pyrqlite.connect(fk_server, autocommit=True)) as db:
+        db.executescript("""
+            CREATE TABLE price (id INTEGER PRIMARY KEY ON CONFLICT REPLACE, cents INT);
+            CREATE TABLE sale (price REFERENCES price ON DELETE RESTRICT);
+            INSERT INTO price VALUES (1, 100);
+            INSERT INTO sale VALUES (1);
+        """)
+
+        assert run_import("id,cents\n1,200\n", "price") == 1
+
+        assert "FOREIGN KEY constraint failed" in capsys.readouterr().err
+        assert query(db, "SELECT * FROM price") == [(1, 100)]
 
 
 def test_count_leaves_out_ignored_rows(db, capsys, monkeypatch):
