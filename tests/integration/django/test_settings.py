@@ -21,7 +21,7 @@ from django.utils import timezone
 import pyrqlite
 from django_rqlite.base import DatabaseWrapper
 from django_rqlite.client import DatabaseClient
-from django_rqlite.settings import connection_parameters
+from django_rqlite.settings import RUNNING, connection_parameters
 from pyrqlite import UncommittedWarning
 from pyrqlite.options import Options
 from tests.integration.django.clients import in_a_thread
@@ -36,6 +36,13 @@ DEFAULTS: dict[str, Any] = {
 
 def parameters(**given: Any) -> dict[str, Any]:
     return connection_parameters({**DEFAULTS, **given})
+
+
+def test_a_test_run_ignores_the_replica() -> None:
+    settings = {"NAME": "http://a:4001", "OPTIONS": {"replica": "replica.db"}}
+
+    assert parameters(**settings)["replica"] == "replica.db"
+    assert "replica" not in parameters(**settings, TEST={RUNNING: True})
 
 
 @pytest.mark.parametrize(
