@@ -23,7 +23,7 @@ import apsw
 
 from rqlite_embedded._store.database import EmbeddedDatabase
 from rqlite_embedded._store.libraries import ExtensionError
-from rqlite_embedded._store.open_files import OpenFiles
+from rqlite_embedded._store.open_files import OpenFiles, was_deleted_as
 from rqlite_embedded._store.state_file import DatabaseInUse
 from rqlite_embedded._wire.exchange import ServerRequest, ServerResponse, error
 from rqlite_embedded.local import SHUTDOWN_TIMEOUT, SharedService, describe
@@ -39,6 +39,8 @@ class LingeringService(SharedService):
         super().__init__(database)
         self.linearizable = True  # only strong reads need the log's index
         self._first_path = database.path
+        # Never closed, because that would release the locks that SQLite has on the file.
+        self._descriptor = os.open(database.path, os.O_RDONLY)
 
         self._lock = threading.Lock()
         self._running = 0
@@ -78,14 +80,15 @@ class LingeringService(SharedService):
 
     def _dispatch(self, request: ServerRequest) -> ServerResponse:
         fingerprint = self._fingerprint
-        if fingerprint and _is_plain_query(request) and self._files.is_complete(fingerprint):
+        if fingerprint and _is_plain_query(request) and self._is_readable(fingerprint):
             with suppress(apsw.Error):  # another program may be writing the file
                 response = super()._dispatch(request)
-                if self._files.fingerprint() == fingerprint:
+                if self._files.fingerprint() == fingerprint or self._is_readable(fingerprint):
                     return response
 
         with self._lock:
             if not self.database.is_open:
+                self.database.check_path()  # a refused write must not end the queries
                 self._fingerprint = ""
                 try:
                     self.database.resume()
@@ -93,6 +96,10 @@ class LingeringService(SharedService):
                     return error(503, "leader not found")
                 self.database.announce(self.url, self.password)
         return super()._dispatch(request)
+
+    def _is_readable(self, fingerprint: str) -> bool:
+        # As with `sqlite3`, a connection can go on reading a file that was deleted or replaced.
+        return self._files.is_complete(fingerprint) or was_deleted_as(self._descriptor, fingerprint)
 
     def is_needed(self) -> bool:
         """Return whether the helper should keep running."""

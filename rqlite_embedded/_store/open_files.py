@@ -25,6 +25,16 @@ def inode_of(path: str) -> int | None:
         return None
 
 
+def was_deleted_as(descriptor: int, fingerprint: str) -> bool:
+    """Return whether an open file has been deleted, with no other change since `fingerprint`."""
+    status = os.fstat(descriptor)
+    return not status.st_nlink and fingerprint.startswith(f"{_last_write(status)} ")
+
+
+def _last_write(status: os.stat_result) -> str:
+    return f"{status.st_ino} {status.st_size} {status.st_mtime_ns}"
+
+
 def follow_folder(path: str, resources: ExitStack) -> str:
     """Return a name for a file that, on Linux, stays valid when its folder is renamed.
 
@@ -69,7 +79,7 @@ class OpenFiles:
         """Return the database's size and times as a text."""
         with suppress(OSError):
             status = os.stat(self._path)
-            return f"{status.st_ino} {status.st_size} {status.st_mtime_ns} {status.st_ctime_ns}"
+            return f"{_last_write(status)} {status.st_ctime_ns}"
         return "missing"
 
     def seal(self) -> str:

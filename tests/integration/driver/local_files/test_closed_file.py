@@ -130,8 +130,23 @@ def test_query_runs_again_if_it_has_failed_on_a_half_written_file(service, monke
     assert column(service) == ["saved"]
 
 
-def test_replaced_file_is_neither_read_nor_opened(service):
+@pytest.mark.every_case
+@pytest.mark.parametrize("is_replaced", [True, False], ids=["replaced", "deleted"])
+def test_connection_goes_on_reading_a_file_that_is_gone(service, is_replaced):
     assert column(service) == ["first"]
+    os.remove("app.db")
+    if is_replaced:
+        os.replace("backup.db", "app.db")
+
+    assert column(service) == ["first"]
+    status, body = send(service, "POST", "/db/execute", b'["DELETE FROM note"]')
+    assert (status, b"was moved" in body, is_open()) == (500, True, False)
+    assert column(service) == ["first"]
+
+
+def test_file_that_was_changed_and_replaced_is_neither_read_nor_opened(service):
+    assert column(service) == ["first"]
+    run_sqlite3("UPDATE note SET body = 'later'")
     os.replace("backup.db", "app.db")
 
     status, body = send(service, "POST", "/db/query", json.dumps([NOTES]).encode())
