@@ -99,8 +99,9 @@ class OpenFiles:
         return ""
 
     def is_complete(self, fingerprint: str) -> bool:
-        """Return whether the database has this fingerprint, and no WAL with later commits."""
-        return not os.path.exists(f"{self._path}-wal") and self.fingerprint() == fingerprint
+        """Return whether the database has this fingerprint, and no WAL or journal to apply."""
+        has_log = any(os.path.exists(f"{self._path}-{suffix}") for suffix in ("wal", "journal"))
+        return not has_log and self.fingerprint() == fingerprint
 
     def leave_path(self) -> None:
         """Delete the files beside the path. SQLite would apply the old WAL to a new database."""

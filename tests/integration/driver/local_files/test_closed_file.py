@@ -102,6 +102,26 @@ def test_commit_in_the_wal_of_another_program_is_read(service):
         assert column(service) == ["later"]
 
 
+def test_write_that_was_interrupted_just_before_the_seal_is_rolled_back(service, monkeypatch):
+    seal = OpenFiles.seal
+
+    def crash_and_seal(files):
+        with closing(sqlite3.connect("backup.db")) as other:
+            other.executescript("""
+                PRAGMA journal_mode = DELETE; PRAGMA cache_size = 1; BEGIN;
+                UPDATE note SET body = 'wrong'; CREATE TABLE spill AS SELECT zeroblob(1e6);
+            """)
+            shutil.copyfile("backup.db", "app.db")
+            shutil.copyfile("backup.db-journal", "app.db-journal")
+        return seal(files)
+
+    monkeypatch.setattr(OpenFiles, "seal", crash_and_seal)
+    column(service, level="strong")
+    send(service, "GET", "/readyz?close")
+
+    assert column(service) == ["saved"]
+
+
 def test_query_runs_again_if_the_file_has_changed_meanwhile(service, monkeypatch):
     run_queries = statements.run_queries
 
