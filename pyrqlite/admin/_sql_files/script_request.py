@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from pyrqlite._protocol.chained_transactions import FLAGGED
 from pyrqlite._protocol.foreign_keys import AS_WRITE
+from pyrqlite._sql import tree
 from pyrqlite._sql.statement import parse_once
 from pyrqlite.admin._sql_files.script_digest import Step, byte_size, unfold
 from pyrqlite.admin._sql_files.script_indexes import IndexGuards
@@ -91,8 +92,13 @@ def _together(steps: list[Step], guards: IndexGuards, merges_rows: bool, *, is_o
 
 
 def _is_short_transaction(part: list[Step], guards: IndexGuards) -> bool:
-    verbs = (part[0].statement.verb, part[-1].statement.verb)
-    is_short = verbs == ("BEGIN", "COMMIT") and byte_size(part) * _MAX_STATEMENTS <= _MAX_BYTES
+    # The nodes never see these two statements, so they could not report a syntax error in them.
+    first = part[0].statement.tree
+    last = part[-1].statement.tree
+    if not (isinstance(first, tree.Begin) and isinstance(last, tree.Commit)):
+        return False
+
+    is_short = byte_size(part) * _MAX_STATEMENTS <= _MAX_BYTES
     return is_short and {guards.kind(step) for step in unfold(part[1:-1])} == {"padded"}
 
 

@@ -153,6 +153,15 @@ def test_a_file_keeps_the_transactions_before_one_that_fails(other, resolution):
     assert_as_in_sqlite(other, UPDATES[:2])
 
 
+def test_a_file_stops_at_an_invalid_begin(other):
+    statements = [*in_transactions(UPDATES[:2]), "BEGIN WORK", UPDATES[2], "COMMIT"]
+
+    with pytest.raises(pyrqlite.DatabaseError, match='line 7: near "WORK": syntax error'):
+        by_file(other, statements)
+
+    assert_as_in_sqlite(other, UPDATES[:2])
+
+
 def test_a_files_rollback_is_not_shared(other):
     by_file(other, [*in_transactions(UPDATES[:2]), "BEGIN", UPDATES[2], "ROLLBACK"])
 
