@@ -102,6 +102,26 @@ def test_commit_in_the_wal_of_another_program_is_read(service):
         assert column(service) == ["later"]
 
 
+def test_write_that_was_interrupted_just_before_the_seal_is_rolled_back(service, monkeypatch):
+    seal = OpenFiles.seal
+
+    def crash_and_seal(files):
+        with closing(sqlite3.connect("backup.db")) as other:
+            other.executescript("""
+                PRAGMA journal_mode = DELETE; PRAGMA cache_size = 1; BEGIN;
+                UPDATE note SET body = 'wrong'; CREATE TABLE spill AS SELECT zeroblob(1e6);
+            """)
+            shutil.copyfile("backup.db", "app.db")
+            shutil.copyfile("backup.db-journal", "app.db-journal")
+        return seal(files)
+
+    monkeypatch.setattr(OpenFiles, "seal", crash_and_seal)
+    column(service, level="strong")
+    send(service, "GET", "/readyz?close")
+
+    assert column(service) == ["saved"]
+
+
 def test_query_runs_again_if_the_file_has_changed_meanwhile(service, monkeypatch):
     run_queries = statements.run_queries
 
@@ -130,8 +150,23 @@ def test_query_runs_again_if_it_has_failed_on_a_half_written_file(service, monke
     assert column(service) == ["saved"]
 
 
-def test_replaced_file_is_neither_read_nor_opened(service):
+@pytest.mark.every_case
+@pytest.mark.parametrize("is_replaced", [True, False], ids=["replaced", "deleted"])
+def test_connection_goes_on_reading_a_file_that_is_gone(service, is_replaced):
     assert column(service) == ["first"]
+    os.remove("app.db")
+    if is_replaced:
+        os.replace("backup.db", "app.db")
+
+    assert column(service) == ["first"]
+    status, body = send(service, "POST", "/db/execute", b'["DELETE FROM note"]')
+    assert (status, b"was moved" in body, is_open()) == (500, True, False)
+    assert column(service) == ["first"]
+
+
+def test_file_that_was_changed_and_replaced_is_neither_read_nor_opened(service):
+    assert column(service) == ["first"]
+    run_sqlite3("UPDATE note SET body = 'later'")
     os.replace("backup.db", "app.db")
 
     status, body = send(service, "POST", "/db/query", json.dumps([NOTES]).encode())
