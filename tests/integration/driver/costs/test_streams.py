@@ -1,4 +1,4 @@
-"""All streaming methods keep few rows in memory. Keyset pagination also keeps responses small."""
+"""`stream()`, SQLAlchemy's `yield_per` and Django's `iterator()` keep few rows in memory."""
 
 import asyncio
 import gc

@@ -1,4 +1,4 @@
-"""Staleness bounds within a consistency scope.
+"""How stale a read may be: the bound of a consistency scope, and the `freshness` option.
 
 A read sees all writes from its machine and all changes delivered by its feed, and is at most one
 second stale.

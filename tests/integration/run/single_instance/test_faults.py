@@ -1,4 +1,4 @@
-"""Takeovers, and faults that must not cause one, on three nodes with TLS and users."""
+"""Takeovers when a machine dies, freezes or is cut off, and faults that must not cause one."""
 
 import json
 import os

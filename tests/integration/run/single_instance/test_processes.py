@@ -1,4 +1,4 @@
-"""A plain takeover, signals, exit codes and messages. No process outlives its lease."""
+"""A takeover after the application exits, signals and exit codes. No process outlives its lease."""
 
 import os
 import shlex
