@@ -1,4 +1,4 @@
-"""How conflicts reach a Django application, and how its retries finish."""
+"""A fourth attempt locks the database, and a racing duplicate's error names the remedies."""
 
 from collections.abc import Iterator
 from contextlib import closing

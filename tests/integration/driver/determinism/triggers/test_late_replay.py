@@ -1,4 +1,4 @@
-"""A node that applies the log late stores the same rows as the leader, and as plain SQLite."""
+"""Pinned triggers keep SQLite's rows and firing order, also on a node that applies the log late."""
 
 import re
 from contextlib import closing
