@@ -13,8 +13,6 @@ from sqlalchemy.ext.asyncio import create_async_engine
 from tests.support.busy_writer import busy_writer
 from tests.support.servers import dialect_url
 
-pytestmark = pytest.mark.main
-
 Run = Callable[[Callable[[Connection], None]], None]
 # Longer than Alembic's name for the temporary table.
 TABLE = "customer_subscription_billing_agreements"

@@ -76,7 +76,6 @@ def run(connection: Connection, route: str, sql: str) -> None:
         connection.execute(sql, queue=route == "queue")
 
 
-@pytest.mark.main
 @pytest.mark.parametrize("route", ROUTES)
 def test_unsupported_follower_gets_no_write(cluster: Cluster, route: str) -> None:
     connection = cluster.connection
@@ -251,7 +250,6 @@ LINES = """
 """
 
 
-@pytest.mark.main
 @pytest.mark.every_case
 @pytest.mark.parametrize("route", ROUTES)
 def test_write_that_can_differ_waits_for_the_upgrade(cluster: Cluster, route: str) -> None:

@@ -13,7 +13,7 @@ from tests.integration.driver.proxied_sites import Site
 from tests.support.captured_rows import CAPTURED, SCHEMA, result_of
 from tests.support.proxy import APPLY, Message, Proxy, Reply, drop_response, forward
 
-pytestmark = [pytest.mark.main, pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")]
+pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
 
 IN_TRANSACTION = [
     "UPDATE page SET a = 'y' RETURNING *",

@@ -20,8 +20,6 @@ from pyrqlite.connection import Connection
 from pyrqlite.node import Node
 from tests.support.properties import STEP
 
-pytestmark = pytest.mark.main
-
 # Library code that runs on the driver's behalf can be interrupted too.
 CODE = (
     os.path.dirname(pyrqlite.__file__),

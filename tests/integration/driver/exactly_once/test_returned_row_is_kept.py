@@ -9,8 +9,6 @@ from tests.integration.driver.proxied_sites import Site
 from tests.support.meter import measure
 from tests.support.proxy import APPLY, drop_response
 
-pytestmark = pytest.mark.main
-
 WIDE = ", ".join(f"c{n} DEFAULT {n}" for n in range(120))
 SCHEMA = f"""
     CREATE TABLE doc (

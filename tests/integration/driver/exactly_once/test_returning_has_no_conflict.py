@@ -2,8 +2,6 @@
 
 from functools import partial
 
-import pytest
-
 from pyrqlite._plan.binding.system_table_names import QUEUE, create
 from tests.integration.driver.proxied_sites import Site
 from tests.support.proxy import (
@@ -14,8 +12,6 @@ from tests.support.proxy import (
     drop_response,
     forward,
 )
-
-pytestmark = pytest.mark.main
 
 COUNT = "UPDATE t SET n = n + 1 WHERE id = 1"
 # Returning a plain column would not need a transaction.

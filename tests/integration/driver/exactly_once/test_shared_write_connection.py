@@ -11,8 +11,6 @@ from tests.support.meter import count_requests
 from tests.support.plain_http import post
 from tests.support.rqlited import NodeOptions
 
-pytestmark = pytest.mark.main
-
 SCHEMA = """
     CREATE TABLE account (id INTEGER PRIMARY KEY, owner TEXT, balance INTEGER CHECK (balance >= 0));
     CREATE INDEX by_owner ON account (owner);

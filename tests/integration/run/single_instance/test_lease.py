@@ -15,8 +15,6 @@ from pyrqlite.options import make_options
 from tests.support.clients import as_process
 from tests.support.servers import RunningServer, reset_server
 
-pytestmark = pytest.mark.main
-
 # The statements of format 1, which has no terms.
 CREATE_1 = (
     "CREATE TABLE IF NOT EXISTS _pyrqlite_instance (id PRIMARY KEY, holder, beats) WITHOUT ROWID"

@@ -9,8 +9,6 @@ from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import asyncio_is_slow
 from tests.support.meter import count_requests
 
-pytestmark = pytest.mark.main
-
 io_mode = asyncio_is_slow
 TABLES = """
 CREATE TABLE till (shop INT, id UUID, next_sale INT, PRIMARY KEY (shop, id));

@@ -13,8 +13,6 @@ from tests.support.meter import count_requests
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
 
-pytestmark = pytest.mark.main
-
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
 # Maps a statement to a write that changes its result.

@@ -11,7 +11,7 @@ from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
-pytestmark = [pytest.mark.main, pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")]
+pytestmark = pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning")
 
 NEW = "CREATE TABLE IF NOT EXISTS new (id INTEGER PRIMARY KEY, a INTEGER, b TEXT)"
 NAMED = "CREATE TABLE named (name TEXT PRIMARY KEY, n)"

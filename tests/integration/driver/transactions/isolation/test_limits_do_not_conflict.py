@@ -13,8 +13,6 @@ from tests.support.fake_clock import FakeClock
 from tests.support.io_modes import sync_only
 from tests.support.meter import count_requests
 
-pytestmark = pytest.mark.main
-
 io_mode = sync_only
 
 KEY = str(uuid.UUID(int=7))

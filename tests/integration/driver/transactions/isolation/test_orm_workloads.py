@@ -8,8 +8,6 @@ from pyrqlite import Connection
 from tests.support.clients import Connect, query
 from tests.support.meter import count_requests
 
-pytestmark = pytest.mark.main
-
 SCHEMA = """
 CREATE TABLE author (id INTEGER NOT NULL PRIMARY KEY AUTOINCREMENT, name VARCHAR(50) NOT NULL UNIQUE,
     created DATETIME NOT NULL, active BOOL NOT NULL);

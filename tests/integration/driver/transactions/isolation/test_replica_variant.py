@@ -1,13 +1,9 @@
 """The replica variants of these tests really read from the replica."""
 
-import pytest
-
 from pyrqlite import Connection
 from tests.integration.driver.with_replica import replica_is_quick
 from tests.support.clients import query
 from tests.support.meter import count_requests
-
-pytestmark = pytest.mark.main
 
 has_replica = replica_is_quick
 

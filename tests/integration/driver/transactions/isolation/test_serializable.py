@@ -18,8 +18,6 @@ from tests.support.io_modes import asyncio_is_slow
 from tests.support.limits import without_validation
 from tests.support.rqlited import RqlitedCluster
 
-pytestmark = pytest.mark.main
-
 io_mode = asyncio_is_slow
 
 SEEDS = [1, 2, 3]

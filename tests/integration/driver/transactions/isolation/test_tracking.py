@@ -13,8 +13,6 @@ from tests.support.io_modes import sync_only
 from tests.support.plain_http import PlainClient
 from tests.support.servers import RunningServer
 
-pytestmark = pytest.mark.main
-
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
 

@@ -5,8 +5,6 @@ import pytest
 from pyrqlite import Connection, SerializationError
 from tests.support.clients import Connect
 
-pytestmark = pytest.mark.main
-
 
 @pytest.mark.parametrize(
     "trial",

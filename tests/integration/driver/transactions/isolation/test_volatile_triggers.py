@@ -15,7 +15,6 @@ from tests.support.plain_http import PlainClient
 
 io_mode = sync_only  # these tests do not depend on the I/O mode
 pytestmark = [
-    pytest.mark.main,
     # The sandbox rechecks the rows that it fetched, so only results of dry runs can be exempt.
     pytest.mark.usefixtures("without_sandbox"),
     pytest.mark.filterwarnings("ignore::pyrqlite.DeterminismWarning"),

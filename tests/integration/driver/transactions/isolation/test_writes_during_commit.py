@@ -12,7 +12,7 @@ from tests.support.io_modes import restore_transports, sync_only
 from tests.support.meter import count_requests
 
 io_mode = sync_only
-pytestmark = [pytest.mark.main, nodes_only, pytest.mark.usefixtures("each_age")]
+pytestmark = [nodes_only, pytest.mark.usefixtures("each_age")]
 
 
 def commit_is_raced(client: Connection, rival: Connection, write: str, number: int) -> bool:

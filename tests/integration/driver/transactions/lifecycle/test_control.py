@@ -16,8 +16,6 @@ from tests.support.clients import Connect, query
 from tests.support.io_modes import sync_only
 from tests.support.meter import count_requests
 
-pytestmark = pytest.mark.main
-
 io_mode = sync_only  # these tests do not depend on the I/O mode
 
 

@@ -21,8 +21,6 @@ from tests.support.io_modes import asyncio_is_slow
 from tests.support.plain_http import post
 from tests.support.servers import RunningServer
 
-pytestmark = pytest.mark.main
-
 io_mode = asyncio_is_slow
 SCHEMA = [
     """CREATE TABLE seat (id INTEGER PRIMARY KEY, code UNIQUE ON CONFLICT FAIL, line, place,

@@ -19,8 +19,6 @@ from tests.support.meter import calls_of, count_requests
 from tests.support.plain_http import send_once
 from tests.support.servers import RunningServer
 
-pytestmark = pytest.mark.main
-
 
 class Sleeps(list[float]):
     """Records the duration of each sleep. Only sleeps that can be woken take real time."""

@@ -9,7 +9,7 @@ from tests.support.io_modes import sync_only
 from tests.support.waiting import Clock
 
 io_mode = sync_only
-pytestmark = [pytest.mark.main, pytest.mark.every_case]
+pytestmark = pytest.mark.every_case
 
 
 @pytest.mark.parametrize(("name", "seconds"), [("alembic", 20), ("django migrate", 20), ("job", 2)])
